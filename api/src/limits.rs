@@ -155,14 +155,14 @@ pub const LOG_PAGE_MAX: u64 = 10_000;
 pub const REPORT_DAYS_DEFAULT: u16 = 30;
 /// Maximum number of traces in one what-if or forecast.
 pub const WHAT_IF_TRACES_MAX: usize = 1_000;
-/// Maximum number of changes in one what-if.
-pub const WHAT_IF_CHANGES_MAX: usize = 100;
 /// Maximum number of offers, and of caps, that a what-if report lists.
 pub const WHAT_IF_OFFERS_MAX: usize = 200;
 /// Default number of customers in a what-if sample.
 pub const WHAT_IF_PROFILES: u32 = 1_000;
 /// Maximum number of customers in a what-if sample.
 pub const WHAT_IF_PROFILES_MAX: u32 = 100_000;
+/// Maximum number of rules in an audience count.
+pub const AUDIENCE_RULES_MAX: usize = 50;
 /// Number of customers between two progress lines of a what-if.
 pub const WHAT_IF_PROFILES_PROGRESS: u64 = 200;
 /// Number of traces that a what-if compares in one piece of background work.

@@ -9,7 +9,7 @@ const STORED_KEY = "proffer-key";
 export const DEV_KEY = "proffer-dev-key";
 
 // A key needs one role of a list. The node checks them too: these only let a screen say what is missing.
-export const READ = ["viewer", "editor", "admin"];
+export const READ = ["viewer", "editor", "admin", "drafter", "approver"];
 export const WRITE = ["editor", "admin"];
 export const CHANNEL = ["channel", "admin"];
 export const CUSTOMERS = ["customer-reader", "channel", "admin"];

@@ -141,6 +141,21 @@ pub const TRAIL_ENTRIES_MAX: usize = 10_000;
 pub const TRAIL_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 /// Maximum number of other changed items that an audit trail entry lists besides the entity that it is about.
 pub const TRAIL_ALSO_MAX: usize = 1_000;
+/// Maximum number of changes in a change set or a what-if.
+pub const CHANGES_MAX: usize = 100;
+/// Maximum stored size of a change set with its effects, in bytes.
+pub const CHANGE_SET_BYTES_MAX: usize = 2 << 20;
+/// The least bytes that a change set counts against its quota. This limits the number of sets.
+pub const CHANGE_SET_BYTES_MIN: usize = 16 << 10;
+/// Maximum work of a change set, which bounds the time that it holds up other writes: the sizes of all entities that it
+/// writes, plus the next two amounts.
+pub const CHANGE_SET_WORK_BYTES: usize = 4 << 20;
+/// The work that each written entity adds to a change set, besides its size.
+pub const WRITE_WORK_BYTES: usize = 4 << 10;
+/// The work that publishing a flow adds to a change set.
+pub const FLOW_PUBLICATION_WORK_BYTES: usize = 512 << 10;
+/// Maximum length of a reviewer's comment, in characters.
+pub const COMMENT_CHARS_MAX: usize = 2_000;
 /// Maximum number of ids in one record of an encoded catalog.
 pub const IDS_PER_RECORD: usize = 4_096;
 

@@ -107,6 +107,15 @@ impl Value {
         Value::Map(Arc::new(members))
     }
 
+    /// Returns the JSON Merge Patch that turns `self` into `target`. It has a null for each member that `target` lacks.
+    #[must_use]
+    pub fn patch_to(&self, target: &Value) -> Value {
+        let (Some(own), Some(members)) = (self.as_map(), target.as_map()) else { return target.clone() };
+        let reset =
+            own.iter().map(|(name, old)| (name, members.get(name).map_or(Value::Null, |new| old.patch_to(new))));
+        Value::map(members.iter().map(|(name, new)| (name, new.clone())).chain(reset))
+    }
+
     /// Returns the name of the value's kind, for use in messages.
     pub fn kind(&self) -> &'static str {
         match self {

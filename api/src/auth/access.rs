@@ -189,9 +189,15 @@ impl Route {
 /// Roles that may request decisions and report outcomes.
 pub(crate) const CHANNEL: Access = Access::Roles(&[Role::Channel, Role::Admin]);
 /// Roles that may read the catalog.
-pub(crate) const READ: Access = Access::Roles(&[Role::Viewer, Role::Editor, Role::Admin]);
+pub(crate) const READ: Access =
+    Access::Roles(&[Role::Viewer, Role::Editor, Role::Admin, Role::Drafter, Role::Approver]);
+/// Roles that may draft change sets.
+pub(crate) const DRAFT: Access = Access::Roles(&[Role::Drafter, Role::Editor, Role::Admin]);
+/// Roles that may approve and reject change sets.
+pub(crate) const APPROVE: Access = Access::Roles(&[Role::Approver, Role::Admin]);
 /// All roles that work with a tenant's data.
-pub(crate) const TENANT: Access = Access::Roles(&[Role::Channel, Role::Viewer, Role::Editor, Role::Admin]);
+pub(crate) const TENANT: Access =
+    Access::Roles(&[Role::Channel, Role::Viewer, Role::Editor, Role::Admin, Role::Drafter, Role::Approver]);
 /// Roles that may write the catalog. Changes to mandatory offers need further rights, which the catalog checks.
 pub(crate) const WRITE: Access = Access::Roles(&[Role::Editor, Role::Admin]);
 /// Roles that may write rows and profiles in bulk.
@@ -210,8 +216,15 @@ pub(crate) const OPERATE: Access = Access::Roles(&[Role::Operator]);
 pub(crate) const MONITOR: Access = Access::Roles(&[Role::Monitor, Role::Operator]);
 
 /// Roles of people who manage offers or the cluster. `channel` is excluded, so channel keys see no node addresses.
-pub(crate) const STAFF: Access =
-    Access::Roles(&[Role::Viewer, Role::Editor, Role::Admin, Role::Operator, Role::Monitor]);
+pub(crate) const STAFF: Access = Access::Roles(&[
+    Role::Viewer,
+    Role::Editor,
+    Role::Admin,
+    Role::Operator,
+    Role::Monitor,
+    Role::Drafter,
+    Role::Approver,
+]);
 /// Allows any authenticated caller.
 pub(crate) const ANY_ROLE: Access = Access::Roles(Role::ALL);
 

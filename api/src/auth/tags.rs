@@ -17,6 +17,8 @@ pub(crate) const PROFILES: Tag = topic("Profiles", "Store, merge, export and era
 pub(crate) const OPT_OUTS: Tag = topic("Opt-outs", "Record the offers, categories and channels that customers refuse.");
 pub(crate) const EXPLANATIONS: Tag = topic("Explanations", "Explain past decisions, and try changes without risk.");
 pub(crate) const REPORTS: Tag = topic("Reports", "Follow budgets, delivery, learning and experiments.");
+pub(crate) const CHANGE_SETS: Tag =
+    topic("Change sets", "Draft, approve, schedule and revert several changes as a whole.");
 pub(crate) const IMPORTS: Tag = topic("Imports", "Write entities and customer data in bulk.");
 pub(crate) const SETTINGS: Tag = topic("Settings", "Configure your tenant, and check its quotas.");
 pub(crate) const ACCESS: Tag = topic("Access", "Manage API keys, and read the audit trail.");
@@ -37,6 +39,7 @@ pub(crate) const fn entities(kind: EntityKind) -> Tag {
 /// Returns all tags in the order of the API reference: routes for applications, then authors, then operators.
 pub(crate) fn all() -> impl Iterator<Item = Tag> {
     [DECISIONS, OUTCOMES, PROFILES, OPT_OUTS].into_iter().chain(EntityKind::ALL.iter().copied().map(entities)).chain([
+        CHANGE_SETS,
         IMPORTS,
         EXPLANATIONS,
         REPORTS,

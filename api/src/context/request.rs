@@ -202,12 +202,6 @@ impl RequestContext {
         Command { tenant: tenant.clone(), actor: self.actor(), at, op }
     }
 
-    /// Builds a command for a dry run on a catalog copy. It omits the API key, which may be newer than that copy.
-    pub fn trial_command(&self, op: Op) -> Command {
-        let command = self.command(op);
-        Command { actor: Actor { key: None, ..command.actor }, ..command }
-    }
-
     /// Returns the caller as the actor of a catalog change.
     pub fn actor(&self) -> Actor {
         let Identity { tenant, key, name, roles, .. } = &*self.identity;
@@ -230,6 +224,14 @@ impl RequestContext {
     /// 415 if the content type is not JSON, and 400 if the JSON is malformed.
     pub fn json(&self) -> Result<Value, Problem> {
         value::read(self.bytes(Accepted::Json)?)
+    }
+
+    /// Reads a JSON body that may be left out. An empty body counts as `{}`.
+    ///
+    /// # Errors
+    /// As [`RequestContext::json`] and [`typed`].
+    pub fn options<T: Field>(&self) -> Result<T, Problem> {
+        typed(&if self.body.is_empty() { Value::Map(Arc::default()) } else { self.json()? })
     }
 }
 

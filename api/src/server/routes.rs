@@ -25,6 +25,7 @@ pub(crate) fn all() -> Routes {
         catalog::entity_routes,
         insights::routes,
         catalog::content_routes,
+        catalog::change_sets::routes,
         admin::tenant_routes,
         decisions::routes,
         customers::routes,
@@ -104,7 +105,7 @@ mod tests {
             count += 1;
             waited += usize::from(route.writes_catalog);
         }
-        assert_eq!((count, waited), (5 * 14 + 5 + 5, count));
+        assert_eq!((count, waited), (5 * 14 + 5 + 5 + 3, count));
         assert!(routes().iter().all(|route| !(route.writes_catalog && route.method == "GET")));
     }
 

@@ -86,11 +86,14 @@ async fn everything(node: &Node, key: &str) -> Vec<String> {
 async fn an_id_of_another_tenant_is_answered_like_one_that_never_was() {
     let (node, other) = two_tenants().await;
     let admin = key_of(Role::Admin);
+    let set = json!({"name": "Rename", "changes": [{"kind": "offers", "id": "o1", "set": {"name": "New"}}]});
+    let set = node.ok("POST", "/api/v1/change-sets", &set.to_string()).await;
     let before = everything(&node, &admin).await;
     let profile = text(&node.call("GET", "/api/v1/profiles/ann", "").await);
     let trace = node.ok("GET", "/api/v1/traces", "").await["items"][0]["id"].as_str().unwrap().to_owned();
     let of_part = |part: &str| match part {
         "traces" => &trace,
+        "change-sets" => set["id"].as_str().unwrap(),
         _ => IDS.iter().find(|(of, _)| *of == part).map_or("none", |(_, id)| id),
     };
     let (mut count, mut found) = (0, Vec::new());
@@ -112,6 +115,7 @@ async fn an_id_of_another_tenant_is_answered_like_one_that_never_was() {
         let (body, query) = match route.path.rsplit('/').next() {
             Some("rollback") => (r#"{"version": 1}"#, ""),
             Some("sub-categories") => (r#"{"name": "x", "id": "sub_house"}"#, ""),
+            Some("approve") => (r#"{"hash": "0"}"#, ""),
             Some("diff") => ("", "?from=draft&to=draft"),
             Some(_) | None => ("{}", ""),
         };

@@ -84,6 +84,10 @@ class ApiKeys(TypedDict):
     items: list[ApiKey]
 
 
+class Approval(TypedDict):
+    hash: str
+
+
 class At(TypedDict):
     at: str
     categoryId: NotRequired[str | None]
@@ -157,6 +161,11 @@ class AttributeConditionInput(TypedDict):
 class Attributes(TypedDict):
     items: list[Attribute]
     nextCursor: str | None
+
+
+class AudienceStep(TypedDict):
+    count: int
+    unjudged: str | None
 
 
 class AuditEntry(TypedDict):
@@ -316,11 +325,46 @@ class ChampionChallengerInput(TypedDict):
 
 
 class Change(TypedDict):
+    create: bool
+    delete: bool
+    force: bool
+    id: str | None
+    kind: str
+    publish: bool
+    revision: int | None
+    set: Any
+    version: int | None
+
+
+class ChangeInput(TypedDict):
+    create: NotRequired[bool | None]
     delete: NotRequired[bool | None]
+    force: NotRequired[bool | None]
     id: NotRequired[str | None]
     kind: str
     publish: NotRequired[bool | None]
+    revision: NotRequired[int | None]
     set: NotRequired[Any]
+    version: NotRequired[int | None]
+
+
+class ChangeSetEdit(TypedDict):
+    changes: NotRequired[list[ChangeInput] | None]
+    name: NotRequired[str | None]
+
+
+class ChangeSetEffect(TypedDict):
+    after: Any
+    before: Any
+    id: str | None
+    kind: str
+    name: str
+    newCaps: list[str]
+
+
+class ChangeSetEvent(TypedDict):
+    at: str
+    by: str
 
 
 class Channel(TypedDict):
@@ -504,6 +548,8 @@ class Create(TypedDict):
             "operator",
             "monitor",
             "customer-reader",
+            "drafter",
+            "approver",
         ]
     ]
 
@@ -1595,6 +1641,11 @@ class MutualExclusionUpdate(TypedDict):
     offerIds: NotRequired[list[str]]
 
 
+class NewChangeSet(TypedDict):
+    changes: list[ChangeInput]
+    name: str
+
+
 class NewCustomerToken(TypedDict):
     customerId: str
     expiresInSeconds: NotRequired[int | None]
@@ -2036,6 +2087,11 @@ PropositionRequest = TypedDict(
 )
 
 
+class Publication(TypedDict):
+    at: NotRequired[str | None]
+    hash: NotRequired[str | None]
+
+
 class Publish(TypedDict):
     id: str
 
@@ -2053,6 +2109,7 @@ class PutProfile(TypedDict):
 class Quotas(TypedDict):
     callsPerSecond: int
     catalogBytes: int
+    changeSetBytes: int
     compiledCells: int
     decisionKeyBytes: int
     decisionKeySeconds: int
@@ -2081,6 +2138,7 @@ class Quotas(TypedDict):
 class QuotasUpdate(TypedDict):
     callsPerSecond: NotRequired[int | None]
     catalogBytes: NotRequired[int | None]
+    changeSetBytes: NotRequired[int | None]
     compiledCells: NotRequired[int | None]
     decisionKeyBytes: NotRequired[int | None]
     decisionKeySeconds: NotRequired[int | None]
@@ -2174,6 +2232,10 @@ class Recovered(TypedDict):
     at: str
     by: str
     generation: int
+
+
+class Rejection(TypedDict):
+    comment: NotRequired[str | None]
 
 
 class Release(TypedDict):
@@ -2558,6 +2620,7 @@ class Settings(TypedDict):
     outcomeWindowDays: int
     outcomes: list[CustomOutcome]
     reportingCurrency: str | None
+    requireApproval: bool
     reservationSeconds: int
     revision: NotRequired[int]
     routes: list[Route]
@@ -2586,6 +2649,7 @@ class SettingsUpdate(TypedDict):
     outcomeWindowDays: NotRequired[int | None]
     outcomes: NotRequired[list[CustomOutcomeInput] | None]
     reportingCurrency: NotRequired[str | None]
+    requireApproval: NotRequired[bool | None]
     reservationSeconds: NotRequired[int | None]
     routes: NotRequired[list[RouteInput] | None]
     timeZone: NotRequired[str | None]
@@ -2727,6 +2791,39 @@ class Stored(TypedDict):
     rows: int
 
 
+class StoredChangeSet(TypedDict):
+    approved: ChangeSetEvent | None
+    authors: list[str]
+    changes: list[Change] | None
+    comment: str | None
+    createdAt: str
+    effects: list[ChangeSetEffect] | None
+    hash: str
+    id: str
+    name: str
+    overBy: int | None
+    problem: str | None
+    publishAt: str | None
+    published: ChangeSetEvent | None
+    publishedRevision: int | None
+    rejected: ChangeSetEvent | None
+    revertedBy: str | None
+    revertible: bool
+    reverts: str | None
+    revision: int
+    status: Literal[
+        "draft",
+        "inReview",
+        "approved",
+        "scheduled",
+        "suspended",
+        "published",
+        "reverted",
+    ]
+    updatedAt: str
+    warnings: list[str] | None
+
+
 StratumBin = TypedDict(
     "StratumBin",
     {
@@ -2798,6 +2895,12 @@ class Sums(TypedDict):
     propositions: int
     revenue: float
     totalCandidates: int
+
+
+class SuspendedChangeSet(TypedDict):
+    id: str
+    name: str
+    problem: str
 
 
 class Tag(TypedDict):
@@ -3029,7 +3132,7 @@ class Weights(TypedDict):
 
 
 class WhatIf(TypedDict):
-    changes: NotRequired[list[Change] | None]
+    changes: NotRequired[list[ChangeInput] | None]
     decisionFlowKey: NotRequired[str | None]
     profiles: NotRequired[Sample | None]
     traces: NotRequired[list[str] | None]
@@ -3184,6 +3287,11 @@ class Arms2(TypedDict):
 Arms: TypeAlias = Arms1 | Arms2
 
 
+class AttributeConditionAudienceRule(TypedDict):
+    config: AttributeConditionInput
+    ruleType: Literal["attribute_condition"]
+
+
 class AttributeConditionQualificationRule(TypedDict):
     config: AttributeCondition
     createdAt: str
@@ -3237,6 +3345,13 @@ class AttributeConditionQualificationRuleInput(TypedDict):
     scopes: NotRequired[list[ScopeInput] | None]
     stage: NotRequired[Literal["eligibility", "fit", "match", "ranking"] | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class AudienceSize(TypedDict):
+    count: int
+    missing: dict[str, int]
+    rules: list[AudienceStep]
+    total: int
 
 
 class BadLine(TypedDict):
@@ -3488,6 +3603,11 @@ class ChampionChallengerAlgorithmModelInput(TypedDict):
     modelType: Literal["champion_challenger"]
     name: str
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class ChangeSetPage(TypedDict):
+    items: list[StoredChangeSet]
+    nextCursor: str | None
 
 
 class Characteristic(TypedDict):
@@ -3836,6 +3956,11 @@ class ExportedOrder(TypedDict):
     value: float | None
 
 
+class ExpressionAudienceRule(TypedDict):
+    config: ExpressionRuleInput
+    ruleType: Literal["expression"]
+
+
 class ExpressionQualificationRule(TypedDict):
     config: ExpressionRule
     createdAt: str
@@ -3939,7 +4064,7 @@ ForecastReport = TypedDict(
 
 
 class ForecastRequest(TypedDict):
-    changes: NotRequired[list[Change] | None]
+    changes: NotRequired[list[ChangeInput] | None]
     decisionsPerDay: NotRequired[int | None]
     profiles: NotRequired[Sample | None]
     returningPercent: NotRequired[int | None]
@@ -4069,6 +4194,11 @@ class LogisticRegressionAlgorithmModelInput(TypedDict):
     modelType: Literal["logistic_regression"]
     name: str
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class MetricConditionAudienceRule(TypedDict):
+    config: MetricConditionInput
+    ruleType: Literal["metric_condition"]
 
 
 class MetricConditionContactPolicy(TypedDict):
@@ -4243,6 +4373,11 @@ class OfStratum(TypedDict):
     interval: UpliftEnds | None
     tau: float | None
     treatment: UpliftArm
+
+
+class OfferAttributeAudienceRule(TypedDict):
+    config: OfferAttributeInput
+    ruleType: Literal["offer_attribute"]
 
 
 class OfferAttributeQualificationRule(TypedDict):
@@ -4424,6 +4559,11 @@ class Problem(TypedDict):
     type: str
 
 
+class PropensityThresholdAudienceRule(TypedDict):
+    config: PropensityThresholdInput
+    ruleType: Literal["propensity_threshold"]
+
+
 class PropensityThresholdQualificationRule(TypedDict):
     config: PropensityThreshold
     createdAt: str
@@ -4547,6 +4687,11 @@ class RankingScores(TypedDict):
     tau: float
     uplift: float
     weights: Weights
+
+
+class RecencyCheckAudienceRule(TypedDict):
+    config: RecencyCheckInput
+    ruleType: Literal["recency_check"]
 
 
 class RecencyCheckQualificationRule(TypedDict):
@@ -4760,6 +4905,11 @@ class SegmentExclusionContactPolicyInput(TypedDict):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
+class SegmentRequiredAudienceRule(TypedDict):
+    config: SegmentRequiredInput
+    ruleType: Literal["segment_required"]
+
+
 class SeriesEntry(TypedDict):
     categoryId: NotRequired[str | None]
     channelId: NotRequired[str | None]
@@ -4874,6 +5024,7 @@ class Trouble(TypedDict):
 
 class Troubles(TypedDict):
     items: list[Trouble]
+    suspendedChangeSets: list[SuspendedChangeSet]
     total: int
     unreachableNodes: list[str]
 
@@ -4948,6 +5099,17 @@ AdobeAnswer = TypedDict(
         "xdm:propositionId": str | None,
         "xdm:propositions": list[AdobeProposition],
     },
+)
+
+
+AudienceRule: TypeAlias = (
+    SegmentRequiredAudienceRule
+    | AttributeConditionAudienceRule
+    | ExpressionAudienceRule
+    | PropensityThresholdAudienceRule
+    | RecencyCheckAudienceRule
+    | MetricConditionAudienceRule
+    | OfferAttributeAudienceRule
 )
 
 
@@ -5320,6 +5482,11 @@ class AlgorithmModelUpdate(TypedDict):
     ]
     name: NotRequired[str]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
+class AudienceQuery(TypedDict):
+    includeVisitors: NotRequired[bool | None]
+    rules: list[AudienceRule]
 
 
 class BayesianAlgorithmModelInput(TypedDict):

@@ -203,6 +203,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/api/v1/audience-count": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Count an audience */
+        post: operations["postAudienceCount"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/audit": {
         parameters: {
             query?: never;
@@ -383,6 +400,145 @@ export interface paths {
         post?: never;
         /** Delete a sub-category */
         delete: operations["deleteCategoriesIdSubCategoriesSubId"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/change-sets": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List change sets */
+        get: operations["getChangeSets"];
+        put?: never;
+        /** Create a change set */
+        post: operations["postChangeSets"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/change-sets/{id}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get a change set */
+        get: operations["getChangeSetsId"];
+        /** Edit a change set */
+        put: operations["putChangeSetsId"];
+        post?: never;
+        /** Discard a change set */
+        delete: operations["deleteChangeSetsId"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/change-sets/{id}/approve": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Approve a change set */
+        post: operations["postChangeSetsIdApprove"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/change-sets/{id}/publish": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Publish a change set */
+        post: operations["postChangeSetsIdPublish"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/change-sets/{id}/reject": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Reject a change set */
+        post: operations["postChangeSetsIdReject"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/change-sets/{id}/revert": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Revert a change set */
+        post: operations["postChangeSetsIdRevert"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/change-sets/{id}/submit": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Ask for approval */
+        post: operations["postChangeSetsIdSubmit"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/change-sets/{id}/unschedule": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Cancel a scheduled publication */
+        post: operations["postChangeSetsIdUnschedule"];
+        delete?: never;
         options?: never;
         head?: never;
         patch?: never;
@@ -2208,6 +2364,9 @@ export interface components {
         ApiKeys: {
             items: components["schemas"]["ApiKey"][];
         };
+        Approval: {
+            hash: string;
+        };
         Arm: {
             converted: number;
             customers: number;
@@ -2248,6 +2407,11 @@ export interface components {
             /** @enum {string} */
             operator: "eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of";
             value: unknown;
+        };
+        AttributeConditionAudienceRule: {
+            config: components["schemas"]["AttributeConditionInput"];
+            /** @enum {string} */
+            ruleType: "attribute_condition";
         };
         AttributeConditionInput: {
             attribute: string;
@@ -2306,6 +2470,24 @@ export interface components {
         Attributes: {
             items: components["schemas"]["Attribute"][];
             nextCursor: string | null;
+        };
+        AudienceQuery: {
+            /** @default false */
+            includeVisitors?: boolean | null;
+            rules: components["schemas"]["AudienceRule"][];
+        };
+        AudienceRule: components["schemas"]["SegmentRequiredAudienceRule"] | components["schemas"]["AttributeConditionAudienceRule"] | components["schemas"]["ExpressionAudienceRule"] | components["schemas"]["PropensityThresholdAudienceRule"] | components["schemas"]["RecencyCheckAudienceRule"] | components["schemas"]["MetricConditionAudienceRule"] | components["schemas"]["OfferAttributeAudienceRule"];
+        AudienceSize: {
+            count: number;
+            missing: {
+                [key: string]: number;
+            };
+            rules: components["schemas"]["AudienceStep"][];
+            total: number;
+        };
+        AudienceStep: {
+            count: number;
+            unjudged: string | null;
         };
         AuditEntry: {
             /** @enum {string} */
@@ -2759,15 +2941,56 @@ export interface components {
             percent?: number;
         };
         Change: {
+            create: boolean;
+            delete: boolean;
+            force: boolean;
+            id: string | null;
+            kind: string;
+            publish: boolean;
+            revision: number | null;
+            set: unknown;
+            version: number | null;
+        };
+        ChangeInput: {
+            /** @default false */
+            create?: boolean | null;
             /** @default false */
             delete?: boolean | null;
+            /** @default false */
+            force?: boolean | null;
             /** @default null */
             id?: string | null;
             kind: string;
             /** @default false */
             publish?: boolean | null;
             /** @default null */
+            revision?: number | null;
+            /** @default null */
             set?: unknown;
+            /** @default null */
+            version?: number | null;
+        };
+        ChangeSetEdit: {
+            /** @default null */
+            changes?: components["schemas"]["ChangeInput"][] | null;
+            /** @default null */
+            name?: string | null;
+        };
+        ChangeSetEffect: {
+            after: unknown;
+            before: unknown;
+            id: string | null;
+            kind: string;
+            name: string;
+            newCaps: string[];
+        };
+        ChangeSetEvent: {
+            at: string;
+            by: string;
+        };
+        ChangeSetPage: {
+            items: components["schemas"]["StoredChangeSet"][];
+            nextCursor: string | null;
         };
         Channel: {
             channelType: string | null;
@@ -3038,7 +3261,7 @@ export interface components {
             /** @default null */
             expiresAt?: string | null;
             name: string;
-            roles: ("channel" | "viewer" | "editor" | "admin" | "operator" | "monitor" | "customer-reader")[];
+            roles: ("channel" | "viewer" | "editor" | "admin" | "operator" | "monitor" | "customer-reader" | "drafter" | "approver")[];
         };
         Created: {
             tenant: string;
@@ -3723,6 +3946,11 @@ export interface components {
             count: number;
             lastAt: string | null;
         };
+        ExpressionAudienceRule: {
+            config: components["schemas"]["ExpressionRuleInput"];
+            /** @enum {string} */
+            ruleType: "expression";
+        };
         ExpressionQualificationRule: {
             config: components["schemas"]["ExpressionRule"];
             createdAt: string;
@@ -3943,7 +4171,7 @@ export interface components {
         };
         ForecastRequest: {
             /** @default [] */
-            changes?: components["schemas"]["Change"][] | null;
+            changes?: components["schemas"]["ChangeInput"][] | null;
             /** @default null */
             decisionsPerDay?: number | null;
             /** @default null */
@@ -4420,6 +4648,11 @@ export interface components {
             operator: "eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of";
             value: unknown;
         };
+        MetricConditionAudienceRule: {
+            config: components["schemas"]["MetricConditionInput"];
+            /** @enum {string} */
+            ruleType: "metric_condition";
+        };
         MetricConditionContactPolicy: {
             bypassable: boolean | null;
             config: components["schemas"]["PolicyMetric"];
@@ -4567,6 +4800,10 @@ export interface components {
             lookbackDays?: number;
             offerIds?: string[];
         };
+        NewChangeSet: {
+            changes: components["schemas"]["ChangeInput"][];
+            name: string;
+        };
         NewCustomerToken: {
             customerId: string;
             /** @default 86400 */
@@ -4693,6 +4930,11 @@ export interface components {
             /** @enum {string} */
             operator: "eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of";
             value: unknown;
+        };
+        OfferAttributeAudienceRule: {
+            config: components["schemas"]["OfferAttributeInput"];
+            /** @enum {string} */
+            ruleType: "offer_attribute";
         };
         OfferAttributeInput: {
             /** @default null */
@@ -5243,6 +5485,11 @@ export interface components {
             minPropensity: number;
             multiplier: number | null;
         };
+        PropensityThresholdAudienceRule: {
+            config: components["schemas"]["PropensityThresholdInput"];
+            /** @enum {string} */
+            ruleType: "propensity_threshold";
+        };
         PropensityThresholdInput: {
             /** @default null */
             boost?: number | null;
@@ -5295,6 +5542,12 @@ export interface components {
             "xdm:itemCount"?: number | null;
             "xdm:placementId": string;
         };
+        Publication: {
+            /** @default null */
+            at?: string | null;
+            /** @default null */
+            hash?: string | null;
+        };
         Publish: {
             id: string;
         };
@@ -5339,6 +5592,7 @@ export interface components {
         Quotas: {
             callsPerSecond: number;
             catalogBytes: number;
+            changeSetBytes: number;
             compiledCells: number;
             decisionKeyBytes: number;
             decisionKeySeconds: number;
@@ -5366,6 +5620,7 @@ export interface components {
         QuotasUpdate: {
             callsPerSecond?: number | null;
             catalogBytes?: number | null;
+            changeSetBytes?: number | null;
             compiledCells?: number | null;
             decisionKeyBytes?: number | null;
             decisionKeySeconds?: number | null;
@@ -5432,6 +5687,11 @@ export interface components {
             boost: number | null;
             minDays: number;
             multiplier: number | null;
+        };
+        RecencyCheckAudienceRule: {
+            config: components["schemas"]["RecencyCheckInput"];
+            /** @enum {string} */
+            ruleType: "recency_check";
         };
         RecencyCheckInput: {
             /** @default null */
@@ -5557,6 +5817,10 @@ export interface components {
             at: string;
             by: string;
             generation: number;
+        };
+        Rejection: {
+            /** @default  */
+            comment?: string | null;
         };
         Release: {
             customerId: string;
@@ -5983,6 +6247,11 @@ export interface components {
             multiplier: number | null;
             requiredSegments: string[];
         };
+        SegmentRequiredAudienceRule: {
+            config: components["schemas"]["SegmentRequiredInput"];
+            /** @enum {string} */
+            ruleType: "segment_required";
+        };
         SegmentRequiredInput: {
             /** @default null */
             boost?: number | null;
@@ -6083,6 +6352,7 @@ export interface components {
             outcomeWindowDays: number;
             outcomes: components["schemas"]["CustomOutcome"][];
             reportingCurrency: string | null;
+            requireApproval: boolean;
             reservationSeconds: number;
             revision?: number;
             routes: components["schemas"]["Route"][];
@@ -6111,6 +6381,7 @@ export interface components {
             outcomeWindowDays?: number | null;
             outcomes?: components["schemas"]["CustomOutcomeInput"][] | null;
             reportingCurrency?: string | null;
+            requireApproval?: boolean | null;
             reservationSeconds?: number | null;
             routes?: components["schemas"]["RouteInput"][] | null;
             timeZone?: string | null;
@@ -6366,6 +6637,31 @@ export interface components {
             dryRun: boolean;
             rows: number;
         };
+        StoredChangeSet: {
+            approved: components["schemas"]["ChangeSetEvent"] | null;
+            authors: string[];
+            changes: components["schemas"]["Change"][] | null;
+            comment: string | null;
+            createdAt: string;
+            effects: components["schemas"]["ChangeSetEffect"][] | null;
+            hash: string;
+            id: string;
+            name: string;
+            overBy: number | null;
+            problem: string | null;
+            publishAt: string | null;
+            published: components["schemas"]["ChangeSetEvent"] | null;
+            publishedRevision: number | null;
+            rejected: components["schemas"]["ChangeSetEvent"] | null;
+            revertedBy: string | null;
+            revertible: boolean;
+            reverts: string | null;
+            revision: number;
+            /** @enum {string} */
+            status: "draft" | "inReview" | "approved" | "scheduled" | "suspended" | "published" | "reverted";
+            updatedAt: string;
+            warnings: string[] | null;
+        };
         StratumBin: {
             from: number | null;
             to: number | null;
@@ -6429,6 +6725,11 @@ export interface components {
             propositions: number;
             revenue: number;
             totalCandidates: number;
+        };
+        SuspendedChangeSet: {
+            id: string;
+            name: string;
+            problem: string;
         };
         Tag: {
             name: string;
@@ -6584,6 +6885,7 @@ export interface components {
         TroubleKind: "stopped" | "budgetSpent" | "budgetEarly" | "neverQualifies" | "budgetLate" | "neverChosen";
         Troubles: {
             items: components["schemas"]["Trouble"][];
+            suspendedChangeSets: components["schemas"]["SuspendedChangeSet"][];
             total: number;
             unreachableNodes: string[];
         };
@@ -6686,7 +6988,7 @@ export interface components {
         };
         WhatIf: {
             /** @default [] */
-            changes?: components["schemas"]["Change"][] | null;
+            changes?: components["schemas"]["ChangeInput"][] | null;
             /** @default null */
             decisionFlowKey?: string | null;
             /** @default null */
@@ -7327,6 +7629,30 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Attributes"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postAudienceCount: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["AudienceQuery"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AudienceSize"];
                 };
             };
             default: components["responses"]["problem"];
@@ -7980,6 +8306,302 @@ export interface operations {
                     [name: string]: unknown;
                 };
                 content?: never;
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getChangeSets: {
+        parameters: {
+            query?: {
+                status?: "draft" | "active" | "paused" | "archived";
+                limit?: number;
+                cursor?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ChangeSetPage"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postChangeSets: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["NewChangeSet"];
+            };
+        };
+        responses: {
+            201: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["StoredChangeSet"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getChangeSetsId: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["StoredChangeSet"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    putChangeSetsId: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: {
+                "If-Match"?: string;
+            };
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ChangeSetEdit"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["StoredChangeSet"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    deleteChangeSetsId: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postChangeSetsIdApprove: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["Approval"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["StoredChangeSet"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postChangeSetsIdPublish: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["Publication"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["StoredChangeSet"];
+                };
+            };
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["StoredChangeSet"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postChangeSetsIdReject: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: {
+            content: {
+                "application/json": components["schemas"]["Rejection"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["StoredChangeSet"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postChangeSetsIdRevert: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["StoredChangeSet"];
+                };
+            };
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["StoredChangeSet"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postChangeSetsIdSubmit: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["StoredChangeSet"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postChangeSetsIdUnschedule: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["StoredChangeSet"];
+                };
             };
             default: components["responses"]["problem"];
         };

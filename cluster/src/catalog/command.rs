@@ -8,7 +8,7 @@ use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::ledger::Terms;
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::budget::pacing::Timetable;
-use proffer_engine::catalog::{self, EntityKind, Op};
+use proffer_engine::catalog::{self, Op};
 use proffer_engine::keys::ShardId;
 use proffer_engine::level::Level;
 use proffer_engine::profile::command::Leader;
@@ -160,21 +160,19 @@ pub struct Change {
 /// or authenticates under an older catalog, and no shard reserves budget under an older catalog.
 pub(crate) fn is_exclusion(command: &catalog::Command) -> bool {
     match &command.op {
-        Op::Update { kind: EntityKind::Offer, patch, .. } => {
-            patch.as_map().and_then(|members| members.get("emergencyExcluded")) == Some(&Value::Bool(true))
-        }
+        Op::Update { .. } => command.op.excludes_offer(),
         // A new one is to work at every node when it is told of.
         Op::CreateApiKey(_) | Op::RotateApiKey { .. } | Op::RevokeApiKey { .. } | Op::RevokeAdminKeys => true,
         Op::CreateTenant
         | Op::Create { .. }
-        | Op::Update { .. }
         | Op::Delete { .. }
         | Op::PublishFlow { .. }
         | Op::RollbackFlow { .. }
         | Op::PutRows { .. }
         | Op::DeleteRows { .. }
         | Op::UpdateSettings { .. }
-        | Op::UpdateQuotas { .. } => false,
+        | Op::UpdateQuotas { .. }
+        | Op::ChangeSet { .. } => false,
     }
 }
 

@@ -80,6 +80,7 @@ impl MetaState {
     /// Prepares this state for a restore into a new cluster: keeps catalog, ledger and feature level, and drops the
     /// nodes.
     pub(crate) fn in_another_cluster(mut self, founding: Founding, shards: &[ShardState]) -> Self {
+        self.catalog.suspend_schedules();
         self.ledger.regroup(self.shards(), founding.shards);
         shards.iter().zip(0..).for_each(|(state, shard)| self.ledger.set_loans(ShardId(shard), state.accounts()));
         let roster = Arc::new(self.roster.without_nodes());
@@ -295,7 +296,7 @@ impl MetaState {
             Err(refusal) => return MetaOutcome::Refused(refusal),
         };
         self.revision = revision;
-        if is_exclusion(command) {
+        if is_exclusion(command) || changed.excludes {
             self.fence = revision;
         }
         let tenant = &command.tenant;

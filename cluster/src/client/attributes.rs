@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use proffer_engine::catalog::write::probes::Probe;
+use proffer_engine::decide::analysis::audience::{AudienceCount, AudienceRule};
 use proffer_engine::keys::TenantId;
 use proffer_engine::profile::store::attributes::AttributeCounts;
 use proffer_engine::profile::store::survey::Survey;
 use tokio::time::{Instant, timeout_at};
 
+use crate::catalog::view::TenantView;
 use crate::client::handle::Handle;
 use crate::inbox::shard_request::{Lookup, Portion, Scan, ShardAnswer, ShardRequest};
 use crate::types::error::Error;
@@ -36,6 +38,28 @@ impl Handle {
         }
         let has_more = all.len() >= ATTRIBUTES_PAGE;
         Ok((all.into_iter().take(ATTRIBUTES_PAGE).collect(), has_more))
+    }
+
+    /// Counts the stored customers who pass `rules`, which must be valid in `view`. O(profiles · rules).
+    ///
+    /// # Errors
+    /// If a shard does not answer in time, or its node has another catalog for the moment.
+    pub async fn count_audience(
+        &self,
+        view: &TenantView,
+        rules: Vec<AudienceRule>,
+        include_visitors: bool,
+        deadline: Instant,
+    ) -> Result<AudienceCount, Error> {
+        let (tenant, revision, now) = (view.tenant.clone(), view.revision, self.time()?);
+        let mut all = AudienceCount::default();
+        for (_, answer) in
+            self.scan_all(Scan::Audience { tenant, revision, rules, include_visitors, now }, deadline).await
+        {
+            let ShardAnswer::Audience(count) = answer? else { return Err(Error::Unknown) };
+            all.add(&count.ok_or_else(|| Error::unavailable("the catalog is changing"))?);
+        }
+        Ok(all)
     }
 
     /// Returns the attribute names that no profile has. Checks only the first few hundred `names`. O(shards · names).

@@ -22,6 +22,7 @@ use crate::catalog::roster::NodeStanding;
 use crate::catalog::view::{CatalogAt, SiteName, TenantSet, TenantView};
 use crate::client::accounts::Sides;
 use crate::client::bulk::next_part;
+use crate::client::change_sets::keep_schedules;
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::shard_request::{Lookup, Scan, ShardAnswer, ShardRequest};
 use crate::learning::Learning;
@@ -33,6 +34,7 @@ use crate::types::error::{Error, REMOVED};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::limits::{BUDGET_READS_MAX, CHANGE_BYTES_MAX, CHANGED_HERE_MS, PART_TIMEOUT, THROTTLED_PART_BYTES};
+use crate::types::task;
 use crate::types::throttle::{Throttle, Work};
 
 /// A shared handle to a running node. The node runs until [`Handle::shutdown`] is called.
@@ -73,7 +75,9 @@ impl Inner {
 
 impl Handle {
     pub(crate) fn new(inner: Inner) -> Self {
-        Handle { inner: Arc::new(inner) }
+        let inner = Arc::new(inner);
+        task::spawn_in(&mut inner.tasks.lock().expect("no holder panics"), keep_schedules(Arc::downgrade(&inner)));
+        Handle { inner }
     }
 
     /// Returns this node's inboxes and other local state.

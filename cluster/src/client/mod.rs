@@ -3,6 +3,7 @@
 mod accounts;
 mod attributes;
 mod bulk;
+pub(crate) mod change_sets;
 mod customers;
 pub mod decision_log;
 pub mod erasure;

@@ -7,6 +7,7 @@ use bincode::{Decode, Encode};
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::catalog::write::probes::Probe;
+use proffer_engine::decide::analysis::audience::{AudienceCount, AudienceRule};
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, Revision, TenantId};
 use proffer_engine::profile::apply::erasures::Erasure;
@@ -80,6 +81,7 @@ impl ShardRequest {
                 | Scan::Attributes { tenant, .. }
                 | Scan::Survey { tenant, .. }
                 | Scan::Report { tenant, .. }
+                | Scan::Audience { tenant, .. }
                 | Scan::OptOuts { tenant, .. },
                 _,
             ) => Some(tenant),
@@ -278,6 +280,8 @@ pub(crate) enum Scan {
     OptOuts { tenant: TenantId },
     /// Reads a page of the tenant's report rows, from the block with the number `first` on.
     Report { tenant: TenantId, days: RangeInclusive<Day>, first: u64 },
+    /// Counts the customers who pass `rules` at the time `now`, under the catalog at `revision` or a later one.
+    Audience { tenant: TenantId, revision: Revision, rules: Vec<AudienceRule>, include_visitors: bool, now: Timestamp },
 }
 
 /// The answer to a [`ShardRequest`].
@@ -323,6 +327,8 @@ pub(crate) enum ShardAnswer {
     LogHead(Box<LogHead>),
     /// A page of report rows.
     Report(ReportPage),
+    /// The size of an audience; `None` if the node's catalog is older than the request's, or refuses its rules.
+    Audience(Option<AudienceCount>),
 }
 
 /// The facts that a reader of the decision log needs from a shard's leader.

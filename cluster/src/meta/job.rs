@@ -25,17 +25,25 @@ pub(super) struct Space {
     /// The entities and settings that this log entry updates, each with the number of the job (catalog call) that
     /// updates it.
     written: BTreeMap<(TenantId, String), u64>,
+    /// The tenants that have a command in this log entry, each with true if that command acts on a change set.
+    tenants: BTreeMap<TenantId, bool>,
 }
 
 impl Space {
     pub(super) fn new(bytes: usize, commands: usize) -> Self {
-        Space { bytes, commands, time: ENTRY_CHECK_TIME, written: BTreeMap::new() }
+        Space { bytes, commands, time: ENTRY_CHECK_TIME, written: BTreeMap::new(), tenants: BTreeMap::new() }
     }
 
     /// Returns true if the job may add this command to the entry. An entry is one revision, so two jobs must not write
-    /// the same entity in it: the first caller could not detect the second write.
+    /// the same entity in it: the first caller could not detect the second write. A change set, which may read and write
+    /// any entity, shares its entry with no other command of its tenant.
     pub(super) fn admits(&mut self, job: u64, command: &catalog::Command) -> bool {
         let catalog::Command { tenant, op, .. } = command;
+        let is_change_set = matches!(op, Op::ChangeSet { .. });
+        if self.tenants.get(tenant).is_some_and(|has_change_set| *has_change_set || is_change_set) {
+            return false;
+        }
+        self.tenants.insert(tenant.clone(), is_change_set);
         let written = match op {
             Op::Update { kind, id, .. } => format!("{kind:?} {id}"),
             Op::UpdateSettings { .. } | Op::UpdateQuotas { .. } => "settings".to_owned(),
@@ -49,7 +57,8 @@ impl Space {
             | Op::CreateApiKey(_)
             | Op::RotateApiKey { .. }
             | Op::RevokeApiKey { .. }
-            | Op::RevokeAdminKeys => return true,
+            | Op::RevokeAdminKeys
+            | Op::ChangeSet { .. } => return true,
         };
         *self.written.entry((tenant.clone(), written)).or_insert(job) == job
     }

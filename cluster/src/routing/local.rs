@@ -175,16 +175,22 @@ impl Local {
         deadline: Instant,
     ) -> Result<ShardAnswer, Error> {
         // Sums over all profiles run one at a time. A sum keeps its turn to its end, even if its caller has gone.
-        let counting = if matches!(scan, Scan::Experiment { .. } | Scan::Attributes { .. } | Scan::Survey { .. }) {
+        let counting = if matches!(
+            scan,
+            Scan::Experiment { .. } | Scan::Attributes { .. } | Scan::Survey { .. } | Scan::Audience { .. }
+        ) {
             Some(timeout_at(deadline, inbox.begin_to_count()).await.map_err(|_late| Error::Expired)?)
         } else {
             None
         };
         let mut state = inbox.call(ShardRequest::Scan(scan.clone(), portion.clone()), deadline).await?.into_state()?;
+        // `caller` is dropped when the call ends, also by its deadline.
+        let (caller, views) = (Arc::new(()), self.views.load());
+        let waiting = Arc::downgrade(&caller);
         let run = move || {
             let _counting = counting;
             state.narrow(&portion.slots, portion.with_departed);
-            run_scan(&state, scan)
+            run_scan(&state, scan, &views, &|| waiting.strong_count() > 0)
         };
         let answer = timeout_at(deadline, offload::call(&*self.offload, offload::Pool::Background, run)).await;
         answer.map_err(|_late| Error::Expired)?.map_err(|_lost| Error::Poisonous)

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use proffer_engine::decide::analysis::audience::Audience;
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, Symbol, TenantId};
 use proffer_engine::profile::command::{Counted, OptOut, Position};
@@ -15,6 +16,7 @@ use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 
+use crate::catalog::view::InForce;
 use crate::inbox::dry_run::Inputs;
 use crate::inbox::pending::{CallStage, Served};
 use crate::inbox::shard_request::{HandoverProgress, Held, LogHead, Lookup, Scan, ShardAnswer};
@@ -147,8 +149,9 @@ pub(super) fn look_up(state: &ShardState, tenant: &TenantId, lookup: &Lookup) ->
     })
 }
 
-/// Answers a [`Scan`]: a long read of the shard's state. Must not run on the shard's actor.
-pub(crate) fn run_scan(state: &ShardState, scan: Scan) -> ShardAnswer {
+/// Answers a [`Scan`]: a long read of the shard's state. Must not run on the shard's actor. A scan that
+/// evaluates rules stops once `is_wanted` returns false.
+pub(crate) fn run_scan(state: &ShardState, scan: Scan, views: &InForce, is_wanted: &dyn Fn() -> bool) -> ShardAnswer {
     match scan {
         Scan::History { tenant, scope, counts_outcomes } => {
             let is_seen =
@@ -159,6 +162,11 @@ pub(crate) fn run_scan(state: &ShardState, scan: Scan) -> ShardAnswer {
         }
         Scan::Report { tenant, days, first } => {
             ShardAnswer::Report(state.report(&tenant).map(|report| report.page(days, first)).unwrap_or_default())
+        }
+        Scan::Audience { tenant, revision, rules, include_visitors, now } => {
+            let view = views.tenants.get(&tenant).filter(|view| view.revision >= revision);
+            let audience = view.and_then(|view| Audience::new(&view.catalog, &view.snapshot, &rules).ok());
+            ShardAnswer::Audience(audience.and_then(|audience| audience.count(state, include_visitors, now, is_wanted)))
         }
         Scan::OptOuts { tenant } => {
             let (opt_outs, next) = state.opt_outs_of(&tenant, OPT_OUTS_PAGE);

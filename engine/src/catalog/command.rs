@@ -2,6 +2,7 @@
 
 use bincode::{Decode, Encode};
 
+use crate::catalog::change_sets::SetAction;
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::tables::reference::ReferenceRow;
 use crate::fields::record::choice;
@@ -38,6 +39,11 @@ impl Actor {
     /// Returns the actor for a system component, which has the admin role.
     pub fn system(name: &str) -> Self {
         Actor { name: name.to_owned(), admin: true, key: None }
+    }
+
+    /// Returns true if both actors are the same API key, or the same subject of a token. Names of keys are not unique.
+    pub(crate) fn is_same_person(&self, other: &Actor) -> bool {
+        self.key == other.key && (self.key.is_some() || self.name == other.name)
     }
 }
 
@@ -140,6 +146,21 @@ pub enum Op {
     /// Revokes all admin keys of a tenant in one command, so that a thief cannot create keys faster than they are
     /// revoked.
     RevokeAdminKeys,
+    /// Acts on a change set. No other command of the tenant may have the same revision.
+    ChangeSet {
+        /// The id of the change set.
+        id: String,
+        /// The action.
+        action: SetAction,
+    },
+}
+
+impl Op {
+    /// Returns true for an update that sets an offer's emergency exclusion.
+    pub fn excludes_offer(&self) -> bool {
+        matches!(self, Op::Update { kind: EntityKind::Offer, patch: Value::Map(members), .. }
+            if members.get("emergencyExcluded") == Some(&Value::Bool(true)))
+    }
 }
 
 /// The properties of a new API key.
@@ -177,6 +198,10 @@ choice! {
         Monitor => "monitor",
         /// May read customer profiles. Together with `viewer` or `editor`, may also run dry-run decisions.
         CustomerReader => "customer-reader",
+        /// May read the catalog, and draft change sets. May not publish them.
+        Drafter => "drafter",
+        /// May read the catalog, and approve or reject the change sets of others.
+        Approver => "approver",
     }
 }
 

@@ -15,6 +15,7 @@
 //! | `api_key`, `caps`, `outcomes`, `value_kind` | Data types within that state |
 //! | `entity`, `validate` | The `Authored` trait, and its implementation for each kind |
 //! | `write` | State transitions, quotas and warnings |
+//! | `change_sets` | Lists of changes that are approved, published and reverted as a whole |
 //! | `derived` | Keeps the index and the typed configs up to date |
 //! | `list`, `rewind` | Reads of the current catalog and of earlier revisions |
 //! | `stored` | The stored format |
@@ -22,6 +23,7 @@
 
 mod api_key;
 pub mod caps;
+pub mod change_sets;
 pub mod command;
 mod derived;
 mod entity;
@@ -61,6 +63,7 @@ pub use tables::table::Table;
 pub use tables::trail::{Trail, TrailEntry};
 pub use tenant::TenantCatalog;
 pub(crate) use validate::common::formula::is_of_offer;
+pub(crate) use validate::rule::names_read;
 
 use crate::keys::TenantId;
 

@@ -46,6 +46,15 @@ impl Refusal {
         Refusal::NotFound(format!("{} {:?}", kind.noun(), shown(id)))
     }
 
+    /// Returns the reason for the refusal, without the kind of refusal.
+    pub(crate) fn reason(&self) -> String {
+        match self {
+            Refusal::Forbidden(reason) | Refusal::Conflict { message: reason, .. } => reason.clone(),
+            Refusal::Invalid(faults) => sentence(faults),
+            Refusal::NotFound(_) | Refusal::RevisionMismatch { .. } => self.to_string(),
+        }
+    }
+
     /// Returns a conflict that concerns no particular member of the body.
     pub(crate) fn conflict(message: impl Into<String>) -> Self {
         let message = message.into();
@@ -83,12 +92,14 @@ pub struct Changed {
     pub new_caps: Vec<String>,
     /// The parts that an incremental snapshot compiler must revisit. Empty if nothing that decisions read has changed.
     pub effect: Vec<Touched>,
+    /// True if a change set has put an emergency exclusion in force.
+    pub excludes: bool,
 }
 
 impl Changed {
     /// Returns a result that has only an id and an effect, as for a write to settings or API keys.
     pub(crate) fn plain(id: &str, effect: Vec<Touched>) -> Self {
-        Changed { id: id.to_owned(), kind: None, also: Vec::new(), new_caps: Vec::new(), effect }
+        Changed { id: id.to_owned(), kind: None, also: Vec::new(), new_caps: Vec::new(), effect, excludes: false }
     }
 }
 

@@ -6,7 +6,7 @@ use crate::catalog::derived::derive;
 use crate::catalog::kinds::{EntityKind, for_kind};
 use crate::catalog::tables::history::{Before, PastSettings, Replaced, Step};
 use crate::catalog::tables::table::TableKey;
-use crate::catalog::tenant::{Stored, TenantCatalog};
+use crate::catalog::tenant::{Stored, TenantCatalog, TenantState};
 use crate::keys::{FlowKey, OfferKey, Revision};
 use crate::model::Entity;
 
@@ -14,7 +14,8 @@ impl TenantCatalog {
     /// Returns the revision and key counters, which a new step of the history starts from. O(1).
     pub(crate) fn counters(&self) -> Before {
         let next = EntityKind::ALL.iter().map(|kind| for_kind!(*kind, Body => Body::table(self).memory().0));
-        Before { revision: self.revision(), next_cap: self.state.next_cap, next: next.collect() }
+        let TenantState { revision, content_revision, next_cap, .. } = self.state;
+        Before { revision, content_revision, next_cap, next: next.collect() }
     }
 
     /// Adds an entity to the history before it is replaced or removed.
@@ -40,19 +41,25 @@ impl TenantCatalog {
 
     /// Returns true if [`TenantCatalog::at`] can reconstruct the catalog at `revision`. O(log revisions).
     pub fn knows(&self, revision: Revision) -> bool {
-        revision == self.revision() || self.history.position(revision).is_some()
+        self.is_as_at(revision) || self.history.position(revision).is_some()
     }
 
-    /// Returns the catalog as it was at `revision`, with today's API keys, reference rows and audit trail.
+    /// Returns true if only unpublished change sets have changed since `revision`.
+    fn is_as_at(&self, revision: Revision) -> bool {
+        (self.state.content_revision..=self.revision()).contains(&revision)
+    }
+
+    /// Returns the catalog as it was at `revision`, with today's API keys, reference rows, change sets and
+    /// audit trail.
     /// Returns `None` if the history does not reach that far back. O(catalog).
     pub fn at(&self, revision: Revision) -> Option<TenantCatalog> {
         let mut past = self.clone();
-        if revision == self.revision() {
-            return Some(past);
+        if !self.is_as_at(revision) {
+            let steps = past.history.split_off(self.history.position(revision)?);
+            steps.iter().rev().for_each(|step| past.undo(step));
+            derive(&mut past).ok()?;
         }
-        let steps = past.history.split_off(self.history.position(revision)?);
-        steps.iter().rev().for_each(|step| past.undo(step));
-        derive(&mut past).ok()?;
+        past.state.revision = revision;
         Some(past)
     }
 
@@ -68,7 +75,7 @@ impl TenantCatalog {
                 self.flow_versions.retain(|flow, _| *flow < FlowKey(next));
             }
         }
-        (self.state.revision, self.state.next_cap) = (step.before.revision, step.before.next_cap);
+        (self.state.content_revision, self.state.next_cap) = (step.before.content_revision, step.before.next_cap);
     }
 
     fn put_back(&mut self, value: &Replaced) {

@@ -8,6 +8,7 @@ use bincode::{Decode, Encode};
 
 use crate::catalog::Catalog;
 use crate::catalog::caps::CapDefinition;
+use crate::catalog::change_sets::ChangeSet;
 use crate::catalog::derived::derive;
 use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
 use crate::catalog::tables::history::{Before, Replaced};
@@ -37,6 +38,7 @@ enum Record {
     Version(FlowKey, Arc<FlowVersion>),
     /// A batch of rows of a reference schema, sorted by key.
     Rows(SchemaKey, Vec<ReferenceRow>),
+    ChangeSet(Arc<ChangeSet>),
     /// The number of audit entries ever written, and the hash of the last one.
     Trail(u64, [u8; 32]),
     /// A retained audit entry. Entries come oldest first.
@@ -104,6 +106,7 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> impl Iterator<Ite
         .chain(caps)
         .chain(versions)
         .chain(tenant.reference.iter().flat_map(|(schema, table)| rows_of(*schema, table)))
+        .chain(tenant.change_sets().cloned().map(Record::ChangeSet))
         .chain(once(Record::Trail(tenant.trail.count, tenant.trail.head)))
         .chain(tenant.trail.after(0).map(Record::TrailEntry))
         .chain(history)
@@ -179,6 +182,7 @@ impl Builder {
             Record::Caps(offer, caps) => drop(self.tenant()?.caps.insert(offer, caps)),
             Record::Version(flow, version) => self.tenant()?.flow_versions.entry(flow).or_default().push(version),
             Record::Rows(schema, rows) => self.pending()?.reference.entry(schema).or_default().extend(rows),
+            Record::ChangeSet(set) => drop(self.tenant()?.change_sets.insert_cow(set.id.clone(), set)),
             Record::Trail(count, head) => self.tenant()?.trail = Trail::resumed(count, head),
             Record::TrailEntry(entry) => self.tenant()?.trail.restore(entry),
             Record::Step(before) => self.tenant()?.history.begin(before),

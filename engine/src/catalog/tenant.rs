@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
+use immutable_chunkmap::map::Map;
 
 use crate::catalog::api_key::{ApiKey, ApiKeys};
 use crate::catalog::caps::CapDefinition;
+use crate::catalog::change_sets::ChangeSet;
 use crate::catalog::kinds::{AnyEntity, EntityKind, with_tables};
 use crate::catalog::outcomes::Outcomes;
 use crate::catalog::tables::by_key::ByKey;
@@ -86,6 +88,7 @@ macro_rules! tenant_catalog {
             pub(crate) index: Index,
             pub(crate) history: History,
             pub(crate) trail: Trail,
+            pub(crate) change_sets: Map<String, Arc<ChangeSet>, 32>,
         }
 
         impl TenantCatalog {$(
@@ -132,6 +135,8 @@ with_tables!(tenant_catalog);
 pub(crate) struct TenantState {
     pub(crate) created_at: Timestamp,
     pub(crate) revision: Revision,
+    /// The revision of the last change that did more than draft, approve or schedule a change set.
+    pub(crate) content_revision: Revision,
     pub(crate) next_cap: u32,
     pub(crate) settings: Settings,
     pub(crate) quotas: Quotas,

@@ -19,7 +19,7 @@ use crate::snapshot::Binding;
 use crate::time::Timestamp;
 
 /// An escrow with unlimited units, for retries: the first call has already taken the units that the answer needs.
-struct PrepaidEscrow;
+pub(crate) struct PrepaidEscrow;
 
 impl EscrowView for PrepaidEscrow {
     fn free(&self, cap: CapKey, _: Timestamp) -> Option<Free> {

@@ -10,7 +10,6 @@ use proffer_engine::fields::moment::Moment;
 use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::record;
 use proffer_engine::time::{SECOND_MS, Timestamp};
-use proffer_engine::value::Value;
 
 use crate::auth::access::{MONITOR, allows};
 use crate::auth::key::KeyText;
@@ -143,8 +142,7 @@ pub async fn create_for(ctx: &RequestContext, tenant: &TenantId, allowed: &[Role
 
 /// `POST /api/v1/api-keys/{id}/rotate`: issues a new secret, and sets an expiry time for the earlier secrets.
 pub async fn rotate(ctx: Arc<RequestContext>) -> HandlerResult {
-    let body = if ctx.body.is_empty() { Value::Map(Arc::default()) } else { ctx.json()? };
-    let body: Rotate = typed(&body)?;
+    let body: Rotate = ctx.options()?;
     if body.overlap_seconds > OVERLAP_SECONDS_MAX {
         return Err(Problem::invalid("/overlapSeconds", format!("must be at most {OVERLAP_SECONDS_MAX}")));
     }

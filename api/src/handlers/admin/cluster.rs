@@ -360,7 +360,7 @@ pub async fn undrain(ctx: Arc<RequestContext>) -> HandlerResult {
 /// `POST /cluster/nodes/{node}/remove`: permanently removes a node from the cluster.
 pub async fn remove(ctx: Arc<RequestContext>) -> HandlerResult {
     let node = node(&ctx)?;
-    let reduce_redundancy = !ctx.body.is_empty() && typed::<Remove>(&ctx.json()?)?.reduce_redundancy;
+    let Remove { reduce_redundancy } = ctx.options()?;
     operate(&ctx, Operation::Remove { node, reduce_redundancy }).await
 }
 
@@ -380,7 +380,7 @@ pub async fn transfer(ctx: Arc<RequestContext>) -> HandlerResult {
 pub async fn recover(ctx: Arc<RequestContext>) -> HandlerResult {
     let shard = ctx.param("shard").parse().map(ShardId);
     let shard = shard.map_err(|_| Problem::invalid("/path/shard", "must be a shard's number"))?;
-    let accept_loss = !ctx.body.is_empty() && typed::<Recover>(&ctx.json()?)?.accept_loss;
+    let Recover { accept_loss } = ctx.options()?;
     operation_response(ctx.handle().recover(shard, accept_loss, caller(&ctx), ctx.deadline).await?)
 }
 

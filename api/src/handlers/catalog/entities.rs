@@ -5,11 +5,11 @@ use std::sync::Arc;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::Response;
 use proffer_cluster::requests::Changed;
+use proffer_engine::catalog::change_sets::Subject;
 use proffer_engine::catalog::write::probes::CustomerReads;
 use proffer_engine::catalog::{Catalog, EntityKind, Filter, Op, TenantCatalog};
 use proffer_engine::keys::Revision;
 use proffer_engine::model::Status;
-use proffer_engine::profile::command::OptOut;
 use proffer_engine::value::Value;
 
 use crate::auth::access::{self, Content, READ, Route, Takes, WRITE, route, write};
@@ -139,22 +139,14 @@ async fn delete(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
 /// Deletes an entity; `?dryRun` only validates. Checks for customer history first, unless an admin forces the deletion.
 pub async fn delete_one(ctx: &RequestContext, kind: EntityKind, id: String) -> HandlerResult {
     let (force, dry_run, catalog) = (ctx.query.flag("force")?, ctx.query.flag("dryRun")?, &ctx.view.catalog);
-    let scope = match kind {
-        EntityKind::Offer => catalog.offers().key_of(&id).map(OptOut::Offer),
-        EntityKind::Category => catalog.categories().key_of(&id).map(OptOut::Category),
-        EntityKind::Channel => catalog.channels().key_of(&id).map(OptOut::Channel),
-        _ => None,
-    };
-    let is_forced_by_admin = force && ctx.actor().admin;
-    let has_history = match scope.filter(|_| !is_forced_by_admin) {
-        // Anybody who may delete an offer may force that past its outcomes, but not past its opt-outs.
-        Some(scope) => ctx.handle().has_history(ctx.tenant(), scope, !force, ctx.deadline).await?,
-        None => false,
-    };
+    // Anybody who may delete an offer may force that past its outcomes, but only an admin past its opt-outs.
+    let (subject, is_forced_by_admin) = (Subject::Entity(kind, id.clone()), force && ctx.actor().admin);
+    let has_history =
+        !is_forced_by_admin && ctx.handle().has_history_of(&ctx.view, &subject, force, ctx.deadline).await?;
     let op = Op::Delete { kind, id, force, has_history };
     if dry_run {
         let mut copy = Catalog::of_tenant(ctx.tenant().clone(), TenantCatalog::clone(catalog));
-        copy.apply(Revision(ctx.view.revision.0 + 1), &ctx.trial_command(op))?;
+        copy.rehearse(Revision(ctx.view.revision.0 + 1), &ctx.command(op))?;
         return Ok(at_revision(no_content(), ctx.view.revision));
     }
     let command = ctx.command(op);
@@ -210,7 +202,12 @@ pub async fn change(ctx: &RequestContext, kind: EntityKind, status: StatusCode, 
 
 /// Builds the response to a committed change. The body has only `id` and `revision` if the entity was since deleted, or
 /// if this node has not applied the change yet.
-fn describe_changed(changed: &Changed, in_force: Revision, entity: Option<Value>, status: StatusCode) -> Response {
+pub(super) fn describe_changed(
+    changed: &Changed,
+    in_force: Revision,
+    entity: Option<Value>,
+    status: StatusCode,
+) -> Response {
     let mut entity = entity.filter(|_| in_force >= changed.revision).unwrap_or_else(|| {
         let revision = Value::Number(changed.revision.0 as f64);
         Value::map([("id", Value::text(&changed.id)), ("revision", revision)])
@@ -278,6 +275,7 @@ mod tests {
             also: Vec::new(),
             new_caps: Vec::new(),
             effect: Vec::new(),
+            excludes: false,
         };
         Changed { revision: Revision(7), id: "chn_1".to_owned(), change, over_by: 0 }
     }

@@ -1,6 +1,7 @@
 //! Reads and writes of the catalog: entities, flows, rows, settings and imports.
 
 mod activation;
+pub(crate) mod change_sets;
 mod entities;
 mod flow_diff;
 mod flows;

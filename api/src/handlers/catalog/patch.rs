@@ -22,7 +22,7 @@ pub(super) fn patch_of(tenant: &TenantCatalog, kind: EntityKind, id: &str, line:
     let value_of = |name: &str, sent: &Value| {
         let stored = stored.as_ref().and_then(|stored| stored.as_map()?.get(name));
         match (stored, kind.merged_members().contains(&name), replace) {
-            (Some(stored), true, true) => replacing(stored, sent),
+            (Some(stored), true, true) => stored.patch_to(sent),
             (Some(stored), false, false) => stored.merge_patch(sent),
             _ => sent.clone(),
         }
@@ -33,12 +33,4 @@ pub(super) fn patch_of(tenant: &TenantCatalog, kind: EntityKind, id: &str, line:
 /// Adds `updatedAt` to a patch, which marks it as a copy of an entity. Writing a copy never undoes a revocation.
 pub(super) fn as_copy(line: &Value) -> Value {
     line.merge_patch(&Value::map([("updatedAt", Value::Bool(true))]))
-}
-
-/// Returns the merge patch that turns `stored` into `sent`: it has a null for each member that `sent` lacks.
-fn replacing(stored: &Value, sent: &Value) -> Value {
-    let (Some(stored), Some(members)) = (stored.as_map(), sent.as_map()) else { return sent.clone() };
-    let reset =
-        stored.iter().map(|(name, old)| (name, members.get(name).map_or(Value::Null, |new| replacing(old, new))));
-    Value::map(members.iter().map(|(name, new)| (name, new.clone())).chain(reset))
 }

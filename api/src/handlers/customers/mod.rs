@@ -1,6 +1,7 @@
 //! Profiles of customers, their opt-outs, merges and exports.
 
 pub(crate) mod attributes;
+mod audience;
 mod export;
 pub(super) mod preferences;
 pub(crate) mod profiles;
@@ -9,7 +10,7 @@ mod tokens;
 use proffer_engine::catalog::EntityKind;
 use proffer_engine::fields::record::Field;
 
-use crate::auth::access::{CHANNEL, CUSTOMERS, Route, TENANT, Takes, bulk, customer, route};
+use crate::auth::access::{ALL_CUSTOMERS, CHANNEL, CUSTOMERS, Route, TENANT, Takes, bulk, customer, route};
 use crate::auth::tags;
 use crate::gate::Routes;
 use crate::wire::profile::{
@@ -86,6 +87,14 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                 .query(&["cursor"])
                 .response::<attributes::Attributes>(),
             attributes::list,
+        )
+        .on(
+            bulk("POST", "/api/v1/audience-count", ALL_CUSTOMERS)
+                .summary("Count an audience")
+                .description("Reads every profile, and returns the exact number of customers who pass a list of rules.")
+                .request(Takes::Whole(audience::AudienceQuery::shape))
+                .response::<audience::AudienceSize<'_>>(),
+            audience::count,
         )
         .on(
             customer("DELETE", "/api/v1/profiles/{customerId}", CHANNEL)

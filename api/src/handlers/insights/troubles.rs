@@ -29,6 +29,16 @@ pub(super) struct Troubles<'a> {
     total: usize,
     /// Nodes that did not answer. Unless this list is empty, no offer is reported as never proposed.
     unreachable_nodes: Vec<NodeName>,
+    /// The change sets whose scheduled publication was refused.
+    suspended_change_sets: Vec<SuspendedChangeSet<'a>>,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+struct SuspendedChangeSet<'a> {
+    id: &'a str,
+    name: &'a str,
+    /// The reason why the publication was refused.
+    problem: &'a str,
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -81,7 +91,16 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         Trouble { kind, offer_id: &offer.id, offer_name: &offer.body.name, budget, reason }
     });
     let unreachable_nodes = gathered.unreachable.iter().copied().map(NodeName).collect();
-    Ok(json_ok(&Troubles { items: items.collect(), total, unreachable_nodes }))
+    let suspended =
+        ctx.view.catalog.change_sets().filter_map(|set| {
+            Some(SuspendedChangeSet { id: &set.id, name: &set.name, problem: set.suspension.as_ref()? })
+        });
+    Ok(json_ok(&Troubles {
+        items: items.collect(),
+        total,
+        unreachable_nodes,
+        suspended_change_sets: suspended.collect(),
+    }))
 }
 
 /// Returns the delivery problems of an active offer. An offer under an emergency exclusion has only `Stopped`.

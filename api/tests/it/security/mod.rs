@@ -13,11 +13,11 @@ use crate::node::Reply;
 use crate::real_cases::Shop;
 
 impl Shop {
-    async fn attempt(&self, key: &str, method: &str, path: &str, body: Value) -> Reply {
+    pub async fn attempt(&self, key: &str, method: &str, path: &str, body: Value) -> Reply {
         self.node.call_with(key, method, &format!("/api/v1/{path}"), &body.to_string()).await
     }
 
-    async fn operate(&self, method: &str, path: &str, body: Value) -> Value {
+    pub async fn operate(&self, method: &str, path: &str, body: Value) -> Value {
         let reply = self.node.call_as(Role::Operator, method, &format!("/cluster/{path}"), &body.to_string()).await;
         assert!(reply.status.is_success(), "{path}: {}", reply.json());
         reply.json()
@@ -28,7 +28,7 @@ impl Shop {
     }
 
     /// Makes a second tenant with the offer `A`, and returns its admin's key.
-    async fn neighbor(&self) -> String {
+    pub async fn neighbor(&self) -> String {
         self.operate("POST", "tenants", json!({"tenant": "other"})).await;
         let made = self.operate("POST", "tenants/other/api-keys", json!({"name": "k", "roles": ["admin"]})).await;
         let key = made["key"].as_str().unwrap().to_owned();

@@ -98,7 +98,8 @@ impl MetaLeader {
             }
         }
         self.urgent.extend(urgent);
-        self.open.extend(std::mem::take(&mut self.behind));
+        // They go first in the next entry, or a long import would keep a change set waiting until its end.
+        self.behind.drain(..).rev().for_each(|job| self.open.push_front(job));
     }
 
     pub(super) fn has_unproposed(&self) -> bool {

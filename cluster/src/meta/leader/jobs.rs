@@ -110,7 +110,7 @@ impl MetaLeader {
                 }
                 Ok(Ok(changed)) => {
                     let catalog::Command { tenant, op, .. } = &command;
-                    job.duties.fence |= is_exclusion(&command);
+                    job.duties.fence |= is_exclusion(&command) || changed.excludes;
                     // A revocation holds without a compile, and must not wait for the culprit's.
                     if !matches!(op, Op::RevokeApiKey { .. } | Op::RevokeAdminKeys) {
                         job.duties.tenants.insert(tenant.clone());
@@ -134,10 +134,16 @@ impl MetaLeader {
             return Vec::new();
         };
         let mut offers = touched_offers(catalog, effect);
-        if offers.is_empty() && matches!(op, Op::UpdateSettings { .. }) {
+        let may_write_settings = match op {
+            Op::ChangeSet { .. } => effect.contains(&Touched::Shared),
+            _ => matches!(op, Op::UpdateSettings { .. }),
+        };
+        if may_write_settings {
             // Another time zone moves the hours of paced offers.
             let is_paced = |offer: &OfferKey| catalog.caps(*offer).iter().any(|cap| cap.pacing != Pacing::Asap);
             offers.extend(catalog.offers().iter().map(|offer| offer.key).filter(is_paced));
+            offers.sort_unstable();
+            offers.dedup();
         }
         if offers.is_empty() {
             return Vec::new();

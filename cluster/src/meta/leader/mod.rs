@@ -308,7 +308,8 @@ impl MetaLeader {
                 let tenant = &edit.tenant;
                 self.charge(edit, begun);
                 self.spending.remove(tenant);
-                let exclusion = exclusion_patch(edit).map(|_| self.state.revision());
+                let exclusion =
+                    (exclusion_patch(edit).is_some() || change.changed.excludes).then(|| self.state.revision());
                 self.compiler.note(tenant, &change.changed.effect, exclusion);
                 let Some(number) = self.state.number(tenant) else { return };
                 let Some(catalog) = self.state.catalog().tenant(tenant) else { return };

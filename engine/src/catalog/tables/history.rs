@@ -39,6 +39,8 @@ pub(crate) struct Step {
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Before {
     pub(crate) revision: Revision,
+    /// The first revision with the same content. Drafting a change set makes a revision without a step.
+    pub(crate) content_revision: Revision,
     pub(crate) next_cap: u32,
     /// The next key of each entity kind, in the order of `EntityKind::ALL`.
     pub(crate) next: Vec<u32>,
@@ -109,7 +111,8 @@ impl History {
 
     /// Returns the position of the step that leads back to `revision`. O(log steps).
     pub(crate) fn position(&self, revision: Revision) -> Option<usize> {
-        self.steps.binary_search_by_key(&revision, |step| step.before.revision).ok()
+        let position = self.steps.partition_point(|step| step.before.revision < revision);
+        (self.steps.get(position)?.before.content_revision <= revision).then_some(position)
     }
 
     /// Removes the steps from `position` on, and returns them, oldest first.

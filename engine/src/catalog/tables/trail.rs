@@ -24,7 +24,7 @@ choice! {
         Update => "update",
         /// The subject was deleted.
         Delete => "delete",
-        /// A flow's draft became its next version.
+        /// A flow's draft became its next version, or a change set was published.
         Publish => "publish",
         /// An earlier version of a flow became its newest.
         Rollback => "rollback",
@@ -48,7 +48,8 @@ pub struct TrailEntry {
     pub key: Option<String>,
     /// The action performed.
     pub action: Action,
-    /// The kind of subject: the path segment of an entity kind, `rows`, `settings`, `quotas`, `api-keys` or `tenants`.
+    /// The kind of subject: the path segment of an entity kind, `rows`, `settings`, `quotas`, `api-keys`, `change-sets`
+    /// or `tenants`.
     pub kind: String,
     /// The subject's id.
     pub id: String,

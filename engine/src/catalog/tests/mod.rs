@@ -1,6 +1,7 @@
 //! A small catalog to write to, and what must hold of every write.
 
 mod api_keys;
+mod change_sets;
 mod compile_cost;
 mod deletion;
 mod format;

@@ -1,11 +1,12 @@
 //! Applies commands to the catalog, and creates and updates entities.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::catalog::Catalog;
 use crate::catalog::caps::CapDefinition;
-use crate::catalog::command::{Command, Op, Stamp};
+use crate::catalog::command::{Actor, Command, Op, Stamp};
 use crate::catalog::derived::put;
 use crate::catalog::entity::{Authored, Context, Findings, NewCategory};
 use crate::catalog::kinds::{EntityKind, for_kind};
@@ -18,7 +19,7 @@ use crate::catalog::write::{audit, delete, mandatory, publish, reference, tenanc
 use crate::codec::decoded_size;
 use crate::fields::fault::{Fault, Faults};
 use crate::fields::record::Field;
-use crate::keys::Revision;
+use crate::keys::{Revision, TenantId};
 use crate::model::Entity;
 use crate::model::category::Category;
 use crate::model::rest::{Rest, place_of};
@@ -30,13 +31,37 @@ impl Catalog {
     /// # Errors
     /// Returns a [`Refusal`] with every fault found if the command is rejected. The catalog is then unchanged.
     pub fn apply(&mut self, revision: Revision, command: &Command) -> Result<Changed, Refusal> {
-        let Command { tenant: tenant_id, actor, at, op } = command;
-        if let Some((home, id)) = &actor.key
-            && self.tenants.get(home).is_none_or(|tenant| tenant.api_key(id).is_none())
-        {
-            return Err(Refusal::Forbidden(format!("the API key {id} was revoked")));
+        let Command { tenant, actor, at, op } = command;
+        self.check_key(actor)?;
+        let op = self.tenants.get(tenant).map_or(Ok(Cow::Borrowed(op)), |tenant| tenant.admit(op))?;
+        self.write(tenant, &op, &Stamp { actor, at: *at, revision })
+    }
+
+    /// Like [`Catalog::apply`], for a dry run on a copy. It needs no approval, and the actor's key may be newer than the copy.
+    ///
+    /// # Errors
+    /// As [`Catalog::apply`].
+    pub fn rehearse(
+        &mut self,
+        revision: Revision,
+        Command { tenant, actor, at, op }: &Command,
+    ) -> Result<Changed, Refusal> {
+        self.write(tenant, op, &Stamp { actor, at: *at, revision })
+    }
+
+    /// Refuses an actor whose API key was revoked.
+    pub(crate) fn check_key(&self, actor: &Actor) -> Result<(), Refusal> {
+        match &actor.key {
+            Some((home, id)) if self.tenants.get(home).is_none_or(|tenant| tenant.api_key(id).is_none()) => {
+                Err(Refusal::Forbidden(format!("the API key {id} was revoked")))
+            }
+            Some(_) | None => Ok(()),
         }
-        let stamp = Stamp { actor, at: *at, revision };
+    }
+
+    /// Applies an operation that needs no further approval.
+    pub(crate) fn write(&mut self, tenant_id: &TenantId, op: &Op, stamp: &Stamp<'_>) -> Result<Changed, Refusal> {
+        let Stamp { actor, at, revision } = *stamp;
         let known = self.tenants.get(tenant_id).filter(|tenant| tenant.revision() != revision);
         let before = known.map(TenantCatalog::counters);
         let seen = self.tenants.get(tenant_id).map_or(Value::Null, |tenant| audit::current_value(tenant, op));
@@ -44,47 +69,48 @@ impl Catalog {
             self.tenant_mut(tenant_id)?.check_room()?;
         }
         if let Some(tenant) = self.tenants.get(tenant_id) {
-            mandatory::check_inputs(tenant, &stamp, op)?;
+            mandatory::check_inputs(tenant, stamp, op)?;
         }
         if actor.admin {
             site::check_names_are_free(self, tenant_id, op)?;
         }
         if matches!(op, Op::CreateTenant) {
-            self.create_tenant(tenant_id, &stamp)?;
+            self.create_tenant(tenant_id, stamp)?;
         }
         let tenant = self.tenant_mut(tenant_id)?;
         let changed = match op {
             Op::CreateTenant => Changed::plain(&tenant_id.0, vec![Touched::Everything]),
-            Op::CreateApiKey(new) => tenant.state.api_keys.create(new, *at)?,
+            Op::CreateApiKey(new) => tenant.state.api_keys.create(new, at)?,
             Op::RotateApiKey { id, mac, expires_at, earlier_until } => {
-                tenant.state.api_keys.rotate(id, *mac, *expires_at, *earlier_until, *at)?
+                tenant.state.api_keys.rotate(id, *mac, *expires_at, *earlier_until, at)?
             }
-            Op::RevokeApiKey { id } => tenant.state.api_keys.revoke(id, *at)?,
+            Op::RevokeApiKey { id } => tenant.state.api_keys.revoke(id, at)?,
             Op::RevokeAdminKeys => tenant.state.api_keys.revoke_admins()?,
-            Op::Create { kind, id, body } => for_kind!(*kind, Body => create::<Body>(tenant, id, body, &stamp))?,
+            Op::Create { kind, id, body } => for_kind!(*kind, Body => create::<Body>(tenant, id, body, stamp))?,
             Op::Update { kind, id, patch, expected } => {
-                for_kind!(*kind, Body => update::<Body>(tenant, id, patch, *expected, &stamp))?
+                for_kind!(*kind, Body => update::<Body>(tenant, id, patch, *expected, stamp))?
             }
             Op::Delete { kind, id, force, has_history } => {
                 let wish = delete::Wish { force: *force, has_history: *has_history };
-                for_kind!(*kind, Body => delete::delete::<Body>(tenant, id, wish, &stamp))?
+                for_kind!(*kind, Body => delete::delete::<Body>(tenant, id, wish, stamp))?
             }
-            Op::PublishFlow { id } => publish::publish(tenant, id, &stamp)?,
-            Op::RollbackFlow { id, version } => publish::roll_back(tenant, id, *version, &stamp)?,
-            Op::UpdateSettings { patch, expected } => tenancy::update_settings(tenant, patch, *expected, &stamp)?,
+            Op::PublishFlow { id } => publish::publish(tenant, id, stamp)?,
+            Op::RollbackFlow { id, version } => publish::roll_back(tenant, id, *version, stamp)?,
+            Op::UpdateSettings { patch, expected } => tenancy::update_settings(tenant, patch, *expected, stamp)?,
             Op::UpdateQuotas { patch } => tenant.update_quotas(patch)?,
             Op::PutRows { schema, columns, rows } => reference::put_rows(tenant, schema, columns, rows)?,
             Op::DeleteRows { schema, name } => reference::delete_rows(tenant, schema, name.as_deref())?,
+            Op::ChangeSet { id, action } => return self.act_on_change_set(tenant_id, (op, id, action), stamp),
         };
-        tenant.state.revision = revision;
+        (tenant.state.revision, tenant.state.content_revision) = (revision, revision);
         tenant.history.close(before);
-        tenant.note(op, seen, &changed, &stamp);
+        tenant.note(op, seen, &changed, stamp);
         Ok(changed)
     }
 }
 
 /// Read-only members that responses add to an entity. Writes ignore them.
-const READ_ONLY: [&str; 7] = ["id", "createdAt", "updatedAt", "revision", "warnings", "newCaps", "overBy"];
+pub(crate) const READ_ONLY: [&str; 7] = ["id", "createdAt", "updatedAt", "revision", "warnings", "newCaps", "overBy"];
 
 /// Returns the members of a write, without the read-only ones.
 fn writable<T: Authored>(body: &Value) -> Result<Members, Refusal> {
@@ -267,7 +293,7 @@ fn store<T: Authored>(
     }
     let id = row.id.clone();
     put(tenant, row, before, &mut effect);
-    Changed { id, kind: Some(T::KIND), also, new_caps: Vec::new(), effect: Touched::normalize(effect) }
+    Changed { kind: Some(T::KIND), also, ..Changed::plain(&id, Touched::normalize(effect)) }
 }
 
 fn make_category(tenant: &mut TenantCatalog, new: NewCategory, stamp: &Stamp<'_>, effect: &mut Vec<Touched>) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::calendar::iso;
 use crate::catalog::api_key::ApiKey;
+use crate::catalog::change_sets::SetAction;
 use crate::catalog::command::{Op, Stamp};
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::refusal::Changed;
@@ -18,7 +19,7 @@ use crate::value::{Members, Value};
 /// Returns the current value of the entity, key or settings that a command will change, for the audit entry.
 pub(crate) fn current_value(tenant: &TenantCatalog, op: &Op) -> Value {
     match op {
-        Op::Create { .. } | Op::CreateTenant | Op::CreateApiKey(_) => Value::Null,
+        Op::Create { .. } | Op::CreateTenant | Op::CreateApiKey(_) | Op::ChangeSet { .. } => Value::Null,
         Op::Update { id, .. } | Op::Delete { id, .. } | Op::RotateApiKey { id, .. } | Op::RevokeApiKey { id } => {
             audited(tenant, op, id)
         }
@@ -46,6 +47,7 @@ fn audited(tenant: &TenantCatalog, op: &Op, id: &str) -> Value {
             Some(Value::map([("rows", Value::Number(rows as f64))]))
         }
         Op::UpdateQuotas { .. } => Some(tenant.quotas().write()),
+        Op::ChangeSet { .. } => tenant.change_set(id).map(|set| set.audited()),
         Op::CreateTenant => None,
     };
     found.unwrap_or_default()
@@ -86,6 +88,11 @@ impl TenantCatalog {
             Op::CreateApiKey(_) => (Action::Create, "api-keys"),
             Op::RotateApiKey { .. } => (Action::Rotate, "api-keys"),
             Op::RevokeApiKey { .. } | Op::RevokeAdminKeys => (Action::Delete, "api-keys"),
+            Op::ChangeSet { action: SetAction::Discard, .. } => (Action::Delete, "change-sets"),
+            Op::ChangeSet { .. } => {
+                let is_published = self.change_set(&changed.id).is_some_and(|set| set.publication.is_some());
+                (if is_published { Action::Publish } else { Action::Update }, "change-sets")
+            }
         };
         let after = audited(self, op, &changed.id);
         let (before, after) = differing(before, after);
@@ -108,7 +115,7 @@ impl TenantCatalog {
 }
 
 /// Returns `before` and `after` without the members that are equal in both.
-fn differing(before: Value, after: Value) -> (Value, Value) {
+pub(crate) fn differing(before: Value, after: Value) -> (Value, Value) {
     let (Value::Map(old), Value::Map(new)) = (&before, &after) else { return (before, after) };
     let without = |these: &Members, others: &Members| {
         let differ = |(name, value): &(&Arc<str>, &Value)| others.get(*name) != Some(value);

@@ -177,7 +177,7 @@ fn check_target<T: Authored>(
     findings.forbidden.map_or(Ok(findings.conflicts), |reason| Err(Refusal::Forbidden(reason)))
 }
 
-fn id_of(tenant: &TenantCatalog, thing: EntityRef) -> String {
+pub(crate) fn id_of(tenant: &TenantCatalog, thing: EntityRef) -> String {
     for_kind!(thing.kind, Body => {
         Body::table(tenant).get(thing.key()).map(|row| row.id.clone()).unwrap_or_default()
     })

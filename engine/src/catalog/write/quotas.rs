@@ -31,6 +31,11 @@ impl TenantCatalog {
         let fixed = |table, used: usize, limit: usize| TableUse { table, used: used as u64, limit: limit as u64 };
         let mut all = vec![
             TableUse { table: "catalogBytes", used: self.bytes(), limit: self.quotas().catalog_bytes },
+            TableUse {
+                table: "changeSetBytes",
+                used: self.change_set_bytes(|_| true),
+                limit: self.quotas().change_set_bytes,
+            },
             TableUse { table: "flowBytes", used: self.index.flows.bytes, limit: self.quotas().flow_bytes },
             TableUse { table: "compiledCells", used: self.compiled_cells(), limit: self.quotas().compiled_cells },
             TableUse { table: "tags", used: self.index.tags.len() as u64, limit: self.quotas().tags },

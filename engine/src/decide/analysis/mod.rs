@@ -1,5 +1,6 @@
 //! Analyses that run the decision pipeline without serving a customer.
 
+pub mod audience;
 pub mod certificate;
 pub mod forecast;
 pub(super) mod situation;

@@ -61,6 +61,8 @@ record! {
         pub trace_percent: TracePercent => "tracePercent" = TracePercent(0.0),
         /// Up to 32 values that the decision log records with each decision, such as `customer.tier` or `context.page`.
         pub logged_attributes: Vec<String> => "loggedAttributes" = Vec::new(),
+        /// If true, the catalog changes only through approved change sets. Emergency exclusions and revocations never wait.
+        pub require_approval: bool => "requireApproval" = false,
     }
 }
 

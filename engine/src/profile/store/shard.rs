@@ -331,12 +331,23 @@ impl ShardState {
         let is_meant = |entry: &&Entry| {
             let is_in =
                 segment.as_ref().is_none_or(|spellings| spellings.iter().any(|of| entry.profile.segments.contains(of)));
-            let is_wanted = entry.profile.visitor.is_none() || include_visitors && entry.profile.has_data();
-            is_in && is_wanted && entry.profile.check_active(self.log_time).is_ok()
+            is_in && self.is_listed(&entry.profile, include_visitors)
         };
         read_page(self.used_slots(), enough, |slot| {
             self.entries_in(tenant, slot).filter(is_meant).map(|entry| CustomerId::new(&entry.customer))
         })
+    }
+
+    /// Returns the profiles of the customers that [`ShardState::customers_of`] lists, in any order.
+    pub(crate) fn listed_profiles(&self, tenant: &TenantId, include_visitors: bool) -> impl Iterator<Item = &Profile> {
+        let number = self.numbers.get(tenant).copied();
+        let own = self.unsorted().filter(move |entry| Some(entry.tenant) == number).map(|entry| &entry.profile);
+        own.filter(move |profile| self.is_listed(profile, include_visitors))
+    }
+
+    fn is_listed(&self, profile: &Profile, include_visitors: bool) -> bool {
+        (profile.visitor.is_none() || include_visitors && profile.has_data())
+            && profile.check_active(self.log_time).is_ok()
     }
 
     pub(crate) fn number_of(&mut self, tenant: &TenantId) -> u32 {

@@ -483,7 +483,7 @@ impl<'a> DryRun<'a> {
             }
         };
         let command = self.ctx.command(op.clone());
-        let applied = self.catalog.apply(self.revision, &self.ctx.trial_command(op));
+        let applied = self.catalog.rehearse(self.revision, &self.ctx.command(op));
         let changed = applied.map_err(|refusal| Problem::from(refusal).into_faults())?;
         tried.all_warnings.extend(self.tenant().warnings(kind, &changed.id, &as_copy(&line.value), self.ctx.now()));
         tried.reads.add(self.tenant(), kind, &changed.id, &line.value);

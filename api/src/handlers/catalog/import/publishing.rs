@@ -76,7 +76,7 @@ impl DryRun<'_> {
             ops.push(Op::Update { kind: EntityKind::Flow, id: id.to_owned(), patch, expected: None });
         }
         for op in &ops {
-            self.catalog.apply(self.revision, &self.ctx.trial_command(op.clone()))?;
+            self.catalog.rehearse(self.revision, &self.ctx.command(op.clone()))?;
         }
         Ok(ops.into_iter().map(|op| self.ctx.command(op)).collect())
     }

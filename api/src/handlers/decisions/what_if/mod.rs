@@ -7,18 +7,19 @@ mod variant;
 
 use std::sync::Arc;
 
-use proffer_engine::catalog::{EntityKind, Op, TenantCatalog};
+use proffer_engine::catalog::change_sets::Change;
+use proffer_engine::catalog::{Op, TenantCatalog};
 use proffer_engine::decide::analysis::what_if::Comparison;
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::fields::fault::Faults;
+use proffer_engine::limits::CHANGES_MAX;
 use proffer_engine::record;
-use proffer_engine::value::Value;
 
 use self::sample::Sample;
 use self::variant::Variant;
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::pausing::offloaded;
-use crate::limits::{WHAT_IF_CHANGES_MAX, WHAT_IF_PROFILES_MAX, WHAT_IF_TRACES_MAX};
+use crate::limits::{WHAT_IF_PROFILES_MAX, WHAT_IF_TRACES_MAX};
 use crate::problem::Problem;
 use crate::response::json_ok;
 use crate::tokens::traces;
@@ -38,22 +39,6 @@ record! {
         pub changes: Vec<Change> => "changes" = Vec::new(),
         /// Key of the flow that decides under the changes. It overrides the flow of the original requests.
         pub decision_flow_key: Option<Name> => "decisionFlowKey" = None,
-    }
-}
-
-record! {
-    /// A catalog change to simulate. It is not stored.
-    pub struct Change {
-        /// The entity's kind as it appears in paths, such as `offers`.
-        pub kind: String => "kind",
-        /// Id of the entity. Omit it for a new entity.
-        pub id: Option<String> => "id" = None,
-        /// The members to change, or the whole body of a new entity.
-        pub set: Value => "set" = Value::Null,
-        /// Simulates a forced deletion of the entity.
-        pub delete: bool => "delete" = false,
-        /// Flows only: simulates publishing the flow's draft.
-        pub publish: bool => "publish" = false,
     }
 }
 
@@ -107,45 +92,16 @@ async fn read_traces(ctx: &RequestContext, texts: &[String]) -> Result<Vec<Trace
 fn read_changes(catalog: &TenantCatalog, changes: &[Change]) -> Result<Vec<Op>, Problem> {
     let mut faults = Faults::new();
     let mut ops = Vec::new();
-    if changes.len() > WHAT_IF_CHANGES_MAX {
-        return Err(Problem::invalid("/changes", format!("must have at most {WHAT_IF_CHANGES_MAX} items")));
+    if changes.len() > CHANGES_MAX {
+        return Err(Problem::invalid("/changes", format!("must have at most {CHANGES_MAX} items")));
     }
     faults.within("changes", |faults| {
         for (index, change) in changes.iter().enumerate() {
-            faults.within(&index.to_string(), |faults| read_change(catalog, index, change, &mut ops, faults));
+            let mut change = Change { force: change.delete, ..change.clone() };
+            change.name_new_entity(|_| format!("what-if-{index}"));
+            let subject = faults.within(&index.to_string(), |faults| change.subject(catalog, faults));
+            ops.extend(subject.iter().flat_map(|subject| change.ops(subject, false)));
         }
     });
     Problem::check(faults).map(|()| ops)
-}
-
-fn read_change(catalog: &TenantCatalog, index: usize, change: &Change, ops: &mut Vec<Op>, faults: &mut Faults) {
-    let Some(kind) = EntityKind::parse(&change.kind) else {
-        faults.add_at("kind", "is no kind of entity");
-        return;
-    };
-    let is_set = !change.set.is_null();
-    let id = change.id.as_ref().map(|named| catalog.find(kind, named).unwrap_or_else(|| named.clone()));
-    match (&id, change.delete) {
-        (None, _) if !is_set || change.delete => faults.add_at("id", "is required, or set for a new one"),
-        (Some(_), false) if !is_set && !change.publish => faults.add_at("set", "is required, or delete, or publish"),
-        (Some(_), true) if is_set || change.publish => faults.add_at("delete", "leaves nothing to change"),
-        (Some(id), true) => ops.push(Op::Delete { kind, id: id.clone(), force: true, has_history: false }),
-        (id, false | true) => {
-            let new = format!("what-if-{index}");
-            let body = || change.set.clone();
-            match id {
-                Some(id) if is_set => {
-                    ops.push(Op::Update { kind, id: id.clone(), patch: body(), expected: None });
-                }
-                Some(_) => {}
-                None => ops.push(Op::Create { kind, id: new.clone(), body: body() }),
-            }
-            if change.publish {
-                ops.push(Op::PublishFlow { id: id.clone().unwrap_or(new) });
-            }
-        }
-    }
-    if change.publish && kind != EntityKind::Flow {
-        faults.add_at("publish", "is for decision flows");
-    }
 }

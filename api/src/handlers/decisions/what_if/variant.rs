@@ -33,7 +33,7 @@ impl Variant {
         let mut variant = Catalog::of_tenant(ctx.tenant().clone(), TenantCatalog::clone(&view.catalog));
         let revision = Revision(view.revision.0 + 1);
         for op in ops {
-            variant.apply(revision, &ctx.trial_command(op))?;
+            variant.rehearse(revision, &ctx.command(op))?;
         }
         let changed = variant.tenant(ctx.tenant()).ok_or(Problem::Internal)?.clone();
         let flow = flow.map(|key| find_flow(&changed, key)).transpose()?;

@@ -15,6 +15,7 @@ use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
 use proffer_engine::catalog::write::probes::Probe;
 use proffer_engine::catalog::{Actor, Changed as Effect, Command, Op, Refusal};
 use proffer_engine::codec::{decode, encode};
+use proffer_engine::decide::analysis::audience::{AudienceCount, AudienceRule};
 use proffer_engine::decide::explain::comparisons::{Comparison, Test};
 use proffer_engine::decide::request::Request;
 use proffer_engine::expr::{Name, Namespace};
@@ -23,6 +24,7 @@ use proffer_engine::keys::{
     TenantId,
 };
 use proffer_engine::level::Level;
+use proffer_engine::model::rule::RuleType;
 use proffer_engine::model::settings::quotas::ShardTable;
 use proffer_engine::profile::apply::erasures::Erasure;
 use proffer_engine::profile::command::decision::{Decision, FlowChoice, RemovalReason};
@@ -197,6 +199,13 @@ pub(crate) fn messages() -> Vec<Message> {
         scan(Scan::Attributes { tenant: tenant(), after: "age".to_owned() }),
         scan(Scan::Erasures { since: Timestamp(1) }),
         scan(Scan::OptOuts { tenant: tenant() }),
+        scan(Scan::Audience {
+            tenant: tenant(),
+            revision: Revision(7),
+            rules: vec![AudienceRule { rule_type: RuleType::Expression, config: Value::Null }],
+            include_visitors: true,
+            now: Timestamp(1),
+        }),
         scan(Scan::Survey { tenant: tenant(), probes: vec![Probe::Segment("s".to_owned())], steps: 9 }),
         shard(ShardRequest::State),
         shard(ShardRequest::Handover(7)),
@@ -323,6 +332,7 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
                 ShardAnswer::Arriving(_) => "arriving",
                 ShardAnswer::LogHead(_) => "log head",
                 ShardAnswer::Report(_) => "report",
+                ShardAnswer::Audience(_) => "audience",
             },
         },
         Err(error) => match error {
@@ -362,7 +372,14 @@ pub(crate) fn answers() -> Vec<Result<Answer, Error>> {
         spent: 4,
         as_of: Timestamp(8),
     };
-    let effect = Effect { id: "i".to_owned(), kind: None, also: Vec::new(), new_caps: Vec::new(), effect: Vec::new() };
+    let effect = Effect {
+        id: "i".to_owned(),
+        kind: None,
+        also: Vec::new(),
+        new_caps: Vec::new(),
+        effect: Vec::new(),
+        excludes: false,
+    };
     let changed = Changed { revision: Revision(7), id: "i".to_owned(), change: effect, over_by: 1 };
     let row = LedgerRow {
         account: ACCOUNT,
@@ -413,6 +430,7 @@ pub(crate) fn answers() -> Vec<Result<Answer, Error>> {
         of_shard(ShardAnswer::Applied(3)),
         of_shard(ShardAnswer::Held(vec![held])),
         of_shard(ShardAnswer::Seen(true)),
+        of_shard(ShardAnswer::Audience(Some(AudienceCount { total: 3, passing: vec![2], missing: vec![1] }))),
         of_shard(ShardAnswer::Customers(vec![CustomerId::new("c")], Some(Slot(8)))),
         of_shard(ShardAnswer::Experiment(phases())),
         of_shard(ShardAnswer::Attributes([("age".to_owned(), [(AttributeType::Number, 2)].into())].into())),

@@ -1,0 +1,448 @@
+//! `/change-sets`: drafts, approves, publishes and reverts lists of changes (docs/reference/change-sets.md).
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use proffer_cluster::TenantView;
+use proffer_engine::calendar::iso;
+use proffer_engine::catalog::Op;
+use proffer_engine::catalog::change_sets::{
+    Change, ChangeSet, ChangeSetStatus, SetAction, Signature, Subject, When, Write,
+};
+use proffer_engine::catalog::write::probes::CustomerReads;
+use proffer_engine::fields::moment::Moment;
+use proffer_engine::fields::record::{Field, Record};
+use proffer_engine::record;
+use proffer_engine::time::Timestamp;
+use proffer_engine::value::Value;
+
+use crate::auth::access::{APPROVE, Content, DRAFT, READ, Route, Takes, WRITE, allows, route, write};
+use crate::auth::tags;
+use crate::context::request::{HandlerResult, RequestContext, typed};
+use crate::gate::Routes;
+use crate::handlers::catalog::entities::{describe_changed, entity_response, if_match, new_id};
+use crate::handlers::pages::limit;
+use crate::handlers::pausing::offloaded;
+use crate::handlers::warnings;
+use crate::ids::entity_id;
+use crate::problem::Problem;
+use crate::response::{at_revision, json_ok, no_content};
+use crate::wire::value::Json;
+
+const ID_PREFIX: &str = "chg_";
+
+record! {
+    /// A new change set.
+    pub struct NewChangeSet {
+        /// Display name.
+        pub name: String => "name",
+        /// Up to 100 changes. They are applied in order, so a change may name an entity that an earlier one creates.
+        pub changes: Vec<Change> => "changes",
+    }
+}
+
+record! {
+    /// An edit of a change set.
+    pub struct ChangeSetEdit {
+        /// The new display name.
+        pub name: Option<String> => "name" = None,
+        /// The changes that replace all stored ones.
+        pub changes: Option<Vec<Change>> => "changes" = None,
+    }
+}
+
+record! {
+    /// An approval of a change set.
+    pub struct Approval {
+        /// The `hash` of the change set as you have reviewed it.
+        pub hash: String => "hash",
+    }
+}
+
+record! {
+    /// A rejection of a change set.
+    pub struct Rejection {
+        /// The reason, for the set's authors.
+        pub comment: String => "comment" = String::new(),
+    }
+}
+
+record! {
+    /// The options of a publication.
+    pub struct Publication {
+        /// The `hash` of the change set as you have reviewed it. The call fails if the set was edited since.
+        pub hash: Option<String> => "hash" = None,
+        /// The time at which to publish. A date or a time without an offset is in your tenant's time zone.
+        pub at: Option<Moment> => "at" = None,
+    }
+}
+
+record! {
+    /// The author and time of an action on a change set.
+    pub struct ChangeSetEvent {
+        /// The name of an API key, or `jwt:` followed by the subject of a token.
+        pub by: String => "by",
+        /// Time of the action.
+        pub at: String => "at",
+    }
+}
+
+record! {
+    /// The effect of a change set on one entity, or on the settings.
+    pub struct ChangeSetEffect {
+        /// The entity's kind as it appears in paths, or `settings`.
+        pub kind: String => "kind",
+        /// Id of the entity.
+        pub id: Option<String> => "id" = None,
+        /// Name of the entity.
+        pub name: String => "name",
+        /// The old values of the members that change. Null for a new entity.
+        pub before: Value => "before" = Value::Null,
+        /// The new values of the members that change. Null for a deleted entity.
+        pub after: Value => "after" = Value::Null,
+        /// For an existing offer, the keys of the caps that start counting at 0.
+        pub new_caps: Vec<String> => "newCaps",
+    }
+}
+
+record! {
+    /// A list of changes that is published as a whole.
+    pub struct StoredChangeSet {
+        /// Id of the change set.
+        pub id: String => "id",
+        /// Display name.
+        pub name: String => "name",
+        /// The set's stage.
+        pub status: ChangeSetStatus => "status",
+        /// Identifies the set's content. Each edit changes it.
+        pub hash: String => "hash",
+        /// The changes, with the ids of new entities and the revisions of existing ones. Lists leave them out.
+        pub changes: Option<Vec<Change>> => "changes" = None,
+        /// Every entity that the set writes, including the dependents of a deletion. Lists leave them out.
+        pub effects: Option<Vec<ChangeSetEffect>> => "effects" = None,
+        /// Likely mistakes, and consequences that a reviewer should know. Lists leave them out.
+        pub warnings: Option<Vec<String>> => "warnings" = None,
+        /// False if the set cannot be reverted. `warnings` has the reason.
+        pub revertible: bool => "revertible",
+        /// Everybody who has created or edited the set.
+        pub authors: Vec<String> => "authors",
+        /// The approval of the current content.
+        pub approved: Option<ChangeSetEvent> => "approved" = None,
+        /// The last rejection, until the set is submitted or approved again.
+        pub rejected: Option<ChangeSetEvent> => "rejected" = None,
+        /// The comment of that rejection.
+        pub comment: Option<String> => "comment" = None,
+        /// The time at which a scheduled set will be published.
+        pub publish_at: Option<String> => "publishAt" = None,
+        /// The reason why a scheduled publication was refused or, outside lists, why the set conflicts with the catalog.
+        pub problem: Option<String> => "problem" = None,
+        /// The publication.
+        pub published: Option<ChangeSetEvent> => "published" = None,
+        /// The catalog revision that the publication made.
+        pub published_revision: Option<u64> => "publishedRevision" = None,
+        /// Only in a 202 response: the amount by which units in use still exceed a lowered limit.
+        pub over_by: Option<u64> => "overBy" = None,
+        /// Id of the set that this set reverts.
+        pub reverts: Option<String> => "reverts" = None,
+        /// Id of the set that has reverted this set.
+        pub reverted_by: Option<String> => "revertedBy" = None,
+        /// Time when the set was created.
+        pub created_at: String => "createdAt",
+        /// Time of the last action on the set.
+        pub updated_at: String => "updatedAt",
+        /// The set's revision, for `If-Match`.
+        pub revision: u64 => "revision",
+    }
+}
+
+record! {
+    /// A page of change sets.
+    pub struct ChangeSetPage {
+        /// The change sets of this page.
+        pub items: Vec<StoredChangeSet> => "items",
+        /// Cursor of the next page; null on the last page.
+        pub next_cursor: Option<String> => "nextCursor" = None,
+    }
+}
+
+impl StoredChangeSet {
+    fn summary(set: &ChangeSet) -> Self {
+        let event = |Signature { actor, at }: &Signature| ChangeSetEvent { by: actor.name.clone(), at: iso(*at) };
+        StoredChangeSet {
+            id: set.id.clone(),
+            name: set.name.clone(),
+            status: set.status(),
+            hash: set.hash.clone(),
+            changes: None,
+            effects: None,
+            warnings: None,
+            revertible: set.is_revertible,
+            authors: set.authors.iter().map(|author| author.name.clone()).collect(),
+            approved: set.approval.as_ref().map(event),
+            rejected: set.rejection.as_ref().map(|(signature, _)| event(signature)),
+            comment: set.rejection.as_ref().map(|(_, comment)| comment.clone()),
+            publish_at: set.schedule.as_ref().map(|(at, _)| iso(*at)),
+            problem: set.suspension.clone(),
+            published: set.publication.as_ref().map(|(signature, _)| event(signature)),
+            published_revision: set.publication.as_ref().map(|(_, revision)| revision.0),
+            over_by: None,
+            reverts: set.reverts.clone(),
+            reverted_by: set.reverted_by.clone(),
+            created_at: iso(set.created_at),
+            updated_at: iso(set.updated_at),
+            revision: set.revision.0,
+        }
+    }
+
+    /// Describes a set in full. An unpublished one is tried against the catalog of `view`, and against the stored profiles.
+    async fn whole(ctx: &RequestContext, view: &Arc<TenantView>, set: &Arc<ChangeSet>) -> Value {
+        let (mut summary, mut found) = (Self::summary(set), set.warnings.clone());
+        if set.publication.is_none() {
+            let (view, set, now) = (Arc::clone(view), Arc::clone(set), ctx.now());
+            // The action may have been applied already, so a busy node leaves this check out instead of failing.
+            match offloaded(&ctx.app, move || reads_of(&view, &set, now)).await {
+                Ok(Ok(reads)) => found.extend(warnings::of_reads(ctx, &reads).await),
+                Ok(Err(conflict)) => summary.problem = summary.problem.or(Some(conflict)),
+                Err(_busy) => {}
+            }
+        }
+        let effect = |Write { subject, name, before, after, new_caps, .. }: &Write| {
+            let (kind, id) = subject.kind_and_id();
+            let (kind, id) = (kind.to_owned(), id.map(str::to_owned));
+            ChangeSetEffect {
+                kind,
+                id,
+                name: name.clone(),
+                before: before.clone(),
+                after: after.clone(),
+                new_caps: new_caps.clone(),
+            }
+        };
+        let (changes, effects) = (Some(set.changes.clone()), Some(set.writes.iter().map(effect).collect()));
+        StoredChangeSet { changes, effects, warnings: Some(found), ..summary }.write()
+    }
+}
+
+/// Returns the customer data that a set's entities read, or the reason why the set conflicts with the catalog.
+fn reads_of(view: &TenantView, set: &ChangeSet, now: Timestamp) -> Result<CustomerReads, String> {
+    let (after, mut reads) = (view.catalog.preview(&view.tenant, set, now)?, CustomerReads::default());
+    for write in &set.writes {
+        if let Subject::Entity(kind, id) = &write.subject {
+            reads.add(&after, *kind, id, &write.after);
+        }
+    }
+    Ok(reads)
+}
+
+/// Adds the routes of change sets.
+pub(crate) fn routes(routes: Routes) -> Routes {
+    let (all, one, set) = ("/api/v1/change-sets", "/api/v1/change-sets/{id}", Content::Read(StoredChangeSet::shape));
+    let action = |path, access| write("POST", path, access).answers(&[200], set);
+    routes
+        .tag(tags::CHANGE_SETS)
+        .on(
+            route("GET", all, READ)
+                .summary("List change sets")
+                .description("Returns a page of change sets without their changes, newest first.")
+                .query(&["status", "limit", "cursor"])
+                .answers(&[200], Content::Read(ChangeSetPage::shape)),
+            list,
+        )
+        .on(
+            write("POST", all, DRAFT)
+                .summary("Create a change set")
+                .description("Validates a list of changes, and stores it as a draft. Customers see none of it yet.")
+                .request(Takes::Whole(NewChangeSet::shape))
+                .answers(&[201], set),
+            create,
+        )
+        .on(
+            route("GET", one, READ)
+                .summary("Get a change set")
+                .description("Returns a change set with its changes and their effects. The `ETag` header holds its revision.")
+                .answers(&[200], set),
+            get,
+        )
+        .on(
+            Route { conditional: true, ..write("PUT", one, DRAFT) }
+                .summary("Edit a change set")
+                .description("Replaces the name or the changes, and makes you an author. An edit voids the approval and the schedule.")
+                .request(Takes::Whole(ChangeSetEdit::shape))
+                .answers(&[200], set),
+            edit,
+        )
+        .on(write("DELETE", one, DRAFT).summary("Discard a change set").description("Deletes an unpublished change set."), discard)
+        .on(
+            action("/api/v1/change-sets/{id}/submit", DRAFT)
+                .summary("Ask for approval")
+                .description("Gives the change set the status `inReview`, by which approvers find it."),
+            submit,
+        )
+        .on(
+            action("/api/v1/change-sets/{id}/approve", APPROVE)
+                .summary("Approve a change set")
+                .description("Approves the content that has the given hash. An author of the set cannot approve it.")
+                .request(Takes::Whole(Approval::shape)),
+            approve,
+        )
+        .on(
+            action("/api/v1/change-sets/{id}/reject", APPROVE)
+                .summary("Reject a change set")
+                .description("Sends the set back to its authors with a comment. It loses its approval and its schedule.")
+                .request(Takes::Options(Rejection::shape)),
+            reject,
+        )
+        .on(
+            action("/api/v1/change-sets/{id}/publish", WRITE)
+                .summary("Publish a change set")
+                .description(
+                    "Applies all changes as one revision, now or at the time `at`. Returns 409 and applies none if an \
+                     entity was changed after the set was saved, or if a required approval is missing.",
+                )
+                .request(Takes::Options(Publication::shape))
+                .answers(&[200, 202], set),
+            publish,
+        )
+        .on(
+            action("/api/v1/change-sets/{id}/unschedule", WRITE)
+                .summary("Cancel a scheduled publication")
+                .description("Removes the change set's schedule. Its approval stays."),
+            unschedule,
+        )
+        .on(
+            action("/api/v1/change-sets/{id}/revert", WRITE)
+                .summary("Revert a change set")
+                .description(
+                    "Returns a new change set with the inverse changes. It is already published, unless your tenant \
+                     requires approval. A revert never lifts an emergency exclusion.",
+                )
+                .answers(&[200, 202], set),
+            revert,
+        )
+}
+
+async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
+    let word = ctx.query.get("status").map_or(Value::Null, Value::text);
+    let status: Option<ChangeSetStatus> = typed(&word).map_err(|problem| {
+        Problem::invalid(
+            "/query/status",
+            problem.into_faults().into_iter().map(|fault| fault.message).collect::<String>(),
+        )
+    })?;
+    let (limit, before) = (limit(&ctx)?, ctx.query.get("cursor"));
+    let mut sets = ctx.view.catalog.change_sets().rev().filter(|set| {
+        before.is_none_or(|before| *set.id < *before) && status.is_none_or(|status| set.status() == status)
+    });
+    let items: Vec<_> = sets.by_ref().take(limit).map(|set| StoredChangeSet::summary(set)).collect();
+    let next_cursor = sets.next().and(items.last()).map(|last| last.id.clone());
+    Ok(json_ok(&Json(&ChangeSetPage { items, next_cursor }.write())))
+}
+
+async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
+    Ok(entity_response(StatusCode::OK, &StoredChangeSet::whole(&ctx, &ctx.view, find(&ctx)?).await))
+}
+
+async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
+    let NewChangeSet { name, changes } = typed(&ctx.json()?)?;
+    let action = SetAction::Create { name, changes: with_ids(&ctx, changes) };
+    act_on(&ctx, new_set_id(&ctx), action, StatusCode::CREATED).await
+}
+
+async fn edit(ctx: Arc<RequestContext>) -> HandlerResult {
+    check_is_own(&ctx)?;
+    // A client may send back what it has read.
+    let read_only = StoredChangeSet::MEMBERS.iter().filter(|name| !ChangeSetEdit::MEMBERS.contains(name));
+    let mut body = ctx.json()?;
+    if let Value::Map(members) = &mut body {
+        read_only.for_each(|name| _ = Arc::make_mut(members).remove(*name));
+    }
+    let ChangeSetEdit { name, changes } = typed(&body)?;
+    let changes = changes.map(|changes| with_ids(&ctx, changes));
+    act(&ctx, SetAction::Edit { name, changes, expected: if_match(&ctx.headers)? }).await
+}
+
+async fn discard(ctx: Arc<RequestContext>) -> HandlerResult {
+    check_is_own(&ctx)?;
+    let op = Op::ChangeSet { id: ctx.param("id").to_owned(), action: SetAction::Discard };
+    let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
+    Ok(at_revision(no_content(), changed.revision))
+}
+
+async fn submit(ctx: Arc<RequestContext>) -> HandlerResult {
+    check_is_own(&ctx)?;
+    act(&ctx, SetAction::Submit).await
+}
+
+async fn approve(ctx: Arc<RequestContext>) -> HandlerResult {
+    let Approval { hash } = typed(&ctx.json()?)?;
+    act(&ctx, SetAction::Approve(hash)).await
+}
+
+async fn reject(ctx: Arc<RequestContext>) -> HandlerResult {
+    let Rejection { comment } = ctx.options()?;
+    act(&ctx, SetAction::Reject(comment)).await
+}
+
+async fn publish(ctx: Arc<RequestContext>) -> HandlerResult {
+    let (Publication { hash, at }, set) = (ctx.options()?, find(&ctx)?);
+    // The shards are asked about the content that this node has, so only that content may be published.
+    if hash.is_some_and(|hash| hash != set.hash) {
+        let message = "the change set has another hash, so it was edited: read it again".to_owned();
+        return Err(Problem::Conflict { message, faults: Vec::new() });
+    }
+    let when = at.map_or(When::Now, |at| When::At(ctx.view.snapshot.calendar().resolve(&at)));
+    act(&ctx, ctx.handle().publication(&ctx.view, set, when, ctx.deadline).await?).await
+}
+
+async fn unschedule(ctx: Arc<RequestContext>) -> HandlerResult {
+    act(&ctx, SetAction::Unschedule).await
+}
+
+async fn revert(ctx: Arc<RequestContext>) -> HandlerResult {
+    let set = find(&ctx)?;
+    // On a node that has not applied the publication yet, the new entities would seem to have no history.
+    if set.publication.is_none() {
+        return Err(Problem::Conflict { message: "the change set is not published".to_owned(), faults: Vec::new() });
+    }
+    act(&ctx, ctx.handle().reversal(&ctx.view, set, new_set_id(&ctx), ctx.deadline).await).await
+}
+
+fn find(ctx: &RequestContext) -> Result<&Arc<ChangeSet>, Problem> {
+    let id = ctx.param("id");
+    ctx.view.catalog.change_set(id).ok_or_else(|| Problem::not_found(format!("change set {id:?}")))
+}
+
+/// Refuses a drafter who is not an author of the set. Editors and admins may work on any set.
+fn check_is_own(ctx: &RequestContext) -> Result<(), Problem> {
+    if allows(WRITE, &ctx.identity.roles) || find(ctx)?.has_author(&ctx.actor()) {
+        return Ok(());
+    }
+    Err(Problem::Forbidden("a drafter may change only change sets of which it is an author".to_owned()))
+}
+
+fn new_set_id(ctx: &RequestContext) -> String {
+    entity_id(ID_PREFIX, ctx.now(), &*ctx.app.config.entropy)
+}
+
+fn with_ids(ctx: &RequestContext, mut changes: Vec<Change>) -> Vec<Change> {
+    changes.iter_mut().for_each(|change| change.name_new_entity(|kind| new_id(ctx, kind)));
+    changes
+}
+
+/// Applies an action to the set in the path.
+async fn act(ctx: &RequestContext, action: SetAction) -> HandlerResult {
+    act_on(ctx, ctx.param("id").to_owned(), action, StatusCode::OK).await
+}
+
+/// Applies an action, and responds with the set that it has written.
+async fn act_on(ctx: &RequestContext, id: String, action: SetAction, status: StatusCode) -> HandlerResult {
+    let changed = ctx.handle().change(ctx.command(Op::ChangeSet { id, action }), ctx.deadline).await?;
+    let in_force = ctx.handle().revision_of(ctx.tenant());
+    let mut set = None;
+    if let Some(view) = ctx.handle().tenant(ctx.tenant())
+        && let Some(stored) = view.catalog.change_set(&changed.id)
+    {
+        set = Some(StoredChangeSet::whole(ctx, &view, stored).await);
+    }
+    Ok(describe_changed(&changed, in_force, set, status))
+}

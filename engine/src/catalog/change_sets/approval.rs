@@ -1,0 +1,64 @@
+//! Keeps direct writes out of a catalog whose tenant requires approval.
+
+use std::borrow::Cow;
+
+use crate::catalog::command::Op;
+use crate::catalog::kinds::EntityKind;
+use crate::catalog::refusal::Refusal;
+use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::write::apply::READ_ONLY;
+use crate::value::Value;
+
+const NEEDS_APPROVAL: &str = "this tenant requires approval: put the change into a change set (POST /api/v1/change-sets). \
+     An emergency exclusion, a site's revocation and requireApproval itself need none, if the write changes nothing else";
+
+impl TenantCatalog {
+    /// Returns the operation to apply for a direct write. If the tenant requires approval, an update is cut down to the
+    /// members that need none.
+    ///
+    /// # Errors
+    /// [`Refusal::Forbidden`] if the write needs an approved change set.
+    pub(crate) fn admit<'a>(&self, op: &'a Op) -> Result<Cow<'a, Op>, Refusal> {
+        if !self.settings().require_approval {
+            return Ok(Cow::Borrowed(op));
+        }
+        let admitted = match op {
+            &Op::Update { kind, ref id, ref patch, expected } => {
+                let is_exempt = |member: &str, value: &Value| match member {
+                    "emergencyExcluded" => kind == EntityKind::Offer && *value == Value::Bool(true),
+                    "trustClaimedIds" => kind == EntityKind::Site && *value == Value::Bool(false),
+                    // The catalog ignores a lower version.
+                    "tokenVersion" => kind == EntityKind::Site,
+                    _ => false,
+                };
+                let stored = self.get(kind, id).ok_or_else(|| Refusal::not_found(kind, id))?;
+                exempt_part(patch, &stored, is_exempt).map(|patch| Op::Update { kind, id: id.clone(), patch, expected })
+            }
+            &Op::UpdateSettings { ref patch, expected } => {
+                let patch = exempt_part(patch, &self.settings_value(), |member, _| member == "requireApproval");
+                patch.map(|patch| Op::UpdateSettings { patch, expected })
+            }
+            Op::Create { .. } | Op::Delete { .. } | Op::PublishFlow { .. } | Op::RollbackFlow { .. } => None,
+            Op::ChangeSet { .. }
+            | Op::CreateTenant
+            | Op::CreateApiKey(_)
+            | Op::RotateApiKey { .. }
+            | Op::RevokeApiKey { .. }
+            | Op::RevokeAdminKeys
+            | Op::UpdateQuotas { .. }
+            | Op::PutRows { .. }
+            | Op::DeleteRows { .. } => return Ok(Cow::Borrowed(op)),
+        };
+        admitted.map(Cow::Owned).ok_or_else(|| Refusal::Forbidden(NEEDS_APPROVAL.to_owned()))
+    }
+}
+
+/// Returns the exempt members of `patch`; `None` if it has none, or if another member differs from its `stored` value.
+fn exempt_part(patch: &Value, stored: &Value, is_exempt: impl Fn(&str, &Value) -> bool) -> Option<Value> {
+    let (stored, members) = (stored.as_map()?, patch.as_map()?.iter());
+    let (exempt, others): (Vec<_>, Vec<_>) = members.partition(|(name, value)| is_exempt(name, value));
+    let is_unchanged =
+        others.into_iter().all(|(name, value)| READ_ONLY.contains(&&**name) || stored.get(name) == Some(value));
+    (is_unchanged && !exempt.is_empty())
+        .then(|| Value::map(exempt.into_iter().map(|(name, value)| (name, value.clone()))))
+}

@@ -1,0 +1,140 @@
+//! One change of a change set or of a what-if, and the operations that it stands for.
+
+use bincode::{Decode, Encode};
+
+use crate::catalog::command::Op;
+use crate::catalog::kinds::EntityKind;
+use crate::catalog::refusal::shown;
+use crate::catalog::tenant::TenantCatalog;
+use crate::fields::fault::Faults;
+use crate::fields::record::record;
+use crate::value::Value;
+
+/// The `kind` of a change of the tenant's settings.
+pub const SETTINGS_KIND: &str = "settings";
+
+record! {
+    /// One change to the catalog.
+    pub struct Change {
+        /// The entity's kind as it appears in paths, such as `offers`, or `settings`.
+        pub kind: String => "kind",
+        /// Id or name of the entity. Omit it for a new entity, or choose the new id and set `create`.
+        pub id: Option<String> => "id" = None,
+        /// The members to change, or the whole body of a new entity.
+        pub set: Value => "set" = Value::Null,
+        /// Creates the entity under the given `id`.
+        pub create: bool => "create" = false,
+        /// Deletes the entity.
+        pub delete: bool => "delete" = false,
+        /// With `delete`: also removes the entity's dependents, as `?force=true` does. A what-if always forces.
+        pub force: bool => "force" = false,
+        /// Flows only: publishes the flow's draft.
+        pub publish: bool => "publish" = false,
+        /// Flows only: publishes this earlier version again.
+        pub version: Option<u32> => "version" = None,
+        /// The entity's revision that the change is based on. A change set conflicts with any other revision.
+        pub revision: Option<u64> => "revision" = None,
+    }
+}
+
+/// The target of a change.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub enum Subject {
+    /// The entity of this kind with this id.
+    Entity(EntityKind, String),
+    /// The tenant's settings.
+    Settings,
+}
+
+impl Subject {
+    /// Returns the subject's `kind` and `id`, as a [`Change`] has them.
+    pub fn kind_and_id(&self) -> (&'static str, Option<&str>) {
+        match self {
+            Subject::Entity(kind, id) => (kind.as_str(), Some(id)),
+            Subject::Settings => (SETTINGS_KIND, None),
+        }
+    }
+
+    /// Returns the words by which a message names the subject, such as `the offer "Card" (offer_1)`.
+    pub(super) fn describe(&self, name: &str) -> String {
+        match self {
+            Subject::Entity(kind, id) if name.is_empty() => format!("the {} {:?}", kind.noun(), shown(id)),
+            Subject::Entity(kind, id) => format!("the {} {:?} ({id})", kind.noun(), shown(name)),
+            Subject::Settings => "the settings".to_owned(),
+        }
+    }
+}
+
+impl Change {
+    /// Returns a change of `subject` that does nothing yet.
+    pub(super) fn of(subject: &Subject) -> Self {
+        let (kind, id) = subject.kind_and_id();
+        Change {
+            kind: kind.to_owned(),
+            id: id.map(str::to_owned),
+            set: Value::Null,
+            create: false,
+            delete: false,
+            force: false,
+            publish: false,
+            version: None,
+            revision: None,
+        }
+    }
+
+    /// Makes a change without an id create its entity under the id that `new_id` returns.
+    pub fn name_new_entity(&mut self, new_id: impl FnOnce(EntityKind) -> String) {
+        if let Some(kind) = EntityKind::parse(&self.kind).filter(|_| self.id.is_none() && !self.set.is_null()) {
+            (self.id, self.create) = (Some(new_id(kind)), true);
+        }
+    }
+
+    /// Returns the change's target in `tenant`. Adds faults and returns `None` if the change contradicts itself.
+    pub fn subject(&self, tenant: &TenantCatalog, faults: &mut Faults) -> Option<Subject> {
+        let (kind, has_set, before) = (EntityKind::parse(&self.kind), !self.set.is_null(), faults.count());
+        let is_flow = kind == Some(EntityKind::Flow);
+        let mut refuse = |is_wrong: bool, member, message| is_wrong.then(|| faults.add_at(member, message));
+        if kind.is_none() {
+            refuse(self.kind != SETTINGS_KIND, "kind", "must be a kind of entity, such as offers, or settings");
+            let is_only_set = has_set && self.id.is_none() && !self.create && !self.delete;
+            refuse(self.kind == SETTINGS_KIND && !is_only_set, "set", "is required, without id, create or delete");
+        } else if self.id.is_none() {
+            refuse(true, "id", "is required, unless set has the body of a new entity");
+        } else if self.delete {
+            let does_more = has_set || self.create || self.publish || self.version.is_some();
+            refuse(does_more, "delete", "leaves nothing to change");
+        } else {
+            let has_action = !self.create && (self.publish || self.version.is_some());
+            refuse(!has_set && !has_action, "set", "is required, or delete, or publish");
+        }
+        refuse(self.force && !self.delete, "force", "is for deletions");
+        refuse(self.publish && !is_flow, "publish", "is for decision flows");
+        refuse(
+            self.version.is_some() && (!is_flow || self.publish),
+            "version",
+            "is for decision flows, without publish",
+        );
+        let id = self.id.clone().unwrap_or_default();
+        (faults.count() == before).then(|| match kind {
+            Some(kind) if self.create => Subject::Entity(kind, id),
+            Some(kind) => Subject::Entity(kind, tenant.find(kind, &id).unwrap_or(id)),
+            None => Subject::Settings,
+        })
+    }
+
+    /// Returns the operations that make the change. `subject` must come from [`Change::subject`].
+    pub fn ops(&self, subject: &Subject, has_history: bool) -> Vec<Op> {
+        let &Subject::Entity(kind, ref id) = subject else {
+            return vec![Op::UpdateSettings { patch: self.set.clone(), expected: None }];
+        };
+        let write = match (self.create, self.delete) {
+            (true, _) => Some(Op::Create { kind, id: id.clone(), body: self.set.clone() }),
+            (_, true) => Some(Op::Delete { kind, id: id.clone(), force: self.force, has_history }),
+            _ if self.set.is_null() => None,
+            _ => Some(Op::Update { kind, id: id.clone(), patch: self.set.clone(), expected: None }),
+        };
+        let publish = self.publish.then(|| Op::PublishFlow { id: id.clone() });
+        let roll_back = self.version.map(|version| Op::RollbackFlow { id: id.clone(), version });
+        [write, publish, roll_back].into_iter().flatten().collect()
+    }
+}
