@@ -259,11 +259,13 @@ impl Shop {
 
     /// Edits an offer, and reads it at another node.
     async fn edit(self: Arc<Shop>, mut caller: Caller) {
-        let mut least = 0;
+        let (mut least, mut in_change_set) = (0, false);
         while self.is_open() {
             let (offer, value) = (self.edited.clone(), self.unique());
             let path = format!("/api/v1/offers/{offer}");
-            let request = Request::new(Method::PUT, &path, json!({"shortDesc": value.to_string()}));
+            let request =
+                update_offer(&mut caller, &offer, json!({"shortDesc": value.to_string()}), in_change_set).await;
+            in_change_set = !in_change_set;
             let call = Call::Edit { offer: offer.clone(), value };
             let revised = |_, body: &Value| Some(Answer::Revised { revision: body["revision"].as_u64()? });
             if let (_, Some((Answer::Revised { revision }, _))) = caller.record(call, request, revised).await {
@@ -284,6 +286,7 @@ impl Shop {
 
     /// Makes an offer that everybody gets, and excludes it.
     async fn exclude(self: Arc<Shop>, mut caller: Caller) {
+        let mut in_change_set = false;
         while self.is_open() {
             let name = format!("brief {}", self.unique());
             let body = json!({"name": name, "status": "active", "priority": 95});
@@ -291,13 +294,16 @@ impl Shop {
             sleep(BRIEF).await;
             // One that may have been made without our knowing stays as it is.
             let Some(offer) = made else { continue };
-            let path = format!("/api/v1/offers/{offer}");
+            in_change_set = !in_change_set;
             // As often as it takes, also when the shop is about to close: it is recommended until then.
             for _ in 0..20 {
                 let call = Call::Exclude { offer: offer.clone() };
-                let request = Request::new(Method::PUT, &path, json!({"emergencyExcluded": true}));
-                let request = Request { may_repeat: true, ..request };
-                let done = |_, body: &Value| (body["emergencyExcluded"] == true).then_some(Answer::Done);
+                let request =
+                    update_offer(&mut caller, &offer, json!({"emergencyExcluded": true}), in_change_set).await;
+                let request = Request { may_repeat: request.method == Method::PUT, ..request };
+                let done = |_, body: &Value| {
+                    (body["emergencyExcluded"] == true || body["status"] == "published").then_some(Answer::Done)
+                };
                 if caller.record(call, request, done).await.1.is_some() {
                     break;
                 }
@@ -305,6 +311,20 @@ impl Shop {
             sleep(BRIEF).await;
         }
     }
+}
+
+/// Returns the request that updates an offer. With `in_change_set`, it drafts the update first, and returns the request that
+/// publishes the draft. If drafting fails, the update is direct.
+async fn update_offer(caller: &mut Caller, offer: &str, set: Value, in_change_set: bool) -> Request {
+    let draft = json!({"name": "Update", "changes": [{"kind": "offers", "id": offer, "set": set}]});
+    if in_change_set
+        && let Reached::Ok { body, .. } = caller.reach(&Request::new(Method::POST, "/api/v1/change-sets", draft)).await
+        && let Some(id) = body["id"].as_str()
+    {
+        let request = Request::new(Method::POST, format!("/api/v1/change-sets/{id}/publish"), json!({}));
+        return Request { least: body["revision"].as_u64(), ..request };
+    }
+    Request::new(Method::PUT, format!("/api/v1/offers/{offer}"), set)
 }
 
 async fn create(caller: &mut Caller, call: Call, body: Value) -> Option<String> {
