@@ -75,20 +75,24 @@ impl Handle {
         SetAction::Revert { id, has_history: false }
     }
 
-    /// Publishes a tenant's due change sets, earliest first. After a failure, the next search tries again.
-    async fn publish_due(&self, view: &TenantView) -> Result<(), Error> {
-        let now = self.time()?;
+    /// Publishes a tenant's due change sets, earliest first. After a failure, the next search tries that set again.
+    async fn publish_due(&self, view: &TenantView) {
+        let Ok(now) = self.time() else { return };
         let scheduled = view.catalog.change_sets().filter_map(|set| Some((set.schedule.as_ref()?.0, set)));
         let mut due: Vec<_> = scheduled.filter(|(at, _)| *at <= now).collect();
         due.sort_by_key(|(at, _)| *at);
         for (_, set) in due {
-            let op =
-                Op::ChangeSet { id: set.id.clone(), action: self.publication(view, set, When::Due, soon()).await? };
-            // The changes get the rights of the set's authors, not those of this actor.
-            let command = Command { tenant: view.tenant.clone(), actor: Actor::system("schedule"), at: now, op };
-            self.change(command, soon()).await?;
+            let publish = async {
+                let op =
+                    Op::ChangeSet { id: set.id.clone(), action: self.publication(view, set, When::Due, soon()).await? };
+                // The changes get the rights of the set's authors, not those of this actor.
+                let command = Command { tenant: view.tenant.clone(), actor: Actor::system("schedule"), at: now, op };
+                self.change(command, soon()).await
+            };
+            if let Err(error) = publish.await {
+                tracing::warn!(tenant = %view.tenant, change_set = set.id, %error, "a due change set was not published yet");
+            }
         }
-        Ok(())
     }
 }
 
@@ -102,9 +106,7 @@ pub(crate) async fn keep_schedules(node: Weak<Inner>) {
         }
         let views: Vec<Arc<TenantView>> = handle.local().views.load().tenants.values().cloned().collect();
         for view in views {
-            if let Err(error) = handle.publish_due(&view).await {
-                tracing::debug!(tenant = %view.tenant, %error, "due change sets were not published yet");
-            }
+            handle.publish_due(&view).await;
         }
     }
 }

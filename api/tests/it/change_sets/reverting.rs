@@ -177,3 +177,27 @@ async fn a_cap_that_is_removed_and_added_again_shows_as_a_new_cap() {
     );
     assert!(set["warnings"][0].as_str().unwrap().starts_with(r#"the offer "A" (a): its cap"#), "{set}");
 }
+
+#[tokio::test]
+async fn a_revert_that_pauses_also_pauses_a_rule_that_reaches_beyond_the_new_offer() {
+    for other in [json!({"scope": "channel", "scopeId": "web"}), json!({"scope": "segment", "scopeId": "vip"})] {
+        let (shop, mut changes) = (Shop::open().await, launch());
+        changes[2]["set"] = json!({"name": "Gold", "ruleType": "segment_required", "config": {"requiredSegments": ["gold"]},
+            "scopes": [{"scope": "offer", "scopeId": "B"}, other]});
+        let set = shop.publish(changes).await;
+        shop.require_approval().await;
+        let inverse = shop.revert(&set).await;
+        let paused: Vec<_> = inverse["effects"].as_array().unwrap().iter().map(|effect| &effect["name"]).collect();
+        assert_eq!(paused, ["Gold", "B"], "{other}");
+    }
+}
+
+#[tokio::test]
+async fn a_rule_that_came_back_and_was_renamed_is_a_conflict_for_the_revert() {
+    let shop = Shop::open().await;
+    let set =
+        shop.publish(json!([{"kind": "guardrails", "set": {"name": "G", "expression": "offer.margin >= 0"}}])).await;
+    shop.revert(&shop.publish(json!([{"kind": "guardrails", "id": "G", "delete": true}])).await).await;
+    shop.publish(json!([{"kind": "guardrails", "id": "G", "set": {"name": "H"}}])).await;
+    assert_refused(&shop.try_action(Role::Admin, &set, "revert", Value::Null).await, 409, "was changed or deleted");
+}

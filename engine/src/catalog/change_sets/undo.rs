@@ -2,13 +2,14 @@
 
 use super::run::{FLOW_VERSION, Runner, State};
 use super::{Change, Subject, Write};
-use crate::catalog::entity::Authored;
 use crate::catalog::kinds::{EntityKind, for_kind};
 use crate::catalog::refusal::Refusal;
 use crate::catalog::tenant::{Stored, TenantCatalog};
+use crate::catalog::validate::common::scope;
 use crate::catalog::write::delete::id_of;
 use crate::keys::Revision;
 use crate::model::Status;
+use crate::model::rule::Scope;
 use crate::value::{Members, Value};
 
 /// The kinds whose deleted entities a revert creates again. No count, budget or opt-out is tied to their ids.
@@ -20,6 +21,9 @@ const RECREATED_KINDS: [EntityKind; 6] = [
     EntityKind::Policy,
     EntityKind::Guardrail,
 ];
+
+/// Separates the old id of a recreated entity from the revision that has recreated it.
+const RECREATED_MARK: &str = "_restored";
 
 /// The way in which a revert takes a new entity out of use.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -83,8 +87,11 @@ impl Write {
     /// Returns this write for the entity's new id, if another set has deleted the entity and was reverted.
     fn following_recreation(&self, tenant: &TenantCatalog) -> Write {
         let Subject::Entity(kind, id) = &self.subject else { return self.clone() };
-        let is_successor = |other: &String| !tenant.has_id(*kind, id) && other.starts_with(&format!("{id}_"));
-        let id = tenant.find(*kind, &self.name).filter(is_successor).unwrap_or_else(|| id.clone());
+        if tenant.has_id(*kind, id) || !RECREATED_KINDS.contains(kind) {
+            return self.clone();
+        }
+        let successor = for_kind!(*kind, Body => Body::table(tenant).id_with_prefix(format!("{id}{RECREATED_MARK}")));
+        let id = successor.unwrap_or(id).clone();
         Write { subject: Subject::Entity(*kind, id), ..self.clone() }
     }
 
@@ -127,7 +134,7 @@ impl Write {
     fn recreate(&self, revision: Revision) -> Result<Change, Refusal> {
         match &self.subject {
             Subject::Entity(kind, id) if RECREATED_KINDS.contains(kind) => {
-                let subject = Subject::Entity(*kind, format!("{id}_{revision}"));
+                let subject = Subject::Entity(*kind, format!("{id}{RECREATED_MARK}{revision}"));
                 Ok(Change { create: true, set: self.before.clone(), ..Change::of(&subject) })
             }
             Subject::Entity(..) | Subject::Settings => {
@@ -149,12 +156,25 @@ impl Write {
     /// Returns true for a creative, rule or policy that concerns only offers that `writes` create. It stays active, so
     /// that an offer is complete when somebody activates it again.
     fn is_part_of_new_offers(&self, tenant: &TenantCatalog, writes: &[Write]) -> bool {
-        use EntityKind::{Category, Creative, Offer, Policy, Rule, SubCategory};
-        let Subject::Entity(kind @ (Creative | Rule | Policy), id) = &self.subject else { return false };
-        let references = for_kind!(*kind, Body => Body::table(tenant).by_id(id).map(|row| row.body.references(tenant)));
-        let mut scopes = references.unwrap_or_default();
-        scopes.retain(|scope| matches!(scope.kind, Offer | Creative | Category | SubCategory));
-        let is_new = |subject: Subject| writes.iter().any(|write| write.subject == subject && write.before.is_null());
-        !scopes.is_empty() && scopes.into_iter().all(|scope| is_new(Subject::Entity(scope.kind, id_of(tenant, scope))))
+        use EntityKind::{Creative, Policy, Rule};
+        let Subject::Entity(kind, id) = &self.subject else { return false };
+        let is_new = |kind, id: &str| {
+            writes.iter().any(|write| write.before.is_null() && write.subject == Subject::Entity(kind, id.to_owned()))
+        };
+        #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds belong to no offer")]
+        let scopes = match kind {
+            Creative => {
+                return tenant.creatives().by_id(id).is_some_and(|row| is_new(EntityKind::Offer, &row.body.offer_id.0));
+            }
+            Rule => tenant.rules().by_id(id).map(|row| row.body.all_scopes()),
+            Policy => tenant.policies().by_id(id).map(|row| row.body.all_scopes()),
+            _ => None,
+        };
+        let is_of_new_offers = |scope: &Scope| {
+            let target = scope::target(tenant, scope)
+                .filter(|target| !matches!(target.kind, EntityKind::Channel | EntityKind::Placement));
+            target.is_some_and(|target| is_new(target.kind, &id_of(tenant, target)))
+        };
+        scopes.is_some_and(|scopes| scopes.iter().all(is_of_new_offers))
     }
 }

@@ -110,6 +110,11 @@ impl<K: TableKey, T> Table<K, T> {
         self.rows.get(key)
     }
 
+    /// Returns the first id that starts with `prefix`. O(log n).
+    pub(crate) fn id_with_prefix(&self, prefix: String) -> Option<&String> {
+        self.ids.range(prefix.clone()..).map(|(id, _)| id).next().filter(|id| id.starts_with(&prefix))
+    }
+
     /// Returns the row with this id, O(log n).
     pub fn by_id(&self, id: &str) -> Option<&Arc<Entity<K, T>>> {
         self.rows.get(*self.ids.get(id)?)
