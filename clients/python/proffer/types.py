@@ -4151,6 +4151,7 @@ class Imported(TypedDict):
     dryRun: bool
     kind: str
     lines: int
+    needsApproval: NotRequired[bool]
     unchanged: int
     updated: int
     warnings: NotRequired[list[str]]

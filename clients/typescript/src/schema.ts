@@ -4405,6 +4405,7 @@ export interface components {
             dryRun: boolean;
             kind: string;
             lines: number;
+            needsApproval?: boolean;
             unchanged: number;
             updated: number;
             warnings?: string[];

@@ -219,3 +219,15 @@ async fn an_approver_is_told_of_a_misspelled_attribute_and_of_a_conflict() {
     assert!(read().await["problem"].as_str().unwrap().contains(r#"the offer "A""#));
     assert_eq!(shop.try_action(Role::Approver, &set, "approve", json!({"hash": set["hash"]})).await.status, 409);
 }
+
+#[tokio::test]
+async fn an_import_that_needs_approval_writes_none_of_its_profiles_and_its_dry_run_says_so() {
+    let shop = Shop::open().await;
+    shop.require_approval().await;
+    let body = json!({"profiles": [{"customerId": "new", "attributes": {"a": 1}}], "offers": [{"name": "C"}]});
+    let tried = shop.by(Role::Admin, "POST", "import?dryRun=true", body.clone()).await.json();
+    let refused = tried["kinds"].as_array().unwrap().iter().filter(|kind| kind["needsApproval"] == true);
+    assert_eq!(refused.map(|kind| &kind["kind"]).collect::<Vec<_>>(), ["offers"]);
+    assert_refused(&shop.by(Role::Admin, "POST", "import", body).await, 403, "requires approval");
+    assert_eq!(shop.by(Role::Admin, "GET", "profiles/new", Value::Null).await.status, 404);
+}

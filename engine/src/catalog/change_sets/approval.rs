@@ -13,6 +13,14 @@ const NEEDS_APPROVAL: &str = "this tenant requires approval: put the change into
      An emergency exclusion, a site's revocation and requireApproval itself need none, if the write changes nothing else";
 
 impl TenantCatalog {
+    /// Checks that a direct write needs no approval.
+    ///
+    /// # Errors
+    /// [`Refusal::Forbidden`] if the write needs an approved change set.
+    pub fn check_needs_no_approval(&self, op: &Op) -> Result<(), Refusal> {
+        self.admit(op).map(drop)
+    }
+
     /// Returns the operation to apply for a direct write. If the tenant requires approval, an update is cut down to the
     /// members that need none.
     ///

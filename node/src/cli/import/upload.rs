@@ -267,7 +267,11 @@ impl<'a> Upload<'a> {
     fn record(&mut self, answer: anyhow::Result<Vec<Imported>>, sent: &[Sent]) -> anyhow::Result<usize> {
         let problem: Problem = match answer {
             Ok(kinds) => {
-                for Imported { kind, warnings, .. } in kinds {
+                for Imported { kind, warnings, needs_approval, .. } in kinds {
+                    anyhow::ensure!(
+                        !needs_approval,
+                        "this tenant requires approval, so {kind} must go into a change set; nothing was written"
+                    );
                     let parts = sent.iter().map(|(part, _)| &self.parts[*part]);
                     let meant = parts.filter(|part| kind == part.kind.to_string());
                     let files = meant.map(|part| part.source.to_string()).collect::<Vec<_>>().join(", ");

@@ -92,6 +92,9 @@ pub struct Imported {
     updated: usize,
     /// Number of lines in `updated` that equal the stored entity, and so are not written.
     unchanged: usize,
+    /// Dry runs only: true if the import would be refused, because the tenant requires approval for these changes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_approval: bool,
     /// Dry runs only: the changes that the import would make. A very long list is truncated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<Change>,
@@ -274,6 +277,13 @@ impl Plan {
                 Err(missing @ Problem::NotFound(_)) => return bad.into_result().and(Err(missing)),
                 planned => planned?,
             };
+            if let Writes::Entities(commands) = &writes {
+                let checked =
+                    commands.iter().try_for_each(|command| ctx.view.catalog.check_needs_no_approval(&command.op));
+                tried.needs_approval = checked.is_err();
+                // Otherwise the import would write its customer data, and then fail at its entities.
+                checked.or_else(|refusal| if dry_run { Ok(()) } else { Err(refusal) })?;
+            }
             tried.updated = tried.lines.saturating_sub(tried.created);
             tried.warnings = warnings::first_of(std::mem::take(&mut tried.all_warnings));
             plan.imported.push(tried);
@@ -482,8 +492,8 @@ impl<'a> DryRun<'a> {
                 Op::Create { kind, id: id.map_or_else(fresh, str::to_owned), body: line.value.clone() }
             }
         };
-        let command = self.ctx.command(op.clone());
-        let applied = self.catalog.rehearse(self.revision, &self.ctx.command(op));
+        let command = self.ctx.command(op);
+        let applied = self.catalog.rehearse(self.revision, &command);
         let changed = applied.map_err(|refusal| Problem::from(refusal).into_faults())?;
         tried.all_warnings.extend(self.tenant().warnings(kind, &changed.id, &as_copy(&line.value), self.ctx.now()));
         tried.reads.add(self.tenant(), kind, &changed.id, &line.value);
