@@ -141,6 +141,14 @@ pub const TRAIL_ENTRIES_MAX: usize = 10_000;
 pub const TRAIL_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 /// Maximum number of other changed items that an audit trail entry lists besides the entity that it is about.
 pub const TRAIL_ALSO_MAX: usize = 1_000;
+/// Maximum number of conditions, and of segments, in an `any_condition` rule.
+pub const ANY_CONDITIONS_MAX: usize = 20;
+/// Maximum number of a shard's profiles that are read to suggest the values of an attribute.
+pub const HINT_PROFILES_MAX: usize = 10_000;
+/// Maximum number of values that are read in those profiles.
+pub const HINT_VALUES_READ_MAX: usize = 100_000;
+/// Maximum number of suggested values.
+pub const HINT_VALUES_MAX: usize = 300;
 /// Maximum number of changes in a change set or a what-if.
 pub const CHANGES_MAX: usize = 100;
 /// Maximum stored size of a change set with its effects, in bytes.

@@ -63,8 +63,19 @@ pub struct QueryParams(BTreeMap<String, String>);
 
 impl QueryParams {
     /// The names of all boolean parameters.
-    pub const FLAGS: [&str; 10] =
-        ["anonymous", "debug", "dryRun", "excluded", "explain", "force", "publish", "replace", "trace", "verbose"];
+    pub const FLAGS: [&str; 11] = [
+        "anonymous",
+        "debug",
+        "dryRun",
+        "excluded",
+        "explain",
+        "force",
+        "publish",
+        "replace",
+        "shared",
+        "trace",
+        "verbose",
+    ];
 
     /// Reads the query of `uri`.
     ///

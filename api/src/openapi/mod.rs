@@ -29,6 +29,7 @@ use crate::response::with_content_type;
 const QUERY: &[(&str, &str)] = &[
     ("activity", "Key or id of the activity to decide for."),
     ("at", "Decide at this instant: ISO 8601, or `tomorrow-09:00`. Without an offset it is in the tenant's time zone."),
+    ("attribute", "Name of the attribute. Without it, the values are segments."),
     ("categoryId", "Returns only entities of this category, given by id or exact name."),
     ("channel", "Name of the channel."),
     ("channelId", "Id of the channel."),
@@ -49,11 +50,12 @@ const QUERY: &[(&str, &str)] = &[
     ("limit", "Maximum number of items to return."),
     ("locale", "Becomes `context.locale`."),
     ("model", "Key of a `champion_challenger` model whose two arms to compare."),
-    ("offerId", "Id or exact name of the offer."),
+    ("offerId", "Id or exact name of the offer. Lists and reports then have only what refers to this offer."),
     ("outcome", "Key of the outcome that counts."),
     ("placement", "Key or id of the placement."),
     ("publish", "Publish the flows that the import changes."),
     ("replace", "Replace the parts that a line gives. By default they are merged."),
+    ("shared", "Returns only rules with a scope other than an offer or a creative."),
     ("source", "Only the customers whom this source enrolled: `known`, or a site for its anonymous callers."),
     ("status", "Returns only entities with this status."),
     ("tags", "Returns only entities with one of these comma-separated tags."),
@@ -197,6 +199,9 @@ fn operation(route: &Route, order: usize, answer: Option<Value>, shapes: &mut Sh
         "parameters": parameters(route),
         "responses": {"default": {"$ref": "#/components/responses/problem"}},
     });
+    if let Content::Entities(kind) = contract.answers {
+        operation["x-entity"] = json!({"kind": kind.as_str(), "noun": kind.noun(), "merged": kind.merged_members()});
+    }
     match access {
         Access::Open => operation["security"] = json!([]),
         Access::Roles(roles) => operation["x-roles"] = roles.iter().map(|role| role.as_str()).collect(),

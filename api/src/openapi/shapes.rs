@@ -209,6 +209,10 @@ impl Shapes {
             properties.insert(member.name.to_owned(), self.member(&member, of));
         }
         let mut schema = json!({"type": "object", "properties": properties, "description": meaning(declaration.docs)});
+        if of != Use::Answered {
+            // JSON members are sorted, so a form needs this list to show its fields in the declared order.
+            schema["x-order"] = (declaration.members)().iter().map(|member| member.name).collect();
+        }
         if !required.is_empty() {
             schema["required"] = json!(required);
         }
@@ -471,7 +475,8 @@ mod tests {
         let inner = json!([{"type": "array", "items": refers_to("TestsThingInput")}, {"type": "null"}]);
         assert_eq!(
             schemas["TestsThingInput"],
-            json!({"type": "object", "description": "One \"thing\".", "required": ["name"], "additionalProperties": false, "properties": {
+            json!({"type": "object", "description": "One \"thing\".", "required": ["name"], "additionalProperties": false,
+                "x-order": ["name", "inner", "count"], "properties": {
                 "name": name,
                 "inner": {"anyOf": inner, "default": [], "title": "Inner", "description": "Things in it."},
                 "count": {"anyOf": count, "default": null, "title": "Count", "description": "How many."},

@@ -106,3 +106,34 @@ async fn a_count_needs_valid_rules_and_a_customer_reader() {
         assert_eq!(shop.node.call_as(role, "POST", "/api/v1/audience-count", r#"{"rules": []}"#).await.status, status);
     }
 }
+
+#[tokio::test]
+async fn a_group_admits_who_meets_any_of_its_conditions_or_is_in_any_of_its_segments() {
+    let shop = shop().await;
+    let conditions = [condition("tier", "eq", json!("silver")), condition("age", "lt", json!(30))]
+        .map(|rule| rule["config"].clone());
+    let mut rule = json!({"ruleType": "any_condition", "config": {"conditions": conditions, "segments": ["s1", "S2"]}});
+    let count = shop.post("audience-count", json!({"rules": [rule]})).await["count"].clone();
+    // A row makes every seventh customer gold, and c1 is merged into c2.
+    let passes = |n: &u64| {
+        *n != 1 && (n % 4 == 3 && !n.is_multiple_of(7) || n.is_multiple_of(3) && *n < 30 || [1, 2].contains(&(n % 5)))
+    };
+    assert_eq!(count, (0..CUSTOMERS).filter(passes).count());
+    rule["name"] = json!("Any");
+    shop.post("qualification-rules", rule).await;
+    assert_eq!(count, proposed_in_batch(&shop).await);
+
+    let empty = json!({"rules": [{"ruleType": "any_condition", "config": {}}]}).to_string();
+    assert_eq!(shop.node.call("POST", "/api/v1/audience-count", &empty).await.status, 400);
+}
+
+#[tokio::test]
+async fn value_hints_are_the_most_frequent_texts_and_need_the_right_to_read_all_customers() {
+    let shop = shop().await;
+    assert_eq!(shop.get("attribute-values?attribute=tier").await["items"], json!(["gold", "lead", "silver", "Gold"]));
+    assert_eq!(shop.get("attribute-values?attribute=none").await["items"], json!([]));
+    assert_eq!(shop.get("attribute-values").await["items"].as_array().unwrap().len(), 5);
+    for role in [Role::Editor, Role::Channel] {
+        assert_eq!(shop.node.call_as(role, "GET", "/api/v1/attribute-values", "").await.status, 403);
+    }
+}

@@ -158,6 +158,62 @@ class AttributeConditionInput(TypedDict):
     value: NotRequired[Any]
 
 
+class AttributeTest(TypedDict):
+    attribute: str
+    ignoreCase: bool
+    onMissing: Literal["fail", "pass"]
+    operator: Literal[
+        "eq",
+        "neq",
+        "gt",
+        "gte",
+        "lt",
+        "lte",
+        "in",
+        "not_in",
+        "contains",
+        "starts_with",
+        "exists",
+        "not_exists",
+        "between",
+        "not_contains",
+        "ends_with",
+        "any_of",
+        "all_of",
+    ]
+    value: Any
+
+
+class AttributeTestInput(TypedDict):
+    attribute: str
+    ignoreCase: NotRequired[bool | None]
+    onMissing: NotRequired[Literal["fail", "pass"] | None]
+    operator: Literal[
+        "eq",
+        "neq",
+        "gt",
+        "gte",
+        "lt",
+        "lte",
+        "in",
+        "not_in",
+        "contains",
+        "starts_with",
+        "exists",
+        "not_exists",
+        "between",
+        "not_contains",
+        "ends_with",
+        "any_of",
+        "all_of",
+    ]
+    value: NotRequired[Any]
+
+
+class AttributeValues(TypedDict):
+    items: list[str]
+
+
 class Attributes(TypedDict):
     items: list[Attribute]
     nextCursor: str | None
@@ -1624,6 +1680,7 @@ class Moved(TypedDict):
     after: int
     before: int
     offerId: str
+    offerName: str
 
 
 class MutualExclusion(TypedDict):
@@ -1782,6 +1839,19 @@ class OfferBudgetInput(TypedDict):
     returnOnRefund: NotRequired[bool | None]
 
 
+class OfferChange(TypedDict):
+    action: Literal["create", "update", "delete", "publish", "rollback", "rotate"]
+    actor: str
+    after: Any
+    at: str
+    before: Any
+    changeSetId: str | None
+    id: str
+    kind: str
+    name: str
+    revision: int
+
+
 class OfferForecast(TypedDict):
     delivered: int
     deliveredByDay: list[int]
@@ -1792,6 +1862,10 @@ class OfferForecast(TypedDict):
     offerName: str
     takenFrom: list[ForecastTaken]
     yesterday: ForecastAccuracy | None
+
+
+class OfferHistory(TypedDict):
+    items: list[OfferChange]
 
 
 class Opened(TypedDict):
@@ -3264,6 +3338,75 @@ class AllowOverrideContactPolicyInput(TypedDict):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
+class AnyCondition(TypedDict):
+    boost: float | None
+    conditions: list[AttributeTest]
+    multiplier: float | None
+    segments: list[str]
+
+
+class AnyConditionInput(TypedDict):
+    boost: NotRequired[float | None]
+    conditions: list[AttributeTestInput]
+    multiplier: NotRequired[float | None]
+    segments: NotRequired[list[str] | None]
+
+
+class AnyConditionQualificationRule(TypedDict):
+    config: AnyCondition
+    createdAt: str
+    description: str
+    id: str
+    name: str
+    priority: int
+    revision: int
+    ruleType: Literal["any_condition"]
+    scope: (
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    )
+    scopeId: str | None
+    scopes: list[Scope]
+    stage: Literal["eligibility", "fit", "match", "ranking"] | None
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class AnyConditionQualificationRuleInput(TypedDict):
+    config: AnyConditionInput
+    description: NotRequired[str | None]
+    name: str
+    priority: NotRequired[int | None]
+    ruleType: Literal["any_condition"]
+    scope: NotRequired[
+        Literal[
+            "global",
+            "segment",
+            "channel",
+            "category",
+            "subcategory",
+            "offer",
+            "creative",
+            "placement",
+        ]
+        | None
+    ]
+    scopeId: NotRequired[str | None]
+    scopes: NotRequired[list[ScopeInput] | None]
+    stage: NotRequired[Literal["eligibility", "fit", "match", "ranking"] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+
+
 class Arm(TypedDict):
     converted: int
     customers: int
@@ -3481,13 +3624,6 @@ class BudgetExhaustedContactPolicyInput(TypedDict):
     scopeId: NotRequired[str | None]
     scopes: NotRequired[list[ScopeInput] | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
-
-
-class Budgets(TypedDict):
-    items: list[BudgetEntry]
-    total: int
-    unreachableNodes: list[str]
-    yesterday: Certificate | None
 
 
 class Cap(TypedDict):
@@ -4629,6 +4765,7 @@ class QualificationRuleUpdate(TypedDict):
         | RecencyCheckInput
         | MetricConditionInput
         | OfferAttributeInput
+        | AnyConditionInput
     ]
     description: NotRequired[str | None]
     id: NotRequired[str]
@@ -4643,6 +4780,7 @@ class QualificationRuleUpdate(TypedDict):
             "recency_check",
             "metric_condition",
             "offer_attribute",
+            "any_condition",
         ]
     ]
     scope: NotRequired[
@@ -5103,6 +5241,11 @@ AdobeAnswer = TypedDict(
 )
 
 
+class AnyConditionAudienceRule(TypedDict):
+    config: AnyConditionInput
+    ruleType: Literal["any_condition"]
+
+
 AudienceRule: TypeAlias = (
     SegmentRequiredAudienceRule
     | AttributeConditionAudienceRule
@@ -5111,6 +5254,7 @@ AudienceRule: TypeAlias = (
     | RecencyCheckAudienceRule
     | MetricConditionAudienceRule
     | OfferAttributeAudienceRule
+    | AnyConditionAudienceRule
 )
 
 
@@ -5163,6 +5307,20 @@ Budget = TypedDict(
         "until": NotRequired[str | None],
     },
 )
+
+
+class BudgetForecast(TypedDict):
+    budget: Forecast
+    offerId: str
+    offerName: str
+
+
+class Budgets(TypedDict):
+    forecasts: list[BudgetForecast]
+    items: list[BudgetEntry]
+    total: int
+    unreachableNodes: list[str]
+    yesterday: Certificate | None
 
 
 ContactPolicy: TypeAlias = (
@@ -5388,6 +5546,7 @@ QualificationRule: TypeAlias = (
     | RecencyCheckQualificationRule
     | MetricConditionQualificationRule
     | OfferAttributeQualificationRule
+    | AnyConditionQualificationRule
 )
 
 
@@ -5399,6 +5558,7 @@ QualificationRuleInput: TypeAlias = (
     | RecencyCheckQualificationRuleInput
     | MetricConditionQualificationRuleInput
     | OfferAttributeQualificationRuleInput
+    | AnyConditionQualificationRuleInput
 )
 
 

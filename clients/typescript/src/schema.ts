@@ -186,6 +186,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/api/v1/attribute-values": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List an attribute's values */
+        get: operations["getAttributeValues"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/attributes": {
         parameters: {
             query?: never;
@@ -1115,6 +1132,23 @@ export interface paths {
         };
         /** Get an offer's delivery */
         get: operations["getOffersIdDelivery"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/offers/{id}/history": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List an offer's changes */
+        get: operations["getOffersIdHistory"];
         put?: never;
         post?: never;
         delete?: never;
@@ -2352,6 +2386,65 @@ export interface components {
         AllowOverrideUpdate: {
             requiredSegments?: string[] | null;
         };
+        AnyCondition: {
+            boost: number | null;
+            conditions: components["schemas"]["AttributeTest"][];
+            multiplier: number | null;
+            segments: string[];
+        };
+        AnyConditionAudienceRule: {
+            config: components["schemas"]["AnyConditionInput"];
+            /** @enum {string} */
+            ruleType: "any_condition";
+        };
+        AnyConditionInput: {
+            /** @default null */
+            boost?: number | null;
+            conditions: components["schemas"]["AttributeTestInput"][];
+            /** @default null */
+            multiplier?: number | null;
+            /** @default [] */
+            segments?: string[] | null;
+        };
+        AnyConditionQualificationRule: {
+            config: components["schemas"]["AnyCondition"];
+            createdAt: string;
+            description: string;
+            id: string;
+            name: string;
+            priority: number;
+            revision: number;
+            /** @enum {string} */
+            ruleType: "any_condition";
+            scope: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            scopeId: string | null;
+            scopes: components["schemas"]["Scope"][];
+            stage: ("eligibility" | "fit" | "match" | "ranking") | null;
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        AnyConditionQualificationRuleInput: {
+            config: components["schemas"]["AnyConditionInput"];
+            /** @default  */
+            description?: string | null;
+            name: string;
+            /** @default 50 */
+            priority?: number | null;
+            /** @enum {string} */
+            ruleType: "any_condition";
+            /** @default null */
+            scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
+            /** @default null */
+            scopeId?: string | null;
+            /** @default [] */
+            scopes?: components["schemas"]["ScopeInput"][] | null;
+            /** @default null */
+            stage?: ("eligibility" | "fit" | "match" | "ranking") | null;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
         ApiKey: {
             createdAt: string;
             earlierUntil: string | null;
@@ -2467,6 +2560,29 @@ export interface components {
             /** @default active */
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
+        AttributeTest: {
+            attribute: string;
+            ignoreCase: boolean;
+            /** @enum {string} */
+            onMissing: "fail" | "pass";
+            /** @enum {string} */
+            operator: "eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of";
+            value: unknown;
+        };
+        AttributeTestInput: {
+            attribute: string;
+            /** @default false */
+            ignoreCase?: boolean | null;
+            /** @default fail */
+            onMissing?: ("fail" | "pass") | null;
+            /** @enum {string} */
+            operator: "eq" | "neq" | "gt" | "gte" | "lt" | "lte" | "in" | "not_in" | "contains" | "starts_with" | "exists" | "not_exists" | "between" | "not_contains" | "ends_with" | "any_of" | "all_of";
+            /** @default null */
+            value?: unknown;
+        };
+        AttributeValues: {
+            items: string[];
+        };
         Attributes: {
             items: components["schemas"]["Attribute"][];
             nextCursor: string | null;
@@ -2476,7 +2592,7 @@ export interface components {
             includeVisitors?: boolean | null;
             rules: components["schemas"]["AudienceRule"][];
         };
-        AudienceRule: components["schemas"]["SegmentRequiredAudienceRule"] | components["schemas"]["AttributeConditionAudienceRule"] | components["schemas"]["ExpressionAudienceRule"] | components["schemas"]["PropensityThresholdAudienceRule"] | components["schemas"]["RecencyCheckAudienceRule"] | components["schemas"]["MetricConditionAudienceRule"] | components["schemas"]["OfferAttributeAudienceRule"];
+        AudienceRule: components["schemas"]["SegmentRequiredAudienceRule"] | components["schemas"]["AttributeConditionAudienceRule"] | components["schemas"]["ExpressionAudienceRule"] | components["schemas"]["PropensityThresholdAudienceRule"] | components["schemas"]["RecencyCheckAudienceRule"] | components["schemas"]["MetricConditionAudienceRule"] | components["schemas"]["OfferAttributeAudienceRule"] | components["schemas"]["AnyConditionAudienceRule"];
         AudienceSize: {
             count: number;
             missing: {
@@ -2720,6 +2836,11 @@ export interface components {
             checkDailyBudget?: boolean | null;
             checkImpressions?: boolean | null;
         };
+        BudgetForecast: {
+            budget: components["schemas"]["Forecast"];
+            offerId: string;
+            offerName: string;
+        };
         BudgetShard: {
             asOf: string;
             free: number;
@@ -2730,6 +2851,8 @@ export interface components {
         /** @enum {string} */
         BudgetState: "endsEarly" | "exhausted" | "staysUnused" | "onPlan";
         Budgets: {
+            /** @default [] */
+            readonly forecasts: components["schemas"]["BudgetForecast"][];
             items: components["schemas"]["BudgetEntry"][];
             total: number;
             unreachableNodes: string[];
@@ -4749,6 +4872,7 @@ export interface components {
             after: number;
             before: number;
             offerId: string;
+            offerName: string;
         };
         MutualExclusion: {
             lookbackDays: number;
@@ -5014,6 +5138,19 @@ export interface components {
             /** @default true */
             returnOnRefund?: boolean | null;
         };
+        OfferChange: {
+            /** @enum {string} */
+            action: "create" | "update" | "delete" | "publish" | "rollback" | "rotate";
+            actor: string;
+            after: unknown;
+            at: string;
+            before: unknown;
+            changeSetId: string | null;
+            id: string;
+            kind: string;
+            name: string;
+            revision: number;
+        };
         OfferForecast: {
             delivered: number;
             deliveredByDay: number[];
@@ -5024,6 +5161,9 @@ export interface components {
             offerName: string;
             takenFrom: components["schemas"]["ForecastTaken"][];
             yesterday: components["schemas"]["ForecastAccuracy"] | null;
+        };
+        OfferHistory: {
+            items: components["schemas"]["OfferChange"][];
         };
         OfferInput: {
             /**
@@ -5565,16 +5705,16 @@ export interface components {
             /** @default null */
             segments?: string[] | null;
         };
-        QualificationRule: components["schemas"]["SegmentRequiredQualificationRule"] | components["schemas"]["AttributeConditionQualificationRule"] | components["schemas"]["ExpressionQualificationRule"] | components["schemas"]["PropensityThresholdQualificationRule"] | components["schemas"]["RecencyCheckQualificationRule"] | components["schemas"]["MetricConditionQualificationRule"] | components["schemas"]["OfferAttributeQualificationRule"];
-        QualificationRuleInput: components["schemas"]["SegmentRequiredQualificationRuleInput"] | components["schemas"]["AttributeConditionQualificationRuleInput"] | components["schemas"]["ExpressionQualificationRuleInput"] | components["schemas"]["PropensityThresholdQualificationRuleInput"] | components["schemas"]["RecencyCheckQualificationRuleInput"] | components["schemas"]["MetricConditionQualificationRuleInput"] | components["schemas"]["OfferAttributeQualificationRuleInput"];
+        QualificationRule: components["schemas"]["SegmentRequiredQualificationRule"] | components["schemas"]["AttributeConditionQualificationRule"] | components["schemas"]["ExpressionQualificationRule"] | components["schemas"]["PropensityThresholdQualificationRule"] | components["schemas"]["RecencyCheckQualificationRule"] | components["schemas"]["MetricConditionQualificationRule"] | components["schemas"]["OfferAttributeQualificationRule"] | components["schemas"]["AnyConditionQualificationRule"];
+        QualificationRuleInput: components["schemas"]["SegmentRequiredQualificationRuleInput"] | components["schemas"]["AttributeConditionQualificationRuleInput"] | components["schemas"]["ExpressionQualificationRuleInput"] | components["schemas"]["PropensityThresholdQualificationRuleInput"] | components["schemas"]["RecencyCheckQualificationRuleInput"] | components["schemas"]["MetricConditionQualificationRuleInput"] | components["schemas"]["OfferAttributeQualificationRuleInput"] | components["schemas"]["AnyConditionQualificationRuleInput"];
         QualificationRuleUpdate: {
-            config?: components["schemas"]["SegmentRequiredInput"] | components["schemas"]["AttributeConditionInput"] | components["schemas"]["ExpressionRuleInput"] | components["schemas"]["PropensityThresholdInput"] | components["schemas"]["RecencyCheckInput"] | components["schemas"]["MetricConditionInput"] | components["schemas"]["OfferAttributeInput"];
+            config?: components["schemas"]["SegmentRequiredInput"] | components["schemas"]["AttributeConditionInput"] | components["schemas"]["ExpressionRuleInput"] | components["schemas"]["PropensityThresholdInput"] | components["schemas"]["RecencyCheckInput"] | components["schemas"]["MetricConditionInput"] | components["schemas"]["OfferAttributeInput"] | components["schemas"]["AnyConditionInput"];
             description?: string | null;
             id?: string;
             name?: string;
             priority?: number | null;
             /** @enum {string} */
-            ruleType?: "segment_required" | "attribute_condition" | "expression" | "propensity_threshold" | "recency_check" | "metric_condition" | "offer_attribute";
+            ruleType?: "segment_required" | "attribute_condition" | "expression" | "propensity_threshold" | "recency_check" | "metric_condition" | "offer_attribute" | "any_condition";
             scope?: ("global" | "segment" | "channel" | "category" | "subcategory" | "offer" | "creative" | "placement") | null;
             scopeId?: string | null;
             scopes?: components["schemas"]["ScopeInput"][] | null;
@@ -7054,8 +7194,11 @@ export interface operations {
     getActivities: {
         parameters: {
             query?: {
+                text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
+                offerId?: string;
+                shared?: boolean;
                 tags?: string;
                 limit?: number;
                 cursor?: string;
@@ -7264,8 +7407,11 @@ export interface operations {
     getAlgorithmModels: {
         parameters: {
             query?: {
+                text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
+                offerId?: string;
+                shared?: boolean;
                 tags?: string;
                 limit?: number;
                 cursor?: string;
@@ -7613,6 +7759,28 @@ export interface operations {
             default: components["responses"]["problem"];
         };
     };
+    getAttributeValues: {
+        parameters: {
+            query?: {
+                attribute?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["AttributeValues"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
     getAttributes: {
         parameters: {
             query?: {
@@ -7737,8 +7905,11 @@ export interface operations {
     getBehavioralMetrics: {
         parameters: {
             query?: {
+                text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
+                offerId?: string;
+                shared?: boolean;
                 tags?: string;
                 limit?: number;
                 cursor?: string;
@@ -7941,8 +8112,11 @@ export interface operations {
     getCategories: {
         parameters: {
             query?: {
+                text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
+                offerId?: string;
+                shared?: boolean;
                 tags?: string;
                 limit?: number;
                 cursor?: string;
@@ -8338,6 +8512,7 @@ export interface operations {
     postChangeSets: {
         parameters: {
             query?: {
+                dryRun?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -8350,6 +8525,14 @@ export interface operations {
             };
         };
         responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["StoredChangeSet"];
+                };
+            };
             201: {
                 headers: {
                     [name: string]: unknown;
@@ -8610,8 +8793,11 @@ export interface operations {
     getChannels: {
         parameters: {
             query?: {
+                text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
+                offerId?: string;
+                shared?: boolean;
                 tags?: string;
                 limit?: number;
                 cursor?: string;
@@ -8792,8 +8978,11 @@ export interface operations {
     getCollections: {
         parameters: {
             query?: {
+                text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
+                offerId?: string;
+                shared?: boolean;
                 tags?: string;
                 limit?: number;
                 cursor?: string;
@@ -8994,8 +9183,11 @@ export interface operations {
     getContactPolicies: {
         parameters: {
             query?: {
+                text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
+                offerId?: string;
+                shared?: boolean;
                 tags?: string;
                 limit?: number;
                 cursor?: string;
@@ -9176,8 +9368,11 @@ export interface operations {
     getCreatives: {
         parameters: {
             query?: {
+                text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
+                offerId?: string;
+                shared?: boolean;
                 tags?: string;
                 limit?: number;
                 cursor?: string;
@@ -9358,8 +9553,11 @@ export interface operations {
     getDecisionFlows: {
         parameters: {
             query?: {
+                text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
+                offerId?: string;
+                shared?: boolean;
                 tags?: string;
                 limit?: number;
                 cursor?: string;
@@ -9849,8 +10047,11 @@ export interface operations {
     getGuardrails: {
         parameters: {
             query?: {
+                text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
+                offerId?: string;
+                shared?: boolean;
                 tags?: string;
                 limit?: number;
                 cursor?: string;
@@ -10116,8 +10317,11 @@ export interface operations {
     getOffers: {
         parameters: {
             query?: {
+                text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
+                offerId?: string;
+                shared?: boolean;
                 tags?: string;
                 limit?: number;
                 cursor?: string;
@@ -10357,6 +10561,30 @@ export interface operations {
             default: components["responses"]["problem"];
         };
     };
+    getOffersIdHistory: {
+        parameters: {
+            query?: {
+                limit?: number;
+            };
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["OfferHistory"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
     getOffersIdPropensity: {
         parameters: {
             query?: never;
@@ -10424,8 +10652,11 @@ export interface operations {
     getPlacements: {
         parameters: {
             query?: {
+                text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
+                offerId?: string;
+                shared?: boolean;
                 tags?: string;
                 limit?: number;
                 cursor?: string;
@@ -10912,8 +11143,11 @@ export interface operations {
     getQualificationRules: {
         parameters: {
             query?: {
+                text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
+                offerId?: string;
+                shared?: boolean;
                 tags?: string;
                 limit?: number;
                 cursor?: string;
@@ -11199,6 +11433,7 @@ export interface operations {
                 from?: string;
                 to?: string;
                 groupBy?: string;
+                offerId?: string;
                 format?: "json" | "csv";
             };
             header?: never;
@@ -11250,8 +11485,11 @@ export interface operations {
     getSchemas: {
         parameters: {
             query?: {
+                text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
+                offerId?: string;
+                shared?: boolean;
                 tags?: string;
                 limit?: number;
                 cursor?: string;
@@ -11610,8 +11848,11 @@ export interface operations {
     getSites: {
         parameters: {
             query?: {
+                text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
+                offerId?: string;
+                shared?: boolean;
                 tags?: string;
                 limit?: number;
                 cursor?: string;

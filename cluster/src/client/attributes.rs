@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use proffer_engine::catalog::write::probes::Probe;
 use proffer_engine::decide::analysis::audience::{AudienceCount, AudienceRule};
 use proffer_engine::keys::TenantId;
-use proffer_engine::profile::store::attributes::AttributeCounts;
+use proffer_engine::profile::store::attributes::{AttributeCounts, ValueCounts};
 use proffer_engine::profile::store::survey::Survey;
 use tokio::time::{Instant, timeout_at};
 
@@ -38,6 +38,25 @@ impl Handle {
         }
         let has_more = all.len() >= ATTRIBUTES_PAGE;
         Ok((all.into_iter().take(ATTRIBUTES_PAGE).collect(), has_more))
+    }
+
+    /// Counts the values of an attribute, or without one the segments, in a sample of each shard's customers.
+    ///
+    /// # Errors
+    /// If a shard does not answer in time.
+    pub async fn attribute_values(
+        &self,
+        tenant: &TenantId,
+        attribute: Option<&str>,
+        deadline: Instant,
+    ) -> Result<ValueCounts, Error> {
+        let mut all = ValueCounts::new();
+        let scan = Scan::Values { tenant: tenant.clone(), attribute: attribute.map(str::to_owned) };
+        for (_, answer) in self.scan_all(scan, deadline).await {
+            let ShardAnswer::Values(counts) = answer? else { return Err(Error::Unknown) };
+            counts.into_iter().for_each(|(value, count)| *all.entry(value).or_default() += count);
+        }
+        Ok(all)
     }
 
     /// Counts the stored customers who pass `rules`, which must be valid in `view`. O(profiles · rules).

@@ -20,7 +20,7 @@ use proffer_engine::profile::records::report::ReportPage;
 use proffer_engine::profile::records::state::Spools;
 use proffer_engine::profile::slots::{Share, Slot, Slots};
 use proffer_engine::profile::state::merges::{Arriving, MergeId};
-use proffer_engine::profile::store::attributes::AttributeCounts;
+use proffer_engine::profile::store::attributes::{AttributeCounts, ValueCounts};
 use proffer_engine::profile::store::survey::Survey;
 use proffer_engine::profile::store::usage::Usage;
 use proffer_engine::profile::tallies::evidence::PeriodTally;
@@ -82,6 +82,7 @@ impl ShardRequest {
                 | Scan::Survey { tenant, .. }
                 | Scan::Report { tenant, .. }
                 | Scan::Audience { tenant, .. }
+                | Scan::Values { tenant, .. }
                 | Scan::OptOuts { tenant, .. },
                 _,
             ) => Some(tenant),
@@ -282,6 +283,8 @@ pub(crate) enum Scan {
     Report { tenant: TenantId, days: RangeInclusive<Day>, first: u64 },
     /// Counts the customers who pass `rules` at the time `now`, under the catalog at `revision` or a later one.
     Audience { tenant: TenantId, revision: Revision, rules: Vec<AudienceRule>, include_visitors: bool, now: Timestamp },
+    /// Counts the most frequent values of an attribute, or the segments, in a sample of the tenant's customers.
+    Values { tenant: TenantId, attribute: Option<String> },
 }
 
 /// The answer to a [`ShardRequest`].
@@ -329,6 +332,8 @@ pub(crate) enum ShardAnswer {
     Report(ReportPage),
     /// The size of an audience; `None` if the node's catalog is older than the request's, or refuses its rules.
     Audience(Option<AudienceCount>),
+    /// The most frequent values in a sample.
+    Values(ValueCounts),
 }
 
 /// The facts that a reader of the decision log needs from a shard's leader.

@@ -177,7 +177,11 @@ impl Local {
         // Sums over all profiles run one at a time. A sum keeps its turn to its end, even if its caller has gone.
         let counting = if matches!(
             scan,
-            Scan::Experiment { .. } | Scan::Attributes { .. } | Scan::Survey { .. } | Scan::Audience { .. }
+            Scan::Experiment { .. }
+                | Scan::Attributes { .. }
+                | Scan::Survey { .. }
+                | Scan::Audience { .. }
+                | Scan::Values { .. }
         ) {
             Some(timeout_at(deadline, inbox.begin_to_count()).await.map_err(|_late| Error::Expired)?)
         } else {

@@ -8,6 +8,7 @@ use crate::catalog::kinds::{EntityKind, for_kind};
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tables::table::{Resolved, Table, TableKey};
 use crate::catalog::tenant::{Stored, TenantCatalog};
+use crate::catalog::write::delete::id_of;
 use crate::fields::record::Field;
 use crate::fields::shape::Shape;
 use crate::limits;
@@ -21,6 +22,12 @@ pub struct Filter {
     pub status: Option<Status>,
     /// Lists only offers or sub-categories of this category, given by id or exact name.
     pub category_id: Option<String>,
+    /// Lists only entities that refer to this offer, given by id or exact name, such as its creatives and rules.
+    pub offer_id: Option<String>,
+    /// Lists only entities with this id, or with this text in their name. Case is ignored in names.
+    pub text: Option<String>,
+    /// Lists only rules that have a scope other than an offer or a creative. Other kinds ignore it.
+    pub is_shared: bool,
     /// Lists only offers with any of these tags. An empty list does not filter.
     pub tags: Vec<String>,
     /// Maximum number of items on the page, 1–1,000. The default is 100.
@@ -101,6 +108,12 @@ impl TenantCatalog {
         for_kind!(kind, Body => self.list_of::<Body>(filter))
     }
 
+    /// Returns the kind and id of each entity that refers to the offer with this id.
+    pub fn users_of_offer(&self, id: &str) -> impl Iterator<Item = (EntityKind, String)> {
+        let offer = self.offers.key_of(id).map(|key| EntityRef::new(EntityKind::Offer, key));
+        offer.into_iter().flat_map(|offer| self.index.users(offer)).map(|user| (user.kind, id_of(self, user)))
+    }
+
     /// Returns the number of entities of a kind.
     pub fn count(&self, kind: EntityKind) -> usize {
         for_kind!(kind, Body => Body::table(self).len())
@@ -134,17 +147,26 @@ impl TenantCatalog {
             Some(cursor) => Some(cursor.parse().ok().and_then(T::Key::from_index).ok_or(BadCursor)?),
         };
         let limit = filter.limit.unwrap_or(limits::PAGE_ITEMS_DEFAULT).clamp(1, limits::PAGE_ITEMS_MAX);
-        let category = filter.category_id.as_ref().map(|category| {
-            let found = self.find(EntityKind::Category, category).and_then(|id| self.categories.key_of(&id));
-            found.map(|key| EntityRef::new(EntityKind::Category, key))
-        });
+        let target = |kind, reference: &String| {
+            let id = self.find(kind, reference)?;
+            for_kind!(kind, Body => Body::table(self).key_of(&id).map(|key| EntityRef::new(kind, key)))
+        };
+        let named = [(EntityKind::Category, &filter.category_id), (EntityKind::Offer, &filter.offer_id)];
+        let targets: Vec<_> =
+            named.into_iter().filter_map(|(kind, reference)| Some(target(kind, reference.as_ref()?))).collect();
+        let lower = filter.text.as_deref().unwrap_or_default().to_lowercase();
         let mut page = Page::default();
         let mut last = None;
         for row in T::table(self).iter_after(after) {
-            let in_category =
-                category.is_none_or(|category| category.is_some_and(|key| row.body.references(self).contains(&key)));
+            let own = EntityRef::new(T::KIND, row.key);
+            let refers_to = |target: &Option<EntityRef>| target.is_some_and(|target| self.index.is_user(target, own));
             let shown = filter.status.is_none_or(|status| row.body.status() == status)
-                && in_category
+                && targets.iter().all(refers_to)
+                && (!filter.is_shared || T::KIND != EntityKind::Rule || self.index.wide_rules.contains(&own.key()))
+                && filter
+                    .text
+                    .as_ref()
+                    .is_none_or(|text| row.id == *text || row.body.name().to_lowercase().contains(&lower))
                 && self.has_any_tag::<T>(row, &filter.tags);
             if !shown {
                 continue;

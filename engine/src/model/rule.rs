@@ -5,7 +5,7 @@ use crate::expr::{Condition, Name, Namespace};
 use crate::fields::record::{choice, record};
 use crate::fields::shape::Limit::{Items, Range};
 use crate::fields::tagged::tagged;
-use crate::limits::{LIST_ITEMS_MAX, LOOKBACK_DAYS_MAX};
+use crate::limits::{ANY_CONDITIONS_MAX, LIST_ITEMS_MAX, LOOKBACK_DAYS_MAX};
 use crate::model::{Ref, Status};
 use crate::value::Value;
 
@@ -105,6 +105,8 @@ tagged! {
         MetricCondition(MetricCondition) => "metric_condition",
         /// Compares a field of the offer with a value.
         OfferAttribute(OfferAttribute) => "offer_attribute",
+        /// Passes if the customer meets at least one of several conditions, or is in one of several segments.
+        AnyCondition(AnyCondition) => "any_condition",
     }
 }
 
@@ -218,6 +220,45 @@ record! {
     }
 }
 
+record! {
+    /// The settings of an `any_condition` rule. It needs at least one condition or segment.
+    pub struct AnyCondition {
+        /// The conditions, of which the customer must meet one. The list may be empty if there are segments.
+        pub conditions: Vec<AttributeTest> => "conditions"; Items(0, ANY_CONDITIONS_MAX),
+        /// The segments whose members pass whatever the conditions say.
+        pub segments: Vec<String> => "segments" = Vec::new(); Items(0, ANY_CONDITIONS_MAX),
+        /// In the `match` stage, multiplies the score of an offer that fails the rule. From 0.1 to 1. Default: 0.5.
+        pub multiplier: Option<f64> => "multiplier" = None; Range(0.1, 1.0),
+        /// In the `ranking` stage, multiplies the score of an offer that passes the rule. From 0 to 10. Default: 1.
+        pub boost: Option<f64> => "boost" = None; Range(0.0, 10.0),
+    }
+}
+
+record! {
+    /// One condition of an `any_condition` rule. Its members mean the same as in an `attribute_condition` rule.
+    pub struct AttributeTest {
+        /// The attribute to test, such as `age` or `context.device`.
+        pub attribute: String => "attribute",
+        /// The operator that compares the attribute with the value.
+        pub operator: Operator => "operator",
+        /// The value to compare with. Operators such as `in` and `between` take a list.
+        pub value: Value => "value" = Value::Null,
+        /// The condition's result if the attribute has no value.
+        pub on_missing: OnMissing => "onMissing" = OnMissing::Fail,
+        /// Compares text without regard to upper and lower case.
+        pub ignore_case: bool => "ignoreCase" = false,
+    }
+}
+
+impl AttributeTest {
+    /// Returns the name of the value to test, and the condition that tests it.
+    pub fn condition(&self) -> (Name, Condition) {
+        let Self { operator, on_missing, ignore_case, .. } = *self;
+        let name = Name::from(self.attribute.as_str()).or_in(Namespace::Customer);
+        (name, Condition { operator, expected: self.value.clone(), on_missing, ignore_case })
+    }
+}
+
 impl AttributeCondition {
     /// Returns the name of the value to test, and the condition that tests it.
     pub fn condition(&self) -> (Name, Condition) {
@@ -263,6 +304,7 @@ impl RuleConfig {
             RuleConfig::RecencyCheck(config) => (config.multiplier, config.boost),
             RuleConfig::MetricCondition(config) => (config.multiplier, config.boost),
             RuleConfig::OfferAttribute(config) => (config.multiplier, config.boost),
+            RuleConfig::AnyCondition(config) => (config.multiplier, config.boost),
         }
     }
 }

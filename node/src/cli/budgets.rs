@@ -31,7 +31,7 @@ pub async fn run(args: BudgetsArgs) -> anyhow::Result<()> {
     Ok(writeln!(std::io::stdout().lock(), "{shown}")?)
 }
 
-fn describe(Budgets { items, total, yesterday, unreachable_nodes }: Budgets<'_>) -> String {
+fn describe(Budgets { items, total, yesterday, unreachable_nodes, .. }: Budgets<'_>) -> String {
     let mut table = new_table(&["offer", "cap", "used", "plan", "state", "outlook"]);
     for item in &items {
         let used = format!("{} of {}", json!(item.used), json!(item.limit));

@@ -77,6 +77,10 @@ impl Case<'_> {
             RuleConfig::PropensityThreshold(config) => self.expected(offer).value >= config.min_propensity,
             RuleConfig::RecencyCheck(config) => self.is_recent_enough(config.min_days, offer),
             RuleConfig::MetricCondition(config) => self.holds(config.condition(), offer),
+            RuleConfig::AnyCondition(config) => {
+                config.conditions.iter().any(|test| self.holds(test.condition(), offer))
+                    || config.segments.chunks(1).any(|segment| self.is_in_all(segment))
+            }
         }
     }
 

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use proffer_cluster::TenantView;
 use proffer_engine::calendar::iso;
-use proffer_engine::catalog::Op;
 use proffer_engine::catalog::change_sets::{
     Change, ChangeSet, ChangeSetStatus, SetAction, Signature, Subject, When, Write,
 };
 use proffer_engine::catalog::write::probes::CustomerReads;
+use proffer_engine::catalog::{Catalog, Op, TenantCatalog};
 use proffer_engine::fields::moment::Moment;
 use proffer_engine::fields::record::{Field, Record};
+use proffer_engine::keys::Revision;
 use proffer_engine::record;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
@@ -252,8 +253,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             write("POST", all, DRAFT)
                 .summary("Create a change set")
                 .description("Validates a list of changes, and stores it as a draft. Customers see none of it yet.")
-                .request(Takes::Whole(NewChangeSet::shape))
-                .answers(&[201], set),
+                .query(&["dryRun"]).request(Takes::Whole(NewChangeSet::shape)).answers(&[200, 201], set),
             create,
         )
         .on(
@@ -345,7 +345,21 @@ async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
 async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
     let NewChangeSet { name, changes } = typed(&ctx.json()?)?;
     let action = SetAction::Create { name, changes: with_ids(&ctx, changes) };
+    if ctx.query.flag("dryRun")? {
+        return rehearse(&ctx, action).await;
+    }
     act_on(&ctx, new_set_id(&ctx), action, StatusCode::CREATED).await
+}
+
+/// Responds with the set that `action` would create, and stores nothing.
+async fn rehearse(ctx: &RequestContext, action: SetAction) -> HandlerResult {
+    let (view, command) = (Arc::clone(&ctx.view), ctx.command(Op::ChangeSet { id: new_set_id(ctx), action }));
+    let set = offloaded(&ctx.app, move || {
+        let mut copy = Catalog::of_tenant(view.tenant.clone(), TenantCatalog::clone(&view.catalog));
+        let id = copy.rehearse(Revision(view.revision.0 + 1), &command)?.id;
+        copy.tenant(&view.tenant).and_then(|tenant| tenant.change_set(&id).cloned()).ok_or(Problem::Internal)
+    });
+    Ok(json_ok(&Json(&StoredChangeSet::whole(ctx, &ctx.view, &set.await??).await)))
 }
 
 async fn edit(ctx: Arc<RequestContext>) -> HandlerResult {

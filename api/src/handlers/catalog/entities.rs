@@ -39,7 +39,7 @@ pub fn serve(routes: Routes, kind: EntityKind, all: &'static str, one: &'static 
         .on(deleted(write("DELETE", one, writers)), move |ctx| delete(ctx, kind))
 }
 
-const LISTED: [&str; 5] = ["status", "categoryId", "tags", "limit", "cursor"];
+const LISTED: [&str; 8] = ["text", "status", "categoryId", "offerId", "shared", "tags", "limit", "cursor"];
 
 /// Describes the route that lists entities of `kind`.
 pub const fn listed(route: Route, kind: EntityKind) -> Route {
@@ -171,6 +171,9 @@ pub fn page(ctx: &RequestContext, kind: EntityKind, category: Option<&str>) -> H
     let filter = Filter {
         status,
         category_id: category.map(str::to_owned),
+        offer_id: ctx.query.get("offerId").map(str::to_owned),
+        text: ctx.query.get("text").map(|text| text.trim().to_owned()),
+        is_shared: ctx.query.flag("shared")?,
         tags: tags.filter(|tag| !tag.is_empty()).map(str::to_owned).collect(),
         limit: Some(limit(ctx)?),
         cursor: ctx.query.get("cursor").map(str::to_owned),

@@ -5,6 +5,7 @@ pub(crate) mod change_sets;
 mod entities;
 mod flow_diff;
 mod flows;
+mod history;
 pub(crate) mod import;
 mod matching;
 mod patch;
@@ -39,7 +40,7 @@ pub(crate) fn entity_routes(routes: Routes) -> Routes {
         .on(deleted(write("DELETE", sub, WRITE)), sub_categories::delete)
 }
 
-/// Adds the routes for schema rows, flow versions, settings and offer tags.
+/// Adds the routes for schema rows, flow versions, settings, and the tags and history of offers.
 pub(crate) fn content_routes(routes: Routes) -> Routes {
     let flow = EntityKind::Flow;
     routes
@@ -139,6 +140,16 @@ pub(crate) fn content_routes(routes: Routes) -> Routes {
                 .query(&["limit", "cursor"])
                 .response::<settings::Tags<'_>>(),
             settings::tags,
+        )
+        .on(
+            route("GET", "/api/v1/offers/{id}/history", READ)
+                .summary("List an offer's changes")
+                .description(
+                    "Returns the newest changes of the offer and of its creatives, rules and contact policies.",
+                )
+                .query(&["limit"])
+                .answers(&[200], Content::Read(history::OfferHistory::shape)),
+            history::get,
         )
 }
 

@@ -1,8 +1,11 @@
-//! `GET /attributes`.
+//! `GET /attributes` and `GET /attribute-values`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use proffer_engine::limits::HINT_VALUES_MAX;
+use proffer_engine::profile::store::attributes::most_frequent;
 
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::pages::PageOf;
@@ -31,4 +34,18 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         types: types.into_iter().map(|(of_type, count)| (of_type.as_str().into(), count)).collect(),
     });
     Ok(json_ok(&Attributes(PageOf { items: items.collect(), next_cursor })))
+}
+
+/// The most frequent values of an attribute.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+pub(super) struct AttributeValues {
+    /// Up to 300 text values, most frequent first. A rare value may be missing, because only a sample is read.
+    items: Vec<String>,
+}
+
+/// Lists the most frequent text values of an attribute, or the most frequent segments.
+pub async fn values(ctx: Arc<RequestContext>) -> HandlerResult {
+    let counts = ctx.handle().attribute_values(ctx.tenant(), ctx.query.get("attribute"), ctx.deadline).await?;
+    let items = most_frequent(counts, HINT_VALUES_MAX).into_iter().map(|(value, _)| value).collect();
+    Ok(json_ok(&AttributeValues { items }))
 }

@@ -89,6 +89,16 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             attributes::list,
         )
         .on(
+            bulk("GET", "/api/v1/attribute-values", ALL_CUSTOMERS)
+                .summary("List an attribute's values")
+                .description(
+                    "Reads a sample of the profiles, and returns the most frequent text values of an attribute.",
+                )
+                .query(&["attribute"])
+                .response::<attributes::AttributeValues>(),
+            attributes::values,
+        )
+        .on(
             bulk("POST", "/api/v1/audience-count", ALL_CUSTOMERS)
                 .summary("Count an audience")
                 .description("Reads every profile, and returns the exact number of customers who pass a list of rules.")

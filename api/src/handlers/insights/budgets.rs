@@ -14,6 +14,7 @@ use proffer_engine::model::Status;
 use proffer_engine::model::offer::CapScope;
 use proffer_engine::time::{Period, Timestamp};
 
+use super::forecast::{Forecast, forecasts};
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::pages::limit;
 use crate::response::json_ok;
@@ -29,12 +30,24 @@ pub struct Budgets<'a> {
     pub items: Vec<BudgetEntry<'a>>,
     /// The number of all paced and exhausted budgets of active offers.
     pub total: usize,
+    /// The forecast of every budget of an active offer, paced or not, with the largest share spent first. `limit` applies too.
+    #[serde(skip_deserializing)]
+    forecasts: Vec<BudgetForecast<'a>>,
     /// The quality of yesterday's pacing: the sum of the scores of the offers that were chosen, compared with
     /// an estimate of the highest sum that any choice within the same budgets could have reached.
     /// Null if there is no paced budget or no sampled decision.
     pub yesterday: Option<Certificate>,
     /// Nodes that did not answer. `yesterday` leaves out their decisions.
     pub unreachable_nodes: Vec<NodeName>,
+}
+
+/// The forecast of one budget, with its offer.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct BudgetForecast<'a> {
+    offer_id: &'a str,
+    offer_name: &'a str,
+    budget: Forecast,
 }
 
 /// One global cap in its current period.
@@ -198,7 +211,33 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let yesterday = calendar.span_at(Period::Day, calendar.span_at(Period::Day, now).from.plus_ms(-1));
     let yesterday = certify(view, &Day::sum(yesterday, &days.answers), &accounts);
     let unreachable_nodes = days.unreachable.into_iter().map(NodeName).collect();
-    Ok(json_ok(&Budgets { items, total, yesterday, unreachable_nodes }))
+    Ok(json_ok(&Budgets {
+        items,
+        total,
+        forecasts: most_spent(view, &accounts, now, limit),
+        yesterday,
+        unreachable_nodes,
+    }))
+}
+
+fn most_spent<'a>(
+    view: &'a TenantView,
+    accounts: &[Spending],
+    now: Timestamp,
+    limit: usize,
+) -> Vec<BudgetForecast<'a>> {
+    let mut all = Vec::new();
+    for offer in view.catalog.offers().iter().filter(|offer| offer.body.status == Status::Active) {
+        let (offer_id, offer_name) = (&*offer.id, &*offer.body.name);
+        all.extend(forecasts(view, offer, accounts, now).into_iter().map(|budget| BudgetForecast {
+            offer_id,
+            offer_name,
+            budget,
+        }));
+    }
+    all.sort_by(|one, other| other.budget.share_spent().total_cmp(&one.budget.share_spent()));
+    all.truncate(limit);
+    all
 }
 
 fn entries<'a>(view: &'a TenantView, accounts: &[Spending], now: Timestamp) -> Vec<BudgetEntry<'a>> {

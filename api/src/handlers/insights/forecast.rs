@@ -38,6 +38,13 @@ pub(super) struct Forecast {
     pub(super) pace: Pace,
 }
 
+impl Forecast {
+    /// Returns the share of the limit that is spent, from 0 to 1 or more.
+    pub(super) fn share_spent(&self) -> f64 {
+        if self.limit.0 > 0.0 { self.spent.0 / self.limit.0 } else { 1.0 }
+    }
+}
+
 /// A budget's rate of spending, compared with the time that it should last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -17,6 +17,7 @@ use serde::{Serialize, Serializer};
 
 use super::decision_log::items::{OfferPlace, money};
 use crate::context::request::{HandlerResult, RequestContext};
+use crate::handlers::lookup::offer_in_query;
 use crate::handlers::pausing::offloaded;
 use crate::limits::REPORT_DAYS_DEFAULT;
 use crate::problem::Problem;
@@ -124,7 +125,7 @@ const USUAL_ROW_BYTES: usize = 384;
 const SUM_COLUMNS: &str =
     "proposed,impressions,clicks,conversions,refunds,revenue,spend,clickRate,fallbackRate,incomplete";
 
-/// `GET /api/v1/reports?from&to&groupBy&format`: returns the sums of a period. O(stored rows of the period).
+/// `GET /api/v1/reports?from&to&groupBy&offerId&format`: returns the sums of a period. O(stored rows of the period).
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let today = ctx.view.snapshot.calendar().day_at(ctx.now());
     let (days, grouping, is_csv) = (period(&ctx, today)?, grouping(&ctx)?, wants_csv(&ctx)?);
@@ -150,7 +151,8 @@ fn period(ctx: &RequestContext, today: Day) -> Result<RangeInclusive<Day>, Probl
 }
 
 fn grouping(ctx: &RequestContext) -> Result<Grouping, Problem> {
-    let mut by = Grouping::default();
+    let only_offer = offer_in_query(ctx, "offerId")?;
+    let mut by = Grouping { only_offer, ..Grouping::default() };
     for name in ctx.query.get("groupBy").unwrap_or_default().split(',').map(str::trim).filter(|name| !name.is_empty()) {
         match name {
             "day" => by.day = true,
@@ -260,7 +262,7 @@ impl Table {
     }
 
     fn csv(&self) -> Response {
-        let Grouping { day, offer, category, creative, channel, placement } = self.by;
+        let Grouping { day, offer, category, creative, channel, placement, .. } = self.by;
         let groups = [
             (day, "day,"),
             (offer, "offerId,offerName,"),

@@ -2,6 +2,7 @@
 
 mod approval;
 mod reverting;
+mod studio;
 
 use std::time::Duration;
 

@@ -46,6 +46,7 @@ async fn sums_are_exact_at_once_and_spend_is_that_of_the_budget() {
     let expected = json!([["Card", 2, 2, 1, 1, 1, 0.2, 0.5, 0.5, false], ["Loan", 3, 1, 0, 0, 0, 0, 0, 0, false]]);
     assert_eq!(report(&node, "groupBy=offer", &sums).await, expected);
     assert_eq!(report(&node, "groupBy=channel", &["channel", "proposed"]).await, json!([["web", 3], ["kiosk", 2]]));
+    assert_eq!(report(&node, "offerId=Loan", &["proposed", "impressions"]).await, json!([[3, 1]]));
     assert_eq!(report(&node, "", &["notCounted"]).await[0][0]["repeat"], 1);
     let path = format!(
         "/api/v1/offers/{}/budget?consistency=linearizable",

@@ -135,6 +135,11 @@ impl Index {
         self.uses.range(references_to(target, target)).map(|(_, user)| *user)
     }
 
+    /// Returns true if `user` references `target`. O(log n).
+    pub(crate) fn is_user(&self, target: EntityRef, user: EntityRef) -> bool {
+        self.uses.contains(&(target, user))
+    }
+
     /// Returns the entities of one kind that reference `target`.
     pub(crate) fn users_of_kind(&self, target: EntityRef, kind: EntityKind) -> impl Iterator<Item = EntityRef> {
         let (first, last) = (EntityRef { kind, index: 0 }, EntityRef { kind, index: u32::MAX });

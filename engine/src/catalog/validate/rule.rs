@@ -10,7 +10,7 @@ use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::lookups::Lookups;
 use crate::catalog::validate::common::{condition, formula, metric, scope, text};
 use crate::catalog::value_kind::Kind;
-use crate::expr::Name;
+use crate::expr::{Condition, Name};
 use crate::fields::fault::Faults;
 use crate::keys::RuleKey;
 use crate::limits;
@@ -55,8 +55,7 @@ impl Authored for QualificationRule {
     }
 
     fn bindings(&self) -> usize {
-        let members = self.config.as_map().into_iter().flat_map(|members| members.values());
-        let values = members.filter_map(|member| Some(member.as_list()?.len())).max().unwrap_or(1);
+        let values = bound_values(&self.config);
         values * self.all_scopes().iter().filter(|scope| !scope::is_wide(scope.scope)).count()
     }
 
@@ -107,6 +106,12 @@ impl QualificationRule {
     }
 }
 
+/// Returns the number of values in a config's lists, including those of nested conditions. At least 1.
+fn bound_values(config: &Value) -> usize {
+    let lists = config.as_map().into_iter().flat_map(|members| members.values()).filter_map(Value::as_list);
+    lists.flatten().map(bound_values).sum::<usize>().max(1)
+}
+
 fn is_wide(rule: &QualificationRule) -> bool {
     rule.all_scopes().iter().any(|scope| scope::is_wide(scope.scope))
 }
@@ -116,6 +121,9 @@ pub(crate) fn names_read(config: &RuleConfig) -> BTreeSet<String> {
     match config {
         RuleConfig::AttributeCondition(config) => BTreeSet::from([config.condition().0.to_string()]),
         RuleConfig::OfferAttribute(config) => BTreeSet::from([config.condition().0.to_string()]),
+        RuleConfig::AnyCondition(config) => {
+            config.conditions.iter().map(|test| test.condition().0.to_string()).collect()
+        }
         RuleConfig::Expression(config) => formula::names_read(&config.expression).into_iter().collect(),
         RuleConfig::MetricCondition(config) => BTreeSet::from([format!("metric.{}", config.condition().0.path)]),
         RuleConfig::SegmentRequired(_) | RuleConfig::PropensityThreshold(_) | RuleConfig::RecencyCheck(_) => {
@@ -130,17 +138,20 @@ fn check_config(config: &RuleConfig, tenant: &TenantCatalog, faults: &mut Faults
             text::check_words("requiredSegments", &config.required_segments, limits::LIST_ITEMS_MAX, faults);
             text::check_not_empty("requiredSegments", &config.required_segments, faults);
         }
-        RuleConfig::AttributeCondition(config) => {
-            check_attribute("attribute", &config.attribute, faults);
-            if let Some(why) = Name::from(config.attribute.as_str())
-                .to_string()
-                .strip_prefix("metric.")
-                .and_then(|path| metric::misread(tenant, path))
-            {
-                faults.add_at("attribute", why);
+        RuleConfig::AttributeCondition(config) => check_test(&config.attribute, &config.condition().1, tenant, faults),
+        RuleConfig::AnyCondition(config) => {
+            text::check_words("segments", &config.segments, limits::ANY_CONDITIONS_MAX, faults);
+            text::check_count("conditions", &config.conditions, limits::ANY_CONDITIONS_MAX, faults);
+            if config.segments.is_empty() {
+                text::check_not_empty("conditions", &config.conditions, faults);
             }
-            let kind = Lookups::new(tenant).kind_of_attribute(&config.attribute);
-            condition::check(config.operator, &config.value, kind, faults);
+            faults.within("conditions", |faults| {
+                for (index, test) in config.conditions.iter().enumerate() {
+                    faults.within(&index.to_string(), |faults| {
+                        check_test(&test.attribute, &test.condition().1, tenant, faults)
+                    });
+                }
+            });
         }
         RuleConfig::Expression(config) => {
             formula::check_condition(tenant, "expression", &config.expression, faults);
@@ -166,6 +177,16 @@ fn check_config(config: &RuleConfig, tenant: &TenantCatalog, faults: &mut Faults
     }
     text::check_range("multiplier", config.multiplier(), 0.1, 1.0, faults);
     text::check_range("boost", config.boost(), 0.0, 10.0, faults);
+}
+
+/// Checks the members `attribute` and `value` of a condition.
+fn check_test(attribute: &str, test: &Condition, tenant: &TenantCatalog, faults: &mut Faults) {
+    check_attribute("attribute", attribute, faults);
+    let name = Name::from(attribute).to_string();
+    if let Some(why) = name.strip_prefix("metric.").and_then(|path| metric::misread(tenant, path)) {
+        faults.add_at("attribute", why);
+    }
+    condition::check(test.operator, &test.expected, Lookups::new(tenant).kind_of_attribute(attribute), faults);
 }
 
 /// Checks a name: `age`, `customer.age`, `Postal Code` or `customer["Postal Code"]`.

@@ -16,6 +16,7 @@ use crate::fields::record::Field;
 use crate::model::Status;
 use crate::model::flow::{FlowConfig, Node};
 use crate::model::policy::PolicyConfig;
+use crate::model::rule::AttributeTest;
 use crate::model::rule::{RuleConfig, Scope, ScopeKind};
 use crate::value::Value;
 
@@ -91,6 +92,12 @@ impl CustomerReads {
                     RuleConfig::AttributeCondition(config) => {
                         let (name, condition) = config.condition();
                         self.add_name(&name, Some(condition));
+                    }
+                    RuleConfig::AnyCondition(config) => {
+                        self.add_segments(&config.segments);
+                        for (name, condition) in config.conditions.iter().map(AttributeTest::condition) {
+                            self.add_name(&name, Some(condition));
+                        }
                     }
                     RuleConfig::Expression(config) => self.add_expression(&config.expression),
                     RuleConfig::PropensityThreshold(_)

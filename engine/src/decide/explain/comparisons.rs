@@ -85,6 +85,10 @@ impl Probe<'_, '_, '_> {
                 RuleConfig::OfferAttribute(config) => Some(vec![self.condition(config.condition())]),
                 RuleConfig::MetricCondition(config) => Some(vec![self.condition(config.condition())]),
                 RuleConfig::Expression(config) => self.expression(&config.expression),
+                RuleConfig::AnyCondition(config) => {
+                    let tests = config.conditions.iter().map(|test| self.condition(test.condition()));
+                    Some(tests.chain(self.segments(&config.segments, false)).take(COMPARISONS_MAX).collect())
+                }
                 RuleConfig::SegmentRequired(config) => Some(self.segments(&config.required_segments, false)),
                 RuleConfig::PropensityThreshold(_) | RuleConfig::RecencyCheck(_) => None,
             },

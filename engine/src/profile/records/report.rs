@@ -8,6 +8,7 @@ use hashbrown::HashMap;
 use immutable_chunkmap::map::Map;
 
 use crate::codec;
+use crate::keys::OfferKey;
 use crate::limits::REPORT_DAYS;
 use crate::profile::records::{Dimensions, Uncounted};
 use crate::time::Day;
@@ -197,7 +198,7 @@ impl ReportTable {
     }
 }
 
-/// The columns that a report groups by.
+/// The columns that a report groups by, and the rows that it includes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Grouping {
     /// True to group by day.
@@ -212,12 +213,21 @@ pub struct Grouping {
     pub channel: bool,
     /// True to group by placement.
     pub placement: bool,
+    /// Leaves out the rows of all other offers.
+    pub only_offer: Option<OfferKey>,
 }
 
 impl Grouping {
     /// Groups by every column.
-    pub const ALL: Grouping =
-        Grouping { day: true, offer: true, category: true, creative: true, channel: true, placement: true };
+    pub const ALL: Grouping = Grouping {
+        day: true,
+        offer: true,
+        category: true,
+        creative: true,
+        channel: true,
+        placement: true,
+        only_offer: None,
+    };
 }
 
 /// Report rows that are being added up by some columns.
@@ -241,6 +251,9 @@ impl GroupedRows {
             if is_kept { key } else { T::default() }
         }
         let by = self.grouping;
+        if by.only_offer.is_some_and(|offer| offer != of.offer) {
+            return;
+        }
         let dimensions = Dimensions {
             offer: kept(by.offer, of.offer),
             category: kept(by.category, of.category),
@@ -290,7 +303,6 @@ fn blocks_of(rows: &Map<ReportKey, ReportSums, 32>, days: impl RangeBounds<Day>)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keys::OfferKey;
 
     const ONE: ReportSums = ReportSums {
         proposed: 1,

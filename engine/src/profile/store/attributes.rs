@@ -1,10 +1,11 @@
-//! The attributes that a tenant's profiles have, and their types.
+//! The attributes that a tenant's profiles have, and their types and values.
 
 use std::collections::BTreeMap;
 
 use crate::calendar::IsoDate;
 use crate::fields::record::choice;
 use crate::keys::TenantId;
+use crate::limits::{HINT_PROFILES_MAX, HINT_VALUES_MAX, HINT_VALUES_READ_MAX, WORD_CHARS_MAX};
 use crate::profile::store::access::StateReader;
 use crate::profile::store::shard::ShardState;
 use crate::value::Value;
@@ -46,7 +47,38 @@ impl AttributeType {
 /// The number of profiles that have each attribute, by attribute name and value type.
 pub type AttributeCounts = BTreeMap<String, BTreeMap<AttributeType, u64>>;
 
+/// The number of sampled profiles that have each text value.
+pub type ValueCounts = BTreeMap<String, u64>;
+
+/// Returns the `limit` most frequent values, most frequent first.
+pub fn most_frequent(counts: ValueCounts, limit: usize) -> Vec<(String, u64)> {
+    let mut sorted: Vec<_> = counts.into_iter().collect();
+    sorted.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+    sorted.truncate(limit);
+    sorted
+}
+
 impl ShardState {
+    /// Counts the short text values of an attribute or column, or without `attribute` the segments, in a bounded sample of
+    /// a tenant's customers. The members of a list count one by one. Returns only the most frequent values.
+    pub fn count_values(&self, tenant: &TenantId, attribute: Option<&str>) -> ValueCounts {
+        let Some(symbols) = self.symbols(tenant) else { return ValueCounts::new() };
+        let (mut counts, wanted) = (BTreeMap::<&str, u64>::new(), attribute.and_then(|name| symbols.find(name)));
+        let texts = self.listed_profiles(tenant, false).take(HINT_PROFILES_MAX).flat_map(|profile| {
+            let segments =
+                profile.segments.iter().filter(|_| attribute.is_none()).map(|segment| &**symbols.name(*segment));
+            let stored = profile.attributes.iter().chain(profile.rows.iter().flat_map(|(_, row)| row.iter()));
+            let values = stored.filter(|(symbol, _)| Some(*symbol) == wanted).map(|(_, value)| value);
+            let members = values.flat_map(|value| value.as_list().unwrap_or(std::slice::from_ref(value)));
+            segments.chain(members.filter_map(Value::as_text))
+        });
+        for text in texts.take(HINT_VALUES_READ_MAX).filter(|text| (1..=WORD_CHARS_MAX).contains(&text.len())) {
+            *counts.entry(text).or_default() += 1;
+        }
+        let counts = counts.into_iter().map(|(text, count)| (text.to_owned(), count)).collect();
+        most_frequent(counts, HINT_VALUES_MAX).into_iter().collect()
+    }
+
     /// Counts profiles by attribute, for the first `limit` names that sort after `after`. O(all attributes).
     pub fn count_attributes(&self, tenant: &TenantId, after: &str, limit: usize) -> AttributeCounts {
         let (Some(number), Some(symbols)) = (self.numbers.get(tenant), self.symbols(tenant)) else {

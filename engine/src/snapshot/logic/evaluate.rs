@@ -21,8 +21,15 @@ impl Check {
             Check::Matches { slot, pattern } => facts.meter.matches(pattern, facts.value(*slot)),
             Check::Segments(segments) => segments.iter().all(|segment| facts.is_in(*segment)),
             Check::Program(program) => is_true(&program.eval(facts)),
+            Check::Any(checks) => Check::any_holds(checks, facts),
             Check::Constant(answer) => *answer,
         }
+    }
+
+    /// This is out of line, so that the recursion does not keep [`Check::holds`] from being inlined.
+    #[inline(never)]
+    fn any_holds(checks: &[Check], facts: &RequestFacts<'_>) -> bool {
+        checks.iter().any(|check| check.holds(facts))
     }
 }
 

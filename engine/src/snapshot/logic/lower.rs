@@ -27,6 +27,16 @@ pub(crate) fn lower_rule(names: &mut Names, config: &RuleConfig) -> Predicate {
         RuleConfig::RecencyCheck(config) => Predicate::Recency { days: config.min_days },
         RuleConfig::MetricCondition(config) => lower_comparison(names, config.condition()),
         RuleConfig::OfferAttribute(config) => lower_comparison(names, config.condition()),
+        RuleConfig::AnyCondition(config) => {
+            let mut parts: Vec<_> =
+                config.conditions.iter().map(|test| lower_comparison(names, test.condition())).collect();
+            parts.extend(config.segments.chunks(1).map(|segment| lower_segments(names, segment)));
+            // The kernel applies a rule that reads no offer only if the rule is a single check.
+            let as_check =
+                |part: &Predicate| if let Predicate::Request(check) = part { Some(check.clone()) } else { None };
+            let checks: Option<_> = parts.iter().map(as_check).collect();
+            checks.map_or_else(|| Predicate::Any(parts.into()), |checks| Predicate::Request(Check::Any(checks)))
+        }
     }
 }
 

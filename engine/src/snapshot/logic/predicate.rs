@@ -17,6 +17,8 @@ pub enum Check {
     Segments(Box<[u32]>),
     /// An expression that reads no offer is true.
     Program(Arc<Program>),
+    /// At least one of these checks holds.
+    Any(Box<[Check]>),
     /// The result is known at compile time.
     Constant(bool),
 }
@@ -38,7 +40,7 @@ pub enum Predicate {
     Propensity { least: f64, model: Option<Box<str>> },
     /// All of these predicates hold.
     All(Box<[Predicate]>),
-    /// At least one of these predicates holds.
+    /// At least one of these predicates holds. In a rule, one of them must read the offer: see [`Check::Any`].
     Any(Box<[Predicate]>),
 }
 

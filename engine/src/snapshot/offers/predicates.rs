@@ -314,7 +314,7 @@ impl Builder {
                 let failing = self.failing.get_or_insert_with(|| Bits::none(self.len));
                 bitset::set(&mut failing.0, position);
             }
-            Check::Program(_) | Check::Matches { .. } => self.require_other(test, position),
+            Check::Program(_) | Check::Matches { .. } | Check::Any(_) => self.require_other(test, position),
         }
     }
 

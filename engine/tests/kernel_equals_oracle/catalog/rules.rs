@@ -173,8 +173,17 @@ pub(super) fn create_guardrail(dice: &mut Dice) -> Op {
 
 pub(super) fn create_rule(known: &Known, dice: &mut Dice) -> Op {
     let id = format!("rule_{}", dice.below(12));
-    let (kind, mut config) = match dice.below(14) {
+    let (kind, mut config) = match dice.below(16) {
         12 | 13 => ("metric_condition", metric_condition(dice)),
+        14 | 15 => ("any_condition", {
+            let mut conditions =
+                [true, false].map(|numeric| Value::map(condition(dice, "attribute", numeric))).to_vec();
+            let of_offer =
+                [("attribute", text("offer.priority")), ("operator", text("gt")), ("value", Value::Number(50.0))];
+            conditions.extend(dice.chance(30).then(|| Value::map(of_offer)));
+            let segments = if dice.chance(50) { texts(&[dice.pick(&SEGMENTS)]) } else { Value::list([]) };
+            vec![("conditions", Value::list(conditions)), ("segments", segments)]
+        }),
         0 => ("segment_required", vec![("requiredSegments", texts(&[dice.pick(&SEGMENTS)]))]),
         1..=4 => ("attribute_condition", {
             let numeric = dice.chance(60);

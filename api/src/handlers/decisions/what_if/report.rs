@@ -59,6 +59,7 @@ impl From<&Totals> for Sums {
 #[serde(rename_all = "camelCase")]
 struct Moved {
     offer_id: String,
+    offer_name: String,
     before: u64,
     after: u64,
 }
@@ -83,7 +84,12 @@ impl Report {
         for key in keys {
             let Some(offer) = after.offers().get(key).or_else(|| before.offers().get(key)) else { continue };
             let (was, would_be) = (times(&found.before, key), times(&found.after, key));
-            offers.push(Moved { offer_id: offer.id.clone(), before: was, after: would_be });
+            offers.push(Moved {
+                offer_id: offer.id.clone(),
+                offer_name: offer.body.name.clone(),
+                before: was,
+                after: would_be,
+            });
             caps.extend(caps_of(key, &offer.id, [(before, &found.before), (after, &found.after)]));
         }
         offers.sort_by_key(|moved| std::cmp::Reverse(moved.before.abs_diff(moved.after)));

@@ -197,6 +197,7 @@ pub(crate) fn messages() -> Vec<Message> {
         scan(Scan::Customers { tenant: tenant(), segment: Some("s".to_owned()), include_visitors: true }),
         scan(Scan::Experiment { tenant: tenant(), experiment: ExperimentId(9), slice, contest }),
         scan(Scan::Attributes { tenant: tenant(), after: "age".to_owned() }),
+        scan(Scan::Values { tenant: tenant(), attribute: Some("tier".to_owned()) }),
         scan(Scan::Erasures { since: Timestamp(1) }),
         scan(Scan::OptOuts { tenant: tenant() }),
         scan(Scan::Audience {
@@ -333,6 +334,7 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
                 ShardAnswer::LogHead(_) => "log head",
                 ShardAnswer::Report(_) => "report",
                 ShardAnswer::Audience(_) => "audience",
+                ShardAnswer::Values(_) => "values",
             },
         },
         Err(error) => match error {
@@ -434,6 +436,7 @@ pub(crate) fn answers() -> Vec<Result<Answer, Error>> {
         of_shard(ShardAnswer::Customers(vec![CustomerId::new("c")], Some(Slot(8)))),
         of_shard(ShardAnswer::Experiment(phases())),
         of_shard(ShardAnswer::Attributes([("age".to_owned(), [(AttributeType::Number, 2)].into())].into())),
+        of_shard(ShardAnswer::Values([("gold".to_owned(), 2)].into())),
         of_shard(ShardAnswer::Names(vec!["age".to_owned()])),
         of_shard(ShardAnswer::Survey(Survey::unanswered(1))),
         of_shard(ShardAnswer::Usage(Default::default(), 9)),

@@ -32,6 +32,7 @@ pub(super) fn name(message: &Message) -> &'static str {
             ShardRequest::Scan(Scan::OptOuts { .. }, _) => "opt-outs",
             ShardRequest::Scan(Scan::Report { .. }, _) => "report rows",
             ShardRequest::Scan(Scan::Audience { .. }, _) => "audience",
+            ShardRequest::Scan(Scan::Values { .. }, _) => "values",
             ShardRequest::LogHead { .. } => "log head",
             ShardRequest::State => "state",
             ShardRequest::Handover(_) => "handover",
