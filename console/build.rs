@@ -1,7 +1,7 @@
 //! Compresses the files of the console, the browser client and the demo's shop, and writes their tables for `src/lib.rs`.
 
 use std::error::Error;
-use std::ffi::OsString;
+
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::{env, fs};
@@ -19,14 +19,26 @@ fn main() -> Result<(), Box<dyn Error>> {
     write_table("client", vec![("proffer.js".into(), CLIENT.into())])
 }
 
-/// Returns the name and the path of each file in a folder.
-fn list(folder: &str) -> io::Result<Vec<(OsString, PathBuf)>> {
+/// Returns the name and the path of each file in a folder. The name of a file in a subfolder starts with that folder's.
+fn list(folder: &str) -> io::Result<Vec<(String, PathBuf)>> {
     println!("cargo::rerun-if-changed={folder}");
-    fs::read_dir(folder)?.map(|entry| entry.map(|entry| (entry.file_name(), entry.path()))).collect()
+    let mut files = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if entry.file_type()?.is_dir() {
+            files.extend(
+                list(&format!("{folder}/{name}"))?.into_iter().map(|(inner, path)| (format!("{name}/{inner}"), path)),
+            );
+        } else {
+            files.push((name, entry.path()));
+        }
+    }
+    Ok(files)
 }
 
 /// Writes the compressed files and `files.rs` to the folder `group` of the build's output.
-fn write_table(group: &str, mut files: Vec<(OsString, PathBuf)>) -> Result<(), Box<dyn Error>> {
+fn write_table(group: &str, mut files: Vec<(String, PathBuf)>) -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(env::var("OUT_DIR")?).join(group);
     fs::create_dir_all(&out)?;
     files.sort();
@@ -43,7 +55,7 @@ fn write_table(group: &str, mut files: Vec<(OsString, PathBuf)>) -> Result<(), B
         let bytes = fs::read(&path)?;
         let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
         encoder.write_all(&bytes)?;
-        let compressed = out.join(&name);
+        let compressed = out.join(name.replace('/', "-"));
         fs::write(&compressed, encoder.finish()?)?;
         let etag = format!("W/\"{:016x}\"", xxh3_64(&bytes));
         writeln!(

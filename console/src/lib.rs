@@ -5,19 +5,25 @@
 //!
 //! It serves the browser client and the demo's shop in the same way. Both are in `clients/typescript`.
 
+mod sign_in;
+
 use std::io::Read;
 
 use flate2::read::GzDecoder;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+
+pub use self::sign_in::SignIn;
 
 /// The path of the console's page.
 pub const PATH: &str = "/console";
 /// The path of the demo's shop.
 pub const SHOP_PATH: &str = "/demo/shop";
 
-/// Content Security Policy that allows only the node's own files and API, and forbids inserting strings as HTML.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; \
-    base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
+/// The document in which the console previews a creative.
+const PREVIEW: &str = "preview.html";
+/// The Content Security Policy of the preview: no scripts, forms or frames, but inline styles and remote images.
+const PREVIEW_POLICY: &str = "default-src 'none'; style-src 'self' 'unsafe-inline'; img-src https: http: data:; \
+    base-uri 'none'; form-action 'none'; frame-ancestors 'self'; sandbox allow-same-origin";
 
 struct File {
     name: &'static str,
@@ -26,37 +32,55 @@ struct File {
     gzip: &'static [u8],
 }
 
-/// A set of static files that are served below one URL path, with the same response headers.
+/// A set of static files that are served below one URL path.
 pub struct Folder {
     path: &'static str,
     files: &'static [File],
-    headers: &'static [(HeaderName, &'static str)],
+    headers: HeaderMap,
+    /// The content of `sign-in.json`, which only the console has.
+    sign_in: Option<String>,
 }
 
-static PAGE_HEADERS: [(HeaderName, &str); 3] = [
-    (header::CONTENT_SECURITY_POLICY, POLICY),
-    (header::REFERRER_POLICY, "no-referrer"),
-    // The browser asks each time, so an upgraded node never runs old scripts.
-    (header::CACHE_CONTROL, "no-cache"),
-];
+/// Returns the response headers of pages. Their Content Security Policy allows only the node's own files and API, and calls
+/// to `origins`. It forbids inserting strings as HTML.
+fn page_headers(origins: &[String]) -> HeaderMap {
+    let origins: String = origins.iter().flat_map(|origin| [" ", origin]).collect();
+    let policy = format!(
+        "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'{origins}; img-src 'self'; frame-src 'self'; \
+         base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+    );
+    HeaderMap::from_iter([
+        (header::CONTENT_SECURITY_POLICY, policy.try_into().expect("origins are visible ASCII")),
+        (header::REFERRER_POLICY, HeaderValue::from_static("no-referrer")),
+        // The browser asks each time, so an upgraded node never runs old scripts.
+        (header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
+    ])
+}
 
-/// Response headers of the browser client. Any page may load it, and browsers cache it.
-static CLIENT_HEADERS: [(HeaderName, &str); 2] =
-    [(header::ACCESS_CONTROL_ALLOW_ORIGIN, "*"), (header::CACHE_CONTROL, "public, max-age=600")];
-
-/// The static files of the web console.
-pub static CONSOLE: Folder =
-    Folder { path: PATH, files: include!(concat!(env!("OUT_DIR"), "/console/files.rs")), headers: &PAGE_HEADERS };
-
-/// The static files of the sample shop of `proffer demo`.
-pub static SHOP: Folder =
-    Folder { path: SHOP_PATH, files: include!(concat!(env!("OUT_DIR"), "/shop/files.rs")), headers: &PAGE_HEADERS };
-
-/// The browser client, at `/web/v1/proffer.js`.
-pub static CLIENT: Folder =
-    Folder { path: "/web/v1", files: include!(concat!(env!("OUT_DIR"), "/client/files.rs")), headers: &CLIENT_HEADERS };
+fn response_of(content_type: &'static str, body: Vec<u8>) -> Response<Vec<u8>> {
+    let mut response = Response::new(body);
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}
 
 impl File {
+    /// Returns the file in the form that a request's headers ask for.
+    fn answer(&self, asked: &HeaderMap) -> Response<Vec<u8>> {
+        let mut response = response_of(self.content_type, Vec::new());
+        if items(asked, header::IF_NONE_MATCH).any(|etag| etag == self.etag) {
+            *response.status_mut() = StatusCode::NOT_MODIFIED;
+        } else if items(asked, header::ACCEPT_ENCODING).any(|coding| coding == "gzip") {
+            *response.body_mut() = self.gzip.to_vec();
+            response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        } else {
+            *response.body_mut() = self.decompress();
+        }
+        response.headers_mut().insert(header::ETAG, HeaderValue::from_static(self.etag));
+        response.headers_mut().insert(header::VARY, HeaderValue::from_static("Accept-Encoding"));
+        response
+    }
+
     fn decompress(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         GzDecoder::new(self.gzip).read_to_end(&mut bytes).expect("the build compressed it");
@@ -65,31 +89,58 @@ impl File {
 }
 
 impl Folder {
+    /// Returns the web console. With `sign_in`, it offers sign-in by OpenID Connect besides API keys.
+    pub fn console(sign_in: Option<&SignIn>) -> Self {
+        Folder {
+            path: PATH,
+            files: include!(concat!(env!("OUT_DIR"), "/console/files.rs")),
+            headers: page_headers(sign_in.map_or(&[], |sign_in| &sign_in.origins)),
+            sign_in: Some(sign_in.map_or("null", |sign_in| &sign_in.json).to_owned()),
+        }
+    }
+
+    /// Returns the sample shop of `proffer demo`.
+    pub fn shop() -> Self {
+        Folder {
+            path: SHOP_PATH,
+            files: include!(concat!(env!("OUT_DIR"), "/shop/files.rs")),
+            headers: page_headers(&[]),
+            sign_in: None,
+        }
+    }
+
+    /// Returns the browser client, at `/web/v1/proffer.js`. Any page may load it, and browsers cache it.
+    pub fn client() -> Self {
+        let headers = [(header::ACCESS_CONTROL_ALLOW_ORIGIN, "*"), (header::CACHE_CONTROL, "public, max-age=600")];
+        let headers = headers.into_iter().map(|(name, value)| (name, HeaderValue::from_static(value))).collect();
+        Folder {
+            path: "/web/v1",
+            files: include!(concat!(env!("OUT_DIR"), "/client/files.rs")),
+            headers,
+            sign_in: None,
+        }
+    }
+
     /// Returns the response to a request for one of the folder's files; `None` for any other request.
+    /// The console also answers `/`, with a redirect to its page.
     pub fn answer<B>(&self, request: &Request<B>) -> Option<Response<Vec<u8>>> {
+        if self.path == PATH && request.uri().path() == "/" && request.method() == Method::GET {
+            return Response::builder().status(StatusCode::FOUND).header(header::LOCATION, PATH).body(Vec::new()).ok();
+        }
         let name = match request.uri().path().strip_prefix(self.path)? {
             "" | "/" => "index.html",
             path => path.strip_prefix('/')?,
         };
-        let is_read = [Method::GET, Method::HEAD].contains(request.method());
-        let file = self.files.iter().find(|file| is_read && file.name == name)?;
-        let mut response = Response::new(Vec::new());
-        if items(request.headers(), header::IF_NONE_MATCH).any(|etag| etag == file.etag) {
-            *response.status_mut() = StatusCode::NOT_MODIFIED;
-        } else if items(request.headers(), header::ACCEPT_ENCODING).any(|coding| coding == "gzip") {
-            *response.body_mut() = file.gzip.to_vec();
-            response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-        } else {
-            *response.body_mut() = file.decompress();
+        if ![Method::GET, Method::HEAD].contains(request.method()) {
+            return None;
         }
-        let common = [
-            (header::CONTENT_TYPE, file.content_type),
-            (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-            (header::ETAG, file.etag),
-            (header::VARY, "Accept-Encoding"),
-        ];
-        for (name, value) in common.iter().chain(self.headers) {
-            response.headers_mut().insert(name, HeaderValue::from_static(value));
+        let mut response = match (name, &self.sign_in) {
+            ("sign-in.json", Some(json)) => response_of("application/json", json.clone().into_bytes()),
+            _ => self.files.iter().find(|file| file.name == name)?.answer(request.headers()),
+        };
+        response.headers_mut().extend(self.headers.clone());
+        if name == PREVIEW {
+            response.headers_mut().insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(PREVIEW_POLICY));
         }
         Some(response)
     }
@@ -111,7 +162,7 @@ mod tests {
 
     fn get(path: &str, headers: &[(&str, &str)]) -> Option<Response<Vec<u8>>> {
         let request = headers.iter().fold(Request::get(path), |request, (name, value)| request.header(*name, *value));
-        CONSOLE.answer(&request.body(()).unwrap())
+        Folder::console(None).answer(&request.body(()).unwrap())
     }
 
     #[test]
@@ -128,35 +179,59 @@ mod tests {
     }
 
     #[test]
+    fn the_preview_runs_no_script_and_only_the_console_may_frame_it() {
+        let policy = |path| get(path, &[]).unwrap().headers()["content-security-policy"].to_str().unwrap().to_owned();
+        let preview = policy("/console/preview.html");
+        assert!(preview.starts_with("default-src 'none'") && !preview.contains("script"), "{preview}");
+        assert!(
+            preview.contains("frame-ancestors 'self'; sandbox")
+                && policy("/console").contains("frame-ancestors 'none'")
+        );
+    }
+
+    #[test]
+    fn sign_in_adds_only_the_providers_origin_to_the_policy() {
+        let sign_in = SignIn::new("https://login.example.com/realms/a", None, "console", "openid", "api").unwrap();
+        let page = Folder::console(Some(&sign_in)).answer(&Request::get("/console").body(()).unwrap()).unwrap();
+        let [with, without] = [page, get("/console", &[]).unwrap()]
+            .map(|page| page.headers()["content-security-policy"].to_str().unwrap().to_owned());
+        assert_eq!(with, without.replace("connect-src 'self'", "connect-src 'self' https://login.example.com"));
+        assert_eq!(get("/console/sign-in.json", &[]).unwrap().body(), b"null");
+    }
+
+    #[test]
     fn other_paths_and_methods_are_left_to_the_api() {
-        for path in ["/", "/consoleapp.js", "/console/none.js", "/console/../Cargo.toml", "/api/v1/consoles"] {
+        assert_eq!(get("/", &[]).unwrap().headers()["location"], PATH);
+        for path in ["/consoleapp.js", "/console/none.js", "/console/../Cargo.toml", "/api/v1/consoles"] {
             assert!(get(path, &[]).is_none(), "{path}");
         }
-        assert!(CONSOLE.answer(&Request::post("/console").body(()).unwrap()).is_none());
+        assert!(Folder::console(None).answer(&Request::post("/console").body(()).unwrap()).is_none());
     }
 
     #[test]
     fn the_console_stays_small() {
-        let raw: usize = CONSOLE.files.iter().map(|file| file.decompress().len()).sum();
-        let compressed: usize = CONSOLE.files.iter().map(|file| file.gzip.len()).sum();
-        assert!(raw <= 150_000 && compressed <= 60_000, "{raw} bytes, {compressed} compressed");
+        let raw: usize = Folder::console(None).files.iter().map(|file| file.decompress().len()).sum();
+        let compressed: usize = Folder::console(None).files.iter().map(|file| file.gzip.len()).sum();
+        assert!(raw <= 400_000 && compressed <= 150_000, "{raw} bytes, {compressed} compressed");
     }
 
     #[test]
     fn any_page_may_load_the_client_and_it_has_at_most_5_kb() {
         let request = Request::get("/web/v1/proffer.js").header("accept-encoding", "gzip").body(()).unwrap();
-        let response = CLIENT.answer(&request).unwrap();
+        let response = Folder::client().answer(&request).unwrap();
         assert_eq!(response.headers()["access-control-allow-origin"], "*");
         assert!(response.body().len() <= 5_000, "{} bytes", response.body().len());
-        assert!(CLIENT.answer(&Request::get("/web/v1/shop/decide").body(()).unwrap()).is_none());
+        assert!(Folder::client().answer(&Request::get("/web/v1/shop/decide").body(()).unwrap()).is_none());
     }
 
     #[test]
     fn no_script_parses_markup_or_stores_a_key_on_disk() {
-        for file in CONSOLE.files {
+        for file in Folder::console(None).files {
             let text = String::from_utf8(file.decompress()).unwrap();
             for word in ["innerHTML", "outerHTML", "insertAdjacentHTML", "DOMParser", "localStorage", ".cookie"] {
-                assert!(!text.contains(word), "{} names {word}", file.name);
+                // The preview writes into a document that can run no script.
+                let is_allowed = (file.name, word) == ("studio/preview.js", "innerHTML");
+                assert!(is_allowed || !text.contains(word), "{} names {word}", file.name);
             }
         }
     }

@@ -1,5 +1,6 @@
 //! The composition root: real adapters under the cluster, the HTTP interface on top.
 
+use proffer_console::{Folder, SignIn};
 use std::fs::File;
 use std::io::BufReader;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -55,7 +56,6 @@ pub fn default_shards() -> u16 {
 }
 
 /// The configuration from which a node is assembled.
-#[derive(Debug)]
 pub struct Composition {
     /// Address of the HTTP interface.
     pub listen: SocketAddr,
@@ -83,6 +83,10 @@ pub struct Composition {
     pub first_key: FirstKey,
     /// The identity provider whose tokens are accepted in addition to API keys.
     pub jwks: Option<Jwks>,
+    /// The settings of the console's sign-in by OpenID Connect, if it is turned on.
+    pub sign_in: Option<SignIn>,
+    /// The machine's clocks. Only the demo replaces them.
+    pub clock: Arc<dyn Clock>,
     /// The rate limits for each client.
     pub rates: Rates,
     /// The proxies whose `X-Forwarded-For` names the visitors of sites.
@@ -114,6 +118,8 @@ impl Composition {
             data: None,
             first_key: FirstKey::Dev,
             jwks: None,
+            sign_in: None,
+            clock: Arc::new(SystemClock),
             rates: Rates::default(),
             trusted_proxies: Vec::new(),
             memory_limit: None,
@@ -170,13 +176,17 @@ fn offline_error(error: StartError) -> anyhow::Error {
 fn ports_alone(directory: &Path) -> anyhow::Result<cluster::Ports> {
     let disk = Arc::new(FileDisk::open(directory)?);
     let offload = Arc::new(Threads::start(tokio::runtime::Handle::current())?);
-    Ok(ports(disk, Arc::new(NoNetwork), offload))
+    Ok(ports(disk, Arc::new(NoNetwork), offload, Arc::new(SystemClock)))
 }
 
-/// Combines a disk, a network and threads with the system's clock and random generator.
-fn ports(disk: Arc<dyn Disk>, network: Arc<dyn Network>, offload: Arc<Threads>) -> cluster::Ports {
-    let (clock, entropy) = (Arc::new(SystemClock), Arc::new(SystemEntropy));
-    cluster::Ports { disk, network, offload, clock, entropy, fatal: Arc::new(AbortProcess) }
+/// Combines a disk, a network, threads and a clock with the system's random generator.
+fn ports(
+    disk: Arc<dyn Disk>,
+    network: Arc<dyn Network>,
+    offload: Arc<Threads>,
+    clock: Arc<dyn Clock>,
+) -> cluster::Ports {
+    cluster::Ports { disk, network, offload, clock, entropy: Arc::new(SystemEntropy), fatal: Arc::new(AbortProcess) }
 }
 
 /// A running node.
@@ -235,7 +245,7 @@ impl Node {
         }
         let addresses: Vec<_> = listeners.iter().map(|(address, ..)| *address).collect();
         let serve = |(_, listener, role, connections)| {
-            let service = switch.behind(role, composition.has_console).with_shop(composition.has_shop);
+            let service = switch.behind(role, folders(&composition, role));
             serve(listener, certificate.clone(), connections, service)
         };
         let servers: Vec<_> = listeners.into_iter().map(serve).collect();
@@ -338,12 +348,12 @@ async fn recover(
         console_url,
         ..composition.cluster.clone()
     };
-    let handle = cluster::launch(config, ports(disk, network, offload.clone())).await?;
+    let handle = cluster::launch(config, ports(disk, network, offload.clone(), Arc::clone(&composition.clock))).await?;
     switch.starting.know(handle.clone());
     let signing = Sha256::new().chain_update(TOKEN_KEY_CONTEXT).chain_update(handle.secret()).finalize().into();
     let token_keys = TokenKeys::new(TokenKey::new(1, &signing), Vec::new());
     let background = Some(offload.background().clone());
-    let defaults = api::Config::new(Arc::new(SystemClock), Arc::new(SystemEntropy), offload, token_keys);
+    let defaults = api::Config::new(Arc::clone(&composition.clock), Arc::new(SystemEntropy), offload, token_keys);
     let config = api::Config {
         connections,
         background,
@@ -364,6 +374,13 @@ async fn recover(
     Ok((handle, interface))
 }
 
+/// Returns the static files that an address serves. Only the address that serves all endpoints has the console.
+pub(crate) fn folders(composition: &Composition, role: ListenerRole) -> Vec<Folder> {
+    let has_console = composition.has_console && role == ListenerRole::Whole;
+    let console = has_console.then(|| Folder::console(composition.sign_in.as_ref()));
+    [Some(Folder::client()), console, composition.has_shop.then(Folder::shop)].into_iter().flatten().collect()
+}
+
 /// Returns the advertised address of a listener at `bound`.
 fn advertised(bound: SocketAddr, advertise: Option<&str>) -> String {
     match advertise {
@@ -380,6 +397,20 @@ fn advertised(bound: SocketAddr, advertise: Option<&str>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_address_serves_the_browser_client_and_only_a_demo_the_shop() {
+        for has_shop in [false, true] {
+            let served = folders(
+                &Composition { has_shop, ..Composition::alone(([127, 0, 0, 1], 0).into()) },
+                ListenerRole::Clients,
+            );
+            let has = |path| {
+                served.iter().any(|folder| folder.answer(&hyper::Request::get(path).body(()).unwrap()).is_some())
+            };
+            assert_eq!([has("/web/v1/proffer.js"), has("/demo/shop")], [true, has_shop]);
+        }
+    }
 
     #[test]
     fn others_are_told_an_address_that_leads_here() {

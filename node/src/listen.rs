@@ -25,7 +25,7 @@ use proffer_api::admission::rates::Client;
 use proffer_api::problem::Problem;
 use proffer_api::response::Pause;
 use proffer_api::server::starting::Starting;
-use proffer_console::{CLIENT, CONSOLE, SHOP};
+use proffer_console::Folder;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -99,14 +99,9 @@ impl<N: Responder> StartupSwitch<N> {
         let _ = self.node.set(node);
     }
 
-    /// Returns the service that exposes the endpoints of `role`. Only [`ListenerRole::Whole`] serves the console.
-    pub(crate) fn behind(&self, role: ListenerRole, has_console: bool) -> ListenerService<N> {
-        ListenerService {
-            switch: self.clone(),
-            role,
-            has_console: has_console && role == ListenerRole::Whole,
-            has_shop: false,
-        }
+    /// Returns the service that exposes the endpoints of `role`, and the static files of `folders`.
+    pub(crate) fn behind(&self, role: ListenerRole, folders: Vec<Folder>) -> ListenerService<N> {
+        ListenerService { switch: self.clone(), role, folders: folders.into() }
     }
 }
 
@@ -115,15 +110,7 @@ impl<N: Responder> StartupSwitch<N> {
 pub(crate) struct ListenerService<N> {
     switch: StartupSwitch<N>,
     role: ListenerRole,
-    has_console: bool,
-    has_shop: bool,
-}
-
-impl<N> ListenerService<N> {
-    /// Sets whether the address serves the demo's shop.
-    pub(crate) fn with_shop(self, has_shop: bool) -> Self {
-        ListenerService { has_shop, ..self }
-    }
+    folders: Arc<[Folder]>,
 }
 
 impl<N: Responder> Responder for ListenerService<N> {
@@ -132,10 +119,7 @@ impl<N: Responder> Responder for ListenerService<N> {
         if let Some(problem) = ambiguity(&request) {
             return starting.finish(&request, ([(header::CONNECTION, "close")], *problem));
         }
-        let folders = [(&CLIENT, true), (&CONSOLE, self.has_console), (&SHOP, self.has_shop)];
-        if let Some(file) =
-            folders.iter().filter(|(_, is_served)| *is_served).find_map(|(folder, _)| folder.answer(&request))
-        {
+        if let Some(file) = self.folders.iter().find_map(|folder| folder.answer(&request)) {
             return file.map(Body::from);
         }
         match self.switch.node.get() {
@@ -319,6 +303,7 @@ mod tests {
 
     use super::*;
     use crate::adapters::entropy::SystemEntropy;
+    use crate::compose::{Composition, folders};
 
     const PATIENCE: Duration = Duration::from_millis(300);
 
@@ -459,7 +444,17 @@ mod tests {
             for (path, expected) in paths.into_iter().chain(["/console"]).zip(expected) {
                 let request = Request::get(path).header("Host", "x").body(Body::empty()).unwrap();
                 assert_eq!(
-                    switch.behind(role, has_console).respond(request).await.status(),
+                    switch
+                        .behind(
+                            role,
+                            folders(
+                                &Composition { has_console, ..Composition::alone(([127, 0, 0, 1], 0).into()) },
+                                role
+                            )
+                        )
+                        .respond(request)
+                        .await
+                        .status(),
                     expected,
                     "{role:?} {path}"
                 );
@@ -468,22 +463,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_address_serves_the_browser_client_and_only_a_demo_the_shop() {
-        let switch = StartupSwitch::new(Starting::new(Arc::new(SystemEntropy)));
-        switch.open(Router::new());
-        let plain = switch.behind(ListenerRole::Clients, false);
-        for (service, expected) in [(plain.clone(), [200, 404]), (plain.with_shop(true), [200, 200])] {
-            for (path, expected) in ["/web/v1/proffer.js", "/demo/shop"].into_iter().zip(expected) {
-                let request = Request::get(path).header("Host", "x").body(Body::empty()).unwrap();
-                assert_eq!(service.respond(request).await.status(), expected, "{path}");
-            }
-        }
-    }
-
-    #[tokio::test]
     async fn refusals_of_the_listener_have_a_request_id() {
-        let service =
-            StartupSwitch::<Router>::new(Starting::new(Arc::new(SystemEntropy))).behind(ListenerRole::Clients, true);
+        let service = StartupSwitch::<Router>::new(Starting::new(Arc::new(SystemEntropy)))
+            .behind(ListenerRole::Clients, Vec::new());
         for (request, status) in [(Request::get("/livez"), 400), (Request::get("/metrics").header("Host", "x"), 404)] {
             let response = service.respond(request.body(Body::empty()).unwrap()).await;
             assert_eq!(response.status(), status);
@@ -496,7 +478,7 @@ mod tests {
         let switch = StartupSwitch::new(Starting::new(Arc::new(SystemEntropy)));
         let ask = async |path: &str| {
             let request = Request::builder().uri(path).header("Host", "x").body(Body::empty()).unwrap();
-            switch.behind(ListenerRole::Whole, true).respond(request).await.status()
+            switch.behind(ListenerRole::Whole, Vec::new()).respond(request).await.status()
         };
         assert_eq!((ask("/livez").await, ask("/readyz").await), (StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE));
         assert_eq!(ask("/api/v1/offers").await, StatusCode::SERVICE_UNAVAILABLE);

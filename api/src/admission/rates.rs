@@ -16,6 +16,7 @@ use governor::state::keyed::DashMapStateStore;
 use governor::{Quota, RateLimiter, clock};
 use proffer_cluster::ports::clock::Clock;
 use proffer_cluster::types::metrics::Counter;
+use proffer_engine::catalog::Actor;
 use proffer_engine::choice;
 
 use crate::auth::jwt::{self, Issuer};
@@ -121,7 +122,12 @@ impl Throttle {
                 let (issuer, token) = (self.issuer.as_ref()?.load(), jwt::shown(headers)?);
                 // Tokens are renewed, their callers stay. One that lets nobody in takes nothing of whom it names.
                 let caller = issuer.identity(token, limit.clock.0.wall());
-                Some(caller.map_or_else(|_| hasher.hash_one(token), |caller| hasher.hash_one(caller.name)))
+                Some(
+                    caller.map_or_else(
+                        |_| hasher.hash_one(token),
+                        |caller| hasher.hash_one(Actor::subject(&caller.name)),
+                    ),
+                )
             }
         }
     }

@@ -7,10 +7,11 @@ use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, JwkSet, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use proffer_cluster::catalog::keyring::Identity;
-use proffer_engine::catalog::Role;
+use proffer_engine::catalog::{Actor, Role};
 use proffer_engine::keys::TenantId;
 use proffer_engine::time::{SECOND_MS, Timestamp};
 use serde::Deserialize;
+use serde_json::{Map, Value};
 
 use crate::limits::{JWT_LEEWAY_SECONDS, JWT_SECONDS_MAX, NAME_BYTES_MAX};
 use crate::problem::Problem;
@@ -20,6 +21,37 @@ use crate::problem::Problem;
 pub struct Issuer {
     /// The issuer's public keys by id, each with its validation rules. The key sets the algorithm, never the token.
     keys: BTreeMap<String, (DecodingKey, Validation)>,
+    mapping: ClaimMapping,
+}
+
+/// The claim that has a caller's roles by default.
+pub const ROLES_CLAIM: &str = "proffer_roles";
+
+/// The way in which a token's claims become a name, a tenant and roles.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClaimMapping {
+    /// The claim with a name for people to read. It only labels the subject, who stays the caller's identity.
+    pub name_claim: Option<String>,
+    /// The claim that has the caller's roles or groups. A dot reaches into an object, as in `realm_access.roles`.
+    pub roles_claim: String,
+    /// The role that each value of that claim grants. If this is empty, the values must be Proffer's roles.
+    pub roles: Vec<(String, Role)>,
+    /// The tenant of all callers. `None` reads it from the claim `proffer_tenant`.
+    pub tenant: Option<String>,
+    /// If the tokens are ID tokens, the client that they must have been issued to (OpenID Connect Core, 3.1.3.7).
+    pub client: Option<String>,
+}
+
+impl Default for ClaimMapping {
+    fn default() -> Self {
+        ClaimMapping {
+            name_claim: None,
+            roles_claim: ROLES_CLAIM.to_owned(),
+            roles: Vec::new(),
+            tenant: None,
+            client: None,
+        }
+    }
 }
 
 /// The JWT claims that Proffer reads.
@@ -29,9 +61,8 @@ struct Claims {
     exp: f64,
     iat: f64,
     nbf: Option<f64>,
-    proffer_tenant: Option<String>,
-    #[serde(default)]
-    proffer_roles: Vec<String>,
+    #[serde(flatten)]
+    others: Map<String, Value>,
 }
 
 impl Issuer {
@@ -39,7 +70,7 @@ impl Issuer {
     ///
     /// # Errors
     /// A message if the key set cannot verify any token.
-    pub fn read(keys: &[u8], name: &str, audience: &str) -> Result<Self, String> {
+    pub fn read(keys: &[u8], name: &str, audience: &str, mapping: ClaimMapping) -> Result<Self, String> {
         let set: JwkSet = serde_json::from_slice(keys).map_err(|error| format!("no JSON Web Key Set: {error}"))?;
         let mut known = BTreeMap::new();
         for key in set.keys {
@@ -59,7 +90,7 @@ impl Issuer {
         if known.is_empty() {
             return Err("no key that has an id (kid) and signs with RS256, ES256 or EdDSA".to_owned());
         }
-        Ok(Issuer { keys: known })
+        Ok(Issuer { keys: known, mapping })
     }
 
     /// Returns the identity that `token` names, if the token is valid at `now` in cluster time. Does not check that the
@@ -74,7 +105,7 @@ impl Issuer {
         let (key, validation) =
             key.ok_or(Problem::Unauthenticated("the token names no key (kid) that is known here"))?;
         match decode::<Claims>(token, key, validation) {
-            Ok(read) => read.claims.identity(now),
+            Ok(read) => read.claims.identity(&self.mapping, now),
             Err(error) => Err(Problem::Unauthenticated(why(error.kind()))),
         }
     }
@@ -104,7 +135,7 @@ fn why(error: &ErrorKind) -> &'static str {
 }
 
 impl Claims {
-    fn identity(self, now: Timestamp) -> Result<Identity, Problem> {
+    fn identity(&self, mapping: &ClaimMapping, now: Timestamp) -> Result<Identity, Problem> {
         let refused = |why| Err(Problem::Unauthenticated(why));
         let now = now.0 as f64 / SECOND_MS as f64;
         let until = self.exp + JWT_LEEWAY_SECONDS;
@@ -120,15 +151,59 @@ impl Claims {
         if self.sub.is_empty() || self.sub.len() > NAME_BYTES_MAX {
             return refused("the token names nobody (sub), or somebody by more than 256 bytes");
         }
-        let Some(tenant) = self.proffer_tenant else { return refused("the token names no tenant (proffer_tenant)") };
-        let roles: Option<Vec<Role>> = self.proffer_roles.iter().map(|role| Role::parse(role)).collect();
-        let roles = match roles {
-            None => return refused("the token names a role (proffer_roles) that is none"),
-            Some(roles) if roles.is_empty() => return refused("the token names no role (proffer_roles)"),
-            Some(roles) => roles,
+        if mapping.client.as_ref().zip(self.get("azp")).is_some_and(|(client, party)| party != client) {
+            return refused("the token was issued to another client (azp)");
+        }
+        let tenant = match (mapping.tenant.as_deref(), self.get("proffer_tenant").and_then(Value::as_str)) {
+            (Some(fixed), Some(claimed)) if fixed != claimed => {
+                return refused("the token names another tenant than --jwt-tenant");
+            }
+            (Some(tenant), _) | (None, Some(tenant)) => tenant,
+            (None, None) => return refused("the token names no tenant (proffer_tenant)"),
         };
-        let until = Timestamp((until * SECOND_MS as f64) as i64);
-        Ok(Identity { tenant: TenantId::new(tenant), key: None, name: format!("jwt:{}", self.sub), roles, until })
+        let label = mapping.name_claim.as_ref().and_then(|claim| self.get(claim)?.as_str());
+        let name = Actor::name_of_token(&self.sub, label);
+        let (roles, until) =
+            (self.roles(mapping).map_err(Problem::Unauthenticated)?, Timestamp((until * SECOND_MS as f64) as i64));
+        Ok(Identity { tenant: TenantId::new(tenant), key: None, name, roles, until })
+    }
+
+    /// Returns the claim with this name, or else the member that its dots lead to. Namespaced claims are URLs, with dots.
+    fn get(&self, name: &str) -> Option<&Value> {
+        self.others.get(name).or_else(|| {
+            let mut parts = name.split('.');
+            let outer = self.others.get(parts.next()?)?;
+            parts.try_fold(outer, |value, part| value.get(part))
+        })
+    }
+
+    /// Returns the caller's roles, or the reason why the caller has none.
+    fn roles(&self, mapping: &ClaimMapping) -> Result<Vec<Role>, &'static str> {
+        let values = match self.get(&mapping.roles_claim) {
+            Some(Value::Array(values)) => values.as_slice(),
+            Some(value) => std::slice::from_ref(value),
+            // Microsoft Entra ID leaves the groups out beyond 200, and names a place to fetch them instead.
+            None if self.others.contains_key("_claim_names") => {
+                return Err("the token has too many groups to list them: map app roles instead");
+            }
+            None => &[],
+        };
+        let (mut roles, none): (Vec<Role>, _) = if mapping.roles.is_empty() {
+            let parsed: Option<_> = values.iter().map(|value| Role::parse(value.as_str()?)).collect();
+            (
+                parsed.ok_or("the token names a role (proffer_roles) that is none")?,
+                "the token names no role (proffer_roles)",
+            )
+        } else {
+            let granted = mapping.roles.iter().filter(|(group, _)| values.iter().any(|value| value == group));
+            (
+                granted.map(|(_, role)| *role).collect(),
+                "the token has no group or app role that --jwt-role maps to a role",
+            )
+        };
+        roles.sort_by_key(|role| role.as_str());
+        roles.dedup();
+        if roles.is_empty() { Err(none) } else { Ok(roles) }
     }
 }
 

@@ -13,11 +13,12 @@ use jsonwebtoken::jwk::{Jwk, JwkSet};
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, encode};
 use proffer_api::admission::rates::{Rates, Throttle};
 use proffer_api::auth::access::Access;
-use proffer_api::auth::jwt::Issuer;
+use proffer_api::auth::jwt::{ClaimMapping, Issuer};
 use proffer_api::server::routes::routes;
+use proffer_cluster::catalog::keyring::Identity;
 use proffer_cluster::ports::clock::Clock;
 use proffer_cluster::ports::testing::ManualClock;
-use proffer_engine::catalog::Role;
+use proffer_engine::catalog::{Actor, Role};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ED25519, PKCS_RSA_SHA256, SignatureAlgorithm};
 use serde_json::{Value, json};
 
@@ -60,7 +61,9 @@ impl Provider {
     }
 
     pub fn issuer(&self) -> Arc<ArcSwap<Issuer>> {
-        Arc::new(ArcSwap::from_pointee(Issuer::read(self.set().to_string().as_bytes(), NAME, AUDIENCE).unwrap()))
+        Arc::new(ArcSwap::from_pointee(
+            Issuer::read(self.set().to_string().as_bytes(), NAME, AUDIENCE, ClaimMapping::default()).unwrap(),
+        ))
     }
 
     /// Signs a token with this header, whichever key that names.
@@ -236,7 +239,9 @@ fn calls_count_for_whom_a_token_names_however_often_it_is_renewed() {
 #[test]
 fn a_set_of_keys_is_taken_for_those_that_sign() {
     let set = Provider::new().set();
-    let read = |keys: Value| Issuer::read(json!({"keys": keys}).to_string().as_bytes(), NAME, AUDIENCE).map(drop);
+    let read = |keys: Value| {
+        Issuer::read(json!({"keys": keys}).to_string().as_bytes(), NAME, AUDIENCE, ClaimMapping::default()).map(drop)
+    };
     let key = |number: usize, but: Value| {
         let mut key = set["keys"][number].clone();
         key.as_object_mut().unwrap().extend(but.as_object().unwrap().clone());
@@ -254,4 +259,36 @@ fn a_set_of_keys_is_taken_for_those_that_sign() {
     assert!(read(json!([key(1, json!({})), key(2, json!({"kid": "ES256"}))])).unwrap_err().contains("two keys"));
     assert!(read(json!([key(0, json!({"n": "?"}))])).unwrap_err().contains("RS256"));
     assert!(read(json!({})).unwrap_err().contains("no JSON Web Key Set"));
+}
+
+#[test]
+fn a_map_grants_only_the_roles_of_its_groups_and_a_label_is_no_identity() {
+    let provider = Provider::new();
+    let mapping = ClaimMapping {
+        name_claim: Some("name".to_owned()),
+        roles_claim: "realm.groups".to_owned(),
+        roles: vec![("marketing".to_owned(), Role::Editor), ("marketing".to_owned(), Role::CustomerReader)],
+        tenant: Some("default".to_owned()),
+        client: Some(AUDIENCE.to_owned()),
+    };
+    let issuer = Issuer::read(provider.set().to_string().as_bytes(), NAME, AUDIENCE, mapping).unwrap();
+    let identity = |but: Value| issuer.identity(&provider.token(&but), NOON).map_err(|problem| format!("{problem:?}"));
+    for groups in [json!(["admin", "marketing"]), json!("marketing")] {
+        let found = identity(
+            json!({"realm": {"groups": groups}, "proffer_roles": ["admin"], "proffer_tenant": null, "sub": "u1", "name": "jwt:u2"}),
+        );
+        let Identity { name, roles, .. } = found.unwrap();
+        assert_eq!(
+            (&*name, Actor::subject(&name), roles),
+            ("jwt:u2, jwt:u1", "jwt:u1", vec![Role::CustomerReader, Role::Editor])
+        );
+    }
+    for (but, words) in [
+        (json!({"realm": {"groups": ["admin", "Marketing"]}}), "--jwt-role"),
+        (json!({"_claim_names": {"groups": "src1"}}), "app roles"),
+        (json!({"realm": {"groups": ["marketing"]}, "proffer_tenant": "other"}), "--jwt-tenant"),
+        (json!({"realm": {"groups": ["marketing"]}, "azp": "other"}), "azp"),
+    ] {
+        assert!(identity(but).unwrap_err().contains(words), "{words}");
+    }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bincode::{Decode, Encode};
 
+use crate::catalog::command::TOKEN_MARK;
 use crate::catalog::command::{NewApiKey, Role};
 use crate::catalog::refusal::{Changed, Refusal, shown};
 use crate::catalog::validate::common::text;
@@ -82,6 +83,12 @@ impl ApiKeys {
         text::check_id(&new.id)?;
         let mut faults = Faults::new();
         text::check_name("name", &new.name, &mut faults);
+        if new.name.contains(TOKEN_MARK) {
+            faults.add_at(
+                "name",
+                format!("must not contain {TOKEN_MARK:?}, which marks the users of an identity provider"),
+            );
+        }
         if new.roles.is_empty() {
             faults.add_at("roles", "must not be empty");
         }

@@ -11,6 +11,11 @@ use crate::model::Entity;
 use crate::time::Timestamp;
 use crate::value::Value;
 
+/// The text before the subject in the name of a token's holder.
+pub(super) const TOKEN_MARK: &str = "jwt:";
+/// Maximum length of the label in such a name.
+const LABEL_CHARS_MAX: usize = 64;
+
 /// A write to one tenant's catalog. It carries its time and ids, so every replica applies it identically.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Command {
@@ -43,7 +48,22 @@ impl Actor {
 
     /// Returns true if both actors are the same API key, or the same subject of a token. Names of keys are not unique.
     pub(crate) fn is_same_person(&self, other: &Actor) -> bool {
-        self.key == other.key && (self.key.is_some() || self.name == other.name)
+        self.key == other.key && (self.key.is_some() || Self::subject(&self.name) == Self::subject(&other.name))
+    }
+
+    /// Returns the name of a token's holder: `jwt:` and the subject, after a shortened `label` if there is one.
+    pub fn name_of_token(subject: &str, label: Option<&str>) -> String {
+        let shown =
+            |label: &str| label.chars().filter(|letter| !letter.is_control()).take(LABEL_CHARS_MAX).collect::<String>();
+        label.map_or_else(
+            || format!("{TOKEN_MARK}{subject}"),
+            |label| format!("{}, {TOKEN_MARK}{subject}", shown(label)),
+        )
+    }
+
+    /// Returns a name without its label. Users can often change their label, so only the rest identifies them.
+    pub fn subject(name: &str) -> &str {
+        &name[name.rfind(TOKEN_MARK).unwrap_or(0)..]
     }
 }
 

@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use clap::ValueEnum;
@@ -12,6 +13,7 @@ use serde_json::Value;
 use crate::cli::{serve, table};
 use crate::client::{Client, Target, typed};
 use crate::compose::{Composition, Node};
+use crate::demo::history::{self, LateClock};
 use crate::demo::{coffee, open_bandit, shop, visitors};
 use crate::first_key::DEV_KEY;
 
@@ -48,13 +50,24 @@ const ROWS: usize = 10_000;
 pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
     let members = args.members.as_deref().map(read_members).transpose()?;
     let has_shop = args.data == Data::Rewards;
-    let node = Node::start(Composition { has_shop, ..Composition::alone(args.listen) }).await?;
+    let (clock, mut composition) = (Arc::new(LateClock::default()), Composition::alone(args.listen));
+    if has_shop {
+        composition = Composition { has_shop, clock: clock.clone(), ..composition };
+    }
+    let node = Node::start(composition).await?;
     serve::announce(&node, true)?;
     let url = node.url.clone();
     let client = Client::new(Target::dev(url.clone()))?;
-    let example = match args.data {
-        Data::Rewards => show_rewards(&client, members).await?,
-        Data::OpenBandit => show_open_bandit(&client).await?,
+    let (example, visits) = match args.data {
+        Data::Rewards => {
+            let members = members.unwrap_or_else(coffee::members);
+            coffee::load(&client, &members).await?;
+            visitors::prepare(&client).await?;
+            let visits = history::replay(&client, &clock).await?;
+            history::ask_for_approval(&client).await?;
+            (show_rewards(&client, &members).await?, visits)
+        }
+        Data::OpenBandit => (show_open_bandit(&client).await?, 0),
     };
     if has_shop {
         shop::load(&client).await?;
@@ -68,7 +81,7 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
         writeln!(std::io::stdout(), "Click through a shop, and see caps work:\n{url}{}\n", proffer_console::SHOP_PATH)?;
     }
     invite(&url)?;
-    let visitors = has_shop.then(|| tokio::spawn(visitors::run(vec![client])));
+    let visitors = has_shop.then(|| tokio::spawn(visitors::run(vec![client], visits)));
     stopped.await?;
     visitors.inspect(|visitors| visitors.abort());
     node.stop().await
@@ -90,16 +103,16 @@ fn read_members(file: &Path) -> anyhow::Result<Vec<Value>> {
     Ok(members)
 }
 
-async fn show_rewards(client: &Client, members: Option<Vec<Value>>) -> anyhow::Result<String> {
-    let members = members.unwrap_or_else(coffee::members);
-    coffee::load(client, &members).await?;
-    visitors::prepare(client).await?;
+async fn show_rewards(client: &Client, members: &[Value]) -> anyhow::Result<String> {
     let mut out = std::io::stdout().lock();
     writeln!(out, "10 offers, {} members. The best offers for three of them, and why:\n", members.len())?;
     for (member, channel) in members.iter().zip(["web", "email", "mobile"]) {
         let customer = member["customerId"].as_str().context("a member has an id")?;
         let answer = client.post("/recommend?explain=true", &coffee::request(customer, channel)).await?;
-        writeln!(out, "{} on {channel}:\n{}", customer, member["attributes"])?;
+        let known = member["attributes"].as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
+        let known: Vec<_> =
+            known.map(|(name, value)| format!("{name} {}", value.to_string().trim_matches('"'))).collect();
+        writeln!(out, "{customer} on {channel}:\n{}", known.join(", "))?;
         writeln!(out, "{}", table::decision(&typed(&answer)?))?;
     }
     let customer = members.first().and_then(|member| member["customerId"].as_str()).context("there are members")?;

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -18,9 +19,10 @@ use proffer_cluster::types::limits::{ERASE_WITHIN_S, SHARDS_MAX};
 use proffer_engine::limits::LOG_DAYS_MAX;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::adapters::clock::SystemClock;
 use crate::compose::{Composition, Node, default_shards};
 use crate::first_key::{DEV_KEY, FirstKey};
-use crate::jwks::Jwks;
+use crate::jwks::{Jwks, ProviderArgs};
 use crate::secrets::read_key;
 use crate::tls::{Pair, PeerFiles};
 
@@ -100,16 +102,9 @@ pub struct ServeArgs {
     /// machines that stall. Use the same value on all nodes of a cluster.
     #[arg(long, value_parser = one_of(TIMINGS), default_value = "fast")]
     pub timing: Timing,
-    /// Keys of an identity provider, as a JSON Web Key Set. A caller with a token signed by these keys is authenticated as the identity that the
-    /// token names. Changes to the file take effect within ten seconds. Use the same keys on all nodes of a cluster.
-    #[arg(long, value_name = "FILE")]
-    pub jwks: Option<PathBuf>,
-    /// Required issuer (`iss`) of the identity provider's tokens.
-    #[arg(long, value_name = "URL")]
-    pub jwt_issuer: Option<String>,
-    /// Required audience (`aud`) of the identity provider's tokens.
-    #[arg(long, value_name = "NAME")]
-    pub jwt_audience: Option<String>,
+    #[command(flatten)]
+    #[expect(missing_docs, reason = "clap would show the text as a group's help")]
+    pub provider: ProviderArgs,
     /// Rate limit per client address on this node, in calls per second; also the burst size. Further calls get a 429. Do not use it behind a proxy.
     #[arg(long, value_name = "N")]
     pub address_rate: Option<NonZeroU32>,
@@ -285,13 +280,8 @@ impl ServeArgs {
             (None, None, None) => None,
             _ => bail!("--peer-cert, --peer-key and --peer-ca go together"),
         };
-        let jwks = match (&self.jwks, &self.jwt_issuer, &self.jwt_audience) {
-            (Some(file), Some(issuer), Some(audience)) => {
-                Some(Jwks { file: file.clone(), issuer: issuer.clone(), audience: audience.clone() })
-            }
-            (None, None, None) => None,
-            _ => bail!("--jwks, --jwt-issuer and --jwt-audience go together"),
-        };
+
+        let (jwks, sign_in) = (self.provider.jwks()?, self.provider.sign_in()?);
         let begin = self.begin()?;
         Ok(Composition {
             listen: self.listen,
@@ -305,6 +295,8 @@ impl ServeArgs {
             advertise_peer: self.advertise_peer.clone(),
             first_key: self.first_key()?,
             jwks,
+            sign_in,
+            clock: Arc::new(SystemClock),
             cluster: Config {
                 begin,
                 zone: self.zone.clone(),
@@ -486,7 +478,7 @@ mod tests {
         assert!(outcome("--admin 10.0.0.1:1").unwrap_err().contains("--tls-cert"));
         assert!(outcome("--peer 10.0.0.1:1").unwrap_err().contains("--peer-cert"));
         for part in ["--tls-cert c", "--tls-key k", "--peer-cert c --peer-key k", "--peer-ca a", "--jwks f"] {
-            let outcome = parse(part).unwrap().composition().unwrap_err().to_string();
+            let outcome = parse(part).unwrap().composition().map(drop).unwrap_err().to_string();
             assert!(outcome.contains("go together"), "{part}: {outcome}");
         }
     }

@@ -55,6 +55,8 @@ pub fn member(seed: u64, number: usize) -> Value {
     let gender = ["F", "M", "M", "F", "O"][(draw(seed, number, "gender") % 5) as usize];
     let year = 2013 + draw(seed, number, "year") % 6;
     let (month, day) = (1 + draw(seed, number, "month") % 12, 1 + draw(seed, number, "day") % 28);
+    let tier = ["gold", "silver", "silver", "basic", "basic"][(draw(seed, number, "gold") % 5) as usize];
+    let country = ["DE", "DE", "AT", "CH", "FR", "NL"][(draw(seed, number, "country") % 6) as usize];
     json!({
         "customerId": format!("member-{number}"),
         "attributes": {
@@ -63,8 +65,10 @@ pub fn member(seed: u64, number: usize) -> Value {
             "gender": if is_known { json!(gender) } else { Value::Null },
             "memberSince": format!("{year}-{month:02}-{day:02}"),
             "membershipYears": 2019 - year,
+            "tier": tier,
+            "country": country,
         },
-        "segments": if draw(seed, number, "gold").is_multiple_of(5) { json!(["gold"]) } else { json!([]) },
+        "segments": if tier == "gold" { json!(["gold"]) } else { json!([]) },
     })
 }
 

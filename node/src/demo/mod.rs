@@ -11,6 +11,7 @@ use crate::limits::{LOAD_PATIENCE, LOAD_PAUSE};
 
 pub mod coffee;
 pub mod generated;
+pub mod history;
 pub mod open_bandit;
 pub mod shop;
 pub mod visitors;

@@ -18,6 +18,8 @@ use crate::limits::{DEMO_FIRST_VISITS, DEMO_VISIT_PAUSE, DEMO_VISITORS};
 const SEED: u64 = 11;
 /// The offer that visitors like best.
 const FAVORITE: &str = "Weekend brunch for two";
+/// The budget of that offer. It is too small to last until the offer ends.
+const FAVORITE_IMPRESSIONS: u32 = 750;
 
 /// Extends the catalog of [`coffee::load`] for the console, with traces, a holdout, a draft and a budget's end date.
 ///
@@ -26,8 +28,12 @@ const FAVORITE: &str = "Weekend brunch for two";
 pub async fn prepare(client: &Client) -> anyhow::Result<()> {
     let put = async |path: &str, body: Value| retrying(async || client.put(path, &body).await).await;
     put("/settings", json!({"tracePercent": 20, "defaultFlowKey": "rewards"})).await?;
-    let in_a_week = iso(SystemClock.wall().plus_ms(7 * DAY_MS));
-    put(&format!("/offers/{}", FAVORITE.replace(' ', "%20")), json!({"schedule": {"endDate": in_a_week}})).await?;
+    let end = iso(SystemClock.wall().plus_ms(21 * DAY_MS));
+    put(
+        &format!("/offers/{}", FAVORITE.replace(' ', "%20")),
+        json!({"schedule": {"endDate": end.split('T').next()}, "budget": {"maxImpressions": FAVORITE_IMPRESSIONS}}),
+    )
+    .await?;
     create(
         client,
         "algorithm-models",
@@ -56,9 +62,10 @@ fn node_setting<'a>(flow: &'a mut Value, node: &str, member: &str) -> anyhow::Re
     Ok(&mut found.with_context(|| format!("the flow has no node {node}"))?["config"][member])
 }
 
-/// Sends simulated visits to the nodes in turn: an initial burst, then a few each second. Never returns.
-pub async fn run(clients: Vec<Client>) {
-    for (number, client) in (0..).zip(clients.iter().cycle()) {
+/// Sends simulated visits to the nodes in turn, numbered from `first`. The first [`DEMO_FIRST_VISITS`] of a demo have no pause
+/// between them. Never returns.
+pub async fn run(clients: Vec<Client>, first: usize) {
+    for (number, client) in (first..).zip(clients.iter().cycle()) {
         // The user may have killed this node, or changed the catalog.
         let visited = visit(client, number).await.inspect_err(|error| tracing::debug!(%error, "a visit failed"));
         if number >= DEMO_FIRST_VISITS || visited.is_err() {
@@ -68,7 +75,7 @@ pub async fn run(clients: Vec<Client>) {
 }
 
 /// Simulates one visit. The chance of a purchase is 1/3 for the favorite offer, 1/10 for others, and 1/20 with none.
-async fn visit(client: &Client, number: usize) -> anyhow::Result<()> {
+pub(super) async fn visit(client: &Client, number: usize) -> anyhow::Result<()> {
     let visitor = number % DEMO_VISITORS;
     let (channel, flow) = [("web", "rewards"), ("mobile", "app"), ("email", "rewards"), ("mobile", "app")][number % 4];
     let (member, customer) = (coffee::member(SEED, visitor), format!("visitor-{visitor}"));
@@ -79,9 +86,14 @@ async fn visit(client: &Client, number: usize) -> anyhow::Result<()> {
     let answer = typed(&answer)?;
     let buys = |one_in| coffee::draw(SEED, number, "buys").is_multiple_of(one_in);
     let mut purchase = json!({"customerId": customer, "outcome": "conversion", "conversionValue": 9, "idempotencyKey": format!("bought-{number}")});
-    let has_bought = if let Some(shown) = propositions(&answer).first() {
+    // Two of three visitors see the first offer.
+    let (proposed, place) = (propositions(&answer), coffee::draw(SEED, number, "sees") as usize % 6);
+    let has_bought = if let Some(shown) = proposed.get(place.saturating_sub(3)).or(proposed.first()) {
         let decision = answer.recommendation_id;
         respond(client, &answer, shown.rank, "impression", &format!("shown-{number}")).await?;
+        if coffee::draw(SEED, number, "clicks").is_multiple_of(4) {
+            respond(client, &answer, shown.rank, "click", &format!("clicked-{number}")).await?;
+        }
         client.post("/release", &json!({"customerId": customer, "recommendationId": decision})).await?;
         (purchase["recommendationId"], purchase["rank"]) = (json!(decision), json!(shown.rank));
         buys(if shown.offer_name == FAVORITE { 3 } else { 10 })

@@ -150,3 +150,9 @@ fn a_wrong_key_is_refused_with_every_pointer() {
     let twice = NewApiKey { roles: vec![Role::Admin; 2], ..new("k", Role::Admin, Timestamp::FOREVER) };
     assert_eq!(summary(&fixture.apply(Op::CreateApiKey(twice)).unwrap_err()).0, "invalid");
 }
+
+#[test]
+fn a_key_cannot_pass_for_the_holder_of_a_token() {
+    let key = NewApiKey { name: "Bob, jwt:bob".to_owned(), ..new("k", Role::Approver, Timestamp::FOREVER) };
+    assert!(matches!(Fixture::empty().apply(Op::CreateApiKey(key)), Err(Refusal::Invalid(_))));
+}
