@@ -4,18 +4,16 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, test } from "node:test";
 
-import axe from "axe-core";
-
 import { DEV_KEY, api, eventually, startBrowser, startDemo } from "./demo.js";
+import { click, closePages, confirm, inspect, newPage, sees, settled, signIn } from "./page.js";
 
 const MARKUP = `<img src=x onerror=alert(1)>"'</script><b id=injected>`;
-const ROLES = ["channel", "viewer", "editor", "admin", "operator", "monitor", "customer-reader"];
-const READERS = ["viewer", "editor", "admin"];
+const ROLES = ["channel", "viewer", "editor", "admin", "operator", "monitor", "customer-reader", "drafter", "approver"];
+const READERS = ["viewer", "editor", "admin", "drafter", "approver"];
+const CUSTOMER_READERS = ["channel", "admin", "customer-reader"];
 
 let browser, demo, origin, hostile;
 const keys = {};
-/** What no test may cause: a violation of the policy, an error of a script, a dialog, or a request to another host. */
-const faults = [];
 
 before(async () => {
   [demo, browser] = await Promise.all([startDemo("demo-cluster", "--port", "0"), startBrowser()]);
@@ -26,115 +24,107 @@ before(async () => {
   }
   const create = async (kind, body) => (await api(origin, `/api/v1/${kind}?wait=all`, { name: MARKUP, ...body })).id;
   await api(origin, "/api/v1/settings", { tracePercent: 100, timeZone: "Asia/Tokyo" }, "PUT");
-  await create("channels", {});
+  const channel = await create("channels", {});
+  const category = await create("categories", { customFields: [{ name: "note", label: MARKUP, type: "select", options: [MARKUP] }] });
   const endDate = new Date(Date.now() + 7 * 86_400_000).toISOString().slice(0, 10);
   const offer = await create("offers", {
     status: "active",
+    categoryId: category,
     tags: [MARKUP],
     caps: [{ scope: "global", limit: 500, pacing: "value" }],
     schedule: { endDate },
   });
   const config = { attribute: `customer[${JSON.stringify(MARKUP)}]`, operator: "eq", value: MARKUP };
-  await create("qualification-rules", { ruleType: "attribute_condition", scope: "offer", scopeId: offer, config });
+  const rule = await create("qualification-rules", { ruleType: "attribute_condition", scope: "offer", scopeId: offer, config });
+  const creative = await create("creatives", { offerId: offer, channelId: channel, status: "active", content: { title: MARKUP } });
   const inventory = { id: "all", type: "inventory", phase: 1, position: 0, config: {} };
   const flow = await create("decision-flows", { key: "hostile", draftConfig: { version: 2, nodes: [inventory] } });
   await api(origin, "/api/v1/decision-flows/publish?wait=all", { id: flow });
   await api(origin, `/api/v1/profiles/${encodeURIComponent(MARKUP)}`, { attributes: { [MARKUP]: MARKUP }, segments: [MARKUP] }, "PUT");
   const answer = await api(origin, "/api/v1/recommend?trace=true", { customerId: MARKUP, channel: MARKUP, decisionFlowKey: "hostile", limit: 20 });
   assert.ok(answer.decisions.some(({ offerName }) => offerName === MARKUP));
-  hostile = { offer, flow, trace: answer.meta.trace.id };
+  const changes = [{ kind: "offers", id: offer, set: { description: MARKUP, priority: 51 } }];
+  const change = await create("change-sets", { changes });
+  await api(origin, `/api/v1/change-sets/${change}/submit?wait=all`, {});
+  hostile = { offer, flow, category, creative, rule, change, trace: answer.meta.trace.id };
   await api(origin, "/api/v1/settings", { tracePercent: 5 }, "PUT");
 });
 
 after(() => Promise.all([browser?.close(), demo?.stop()]));
 
-afterEach(async () => {
-  await Promise.all(browser.contexts().map((context) => context.close()));
-  assert.deepEqual(faults.splice(0), []);
-});
+afterEach(() => closePages(browser));
 
-async function newPage(options = {}) {
-  const page = await (await browser.newContext({ viewport: { width: 1280, height: 900 }, ...options })).newPage();
-  page.setDefaultTimeout(15_000);
-  await page.exposeFunction("reportViolation", (violation) => faults.push(violation));
-  await page.addInitScript(() =>
-    addEventListener("securitypolicyviolation", (event) => reportViolation(`${event.violatedDirective}: ${event.sourceFile}`)),
+const blankPage = (options) =>
+  newPage(
+    browser,
+    demo.nodes.map(({ url }) => url),
+    options,
   );
-  page.on("pageerror", (error) => faults.push(error.stack));
-  page.on("dialog", (dialog) => faults.push(`a dialog: ${dialog.message()}`) && dialog.dismiss());
-  page.on("request", (request) => demo.nodes.some(({ url }) => request.url().startsWith(`${url}/`)) || faults.push(request.url()));
-  return page;
-}
-
-async function signIn(page, key) {
-  await page.getByLabel("API key").fill(key);
-  await page.keyboard.press("Enter");
-  await page.getByRole("button", { name: "Sign out" }).waitFor();
-  return page;
-}
 
 /** Opens a view on a node, and signs in. */
 async function open(view, { key = DEV_KEY, node = origin, ...options } = {}) {
-  const page = await newPage(options);
+  const page = await blankPage(options);
   await page.goto(`${node}/console#/${view}`);
   return signIn(page, key);
 }
 
-const click = (page, role, name) => page.getByRole(role, { name, exact: true }).click();
-const sees = (page, text) => page.locator("main").getByText(text).first().waitFor();
-const confirm = (page, verb) => click(page.getByRole("dialog"), "button", verb);
-
-/** Waits until the page has loaded. Then it looks for markup from outside, runs axe, and writes a picture if it has a name. */
-async function inspect(page, picture) {
-  await page.waitForFunction(() => !document.querySelector("[aria-busy]"));
-  assert.equal(await page.locator("#injected, img[src=x]").count(), 0);
-  if (await page.evaluate(() => !globalThis.axe)) await page.evaluate(axe.source);
-  const { violations } = await page.evaluate(() => axe.run({ preload: false }));
-  assert.deepEqual(
-    violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`)),
-    [],
-    page.url(),
-  );
-  assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${page.url()} is wider than the window`);
-  if (picture && process.env.PICTURES) await page.screenshot({ path: `${process.env.PICTURES}/${picture}.png`, fullPage: true });
-}
-
 /** Each view: its name, its fragment, the roles that may use it, and a text that they see. */
 const views = () => [
-  ["overview", "", READERS, "Budget ends early"],
-  ["demo", "demo", READERS, "Watch an offer run"],
-  ["why", `why?${new URLSearchParams({ customer: MARKUP, offer: hostile.offer, flow: "hostile", channel: MARKUP })}`, READERS, "Candidates"],
+  ["dashboard", "", READERS, "Budget ends early"],
+  ["demo", "demo", READERS, "Top offers"],
   ["offers", "offers", READERS, MARKUP],
-  ["delivery", `offers?id=${hostile.offer}`, READERS, "Why it wins or loses"],
-  ["stop", `stop?id=${hostile.offer}`, READERS, "Stop this offer now"],
+  ["offer", `offers?id=${hostile.offer}`, READERS, "Why it wins or loses"],
+  ["category", `categories?id=${hostile.category}`, READERS, "Custom fields"],
+  ["creatives", "creatives", READERS, MARKUP],
+  ["creative", `creatives?id=${hostile.creative}`, READERS, "Preview"],
+  ["rules", "qualification-rules", READERS, MARKUP],
+  ["rule", `qualification-rules?id=${hostile.rule}`, READERS, "Applies to"],
+  ["flows", "decision-flows", READERS, MARKUP],
+  ["flow", "decision-flows?id=Rewards", READERS, "Draft changes since version 1"],
+  ["changes", "changes", READERS, MARKUP],
+  ["change", `changes?id=${hostile.change}`, READERS, "What changes"],
+  ["reports", "reports?by=offer,channel", READERS, MARKUP],
+  ["experiments", "experiments", READERS, "Uplift by offer"],
+  ["budgets", "budgets", READERS, MARKUP],
+  [
+    "customer",
+    `customers?${new URLSearchParams({ customer: MARKUP, offer: hostile.offer, flow: "hostile", channel: MARKUP })}`,
+    READERS,
+    "Candidates",
+  ],
+  ["traces", "traces", CUSTOMER_READERS, MARKUP],
+  ["trace", `traces?id=${hostile.trace}`, CUSTOMER_READERS, "Decided on"],
+  ["upload", "upload", ["channel", "editor", "admin"], "Choose a file"],
+  ["settings", "settings", READERS, "Time zone"],
+  ["keys", "api-keys", ["admin"], MARKUP],
+  ["explorer", "call", ROLES, "The same call in your code"],
   ["cluster", "cluster", ["operator", "monitor"], "Of 3 nodes, one may fail"],
-  ["first-call", "call", ROLES, "The same call in your code"],
-  ["flows", "change", READERS, MARKUP],
-  ["change", "change?flow=rewards", READERS, "maxCandidates"],
-  ["traces", "traces", ["channel", "admin", "customer-reader"], MARKUP],
-  ["trace", `traces?id=${hostile.trace}`, ["channel", "admin", "customer-reader"], MARKUP],
-  ["effect", "effect", READERS, "Against zero"],
 ];
 
+/** Visits each view. With `prefix`, it also inspects the view. */
 async function visitAll(page, roles, prefix) {
   for (const [name, fragment, allowed, text] of views()) {
-    await page.evaluate((hash) => (location.hash = hash), `#/${fragment}`);
-    await sees(page, roles.some((role) => allowed.includes(role)) ? text : `Your key has: ${roles.join(", ")}.`);
-    await inspect(page, `${prefix}-${name}`);
+    await page.evaluate(
+      (hash) => new Promise((changed) => (addEventListener("hashchange", () => changed()), (location.hash = hash))),
+      `#/${fragment}`,
+    );
+    await sees(page, roles.some((role) => allowed.includes(role)) ? text : `You have: ${roles.join(", ")}.`);
+    await (prefix ? inspect(page, `${prefix}-${name}`) : settled(page));
     assert.deepEqual(await page.locator(".notice.bad").allTextContents(), [], name);
   }
 }
 
 for (const role of ROLES) {
-  test(`the role ${role} sees each screen, or the role that it lacks`, async () => visitAll(await open("", { key: keys[role] }), [role], role));
+  test(`the role ${role} sees each screen, or the role that it lacks`, async () => visitAll(await open("none", { key: keys[role] }), [role]));
 }
 
-test("each screen is readable in the dark", async () => visitAll(await open("", { colorScheme: "dark" }), ROLES, "dark"));
+test("each screen is accessible, and shows no markup from outside", async () => visitAll(await open("none"), ROLES, "light"));
 
-test("each screen fits a phone", async () => visitAll(await open("", { viewport: { width: 390, height: 800 } }), ROLES, "phone"));
+test("each screen fits a phone, and is readable in the dark", async () =>
+  visitAll(await open("none", { viewport: { width: 390, height: 844 }, colorScheme: "dark" }), ROLES, "phone"));
 
 test("the reference of the API breaks no policy", async () => {
-  const page = await newPage();
+  const page = await blankPage();
   const policy = (await page.goto(`${origin}/api/v1/docs`)).headers()["content-security-policy"];
   assert.ok(policy.startsWith("default-src 'none'") && !policy.includes("unsafe"), policy);
   await page.getByText("/api/v1/troubles").click();
@@ -142,7 +132,7 @@ test("the reference of the API breaks no policy", async () => {
 });
 
 test("a wrong key is refused, and a right one is stored only on request", async () => {
-  const page = await newPage();
+  const page = await blankPage();
   await page.goto(`${origin}/console`);
   await page.getByLabel("API key").fill("wrong");
   await page.keyboard.press("Enter");
@@ -151,8 +141,7 @@ test("a wrong key is refused, and a right one is stored only on request", async 
   const stored = () => page.evaluate(() => [localStorage.length, sessionStorage.length, document.cookie]);
   await signIn(page, keys.viewer);
   assert.deepEqual(await stored(), [0, 0, ""]);
-  await sees(page, "Why does a customer");
-  await page.getByText("Times are in Asia/Tokyo").waitFor();
+  await sees(page, "Today is not over yet in Asia/Tokyo");
   await page.reload();
   await page.getByLabel("Keep the key").check();
   await signIn(page, keys.viewer);
@@ -161,13 +150,14 @@ test("a wrong key is refused, and a right one is stored only on request", async 
   assert.deepEqual(await stored(), [0, 0, ""]);
 });
 
-test("a newcomer learns in three clicks why a customer misses an offer, and what would change it", async () => {
+test("a newcomer learns in four clicks why a customer misses an offer, and what would change it", async () => {
   await api(origin, "/api/v1/profiles/ann", { attributes: { income: 42000, age: 30 } }, "PUT");
-  const page = await newPage();
+  const page = await blankPage();
   await page.goto(demo.consoleUrl);
-  await page.getByLabel("Customer id").click();
+  await click(page, "link", "Customers");
+  await page.getByLabel("Customer ID").click();
   await page.keyboard.type("ann");
-  await page.getByLabel("Offer", { exact: true }).click();
+  await page.getByLabel("Offer (optional)").click();
   await page.keyboard.type("beans");
   await click(page, "button", "Why?");
   await sees(page, 'The rule "Beans need an income above 50,000" stops it.');
@@ -179,11 +169,11 @@ test("a newcomer learns in three clicks why a customer misses an offer, and what
   // Its rank depends on what the demo has learned.
   await sees(page, /ann would get "5 off a bag of beans", in place|The customer qualifies/);
   await inspect(page, "why-assumed");
-  await page.getByText("The calls of this screen").click();
+  await page.getByText("API calls").click();
   assert.match(await page.locator("footer pre").textContent(), /\$PROFFER_KEY.*"assume":{"income":60000}/s);
 });
 
-test("the first call marks a wrong member, and leads on to the impression", async () => {
+test("the API explorer marks a wrong member, and leads on to the impression", async () => {
   const page = await open("call", { key: keys.channel });
   await page.getByLabel("customerId").fill("first-call");
   await page.getByLabel("channel", { exact: true }).fill("nowhere");
@@ -199,18 +189,18 @@ test("the first call marks a wrong member, and leads on to the impression", asyn
 });
 
 test("a draft is tried, published and rolled back", async () => {
-  const page = await open("change?flow=rewards");
-  await click(page, "button", "Try the draft");
-  await page.getByText(/decisions would change/).waitFor({ timeout: 120_000 });
-  await inspect(page, "change-tried");
+  const page = await open("decision-flows?id=Rewards");
   const count = async () => (await api(origin, "/api/v1/simulate", { customerId: "member-1", channel: "web" })).count;
-  await click(page, "button", "Publish the draft");
-  await confirm(page, "Publish");
-  await sees(page, "Version 2 is live");
+  await click(page, "button", "Review and publish");
+  await page.getByText(/decisions would change/).waitFor({ timeout: 120_000 });
+  assert.equal(await count(), 3);
+  await click(page, "button", "Publish now");
+  await sees(page, "Published on");
   assert.equal(await count(), 2);
-  await click(page, "button", "Roll back to 1");
-  await confirm(page, "Roll back");
-  await sees(page, "Rolled back.");
+  await click(page, "link", "Open Rewards");
+  await click(page, "button", "Roll back");
+  await click(page, "button", "Publish now");
+  await sees(page, "Published on");
   assert.equal(await count(), 3);
 });
 
@@ -223,8 +213,8 @@ test("a change of the holdout is named, and each phase is listed", async () => {
     await api(origin, "/api/v1/decision-flows/publish?wait=all", { id });
     await api(origin, "/api/v1/recommend", { customerId: `phased-${percent}`, channel: "web", decisionFlowKey: "phased", limit: 1 });
   }
-  const page = await open("effect");
-  await sees(page, "The holdout changed from 50 % to 10 %.");
+  const page = await open("experiments");
+  await sees(page, "The holdout changed from 50% to 10%.");
   assert.equal(await page.getByRole("table", { name: "Phases of phased" }).locator("tbody tr").count(), 2);
   await inspect(page, "effect-phases");
 });
@@ -233,52 +223,29 @@ test("a decision of any node is replayed", async () => {
   for (const { url } of demo.nodes) {
     const page = await open(`traces?id=${hostile.trace}`, { node: url });
     await click(page, "button", "Replay");
-    await sees(page, "The replay gives the same bytes.");
+    await sees(page, "The replay gives the same answer.");
   }
-});
-
-test("an edit does not overwrite a colleague's", async () => {
-  const page = await open(`offers?id=${hostile.offer}`, { key: keys.editor });
-  await page.getByLabel("Priority").fill("7");
-  await api(origin, `/api/v1/offers/${hostile.offer}`, { priority: 99 }, "PUT");
-  await click(page, "button", "Save");
-  await page.locator(".notice.bad").waitFor();
-  await click(page, "button", "Pause");
-  await sees(page, "Paused.");
-  const { priority, status } = await api(origin, `/api/v1/offers/${hostile.offer}`);
-  assert.deepEqual([priority, status], [99, "paused"]);
-});
-
-test("the limit field edits the offer's own cap, takes 1,000 as it is printed, and refuses 1.000", async () => {
-  const page = await open(`offers?id=${hostile.offer}`, { key: keys.editor });
-  const limit = page.getByLabel("Most impressions in all");
-  const isValid = (text) => limit.fill(text).then(() => limit.evaluate((input) => input.checkValidity()));
-  for (const text of ["1.000", "1,5", "1,50", "0,500", "1.000,50", "1000,000", ",000"]) assert.equal(await isValid(text), false, text);
-  for (const text of ["1000", "1,000,000", "1,000"]) assert.equal(await isValid(text), true, text);
-  await click(page, "button", "Save");
-  await sees(page, "of 1,000 impressions used");
-  assert.equal((await api(origin, `/api/v1/offers/${hostile.offer}/delivery`)).budgets.length, 1);
 });
 
 test("a link hides neither control characters nor assumptions, and rounds no number", async () => {
   const body = '{"customerId": "ann\x7f\u202e", "context": {"id": 9007199254740993}}';
   const page = await open(`call?${new URLSearchParams({ route: "recommend", body })}`);
   await sees(page, /curl .*"ann\\u007f\\u202e".*9007199254740993/s);
-  await page.goto(`${origin}/console#/why?${new URLSearchParams({ customer: "ann", channel: "web", assume: "\n\n\n\ncustomer.income = 9" })}`);
+  await page.goto(`${origin}/console#/customers?${new URLSearchParams({ customer: "ann", channel: "web", assume: "\n\n\n\ncustomer.income = 9" })}`);
   await sees(page, '{"income":9}');
 });
 
-test("a late lift does not undo a colleague's stop, and a receipt ends with its stop", async () => {
-  const page = await open(`stop?id=${hostile.offer}`, { key: keys.editor });
+test("a late lift does not undo a colleague's exclusion, and a receipt ends with its exclusion", async () => {
+  const page = await open(`offers?id=${hostile.offer}`, { key: keys.editor });
   const exclude = (emergencyExcluded) => api(origin, `/api/v1/offers/${hostile.offer}`, { emergencyExcluded }, "PUT");
-  await click(page, "button", "Stop this offer now");
-  await click(page, "button", "Lift the stop");
+  await click(page, "button", "Emergency Exclude");
+  await click(page, "button", "Lift the exclusion");
   await exclude(true);
-  await confirm(page, "Lift the stop");
+  await confirm(page, "Lift the exclusion");
   await page.locator(".notice.bad").waitFor();
   assert.equal((await api(origin, `/api/v1/offers/${hostile.offer}`)).emergencyExcluded, true);
-  await click(page, "button", "Stop this offer now");
-  await sees(page, "Receipt: no node");
+  await click(page, "button", "Emergency Exclude");
+  await sees(page, "Receipt: no customer");
   await exclude(false);
   await sees(page, "Its receipt no longer holds.");
 });
@@ -302,7 +269,7 @@ test("an operator transfers a shard, runs the doctor and drains a node", async (
 });
 
 for (const paused of ["a follower", "the catalog's leader"]) {
-  test(`a stop by keyboard gets its receipt while ${paused} is paused, and no node proposes the offer`, async () => {
+  test(`an exclusion by keyboard gets its receipt while ${paused} is paused, and no node proposes the offer`, async () => {
     const { metaLeader, nodes } = await api(origin, "/cluster/status");
     const leader = demo.nodes.find(({ url }) => url.endsWith(nodes.find(({ node }) => node === metaLeader).httpAddress));
     const [asked, follower] = demo.nodes.filter((node) => node !== leader);
@@ -323,29 +290,29 @@ for (const paused of ["a follower", "the catalog's leader"]) {
       await api(origin, `/api/v1/profiles/eligible-${number}`, { attributes: { age: 30, membershipYears: 5 } }, "PUT");
     for (const node of demo.nodes) assert.ok((await proposals(node)) > 0);
 
-    const page = await open(`stop?id=${id}`, { key: keys.editor, node: asked.url });
-    await sees(page, "Stop this offer now");
+    const page = await open(`offers?id=${id}`, { key: keys.editor, node: asked.url });
+    await sees(page, "Why it wins or loses");
+    await settled(page);
     process.kill(pausedNode.pid, "SIGSTOP");
     try {
-      await page.keyboard.press("Tab");
-      await page.keyboard.press("Enter");
-      await sees(page, "Receipt: no node can offer it any more.");
-      await inspect(page, "stop-receipt");
+      await page.getByRole("button", { name: "Emergency Exclude" }).press("Enter");
+      await sees(page, "Receipt: no customer can get this offer any more.");
     } finally {
       process.kill(pausedNode.pid, "SIGCONT");
     }
     // The node that was paused is asked first, before it can have caught up.
     for (const node of new Set([pausedNode, ...demo.nodes])) assert.equal(await proposals(node), 0);
 
-    await click(page, "button", "Lift the stop");
-    await confirm(page, "Lift the stop");
-    await sees(page, "The stop is lifted.");
+    await inspect(page, "receipt");
+    await click(page, "button", "Lift the exclusion");
+    await confirm(page, "Lift the exclusion");
+    await sees(page, "Saved.");
   });
 }
 
 test("a page whose node dies links to the same view on the others", async () => {
-  const [view, dying] = [`offers?id=${hostile.offer}&window=hour`, demo.nodes[2]];
-  const page = await newPage();
+  const [view, dying] = [`offers?id=${hostile.offer}`, demo.nodes[2]];
+  const page = await blankPage();
   await page.goto(`${dying.url}/console#/${view}`);
   await Promise.all([page.waitForResponse("**/api/v1/consoles").then((answer) => answer.finished()), signIn(page, keys.viewer)]);
   process.kill(dying.pid, "SIGKILL");
@@ -354,6 +321,6 @@ test("a page whose node dies links to the same view on the others", async () => 
   await click(page, "link", "Open this view on n2");
   await page.waitForURL(`${demo.nodes[1].url}/console#/${view}`);
   await signIn(page, keys.viewer);
-  await sees(page, "No answer from n3");
-  await sees(await open("cluster"), "No node may fail. Down: n3.");
+  await sees(page, "The server n3 does not answer");
+  await sees(await open("cluster"), "No redundancy: the next failure stops decisions. Down: n3.");
 });

@@ -44,3 +44,16 @@ export async function startDemo(...args) {
   }
   throw new Error("the demo ended before it named its console");
 }
+
+/** Starts an empty node with these more options. Returns its URL, and a function that ends it. */
+export async function startNode(...args) {
+  const node = spawn(BINARY, ["serve", "--dev", "--ephemeral", "--listen", "127.0.0.1:0", ...args], { stdio: ["ignore", "pipe", "ignore"] });
+  const ended = once(node, "exit");
+  const kill = () => node.kill();
+  process.on("exit", kill);
+  for await (const line of createInterface({ input: node.stdout })) {
+    const [, url] = /^listening on (\S+)/.exec(line) ?? [];
+    if (url) return { url, stop: () => process.off("exit", kill) && kill() && ended };
+  }
+  throw new Error("the node ended before it listened");
+}

@@ -30,7 +30,7 @@ export function showDecision({ slots, error }, visitor) {
   tally.visitor = visitor;
 
   const question = new URLSearchParams({ customer: `visitor:demo-shop:${visitor}`, activity: "hero" });
-  find("#why").setAttribute("href", `/console#/why?${question}`);
+  find("#why").setAttribute("href", `/console#/customers?${question}`);
   find("#note").textContent = error ? "Proffer did not answer. The page shows its own content." : explain(slots.hero[0], slots.side[0]);
   logCall("decide", error ? "no answer" : offers.map(({ content }) => content.title).join(" · "));
   showCaps();

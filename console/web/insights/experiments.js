@@ -1,14 +1,17 @@
-// Does it work? Experiments and uplift, with their intervals.
+// Experiments and uplift, with their intervals.
 
-import { READ, call } from "./api.js";
-import { intervalBar } from "./charts.js";
-import { badge, card, details, field, form, go, h, hint, link, named, notice, p, row, submit, table } from "./dom.js";
-import { number, percent, points, time } from "./format.js";
-import { offerLink, region } from "./widgets.js";
+import { READ, call } from "../lib/api.js";
+import { entityLink } from "../lib/catalog.js";
+import { intervalBar } from "../lib/charts.js";
+import { badge, card, details, field, go, h, hint, link, named, notice, p, row, select, table } from "../lib/dom.js";
+import { label, number, percent, points, time } from "../lib/format.js";
+import { offerLink, region } from "../lib/widgets.js";
 
 const OFFERS_LISTED = 100;
+/** The built-in outcomes that an experiment can count. */
+const OUTCOMES = ["conversion", "click", "share", "save", "defer", "dismiss", "not_interested", "opt_out", "complaint"];
 
-/** @type {Record<string, [import("./dom.js").Tone, string]>} */
+/** @type {Record<string, [import("../lib/dom.js").Tone, string]>} */
 const BUCKETS = {
   persuadable: ["good", "Persuades"],
   sleeping_dog: ["bad", "Puts customers off"],
@@ -45,7 +48,7 @@ function verdict({ sequential, lift }, outcome) {
   return notice(
     isSure ? tone : "warn",
     h("p", { class: "lead" }, isSure ? [`It ${lower > 0 ? "raises" : "lowers"} the rate of `, named(outcome), "."] : "Not sure yet."),
-    p(`The rate differs by ${points(lift.absolute)} points. With 95 % confidence: ${pointRange(sequential.liftInterval)}.`),
+    p(`The rate differs by ${points(lift.absolute)} points. With 95% confidence: ${pointRange(sequential.liftInterval)}.`),
     hint("This interval stays valid however often you look, so it is wide at first. Those in the tables hold for one look at a planned time."),
     p(intervalBar(sequential.liftInterval, Math.max(-lower, upper))),
   );
@@ -55,7 +58,7 @@ function verdict({ sequential, lift }, outcome) {
 function phaseNote({ phases, arms }, key) {
   if (phases.length < 2) return null;
   const rows = phases.map((phase) => [
-    `${phase.percent}\u00a0%`,
+    `${phase.percent}%`,
     phase.firstEnrolledAt && phase.lastEnrolledAt ? `${time(phase.firstEnrolledAt)} to ${time(phase.lastEnrolledAt)}` : "No customers yet",
     ...Object.values(phase.arms).map((arm) => `${number(arm.converted)} of ${number(arm.customers)}`),
     percent(phase.weight),
@@ -65,7 +68,7 @@ function phaseNote({ phases, arms }, key) {
   return [
     notice(
       "",
-      p(`The holdout changed from ${before.percent} % to ${after.percent} %. Customers are compared only with others of the same phase.`),
+      p(`The holdout changed from ${before.percent}% to ${after.percent}%. Customers are compared only with others of the same phase.`),
       hint(
         "Rates and revenue are weighted averages of the phases.",
         moved > 0 && ` Customers who changed arms (${number(moved)}) count where they began, so a real effect is understated.`,
@@ -76,10 +79,11 @@ function phaseNote({ phases, arms }, key) {
 }
 
 /** @type {(view: View, key: string, outcome: string) => Promise<Child>} */
-async function experiment({ signal }, key, outcome) {
+async function experiment(view, key, outcome) {
+  const { signal } = view;
   const results = await call("get", "/api/v1/experiments/{key}/results", { id: key, query: { outcome }, signal });
   const arms = Object.entries(results.arms).map(([name, arm]) => [
-    name,
+    label(name),
     number(arm.customers),
     number(arm.converted),
     percent(arm.rate),
@@ -89,14 +93,14 @@ async function experiment({ signal }, key, outcome) {
   const flows = results.flows.map(({ decisionFlowKey, holdoutPercent, enabled }) =>
     hint(
       "Flow ",
-      link(named(decisionFlowKey), "change", { flow: decisionFlowKey }),
-      enabled ? ` holds out ${holdoutPercent} %. To end that, change its draft.` : " no longer holds anybody out.",
+      entityLink(view, "decision-flows", decisionFlowKey, "key"),
+      enabled ? ` holds out ${holdoutPercent}%. To end that, change its draft.` : " no longer holds anybody out.",
     ),
   );
   return [
-    results.complete || notice("warn", p(`Shards ${results.unreachableShards.join(", ")} did not answer. Their customers are missing.`)),
+    results.complete || notice("warn", p("A part of the cluster did not answer, so some customers are missing.")),
     verdict(results, outcome),
-    table(`Arms of ${key}`, ["Arm", "#Customers", "#Converted", "#Rate", "#95 % interval", "#Revenue a customer"], arms),
+    table(`Arms of ${key}`, ["Arm", "#Customers", "#Converted", "#Rate", "#95% interval", "#Revenue a customer"], arms),
     phaseNote(results, key),
     flows,
     results.notes.length > 0 &&
@@ -116,12 +120,12 @@ async function uplift({ signal }, model) {
   });
   const range = Math.max(0, ...offers.flatMap(({ interval }) => (interval ? [-interval.lower, interval.upper] : [])));
   const rows = offers.map((offer) => {
-    const putOff = offer.strata.filter(({ bucket }) => bucket === "sleeping_dog").map(({ bins }) => JSON.stringify(bins));
+    const putOff = offer.strata.filter(({ bucket }) => bucket === "sleeping_dog");
     return [
       offerLink(offer),
       [
         badge(...(BUCKETS[offer.bucket] ?? BUCKETS.uncertain)),
-        putOff.length > 0 && h("div", { class: "soft" }, `It puts off the customers in bins ${putOff.join(", ")}.`),
+        putOff.length > 0 && h("div", { class: "soft" }, `It puts off ${putOff.length} of the model's ${offer.strata.length} groups of customers.`),
       ],
       `${number(offer.treatment.customers)} / ${number(offer.control.customers)}`,
       offer.tau == null ? "–" : points(offer.tau),
@@ -131,7 +135,7 @@ async function uplift({ signal }, model) {
   });
   return [
     offers.length
-      ? table(`Uplift of ${model.name}`, ["Offer", "Verdict", "#Treated / held out", "#Uplift", "#95 % interval", "Against zero"], rows)
+      ? table(`Uplift of ${model.name}`, ["Offer", "Verdict", "#Treated / held out", "#Uplift", "#95% interval", "Against zero"], rows)
       : p("It has counted no customer yet."),
     hint(
       "Uplift is the change in the rate of ",
@@ -142,15 +146,27 @@ async function uplift({ signal }, model) {
   ];
 }
 
+/** @type {(view: View, outcome: string) => Promise<Child>} */
+async function outcomeChoice({ signal }, outcome) {
+  const { outcomes } = await call("get", "/api/v1/settings", { signal });
+  const choice = select(
+    "outcome",
+    [...OUTCOMES, ...outcomes.map(({ key }) => key)].map((key) => [key, label(key)]),
+    outcome,
+  );
+  choice.addEventListener("change", () => go("experiments", { outcome: choice.value }));
+  return row(field("The outcome that counts", choice));
+}
+
 /** @type {ConsoleScreen} */
-export const effect = {
-  path: "effect",
-  title: "Does it work?",
+export const experiments = {
+  path: "experiments",
+  title: "Experiments",
   needs: [READ],
   render(view) {
     const outcome = view.params.get("outcome") || "conversion";
     return [
-      form((values) => go("effect", values), row(field("The outcome that counts", h("input", { name: "outcome", value: outcome })), submit("Show"))),
+      region(view, () => outcomeChoice(view, outcome)),
       region(view, async () => {
         const [keys, models] = await Promise.all([
           experimentKeys(view),
@@ -167,7 +183,13 @@ export const effect = {
           keys.length > 0 ||
             card(
               "No experiment yet",
-              p("Give a flow a holdout, or set globalHoldout in the settings. Proffer then compares treated customers with those who got no offer."),
+              p(
+                "Give ",
+                link("a flow", "decision-flows"),
+                " a holdout, or set a global holdout in ",
+                link("the settings", "settings"),
+                ". Proffer then compares treated customers with those who got no offer.",
+              ),
             ),
           uplifts.map((model) =>
             card(

@@ -3,6 +3,10 @@
 import { queryString } from "./dom.js";
 
 const TIMEOUT_MS = 10_000;
+/** The timeout of calls that read many customers. */
+export const SLOW_TIMEOUT_MS = 120_000;
+const ATTEMPTS_MAX = 4;
+const RETRY_PAUSE_MS = 500;
 const STORED_KEY = "proffer-key";
 
 /** The key of `--dev` and of the demos. Everybody knows it. */
@@ -10,6 +14,11 @@ export const DEV_KEY = "proffer-dev-key";
 
 // A key needs one role of a list. The node checks them too: these only let a screen say what is missing.
 export const READ = ["viewer", "editor", "admin", "drafter", "approver"];
+export const DRAFT = ["drafter", "editor", "admin"];
+export const APPROVE = ["approver", "admin"];
+export const ADMIN = ["admin"];
+export const LOAD = ["channel", "editor", "admin"];
+export const ALL_CUSTOMERS = ["customer-reader", "admin"];
 export const WRITE = ["editor", "admin"];
 export const CHANNEL = ["channel", "admin"];
 export const CUSTOMERS = ["customer-reader", "channel", "admin"];
@@ -26,11 +35,13 @@ export const session = {
   isLive: true,
   /** The last call of each route on the current screen. @type {Map<string, SentCall>} */
   calls: new Map(),
+  /** Gets a new key for the same user after a 401. Resolves to false if that fails. */
+  renew: async () => false,
 };
 
 /** A call that failed. */
 export class Problem extends Error {
-  /** @param {Pick<Api["Problem"], "status" | "detail" | "outcome" | "retryable" | "errors">} document Its status is 0 if no answer came. */
+  /** @param {Pick<Api["Problem"], "status" | "detail" | "outcome" | "retryable" | "errors" | "lines">} document Its status is 0 if no answer came. */
   constructor(document) {
     super(document.detail);
     this.document = document;
@@ -40,31 +51,47 @@ export class Problem extends Error {
 /** Returns true if the key has one of these roles. @param {string[]} roles */
 export const may = (roles) => roles.some((role) => session.caller?.roles.includes(role));
 
-/** Returns true if the session's key is a token of an identity provider. */
-export const hasToken = () => session.key.split(".").length === 3;
+/** Returns true for a token of an identity provider, and false for an API key. @param {string} key */
+export const isToken = (key) => key.split(".").length === 3;
 
 /**
- * Sends a request, and returns the text of a successful answer.
+ * Sends a request, and returns the text of a successful answer. It tries again if the node was busy, or after the session was renewed.
  * @param {string} method
  * @param {string} path
  * @param {CallOptions} options
  * @throws {Problem}
  */
-export async function send(method, path, { id = "", query = {}, body, headers, signal, timeoutMs = TIMEOUT_MS }) {
+export async function send(method, path, options) {
+  for (let attempt = 1; ; attempt++) {
+    const key = session.key;
+    try {
+      return await sendOnce(method, path, options, key);
+    } catch (error) {
+      // A call that was not applied can be repeated, also if it writes.
+      if (!(error instanceof Problem) || error.document.outcome !== "notApplied" || attempt === ATTEMPTS_MAX) throw error;
+      if (error.document.retryable) await new Promise((resolve) => setTimeout(resolve, RETRY_PAUSE_MS * (1 + Math.random())));
+      else if (!hasStatus(error, 401) || !session.caller || (session.key === key && !(await session.renew()))) throw error;
+    }
+  }
+}
+
+/** @type {(method: string, path: string, options: CallOptions, key: string) => Promise<string>} */
+async function sendOnce(method, path, { id = "", query = {}, body, lines, headers, signal, timeoutMs = TIMEOUT_MS }, key) {
   if (id === "." || id === "..") throw new Error(`A browser cannot ask for the id "${id}".`);
   const url = path.replace(/{\w+}/, () => encodeURIComponent(id)) + queryString(query);
-  session.calls.set(`${method} ${path}`, { method, url, body, headers });
+  if (lines === undefined) session.calls.set(`${method} ${path}`, { method, url, body, headers });
   const timeout = AbortSignal.timeout(timeoutMs);
   let response, text;
   try {
     response = await fetch(url, {
       method: method.toUpperCase(),
       headers: {
-        ...(hasToken() ? { Authorization: `Bearer ${session.key}` } : { "X-API-Key": session.key }),
+        ...(isToken(key) ? { Authorization: `Bearer ${key}` } : { "X-API-Key": key }),
+        ...(lines !== undefined && { "Content-Type": "application/x-ndjson" }),
         ...(body !== undefined && { "Content-Type": "application/json" }),
         ...headers,
       },
-      body: JSON.stringify(body),
+      body: lines ?? JSON.stringify(body),
       signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
     });
     text = await response.text();
@@ -89,6 +116,24 @@ export async function send(method, path, { id = "", query = {}, body, headers, s
  */
 export const call = async (method, path, options = {}) => JSON.parse(await send(method, path, options));
 
+/**
+ * Calls a route that streams its progress, and returns the report at the stream's end.
+ * @type {(path: "/api/v1/what-if" | "/api/v1/forecast", body: object, signal: AbortSignal) => Promise<Json>}
+ */
+export async function streamedReport(path, body, signal) {
+  const text = await send("post", path, { body, signal, timeoutMs: SLOW_TIMEOUT_MS });
+  const lines = text
+    .trim()
+    .split("\n")
+    .map((line) => JSON.parse(line));
+  const report = lines.find(({ type }) => type === "report");
+  if (!report) throw new Error(lines.findLast(({ problem }) => problem)?.problem.detail ?? "The calculation broke off.");
+  return report;
+}
+
+/** Turns a 404 into null: `call(…).catch(orNull)`. @param {unknown} error */
+export const orNull = (error) => (hasStatus(error, 404) ? null : Promise.reject(error));
+
 /** Returns true if `error` is an answer with this status. @type {(error: unknown, status: number) => boolean} */
 export const hasStatus = (error, status) => error instanceof Problem && error.document.status === status;
 
@@ -96,15 +141,23 @@ export const hasStatus = (error, status) => error instanceof Problem && error.do
 export const storedKey = () => sessionStorage.getItem(STORED_KEY);
 
 /**
- * Checks a key and starts a session with it.
+ * Checks a key, and starts or continues the session with it. A session continues only as the same user.
  * @param {string} key
  * @param {boolean} isKept Keeps the key until the tab is closed, so that it survives a reload.
  */
 export async function signIn(key, isKept) {
   if (!/^[!-~]+$/.test(key)) throw new Error("A key has no spaces, and only letters, digits and punctuation. Copy it again.");
-  session.key = key;
-  session.caller = await call("get", "/api/v1/whoami");
+  /** @type {Api["Caller"]} */
+  const caller = JSON.parse(await sendOnce("get", "/api/v1/whoami", {}, key));
+  if (session.caller && (!isCaller(caller.name) || session.caller.tenant !== caller.tenant)) throw new Error("This is another user. Sign out first.");
+  Object.assign(session, { key, caller });
   if (isKept) sessionStorage.setItem(STORED_KEY, key);
+}
+
+/** Returns true if a name is that of the signed-in user. A token's holder is identified by the part from `jwt:` on. @param {string} name */
+export function isCaller(name) {
+  const subject = (/** @type {string} */ text) => text.slice(Math.max(0, text.lastIndexOf("jwt:")));
+  return subject(name) === subject(session.caller?.name ?? "");
 }
 
 export function signOut() {

@@ -21,10 +21,10 @@ export const parseNumber = (text) => Number(text.replaceAll(",", ""));
 export const factor = (value) => FACTOR.format(value);
 
 /** Formats a share from 0 to 1. @param {number | null | undefined} share */
-export const percent = (share) => (share == null ? "–" : `${factor(100 * share)}\u00a0%`);
+export const percent = (share) => (share == null ? "–" : `${factor(100 * share)}%`);
 
 /** Formats a share that a sample gave, without false precision. @param {number} share */
-export const wholePercent = (share) => (share > 0 && share < 0.01 ? "<\u00a01\u00a0%" : percent(Math.round(100 * share) / 100));
+export const wholePercent = (share) => (share > 0 && share < 0.01 ? "<1%" : percent(Math.round(100 * share) / 100));
 
 /** Formats a difference of two shares, in percentage points. @param {number} difference */
 export const points = (difference) => `${difference > 0 ? "+" : ""}${factor(100 * difference)}`;
@@ -34,6 +34,24 @@ export const count = (amount, noun) => `${number(amount)} ${noun}${amount === 1 
 
 /** Returns `a, b or c`. @param {string[]} words */
 export const either = (words) => new Intl.ListFormat("en-GB", { type: "disjunction" }).format(words);
+
+/** Returns `a, b and c`. @param {string[]} words */
+export const all = (words) => new Intl.ListFormat("en-GB").format(words);
+
+/** @param {string} text */
+export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+
+/** Turns a word of the API into a label: `maxPerDay` and `max_per_day` become `Max per day`. @param {string} word */
+export const label = (word) =>
+  capitalized(
+    word
+      .replace(/([a-z])([A-Z])/g, "$1 $2")
+      .replaceAll("_", " ")
+      .toLowerCase(),
+  );
+
+/** Returns a person's name without the subject of their token, if it has a label. @param {string} name */
+export const person = (name) => name.replace(/^(.+), jwt:.*$/s, "$1");
 
 /** Returns the tenant's time zone, or UTC if the browser does not know it. */
 export function timeZone() {
@@ -49,11 +67,45 @@ export function timeZone() {
 /** Formats an instant in the tenant's time zone. @type {(at: string | number, style?: "short" | "medium" | "long") => string} */
 export const time = (at, timeStyle = "short") => new Date(at).toLocaleString("en-GB", { timeZone: timeZone(), dateStyle: "medium", timeStyle });
 
+/** Formats a date such as `2027-01-04`. @type {(date: string, isShort?: boolean) => string} */
+export const day = (date, isShort) =>
+  new Date(date).toLocaleDateString("en-GB", { timeZone: "UTC", day: "numeric", month: "short", year: isShort ? undefined : "numeric" });
+
+/** Adds days to a date such as `2027-01-04`. @type {(date: string, days: number) => string} */
+export const plusDays = (date, days) => new Date(Date.parse(date) + days * 86_400_000).toISOString().slice(0, 10);
+
+/**
+ * Returns the date and the time of day, as `2027-01-04` and `09:30`, that a moment of the API means in the tenant's time zone.
+ * The time is empty for a whole day, and both are empty for a year that has not four digits. A number is an instant.
+ * @param {string | number} moment
+ */
+export function localMoment(moment) {
+  const [, wall = "", offset] = /^(\d{4}-\d\d-\d\d(?:[T ]\d\d:\d\d(?::\d\d(?:\.\d+)?)?)?)(Z|[+-]\d\d(?::?\d\d)?)?$/i.exec(String(moment)) ?? [];
+  const instant =
+    typeof moment === "number"
+      ? moment
+      : offset && `${wall}${offset.replace(/^(.\d\d):?(\d\d)?$/, (_, hours, minutes = "00") => `${hours}:${minutes}`)}`;
+  const text = instant ? new Date(instant).toLocaleString("sv", { timeZone: timeZone() }) : wall;
+  const [, date = "", time = "", seconds = ":00"] = /^(\d{4}-\d\d-\d\d)(?:.(\d\d:\d\d)(:\d\d)?)?/.exec(text) ?? [];
+  return { date, time, seconds };
+}
+
+/** Returns today's date in the tenant's time zone. */
+export const today = () => localMoment(Date.now()).date;
+
+/** Formats a moment of the API: a date, perhaps with a time. One in an unusual form stays as it is. @param {string} moment */
+export function momentText(moment) {
+  const { date, time, seconds } = localMoment(moment);
+  return date ? day(date) + (time && `, ${time}${seconds === ":00" ? "" : seconds}`) : moment;
+}
+
+export const WEEKDAYS = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
+
 /** The stages of a decision that can remove an offer. @type {Record<string, string>} */
 const STAGES = {
   status: "Not active",
   schedule: "Out of schedule",
-  emergency_exclusion: "Stopped",
+  emergency_exclusion: "Emergency exclusion",
   inventory: "Not in the inventory",
   creative: "No creative",
   qualification: "Rule",
@@ -107,7 +159,7 @@ export function parseValue(text) {
 export function forecastSentence({ pace, unit, spent, limit, until, runsOutAt }) {
   const used = `${number(spent)} of ${number(limit)} ${unit === "money" ? "spent today" : `${unit}s used`}.`;
   const end = until ? time(until) : "";
-  if (pace === "spent") return `${used} Nothing is left${end && ` until ${end}`}.`;
+  if (pace === "spent") return `${used} Nothing is left${end && ` in this period, which ends on ${end}`}.`;
   if (pace === "late") return `${used} At its pace, much is left over on ${end}.`;
   if (!runsOutAt || pace === "unknown") return `${used} There is no forecast yet.`;
   if (until && runsOutAt >= until) return `${used} At its pace it lasts until its end, ${end}.`;

@@ -1,9 +1,14 @@
 // Why? One customer in one place: what they get, and what removed each other offer.
 
-import { CUSTOMERS, OPERATE, READ, call, hasStatus, may } from "./api.js";
-import { card, details, facts, field, figures, form, go, h, hint, link, named, notice, p, row, select, submit, table } from "./dom.js";
-import { count, emptyReason, factor, number, parseValue, stageName, time, timeZone } from "./format.js";
-import { channelField, missingRoles, offerField, offerLink, region } from "./widgets.js";
+import { CUSTOMERS, call, may } from "../lib/api.js";
+import { firstPage } from "../lib/catalog.js";
+import { shareBar } from "../lib/charts.js";
+import { card, details, field, figures, form, go, h, hint, link, named, notice, p, row, select, submit, table } from "../lib/dom.js";
+import { count, emptyReason, capitalized, factor, number, parseValue, stageName, timeZone } from "../lib/format.js";
+import { channelField, missingRoles, offerField, offerLink } from "../lib/widgets.js";
+
+/** Stands for "no channel" in the URL. A URL without a channel means the first channel. */
+export const NO_CHANNEL = "(none)";
 
 /** @type {(pacing?: Api["PacingEntry"] | null) => Child} */
 const pacedNote = (pacing) => pacing && h("div", { class: "soft" }, pacing.summary);
@@ -30,7 +35,7 @@ function requestOf(params) {
   const activity = given("activity");
   return {
     customerId: given("customer")?.trim() ?? "",
-    channel: given("channel"),
+    channel: given("channel") === NO_CHANNEL ? undefined : given("channel"),
     placement: given("placement"),
     activities: activity && [activity],
     decisionFlowKey: given("flow"),
@@ -45,8 +50,8 @@ function requestOf(params) {
   };
 }
 
-/** @param {View} view */
-async function question(view) {
+/** Returns the form that asks about a customer. @param {View} view */
+export async function question(view) {
   const { params, signal } = view;
   const options = { query: { limit: 1000 }, signal };
   const [channels, placements, activities, flows] = await Promise.all([
@@ -86,14 +91,14 @@ async function question(view) {
     const places = placements.items.filter(({ key, id }) => (key ?? id) === values.placement);
     const own = channels.items.filter(({ id }) => places.some(({ channelId }) => channelId === id)).map(({ name }) => name);
     const channel = own.length === 0 || own.includes(values.channel) ? values.channel : own[0];
-    go("why", values.activity ? { ...values, placement: "" } : { ...values, channel });
+    go("customers", values.activity ? { ...values, placement: "" } : { ...values, channel: channel === "" ? NO_CHANNEL : channel });
   };
   return form(
     ask,
     row(
-      field("Customer id", h("input", { name: "customer", required: true, value: params.get("customer") })),
+      field("Customer ID", h("input", { name: "customer", required: true, value: params.get("customer") })),
       offerField(view, "Offer (optional)", params.get("offer")),
-      channelField(channels.items, params.get("channel") ?? (params.has("customer") ? "" : undefined)),
+      channelField(channels.items, params.get("channel")?.replace(NO_CHANNEL, "")),
       choice(
         "Placement",
         "placement",
@@ -126,7 +131,7 @@ async function verdict({ params, signal }) {
   const matches = exact.length ? exact : items;
   if (matches.length !== 1) {
     const again = matches.map(({ id, name, status }) =>
-      h("li", {}, link(named(name), "why", { ...Object.fromEntries(params), offer: id }), ` (${status}, ${id})`),
+      h("li", {}, link(named(name), "customers", { ...Object.fromEntries(params), offer: id }), ` (${status}, ${id})`),
     );
     return notice("warn", total ? [p(`${count(total, "offer")} have such a name. Which one?`), h("ul", {}, again)] : p("No offer has such a name."));
   }
@@ -147,39 +152,44 @@ async function verdict({ params, signal }) {
   );
 }
 
-/** @param {number} weight */
-const exponent = (weight) => h("sup", {}, h("span", { class: "unseen" }, " to the power of "), factor(weight));
+/** The factors of a score. The first five have weights. @type {[keyof Api["RankingScores"], string][]} */
+const FACTORS = [
+  ["propensity", "Propensity"],
+  ["relevance", "Relevance"],
+  ["impact", "Business value"],
+  ["emphasis", "Priority"],
+  ["uplift", "Uplift"],
+  ["match", "Rule match"],
+  ["fatigue", "Fatigue"],
+  ["boost", "Boost"],
+];
+
+/** Returns a bar for each factor that has an effect on a score. @param {Api["RankingScores"]} scores */
+function factorBars(scores) {
+  const bars = FACTORS.flatMap(([name, title]) => {
+    const [value, weight] = [Number(scores[name]), Object(scores.weights)[name]];
+    if (weight === 0 || (weight === undefined && value === 1)) return [];
+    return [
+      h("span", {}, title),
+      shareBar(value),
+      h("span", {}, factor(value), weight && weight !== 1 && h("small", {}, ` weight ${factor(weight)}`)),
+    ];
+  });
+  return h("div", { class: "factors" }, bars);
+}
 
 /** @param {Api["RecommendAnswer"]["decisions"]} decisions */
 function chosenTable(decisions) {
   const rows = decisions.map((chosen) => {
-    if (!("offerName" in chosen)) return [chosen.rank, link(chosen.offerId, "offers", { id: chosen.offerId }), factor(chosen.score)];
+    if (!("offerName" in chosen)) return [link(chosen.offerId, "offers", { id: chosen.offerId }), chosen.rank, factor(chosen.score), ""];
     const scores = chosen.explanation?.rankingScores;
     const remark = [chosen.placement ?? chosen.activity, chosen.mandatory && "mandatory", chosen.fallback && "fallback", scores?.model].filter(
       Boolean,
     );
-    /** @type {(value: number, weight: number) => Child} */
-    const weighted = (value, weight) => (weight ? [factor(value), weight !== 1 && exponent(weight)] : "–");
-    const factors = scores && [
-      .../** @type {const} */ (["propensity", "relevance", "impact", "emphasis", "uplift"]).map((name) =>
-        weighted(scores[name], scores.weights[name]),
-      ),
-      ...[scores.match, scores.fatigue, scores.boost].map(factor),
-    ];
-    return [
-      chosen.rank,
-      [offerLink(chosen), remark.length > 0 && h("small", { class: "soft" }, ` ${remark.join(", ")}`), pacedNote(scores?.pacing)],
-      h("b", {}, factor(chosen.score)),
-      ...(factors ?? []),
-    ];
+    const offer = [offerLink(chosen), remark.length > 0 && h("div", { class: "sub" }, remark.join(", ")), pacedNote(scores?.pacing)];
+    return [offer, chosen.rank, h("b", {}, factor(chosen.score)), scores && factorBars(scores)];
   });
-  const factors = ["#Propensity", "#Relevance", "#Impact", "#Priority", "#Uplift", "#Match", "#Fatigue", "#Boost"];
-  return [
-    table("Proposed offers", ["#Rank", "Offer", "#Score", ...factors], rows),
-    hint(
-      "The factors multiply to the score, unless the flow has its own expression, a creative has a weight or a budget is paced. A raised number is a factor's weight.",
-    ),
-  ];
+  return table("Proposed offers", ["Offer", "#Rank", "#Score", "Factors of the score"], rows);
 }
 
 /** @param {View} view */
@@ -190,8 +200,12 @@ async function decision({ params, signal }) {
   const removed = (explanation?.removed ?? []).map((entry) => [
     offerLink(entry),
     stageName(entry.stage),
-    [named(entry.detail), entry.compared?.map((compared) => h("div", { class: "soft" }, compared.detail)), pacedNote(entry.pacing)],
-    may(CUSTOMERS) && link("What is missing?", "why", { ...Object.fromEntries(params), offer: entry.offerId }),
+    [
+      named(capitalized(entry.detail)),
+      entry.compared?.map((compared) => h("div", { class: "soft" }, compared.detail.replaceAll("`", ""))),
+      pacedNote(entry.pacing),
+    ],
+    may(CUSTOMERS) && link("What is missing?", "customers", { ...Object.fromEntries(params), offer: entry.offerId }),
   ]);
   const empty = meta.empty ?? answer.slots?.find((slot) => slot.empty)?.empty;
   return [
@@ -217,38 +231,11 @@ async function decision({ params, signal }) {
       card(
         "Removed offers",
         table("Removed offers", ["Offer", "Removed by", "Reason", "More"], removed),
-        hint("A long list holds only the offers that came furthest. Name an offer above to ask about any other."),
+        hint(
+          "The offers above count against contact policies at once, so a policy can remove the rest. A long list holds only the offers that came furthest. Name an offer above to ask about any other.",
+        ),
       ),
   ];
-}
-
-/** @param {View} view */
-async function profile({ params, signal }) {
-  const id = requestOf(params).customerId;
-  const place = may(OPERATE) ? await call("get", "/cluster/locate", { query: { customerId: id }, signal }) : null;
-  const where = place && hint(`Shard ${place.shard}, led by ${place.leader ?? "nobody"}.`);
-  const stored = await call("get", "/api/v1/profiles/{customerId}", { id, signal }).catch((error) =>
-    hasStatus(error, 404) ? null : Promise.reject(error),
-  );
-  if (!stored) return notice("warn", p("No profile has the id ", named(id), ". The answers are those for an unknown customer."), where);
-  const { attributes, metrics, segments, optOuts, exposures } = stored;
-  /** @type {(values: object, prefix: string) => [Child, Child][]} */
-  const listed = (values, prefix) => Object.entries(values).map(([name, value]) => [named(prefix + name), h("code", {}, JSON.stringify(value))]);
-  return h(
-    "div",
-    { class: "card" },
-    details(
-      ["The stored profile of ", named(stored.customerId)],
-      facts([
-        ...listed(attributes, ""),
-        ...listed(metrics, "metric "),
-        ["Segments", segments.join(", ") || "none"],
-        ["Opt-outs", optOuts.map(({ scope, id }) => (id ? `${scope} ${id}` : scope)).join(", ") || "none"],
-        ["Exposures", [number(exposures.count), exposures.lastAt && `, the last on ${time(exposures.lastAt)}`]],
-      ]),
-      where,
-    ),
-  );
 }
 
 /** Lists what the question changes, so that a link cannot hide it. @param {URLSearchParams} params */
@@ -260,27 +247,12 @@ function assumptions(params) {
 }
 
 /** Returns the answers, or the one fault of the question. @param {View} view */
-async function answers(view) {
+export async function answers(view) {
+  const { params } = view;
+  if (!params.has("channel") && !params.has("activity")) params.set("channel", (await firstPage(view, "channels")).items[0]?.name ?? NO_CHANNEL);
   const missing = missingRoles("Asking about a stored customer", [CUSTOMERS]);
   if (missing)
     return [notice("warn", p(missing), p("This is the answer for a customer without a profile.")), assumptions(view.params), await decision(view)];
-  const [chosen, stored, focus] = await Promise.all([decision(view), profile(view), view.params.get("offer")?.trim() && verdict(view)]);
-  return [assumptions(view.params), focus, stored, chosen];
+  const [chosen, focus] = await Promise.all([decision(view), view.params.get("offer")?.trim() && verdict(view)]);
+  return [assumptions(view.params), focus, chosen];
 }
-
-/** @type {ConsoleScreen} */
-export const why = {
-  path: "why",
-  title: "Why?",
-  needs: [READ],
-  render: (view) => [
-    h(
-      "div",
-      { class: "card" },
-      region(view, () => question(view)),
-    ),
-    view.params.has("traced") &&
-      notice("", p("This asks again now, without the traced request's attributes and further slots. A replay repeats the decision itself.")),
-    view.params.get("customer") && region(view, () => answers(view)),
-  ],
-};

@@ -1,9 +1,9 @@
 // The cluster: how many nodes may fail, who leads what, and what moves.
 
-import { MONITOR, OPERATE, call } from "./api.js";
-import { agree, badge, card, field, form, h, hint, named, notice, p, row, select, table } from "./dom.js";
-import { count, number } from "./format.js";
-import { action, output, perform, region, roleHint } from "./widgets.js";
+import { MONITOR, OPERATE, call } from "../lib/api.js";
+import { ask, badge, card, field, form, h, hint, named, notice, p, row, select, table } from "../lib/dom.js";
+import { count, number } from "../lib/format.js";
+import { action, output, perform, region, roleHint } from "../lib/widgets.js";
 
 const DOCTOR_TIMEOUT_MS = 120_000;
 
@@ -11,7 +11,10 @@ const DOCTOR_TIMEOUT_MS = 120_000;
 export function clusterSummary({ nodes, redundancy, isReady, reasons, notice: advice, node }) {
   const down = nodes.filter(({ isUp }) => !isUp).map((known) => known.node);
   const full = nodes.filter(({ canWrite }) => !canWrite).map((known) => known.node);
-  const spare = redundancy === "none" ? "No node may fail" : `Of ${count(nodes.length, "node")}, ${redundancy.replace(/ nodes?$/, "")} may fail`;
+  const spare =
+    redundancy === "none"
+      ? `No redundancy: ${nodes.length === 1 ? "this cluster has one node" : "the next failure stops decisions"}`
+      : `Of ${count(nodes.length, "node")}, ${redundancy.replace(/ nodes?$/, "")} may fail`;
   return notice(
     down.length || full.length || !isReady ? "bad" : redundancy === "none" || advice ? "warn" : "good",
     h("p", { class: "lead" }, spare, down.length > 0 && `. Down: ${down.join(", ")}`, full.length > 0 && `. Disk full: ${full.join(", ")}`, "."),
@@ -39,9 +42,9 @@ async function state({ signal }, out, reload) {
   const operate = async (node, verb) => {
     if (
       verb === "drain" &&
-      !(await agree(
-        `${node} will hand over its leaderships, and its replicas if another node can take them. It keeps answering calls.`,
+      !(await ask(
         `Drain ${node}`,
+        p(`${node} will hand over its leaderships, and its replicas if another node can take them. It keeps answering calls.`),
       ))
     )
       return false;

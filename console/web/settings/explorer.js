@@ -1,11 +1,11 @@
-// First call: a form made from the OpenAPI document, and the same call as curl, TypeScript and Python.
+// The API explorer: a form made from the OpenAPI document, and the same call as curl, TypeScript and Python.
 
-import { CHANNEL, Problem, READ, call, may, send } from "./api.js";
-import { card, code, details, field, form, h, hint, href, link, notice, p, row, select, show, valuesOf } from "./dom.js";
-import { parseValue } from "./format.js";
-import { curl, missingRoles, output, perform, region, snippet } from "./widgets.js";
+import { CHANNEL, Problem, READ, call, may, send } from "../lib/api.js";
+import { openApi } from "../lib/catalog.js";
+import { card, code, details, field, form, h, hint, href, link, notice, p, row, select, show, tabs, valuesOf } from "../lib/dom.js";
+import { parseValue } from "../lib/format.js";
+import { curl, missingRoles, output, perform, region, snippet } from "../lib/widgets.js";
 
-/** @typedef {{type?: string, enum?: string[], anyOf?: Schema[], description?: string, properties?: Record<string, Schema>, required?: string[]}} Schema */
 /** @typedef {Record<string, unknown>} Body */
 
 /** The routes of a channel, each with the members that most calls have. @type {Record<string, string[]>} */
@@ -23,17 +23,17 @@ const REFUSED = { recommend: ["activities", "assume", "at"], decisions: ["placem
 
 const freshKey = () => crypto.getRandomValues(new BigUint64Array(1))[0].toString(36);
 
-/** Returns the schemas that a member may match, without null. @param {Schema} schema */
+/** Returns the schemas that a member may match, without null. @param {JsonSchema} schema */
 const variants = (schema) => (schema.anyOf ?? [schema]).filter(({ type }) => type !== "null");
 
-/** Returns the member's value for what the user typed. @type {(schema: Schema, text: string) => unknown} */
+/** Returns the member's value for what the user typed. @type {(schema: JsonSchema, text: string) => unknown} */
 function readMember(schema, text) {
   const types = variants(schema).map(({ type }) => type);
   const isText = types.includes("string") && (types.length === 1 || !/^[[{]/.test(text));
   return isText ? text : parseValue(text);
 }
 
-/** @type {(name: string, schema: Schema, value: unknown, suggestions?: string[]) => Child} */
+/** @type {(name: string, schema: JsonSchema, value: unknown, suggestions?: string[]) => Child} */
 function memberField(name, schema, value, suggestions) {
   const [{ type, enum: words }] = variants(schema);
   const text = value === undefined ? "" : typeof value === "string" ? value : JSON.stringify(value);
@@ -142,10 +142,9 @@ function nextSteps({ customerId, recommendationId, count }) {
 /** @type {(view: View, route: string) => Promise<Child>} */
 async function editor(view, route) {
   const url = `/api/v1/${route}`;
-  const [text, known] = await Promise.all([send("get", "/api/v1/openapi.json", { signal: view.signal }), catalogValues(view)]);
-  const { paths, components } = JSON.parse(text);
+  const [{ paths, components }, known] = [openApi, await catalogValues(view)];
   const operation = paths[url].post;
-  /** @type {Schema} */
+  /** @type {JsonSchema} */
   const { properties = {} } = components.schemas[operation.requestBody.content["application/json"].schema.$ref.split("/").pop()];
   const common = ROUTES[route];
   const [channel, activities] = [known.channel?.[0], known.activities && parseValue(known.activities[0])];
@@ -196,15 +195,18 @@ async function editor(view, route) {
 }
 
 /** @type {ConsoleScreen} */
-export const firstCall = {
+export const explorer = {
   path: "call",
-  title: "First call",
+  title: "API explorer",
   needs: [],
   render(view) {
     const route = Object.keys(ROUTES).find((known) => known === view.params.get("route")) ?? (may(CHANNEL) || !may(READ) ? "recommend" : "simulate");
-    const tab = (/** @type {string} */ own) => h("a", { href: href("call", { route: own }), "aria-current": own === route && "true" }, own);
+
     return [
-      h("nav", { class: "row", "aria-label": "Routes" }, Object.keys(ROUTES).map(tab)),
+      tabs(
+        "Routes",
+        Object.keys(ROUTES).map((own) => [own, href("call", { route: own }), own === route]),
+      ),
       region(view, () => editor(view, route)),
       p(h("a", { href: "/api/v1/docs" }, "The reference of all routes")),
     ];

@@ -69,6 +69,34 @@ export function go(path, query) {
 /** @type {(text: Child, path: string, query?: Query) => HTMLElement} */
 export const link = (text, path, query) => h("a", { href: href(path, query) }, text);
 
+/** Returns a link that looks like a button. @type {(text: string, path: string, query?: Query, kind?: string) => HTMLElement} */
+export const linkButton = (text, path, query, kind = "") => h("a", { href: href(path, query), class: `button ${kind}` }, text);
+
+/** Returns a button that does not submit its form. @type {(text: Child, onclick: () => unknown, attributes?: object) => HTMLButtonElement} */
+export const button = (text, onclick, attributes) => h("button", { type: "button", onclick, ...attributes }, text);
+
+/** Returns a small button that removes an item. @type {(what: string, onclick: () => unknown) => HTMLButtonElement} */
+export const removeButton = (what, onclick) => button("×", onclick, { class: "remove", "aria-label": `Remove ${what}`, title: `Remove ${what}` });
+
+/** Returns links between the variants of a page. @type {(label: string, entries: [text: Child, href: string, isCurrent: boolean][]) => HTMLElement} */
+export const tabs = (label, entries) =>
+  h(
+    "nav",
+    { class: "tabs", "aria-label": label },
+    entries.map(([text, target, isCurrent]) => h("a", { href: target, "aria-current": isCurrent && "true" }, text)),
+  );
+
+/** @type {(items: Child[]) => HTMLElement} */
+export const bullets = (items) =>
+  h(
+    "ul",
+    {},
+    items.map((item) => h("li", {}, item)),
+  );
+
+/** Says that a list has no items, and what to do next. @type {(title: string, ...children: Child[]) => HTMLElement} */
+export const empty = (title, ...children) => h("div", { class: "empty" }, h("p", { class: "lead" }, title), children);
+
 /** Returns a name from outside. Its writing direction cannot reach the text around it. @param {string} text */
 export const named = (text) => h("bdi", {}, text);
 
@@ -84,7 +112,7 @@ export const card = (title, ...children) => h("section", { class: "card" }, h("h
 /** @type {(...children: Child[]) => HTMLElement} */
 export const row = (...children) => h("div", { class: "row" }, children);
 
-/** @typedef {"good" | "warn" | "bad" | ""} Tone */
+/** @typedef {"good" | "info" | "warn" | "bad" | ""} Tone */
 
 /** @type {(tone: Tone, ...children: Child[]) => HTMLElement} */
 export const notice = (tone, ...children) => h("div", { class: `notice ${tone}` }, children);
@@ -115,42 +143,41 @@ export const figures = (pairs) =>
   );
 
 /**
- * Returns a table. A heading that starts with `#` marks a column of numbers.
+ * Returns a table. A heading that starts with `#` marks a column of numbers. On a phone, each row becomes a list of its cells.
  * @param {string} caption The table's name for screen readers.
  * @param {string[]} headings
  * @param {Child[][]} rows
  */
 export function table(caption, headings, rows) {
-  const kinds = headings.map((heading) => heading.startsWith("#") && "number");
-  const head = h(
-    "tr",
-    {},
-    headings.map((heading, column) => h("th", { scope: "col", class: kinds[column] }, heading.replace(/^#/, ""))),
-  );
-  const body = rows.map((cells) =>
-    h(
-      "tr",
-      {},
-      cells.map((cell, column) => h("td", { class: kinds[column] }, cell)),
-    ),
-  );
-  const whole = h("table", {}, h("caption", { class: "unseen" }, caption), h("thead", {}, head), h("tbody", {}, body));
+  const [kinds, titles] = [headings.map((heading) => heading.startsWith("#") && "number"), headings.map((heading) => heading.replace(/^#/, ""))];
+  const head = titles.map((title, column) => h("th", { scope: "col", class: kinds[column] }, title));
+  const cell = (/** @type {Child} */ content, /** @type {number} */ column) =>
+    h("td", { class: kinds[column], "data-label": titles[column] }, content);
+  const body = rows.map((cells) => h("tr", {}, cells.map(cell)));
+  const whole = h("table", {}, h("caption", { class: "unseen" }, caption), h("thead", {}, h("tr", {}, head)), h("tbody", {}, body));
   return h("div", { class: "scroll", tabindex: 0, role: "group", "aria-label": caption }, whole);
 }
 
-let fieldCount = 0;
+let idCount = 0;
 
-/** Returns a control with its label. @type {(label: string, control: HTMLElement, help?: string) => HTMLElement} */
-export function field(label, control, help) {
-  control.id ||= `field-${++fieldCount}`;
+/** Returns an id that no other element has. */
+export const freshId = () => `element-${++idCount}`;
+
+/** Returns a control with its label. `content` is the control, or holds it. @type {(label: string, content: HTMLElement, help?: Child) => HTMLElement} */
+export function field(label, content, help) {
+  const control = content.matches(CONTROLS) ? content : (content.querySelector(CONTROLS) ?? content);
+  control.id ||= freshId();
   if (help) control.setAttribute("aria-describedby", `${control.id}-help`);
-  return h("div", { class: "field" }, h("label", { for: control.id }, label), control, help && h("small", { id: `${control.id}-help` }, help));
+  return h("div", { class: "field" }, h("label", { for: control.id }, label), content, help && h("small", { id: `${control.id}-help` }, help));
 }
+
+/** The selector of the elements that take input. */
+export const CONTROLS = "input, select, textarea";
 
 /**
  * Returns a list to choose from. A `value` that is not among the options is added, so that a link never silently asks something else.
  * @param {string} name
- * @param {[value: string, text: string][]} options
+ * @param {Options} options
  * @param {string | null} [value]
  */
 export function select(name, options, value) {
@@ -178,16 +205,40 @@ export function form(submit, ...children) {
 /** Returns the button that submits a form. @param {string} text */
 export const submit = (text) => h("button", { class: "primary" }, text);
 
-/** Asks before a change. Resolves to true if the user agrees. @type {(question: Child, verb: string) => Promise<boolean>} */
-export const agree = (question, verb) =>
+/**
+ * Asks before a change. Resolves to the values of the dialog's fields if the user agrees, and otherwise to null.
+ * @type {(verb: string, ...content: Child[]) => Promise<Record<string, string> | null>}
+ */
+export const ask = (verb, ...content) =>
   new Promise((resolve) => {
-    const onclose = () => {
-      dialog.remove();
-      resolve(dialog.returnValue === "yes");
+    /** @type {Record<string, string> | null} */
+    let answer = null;
+    const agree = (/** @type {Record<string, string>} */ values) => {
+      answer = values;
+      dialog.close();
     };
-    const cancel = h("button", { autofocus: true, onclick: () => dialog.close() }, "Cancel");
-    const buttons = row(h("button", { class: "primary", onclick: () => dialog.close("yes") }, verb), cancel);
-    const dialog = h("dialog", { "aria-label": verb, onclose }, p(question), buttons);
-    document.querySelector("main")?.append(dialog);
-    dialog.showModal();
+    const cancel = button("Cancel", () => dialog.close());
+    const dialog = openDialog(verb, () => resolve(answer), form(agree, content, row(submit(verb), cancel)));
+    if (!dialog.querySelector(CONTROLS)) cancel.focus();
   });
+
+/** Opens a modal dialog, which is removed when it closes. @type {(title: string, closed: () => void, content: Child) => HTMLDialogElement} */
+export function openDialog(title, closed, content) {
+  const onclose = () => {
+    dialog.remove();
+    closed();
+  };
+  const dialog = h("dialog", { "aria-label": title, onclose }, h("h2", {}, title), content);
+  document.querySelector("main")?.append(dialog);
+  dialog.showModal();
+  return dialog;
+}
+
+/** Returns a function that calls `run` once its own calls have paused for `ms`. @type {(run: () => unknown, ms: number) => () => void} */
+export function debounced(run, ms) {
+  let timer = 0;
+  return () => {
+    clearTimeout(timer);
+    timer = setTimeout(run, ms);
+  };
+}

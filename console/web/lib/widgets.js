@@ -1,21 +1,35 @@
 // Parts that several screens share: regions that load, buttons that write, and the choice of an offer.
 
-import { Problem, call, hasStatus, hasToken, may, session } from "./api.js";
-import { badge, card, code, field, h, hint, link, named, notice, p, select, show, visible } from "./dom.js";
-import { either, time } from "./format.js";
+import { Problem, call, hasStatus, isToken, may, session } from "./api.js";
+import { findEntity } from "./catalog.js";
+import { bullets, card, code, debounced, field, h, hint, link, named, notice, p, select, show, visible } from "./dom.js";
+import { capitalized, either, label } from "./format.js";
+
+/** Names the member that a JSON pointer leads to, such as `Schedule › Start date`. @param {string} pointer */
+export const pointerLabel = (pointer) =>
+  pointer
+    .replace(/^\/(query|changes\/\d+(\/set)?)/, "")
+    .split("/")
+    .slice(1)
+    .map((name) => (/^\d+$/.test(name) ? Number(name) + 1 : label(name)))
+    .join(" › ") || "Change";
 
 /** Returns an error in words. @param {unknown} error */
 export function failure(error) {
   if (!(error instanceof Problem)) return notice("bad", p(error instanceof Error ? error.message : String(error)));
   const { detail, errors = [] } = error.document;
-  const faults = errors.map((fault) => h("li", {}, fault.pointer && [h("code", {}, fault.pointer), " "], fault.detail));
-  return notice("bad", faults.length ? h("ul", {}, faults) : p(detail), hasStatus(error, 401) && p("Sign in again."));
+  const faults = errors.map((fault) => [fault.pointer && `${pointerLabel(fault.pointer)}: `, fault.detail]);
+  return notice(
+    "bad",
+    faults.length && !hasStatus(error, 409) ? bullets(faults) : p(capitalized(detail)),
+    hasStatus(error, 401) && p("Sign in again."),
+  );
 }
 
 /** Returns the sentence that names the roles which the key lacks for `what`, or null. @type {(what: string, needs: string[][]) => string | null} */
 export function missingRoles(what, needs) {
   const missing = needs.filter((roles) => !may(roles)).map((roles) => `the role ${either(roles)}`);
-  return missing.length ? `${what} needs ${missing.join(", and ")}. Your key has: ${session.caller?.roles.join(", ")}.` : null;
+  return missing.length ? `${what} needs ${missing.join(", and ")}. You have: ${session.caller?.roles.join(", ")}.` : null;
 }
 
 /** Returns that sentence as a remark. @type {(what: string, needs: string[][]) => Child} */
@@ -25,7 +39,8 @@ export function roleHint(what, needs) {
 }
 
 /** Returns a warning if nodes are missing from an answer. @param {string[]} nodes */
-export const missingNodes = (nodes) => nodes.length > 0 && notice("warn", p(`No answer from ${nodes.join(", ")}. Its decisions are missing here.`));
+export const missingNodes = (nodes) =>
+  nodes.length > 0 && notice("warn", p(`The server ${nodes.join(", ")} does not answer, so its decisions are missing here.`));
 
 /** Replaces the content of `region`, and keeps the user's place in it. @type {(region: HTMLElement, content: Child, isForced?: boolean) => void} */
 function update(region, content, isForced) {
@@ -95,15 +110,26 @@ export async function perform(out, write, isRead) {
   if (out.dataset.working) return;
   out.dataset.working = "true";
   const [before, caller] = [[...out.childNodes], session.caller];
-  show(out, hint("Working…"));
+  show(out, h("p", { class: "soft working" }, "Working…"));
   const doubt = "The outcome is unknown: it may have happened. Look before you repeat it.";
   const isInDoubt = (/** @type {unknown} */ error) => !isRead && error instanceof Problem && error.document.outcome === "unknown";
   const result = await write().catch((error) => [failure(error), isInDoubt(error) && hint(doubt)]);
   delete out.dataset.working;
-  // A result stays on the screen while the cluster changes, so it says when it was true.
-  const dated = result && [result, h("small", { class: "soft" }, `As of ${time(Date.now(), "medium")}`)];
-  if (out.isConnected) show(out, dated || before).scrollIntoView({ block: "nearest" });
-  else if (dated && !isRead && session.caller === caller) showLate(dated);
+  if (out.isConnected) show(out, result || before).scrollIntoView({ block: "nearest" });
+  else if (result && !isRead && session.caller === caller) showLate(result);
+}
+
+/** The message for the next page that is shown. @type {Child} */
+let flashed = null;
+
+/** Sets a message that the next page shows once. @param {Child} message */
+export const flash = (message) => void (flashed = message);
+
+/** Returns that message, and forgets it. */
+export function takeFlash() {
+  const message = flashed;
+  flashed = null;
+  return message;
 }
 
 /** Shows the result of a write whose screen the user has left. @param {Child} result */
@@ -119,10 +145,10 @@ function showLate(result) {
 export const action = (text, roles, out, write, attributes) =>
   h("button", { type: "button", disabled: !may(roles), onclick: () => perform(out, write), ...attributes }, text);
 
-/** Returns a field that suggests the names of offers. @type {(view: View, label: string, value?: string | null) => HTMLElement} */
-export function offerField({ signal }, label, value) {
+/** Returns a field that suggests the names of offers. @type {(view: View, title: string, value?: string | null, placeholder?: string) => HTMLElement} */
+export function offerField(view, title, value, placeholder = "A part of its name") {
+  const { signal } = view;
   const list = h("datalist", { id: "offer-names" });
-  let timer = 0;
   const suggest = async () => {
     const found = await call("get", "/api/v1/offer-search", { query: { text: input.value, limit: 20 }, signal }).catch(() => null);
     if (found)
@@ -131,20 +157,23 @@ export function offerField({ signal }, label, value) {
         found.items.map((offer) => h("option", { value: offer.name })),
       );
   };
-  const later = () => {
-    clearTimeout(timer);
-    timer = setTimeout(suggest, 200);
-  };
+  const later = debounced(suggest, 200);
   const input = h("input", {
     name: "offer",
     value,
     list: list.id,
     autocomplete: "off",
-    placeholder: "A part of its name",
+    placeholder,
     oninput: later,
     onfocus: later,
   });
-  const element = field(label, input);
+  // A link names an offer by its id.
+  if (value)
+    findEntity(view, "offers", value).then(
+      (offer) => offer && input.value === value && (input.value = offer.name),
+      () => {},
+    );
+  const element = field(title, input);
   element.append(list);
   return element;
 }
@@ -162,13 +191,6 @@ export function channelField(channels, value) {
 /** @type {(offer: {offerId: string, offerName: string}) => HTMLElement} */
 export const offerLink = ({ offerId, offerName }) => link(named(offerName), "offers", { id: offerId });
 
-/** @param {{status: string, emergencyExcluded: boolean}} offer */
-export const statusBadge = ({ status, emergencyExcluded }) =>
-  emergencyExcluded ? badge("bad", "stopped") : badge(status === "active" ? "good" : "", status);
-
-/** Names an offer. Two offers can have one name, so it shows the id too. @param {Api["Offer"]} offer */
-export const offerHeading = (offer) => [h("h2", {}, named(offer.name), " ", statusBadge(offer)), hint(h("code", {}, offer.id))];
-
 /** Quotes a word for a POSIX shell. @param {string} word */
 const quote = (word) => `'${word.replaceAll("'", "'\\''")}'`;
 
@@ -176,7 +198,7 @@ const quote = (word) => `'${word.replaceAll("'", "'\\''")}'`;
 export function curl({ method, url, body, headers = {} }) {
   return [
     `curl -sS ${method === "get" ? "" : `-X ${method.toUpperCase()} `}${quote(location.origin + url)}`,
-    `-H "${hasToken() ? "Authorization: Bearer" : "X-API-Key:"} $PROFFER_KEY"`,
+    `-H "${isToken(session.key) ? "Authorization: Bearer" : "X-API-Key:"} $PROFFER_KEY"`,
     ...Object.entries(headers).map(([name, value]) => `-H ${quote(`${name}: ${value}`)}`),
     ...(body === undefined ? [] : ["-H 'Content-Type: application/json'", `-d ${quote(JSON.stringify(body))}`]),
   ].join(" \\\n  ");

@@ -1,0 +1,222 @@
+// What an unpublished change would do: to a sample of customers, to the next days, and to one customer.
+
+import { CUSTOMERS, Problem, call, may, streamedReport } from "../lib/api.js";
+import { findEntity, firstPage } from "../lib/catalog.js";
+import { barTicks, chart, middleOf } from "../lib/charts.js";
+import { readNumber } from "../lib/controls.js";
+import { badge, card, field, form, h, hint, named, notice, p, row, select, table } from "../lib/dom.js";
+import { count, day, localMoment, momentText, number, percent, plusDays, stageName, time, today } from "../lib/format.js";
+import { output, perform, region, roleHint } from "../lib/widgets.js";
+
+import { scopesOf } from "./words.js";
+
+const SAMPLE_CUSTOMERS = 1_000;
+const FORECAST_DAYS = 7;
+const MOVES_LISTED = 10;
+
+/**
+ * @typedef {object} Trial The conditions under which a change is tried.
+ * @property {Api["Change"][]} changes
+ * @property {string[]} offerIds The offers that the change writes.
+ * @property {() => {channel?: string, decisionFlowKey?: string, limit?: number}} request
+ * @property {() => string} at The time of the decisions, in the tenant's time zone.
+ * @property {string} [flow] The key of the flow that the change publishes.
+ */
+
+/** @param {number} difference */
+const signed = (difference) =>
+  difference ? badge(difference > 0 ? "good" : "bad", `${difference > 0 ? "+" : "−"}${number(Math.abs(difference))}`) : "–";
+
+/** @type {(view: View, trial: Trial) => Promise<Child>} */
+async function sampled({ signal }, { changes, request, at, flow }) {
+  const body = { profiles: { limit: SAMPLE_CUSTOMERS, request: { ...request(), at: at() } }, changes, decisionFlowKey: flow };
+  /** @type {Api["Last"]} */
+  const { decisions, changed, failed, offers } = await streamedReport("/api/v1/what-if", body, signal);
+  if (!decisions)
+    return hint(
+      failed ? `All ${number(failed)} decisions failed. Try one customer below to see why.` : "There is no stored customer to try the change on.",
+    );
+  const moves = offers.filter(({ before, after }) => before !== after).slice(0, MOVES_LISTED);
+  const rows = moves.map(({ offerName, before, after }) => [named(offerName), number(before), number(after), signed(after - before)]);
+  return [
+    h("p", { class: "lead" }, `${number(changed)} of ${count(decisions, "decision")} would change (${percent(changed / decisions)}).`),
+    rows.length > 0 && table("Offers that win and lose", ["Offer", "#Now", "#With the change", "#Wins or loses"], rows),
+    hint(
+      `One decision for each of up to ${number(SAMPLE_CUSTOMERS)} stored customers`,
+      `, as of ${momentText(at())}`,
+      ". Limits over all customers are left out here; the forecast includes them.",
+      failed > 0 && ` ${number(failed)} more failed.`,
+    ),
+  ];
+}
+
+/** @type {(view: View, trial: Trial, traffic: string) => Promise<Child>} */
+async function forecast({ signal }, { changes, offerIds, request, at }, traffic) {
+  const decisionsPerDay = traffic ? readNumber(traffic, true) : undefined;
+  if (typeof decisionsPerDay === "string") throw new Error(decisionsPerDay);
+  const body = {
+    until: plusDays(localMoment(at()).date, FORECAST_DAYS),
+    changes,
+    decisionsPerDay,
+    profiles: { limit: SAMPLE_CUSTOMERS, request: request() },
+  };
+  /** @type {Api["ForecastReport"]} */
+  const { days, offers, assumptions } = await streamedReport("/api/v1/forecast", body, signal).catch((error) => {
+    const lacksTraffic = !traffic && error instanceof Problem && error.document.errors?.[0]?.pointer === "/decisionsPerDay";
+    throw lacksTraffic ? new Error("Yesterday's traffic is not known. Enter the requests per day.") : error;
+  });
+  const moved = offers
+    .filter((offer) => offerIds.includes(offer.offerId) || offer.delivered !== offer.deliveredWithoutChanges)
+    .slice(0, MOVES_LISTED);
+  const main = moved.find(({ offerId }) => offerIds.includes(offerId));
+  const rows = moved.map(({ offerName, delivered, deliveredWithoutChanges, exhaustedAt, lost: [loss] }) => [
+    named(offerName),
+    number(deliveredWithoutChanges),
+    number(delivered),
+    signed(delivered - deliveredWithoutChanges),
+    exhaustedAt ? `Its budget runs out on ${time(exhaustedAt)}` : loss && !delivered ? `Held back by: ${stageName(loss.stage)}` : "",
+  ]);
+  /** @type {import("../lib/charts.js").Series["points"]} */
+  const points = (main?.deliveredByDay ?? []).map((amount, index) => [
+    middleOf(index, days.length),
+    amount,
+    `${day(days[index])}: ${number(amount)}`,
+  ]);
+  return [
+    main &&
+      chart(`Forecast of ${main.offerName}`, `Expected impressions of ${main.offerName}`, barTicks(days.map((date) => day(date, true))), [
+        { name: "Forecast", kind: "bars", points },
+      ]),
+    rows.length
+      ? table("Forecast", ["Offer", "#Without the change", "#With the change", "#Difference", "Note"], rows)
+      : p("The change moves no offer."),
+    hint(
+      `An estimate through ${day(days.at(-1) ?? today())}, for ${count(assumptions.decisionsPerDay, "request")} a day. It assumes that every proposed offer is seen.`,
+    ),
+  ];
+}
+
+/** @type {(view: View, trial: Trial, customerId: string) => Promise<Child>} */
+async function testCustomer({ signal }, { changes, request, at, flow }, customerId) {
+  const { meta } = await call("post", "/api/v1/simulate", { query: { trace: true }, body: { ...request(), customerId, at: at() }, signal });
+  const [report, profile] = await Promise.all([
+    call("post", "/api/v1/what-if", { body: { traces: [Object(meta.trace).record], changes, decisionFlowKey: flow }, signal }),
+    call("get", "/api/v1/profiles/{customerId}", { id: customerId, signal }).catch(() => null),
+  ]);
+  const rows = report.offers.map(({ offerName, before, after }) => [
+    named(offerName),
+    before ? "Yes" : "No",
+    badge(after === before ? "" : after ? "good" : "bad", after ? "Yes" : "No"),
+  ]);
+  const attributes = Object.entries(profile?.attributes ?? {}).map(([name, value]) => `${name}: ${value ?? "none"}`);
+  return [
+    profile
+      ? hint(named([...attributes, `segments: ${profile.segments.join(", ") || "none"}`].join(" · ")))
+      : notice("warn", p("No profile has this id. The answer is that for an unknown customer.")),
+    rows.length
+      ? table("Offers of the test customer", ["Offer", "Gets it now", "Gets it with the change"], rows)
+      : p("This customer gets no offer, with or without the change."),
+  ];
+}
+
+/** @type {(view: View, set: Api["StoredChangeSet"]) => Promise<Child>} */
+async function cards(view, { changes, effects }) {
+  const written = (/** @type {string} */ kind) => (effects ?? []).filter((effect) => effect.kind === kind && effect.after);
+  const current = async (/** @type {Api["ChangeSetEffect"]} */ { kind, id, before, after }) => ({
+    ...(before ? await findEntity(view, kind, id ?? "") : {}),
+    ...Object(after),
+  });
+  const [offer] = await Promise.all(written("offers").slice(0, 1).map(current));
+  const [flow] = await Promise.all(
+    written("decision-flows")
+      .filter(({ after }) => Object(after).publishedVersion)
+      .map(current),
+  );
+  const offerIds = written("offers").map(({ id }) => id ?? "");
+  const creatives = [
+    ...written("creatives").map(({ after }) => Object(after)),
+    ...(await firstPage(view, "creatives")).items.filter(({ offerId }) => offerIds.includes(offerId)),
+  ];
+  const channels = (await firstPage(view, "channels")).items.filter(({ status }) => status === "active");
+  const scopes = (await Promise.all([...written("contact-policies"), ...written("qualification-rules")].map(current))).flatMap(scopesOf);
+  const concerned = [...scopes.map(({ scopeId }) => scopeId), ...creatives.map(({ channelId }) => channelId)];
+  const [usual] = [...concerned.flatMap((id) => channels.filter((own) => own.id === id)), ...channels];
+  const channel = select("channel", [...channels.map(({ name }) => /** @type {Options[0]} */ ([name, name])), ["", "None"]], usual?.name);
+  // An offer that starts later is tried on its first day.
+  const [now, start] = [localMoment(Date.now() + 60_000), localMoment(offer?.schedule?.startDate ?? "")];
+  const usualTime = [`${now.date}T${now.time}`, `${start.date}T${start.time || (start.date > now.date ? "12:00" : "")}`]
+    .filter((text) => /^\d/.test(text))
+    .toSorted()
+    .at(-1);
+  const at = h("input", { type: "datetime-local", value: usualTime });
+  /** @type {Trial} */
+  const trial = {
+    changes: changes ?? [],
+    offerIds,
+    // A flow that was never published is compared with the flow that decides today.
+    request: () => ({ channel: channel.value || undefined, decisionFlowKey: flow?.decisionFlowVersion ? flow.key : undefined }),
+    at: () => `${at.value || usualTime}:00`,
+    flow: flow?.key,
+  };
+  const [forecastOut, customerOut] = [output(), output()];
+  const sample = region(view, (reload) => ((channel.onchange = at.onchange = () => reload()), sampled(view, trial)));
+  return [
+    card("Which offers win and lose", row(field("Channel", channel), field("Time", at)), sample),
+    card(
+      "Forecast",
+      form(
+        ({ traffic }) => perform(forecastOut, () => forecast(view, trial, traffic.trim()), true),
+        row(
+          field("Requests per day", h("input", { name: "traffic", inputmode: "numeric", placeholder: "As yesterday" })),
+          h("button", {}, "Run the forecast"),
+        ),
+      ),
+      forecastOut,
+    ),
+    card(
+      "Test customer",
+      form(
+        ({ customer }) => perform(customerOut, () => testCustomer(view, trial, customer.trim()), true),
+        row(field("Customer ID", h("input", { name: "customer", required: true })), h("button", {}, "Try")),
+      ),
+      customerOut,
+    ),
+  ];
+}
+
+/** Returns an offer's limits over all customers, by the keys of their accounts. @type {(offer: Json) => Map<string, number | null>} */
+function limitsOf({ budget, caps = [] }) {
+  const keyOf = (/** @type {Json} */ { key, scope, per, countOn, placementId }) =>
+    key ?? [scope, per.hours ? `${per.hours}h` : per, countOn, placementId].filter(Boolean).join("-");
+  return new Map([
+    ["budget.maxImpressions", budget?.maxImpressions],
+    ["budget.maxDailyBudget", budget?.maxDailyBudget],
+    ...caps.map((/** @type {Json} */ cap) => [keyOf(cap), cap.limit]),
+  ]);
+}
+
+/** Warns if a set lowers a limit to what is used already, which stops the offer. @type {(view: View, set: Api["StoredChangeSet"]) => Promise<Child>} */
+export function spentLimits({ signal }, { effects }) {
+  const warn = async (/** @type {Api["ChangeSetEffect"]} */ { id, name, before, after }) => {
+    const [old, limits, { budgets }] = [
+      limitsOf(before),
+      limitsOf(after),
+      await call("get", "/api/v1/offers/{id}/delivery", { id: id ?? "", signal }),
+    ];
+    const spent = budgets.filter(({ key, spent }) => limits.get(key) !== old.get(key) && (limits.get(key) ?? Infinity) <= spent);
+    return spent.map(({ key, spent }) =>
+      notice(
+        "bad",
+        h("p", { class: "lead" }, "This change stops ", named(name), "."),
+        p(`It has used ${number(spent)} already, and the new limit is ${number(limits.get(key) ?? 0)}.`),
+      ),
+    );
+  };
+  return Promise.all(
+    (effects ?? []).filter(({ kind, before, after }) => kind === "offers" && before && (Object(after).budget || Object(after).caps)).map(warn),
+  );
+}
+
+/** Returns the cards that predict the effect of a set. They write nothing. @type {(view: View, set: Api["StoredChangeSet"]) => Child} */
+export const impactCards = (view, set) =>
+  may(CUSTOMERS) ? region(view, () => cards(view, set)) : card("Forecast", roleHint("Predicting the effect on customers", [["customer-reader"]]));
