@@ -84,6 +84,7 @@ test("a launch takes at most 25 clicks and fields; it is counted, approved, meas
   await inspect(page, "launch");
   await click(page, "button", "Review and launch");
   await sees(page, "20 of 60 decisions would change");
+  await sees(page, "20 of 60 customers qualify");
   await fill(page, "Requests per day", "100");
   await click(page, "button", "Run the forecast");
   await sees(page, "Expected impressions of Gold bonus");

@@ -2,7 +2,7 @@
 
 import { ADMIN, CUSTOMERS, READ, call, may } from "../lib/api.js";
 import { entityLink } from "../lib/catalog.js";
-import { badge, facts, h, hint, link, named, notice, p, table } from "../lib/dom.js";
+import { badge, facts, go, h, hint, link, named, notice, p, table } from "../lib/dom.js";
 import { emptyReason, time } from "../lib/format.js";
 import { propose } from "../studio/editor.js";
 import { NO_CHANNEL } from "./why.js";
@@ -47,14 +47,12 @@ async function list({ signal }, onlyTrouble) {
 
 /**
  * Says which share of the decisions is traced, and offers to turn tracing on.
- * @type {(view: View, out: HTMLElement, reload: () => Promise<void>) => Promise<Child>}
+ * @type {(view: View, out: HTMLElement) => Promise<Child>}
  */
-async function setting({ signal }, out, reload) {
+async function setting({ signal }, out) {
   const { tracePercent } = await call("get", "/api/v1/settings", { signal });
   if (tracePercent > 0) return hint(`Proffer keeps ${tracePercent}% of all decisions in full. These are the newest.`);
-  const turnOn = async () => {
-    return propose("Trace 1% of decisions", [{ kind: "settings", set: { tracePercent: 1 } }], reload);
-  };
+  const turnOn = () => propose("Trace 1% of decisions", [{ kind: "settings", set: { tracePercent: 1 } }], () => go("traces"));
   return notice(
     "warn",
     p("Tracing is off. A trace holds the customer's profile, and stays in a node's memory."),
@@ -103,7 +101,7 @@ export const traces = {
         region(view, () => one(view, id)),
       );
     const [onlyTrouble, out] = [view.params.has("trouble"), output()];
-    const share = may(READ) && region(view, (reload) => setting(view, out, reload));
+    const share = may(READ) && region(view, () => setting(view, out));
     return [
       h(
         "div",

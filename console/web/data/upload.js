@@ -54,7 +54,10 @@ const simplified = (name) => name.toLowerCase().replace(/[^\p{L}\d]/gu, "");
 
 /** @typedef {{title: string, name: HTMLInputElement, type: HTMLSelectElement}} Column */
 
-/** Converts the rows by the mapping. Throws if the mapping is incomplete. @type {(target: Target, columns: Column[], rows: import("./csv.js").Record[]) => {values: Record<string, unknown>[], faults: string[]}} */
+/**
+ * Converts the rows by the mapping. Throws if the mapping is incomplete.
+ * @type {(target: Target, columns: Column[], rows: import("./csv.js").Record[]) => {values: Record<string, unknown>[], faults: string[]}}
+ */
 function convert({ key }, columns, rows) {
   const used = columns
     .map(({ title, name, type }, index) => ({ title, index, name: name.value.trim(), type: /** @type {import("./csv.js").Type} */ (type.value) }))

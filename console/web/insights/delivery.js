@@ -39,7 +39,10 @@ function budgetPanel(budget, accounts) {
   ];
 }
 
-/** Returns the section of an offer's page that explains its delivery. A spent budget is also named in `alerts`. @type {(view: View, id: string, alerts: HTMLElement) => HTMLElement} */
+/**
+ * Returns the section of an offer's page that explains its delivery. A spent budget is also named in `alerts`.
+ * @type {(view: View, id: string, alerts: HTMLElement) => HTMLElement}
+ */
 export function delivery(view, id, alerts) {
   const { signal } = view;
   const window = select(

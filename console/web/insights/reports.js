@@ -45,7 +45,10 @@ const previousOf = (period) => ({ ...period, from: plusDays(period.from, -length
 /** @type {(days: number) => Period} */
 export const lastDays = (days) => ({ from: plusDays(today(), 1 - days), to: today() });
 
-/** The last report that was asked for. A node runs only a few bulk calls at a time, so a page asks for one report after another. @type {Promise<unknown>} */
+/**
+ * The last report that was asked for. A node runs only a few bulk calls at a time, so a page asks for one report after another.
+ * @type {Promise<unknown>}
+ */
 let queue = Promise.resolve();
 
 /** Returns the reports of a period and of the one before. @type {(view: View, period: Period, groupBy: string) => Promise<Api["OfferReport"][]>} */
@@ -83,7 +86,10 @@ const caveats = ({ incompleteDays, keptFrom }) => [
   keptFrom && notice("warn", p(`Results are kept from ${day(keptFrom)} on.`)),
 ];
 
-/** Returns the totals of a period as tiles, and a chart by day of the tile that the user chooses. @type {(view: View, period: Period) => Promise<Child>} */
+/**
+ * Returns the totals of a period as tiles, and a chart by day of the tile that the user chooses.
+ * @type {(view: View, period: Period) => Promise<Child>}
+ */
 export async function overview(view, period) {
   if (!(lengthOf(period) >= 1 && lengthOf(period) <= DAYS_MAX))
     throw new Error(`Choose a first day that is not after the last one, and at most ${DAYS_MAX} days.`);

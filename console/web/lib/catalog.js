@@ -120,7 +120,10 @@ export const findEntity = (view, kind, reference, by = "id") =>
     return found ?? (nextCursor && by === "id" ? getEntity(view, kind, reference).catch(orNull) : null);
   });
 
-/** Returns a link to an entity that shows its name, once that has loaded. @type {(view: View, kind: string, reference: string, by?: string) => HTMLElement} */
+/**
+ * Returns a link to an entity that shows its name, once that has loaded.
+ * @type {(view: View, kind: string, reference: string, by?: string) => HTMLElement}
+ */
 export function entityLink(view, kind, reference, by) {
   const element = h("span", { "aria-busy": "true" }, "…");
   findEntity(view, kind, reference, by)

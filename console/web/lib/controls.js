@@ -52,7 +52,10 @@ export function holding(binding, element) {
   return element;
 }
 
-/** Returns a control with its label, and a place for its errors. @type {(binding: Binding, title: string, control: HTMLElement, help?: Child) => HTMLElement} */
+/**
+ * Returns a control with its label, and a place for its errors.
+ * @type {(binding: Binding, title: string, control: HTMLElement, help?: Child) => HTMLElement}
+ */
 export const labeled = (binding, title, control, help) => holding(binding, field(title, control, help));
 
 /** Returns a group of fields. @type {(binding: Binding, title: Child, ...children: Child[]) => HTMLElement} */
@@ -85,7 +88,10 @@ export function readNumber(text, isWhole) {
 /** Returns a number as text that `readNumber` reads back. @param {unknown} value */
 export const numberText = (value) => (typeof value === "number" ? String(value).replace(/^-?[1-9]\d{0,2}\.\d{3}$/, "$&0") : String(value ?? ""));
 
-/** Returns a field for a number. Text that is no number is kept as it is, and marked. @type {(binding: Binding, isWhole?: boolean, attributes?: object) => HTMLInputElement} */
+/**
+ * Returns a field for a number. Text that is no number is kept as it is, and marked.
+ * @type {(binding: Binding, isWhole?: boolean, attributes?: object) => HTMLInputElement}
+ */
 export function numberInput(binding, isWhole, attributes) {
   const control = h("input", { value: numberText(binding.get()), inputmode: isWhole ? "numeric" : "decimal", autocomplete: "off", ...attributes });
   const read = () => {
@@ -98,7 +104,10 @@ export function numberInput(binding, isWhole, attributes) {
   return control;
 }
 
-/** Returns a choice of words. The option with an empty value unsets the member. @type {(binding: Binding, options: Options, fallback?: string) => HTMLSelectElement} */
+/**
+ * Returns a choice of words. The option with an empty value unsets the member.
+ * @type {(binding: Binding, options: Options, fallback?: string) => HTMLSelectElement}
+ */
 export function choice(binding, options, fallback = "") {
   const control = select("", options, binding.get() ?? fallback);
   control.addEventListener("change", () => binding.set(control.value || undefined));
@@ -115,7 +124,10 @@ export const watched = (binding, then) => ({
   },
 });
 
-/** Returns a binding that converts the values of another. @type {(binding: Binding, read: (stored: Json) => Json, write: (typed: Json) => Json) => Binding} */
+/**
+ * Returns a binding that converts the values of another.
+ * @type {(binding: Binding, read: (stored: Json) => Json, write: (typed: Json) => Json) => Binding}
+ */
 export const converted = (binding, read, write) => ({
   pointer: binding.pointer,
   get: () => read(binding.get()),
@@ -130,7 +142,10 @@ export function checkbox(binding, title, help, fallback = false) {
   return element;
 }
 
-/** Returns a checkbox for each possible item of a list. @type {(binding: Binding, title: string, options: [Json, string][], help?: Child) => HTMLElement} */
+/**
+ * Returns a checkbox for each possible item of a list.
+ * @type {(binding: Binding, title: string, options: [Json, string][], help?: Child) => HTMLElement}
+ */
 export function checkboxes(binding, title, options, help) {
   const box = (/** @type {[Json, string]} */ [value, text]) => {
     const others = () => (binding.get() ?? []).filter((/** @type {Json} */ item) => item !== value);
@@ -231,7 +246,10 @@ export function tokens(binding, { isNumeric, isRequired, hints } = {}) {
   return h("div", { class: "tokens" }, chips, input);
 }
 
-/** Returns fields for a date with an optional time of day, in the tenant's time zone. @type {(binding: Binding, title: string, help?: Child) => HTMLElement} */
+/**
+ * Returns fields for a date with an optional time of day, in the tenant's time zone.
+ * @type {(binding: Binding, title: string, help?: Child) => HTMLElement}
+ */
 export function momentField(binding, title, help) {
   const local = localMoment(binding.get() ?? "");
   if (binding.get() && !local.date) return labeled(binding, title, textInput(binding), help);

@@ -78,7 +78,10 @@ export const button = (text, onclick, attributes) => h("button", { type: "button
 /** Returns a small button that removes an item. @type {(what: string, onclick: () => unknown) => HTMLButtonElement} */
 export const removeButton = (what, onclick) => button("×", onclick, { class: "remove", "aria-label": `Remove ${what}`, title: `Remove ${what}` });
 
-/** Returns links between the variants of a page. @type {(label: string, entries: [text: Child, href: string, isCurrent: boolean][]) => HTMLElement} */
+/**
+ * Returns links between the variants of a page.
+ * @type {(label: string, entries: [text: Child, href: string, isCurrent: boolean][]) => HTMLElement}
+ */
 export const tabs = (label, entries) =>
   h(
     "nav",
@@ -163,7 +166,10 @@ let idCount = 0;
 /** Returns an id that no other element has. */
 export const freshId = () => `element-${++idCount}`;
 
-/** Returns a control with its label. `content` is the control, or holds it. @type {(label: string, content: HTMLElement, help?: Child) => HTMLElement} */
+/**
+ * Returns a control with its label. `content` is the control, or holds it.
+ * @type {(label: string, content: HTMLElement, help?: Child) => HTMLElement}
+ */
 export function field(label, content, help) {
   const control = content.matches(CONTROLS) ? content : (content.querySelector(CONTROLS) ?? content);
   control.id ||= freshId();

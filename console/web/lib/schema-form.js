@@ -136,7 +136,10 @@ export const fields = (...children) => h("div", { class: "fields" }, children);
 /** The configs of the types that a user has switched away from, by the object that had them. @type {WeakMap<object, Record<string, Json>>} */
 const earlierConfigs = new WeakMap();
 
-/** Returns the choice of a union's type. Each type has its own `config`. @type {(variants: JsonSchema[], tag: string, cursor: Cursor, redraw: () => void) => Child} */
+/**
+ * Returns the choice of a union's type. Each type has its own `config`.
+ * @type {(variants: JsonSchema[], tag: string, cursor: Cursor, redraw: () => void) => Child}
+ */
 function typeField(variants, tag, cursor, redraw) {
   const wordOf = (/** @type {JsonSchema} */ variant) => variant.properties?.[tag].enum?.[0] ?? "";
   const [old, config] = [cursor.at(tag).get(), cursor.at("config")];
@@ -230,7 +233,10 @@ export function memberField(context, name, schema, cursor, isRequired = false, s
 /** @param {string | undefined} operator */
 const isListOperator = (operator = "") => ["in", "not_in", "between", "any_of", "all_of"].includes(operator);
 
-/** Returns a choice of true or false. `none` names a third choice, which unsets the member. @type {(binding: Binding, none?: string) => HTMLElement} */
+/**
+ * Returns a choice of true or false. `none` names a third choice, which unsets the member.
+ * @type {(binding: Binding, none?: string) => HTMLElement}
+ */
 export function yesOrNo(binding, none) {
   const words = converted(
     binding,
@@ -254,7 +260,10 @@ const optionalObject = (context, name, schema, cursor) =>
     return group(cursor, [title, removeButton(title, () => set(undefined))], objectFields(context, schema, cursor));
   });
 
-/** Returns the field of a value that has one of several shapes, such as a period that is a word or a number of hours. @type {typeof optionalObject} */
+/**
+ * Returns the field of a value that has one of several shapes, such as a period that is a word or a number of hours.
+ * @type {typeof optionalObject}
+ */
 const unionField = (context, name, schema, cursor) =>
   redrawable((redraw) => {
     const variants = variantsOf(schema);
@@ -353,7 +362,10 @@ function valueTypeOf(value) {
   return type ? `${type}s` : "json";
 }
 
-/** Returns the fields of a value of any type: the type, and a control for it. @type {(cursor: Cursor, title: string, help?: Child, isList?: boolean) => Child} */
+/**
+ * Returns the fields of a value of any type: the type, and a control for it.
+ * @type {(cursor: Cursor, title: string, help?: Child, isList?: boolean) => Child}
+ */
 function anyField(cursor, title, help, isList) {
   let type = cursor.get() === undefined ? (isList ? "strings" : "string") : valueTypeOf(cursor.get());
   return redrawable((redraw) => {

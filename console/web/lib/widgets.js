@@ -145,7 +145,10 @@ function showLate(result) {
 export const action = (text, roles, out, write, attributes) =>
   h("button", { type: "button", disabled: !may(roles), onclick: () => perform(out, write), ...attributes }, text);
 
-/** Returns a field that suggests the names of offers. @type {(view: View, title: string, value?: string | null, placeholder?: string) => HTMLElement} */
+/**
+ * Returns a field that suggests the names of offers.
+ * @type {(view: View, title: string, value?: string | null, placeholder?: string) => HTMLElement}
+ */
 export function offerField(view, title, value, placeholder = "A part of its name") {
   const { signal } = view;
   const list = h("datalist", { id: "offer-names" });

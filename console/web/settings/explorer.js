@@ -109,7 +109,10 @@ print(proffer.call("POST", "${url}", ${python(body)}))`;
   ];
 }
 
-/** Shows a refused body, and marks the members that the problem points to. @type {(problem: Problem, body: Body, element: HTMLFormElement) => Child} */
+/**
+ * Shows a refused body, and marks the members that the problem points to.
+ * @type {(problem: Problem, body: Body, element: HTMLFormElement) => Child}
+ */
 function refusal({ document: problem }, body, element) {
   const members = (problem.errors ?? []).map(({ pointer }) => pointer.split("/")[1]);
   for (const control of element.querySelectorAll("input, select")) {

@@ -10,7 +10,10 @@ import { EVERYWHERE, editor } from "../studio/editor.js";
 
 const COMMON = ["timeZone", "weekStart", "reportingCurrency", "defaultFlowKey"];
 
-/** Only a direct call changes this setting, so it is not part of the form. @type {(view: View, out: HTMLElement, reload: () => Promise<void>) => Promise<Child>} */
+/**
+ * Only a direct call changes this setting, so it is not part of the form.
+ * @type {(view: View, out: HTMLElement, reload: () => Promise<void>) => Promise<Child>}
+ */
 async function approval({ signal }, out, reload) {
   const { requireApproval } = await call("get", "/api/v1/settings", { signal });
   const [verb, effect] = requireApproval

@@ -302,6 +302,9 @@ function sharedRulesOf({ shared }, { categoryId, subCategoryId }) {
   return shared.filter((rule) => isRestricting(rule) && scopesOf(rule).some(applies));
 }
 
+/** Returns true for an offer to which no rule applies. @param {Json} offer */
+export const skipsRules = ({ mandatory, kind }) => Boolean(mandatory) || kind === "fallback";
+
 /** Returns the sentences of all rules that restrict an offer. @type {(data: Data, draft: Draft) => string[]} */
 export const audienceSentences = (data, draft) =>
   restrictions(data, draft)
@@ -335,8 +338,11 @@ async function misspellings(view, { config }) {
   return (await Promise.all((config.conditions ?? [config]).map(check))).flat();
 }
 
-/** Counts an offer's audience. Returns the summary, and writes the count after each rule below that rule. @type {(view: View, data: Data, draft: Draft, root: HTMLElement, signal: AbortSignal) => Promise<Child>} */
-async function countAudience(view, data, draft, root, signal) {
+/**
+ * Counts an offer's audience. Returns the summary, and writes the count after each rule below that rule in `root`.
+ * @type {(view: View, data: Data, draft: Draft, signal: AbortSignal, root?: HTMLElement) => Promise<Child>}
+ */
+export async function countAudience(view, data, draft, signal, root) {
   const all = restrictions(data, draft);
   const counted = all.filter(({ rule }) => isComplete(rule));
   const body = { rules: counted.map(({ rule: { ruleType, config } }) => ({ ruleType, config })) };
@@ -344,7 +350,7 @@ async function countAudience(view, data, draft, root, signal) {
   const doubts = await Promise.all(counted.map(({ rule }) => misspellings(view, rule)));
   signal.throwIfAborted();
   counted.forEach(({ rule, part }, index) => {
-    const element = part && root.querySelector(`.rule[data-pointer=${part.pointer}]`);
+    const element = part && root?.querySelector(`.rule[data-pointer=${part.pointer}]`);
     const attributes = (rule.config.conditions ?? [rule.config]).map((/** @type {Json} */ { attribute = "" }) => plainAttribute(attribute));
     const lacking = Object.entries(size.missing).filter(([name, customers]) => customers > 0 && attributes.includes(plainAttribute(name)));
     const { count: left, unjudged } = size.rules[index];
@@ -406,11 +412,11 @@ export function audienceCard(view, draft, data, total) {
       error instanceof Problem && error.document.errors?.length
         ? hint(`No count: a condition's ${error.document.errors[0].pointer.replace(/.*\//, "")} ${error.document.errors[0].detail}.`)
         : failure(error);
-    const result = await countAudience(view, data, draft, element, AbortSignal.any([own.signal, view.signal])).catch(invalid);
+    const result = await countAudience(view, data, draft, AbortSignal.any([own.signal, view.signal]), element).catch(invalid);
     if (own === counting) show(total, result).ariaBusy = null;
   }, 300);
   const refresh = () => {
-    const skips = offer.value.mandatory || offer.value.kind === "fallback";
+    const skips = skipsRules(offer.value);
     const now = JSON.stringify([restrictions(data, draft).map(({ rule }) => rule.config), offer.value.eligibility, skips]);
     if (now === asked) return;
     asked = now;

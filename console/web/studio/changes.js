@@ -1,14 +1,15 @@
 // Change sets: the inbox of approvers, and the page on which a change is reviewed and published.
 
-import { APPROVE, DRAFT, READ, WRITE, call, isCaller, may, send } from "../lib/api.js";
+import { ALL_CUSTOMERS, APPROVE, DRAFT, READ, WRITE, call, isCaller, may, send } from "../lib/api.js";
 import { PAGE_MAX, kinds } from "../lib/catalog.js";
 import { ask, badge, bullets, button, card, empty, facts, field, go, h, hint, link, linkButton, named, notice, p, row } from "../lib/dom.js";
 import { all, capitalized, person, time, timeZone } from "../lib/format.js";
 import { filteredList, sortableTable } from "../lib/list.js";
 import { flash, output, perform, region } from "../lib/widgets.js";
 import { EVERYWHERE } from "./editor.js";
-import { impactCards, spentLimits } from "./impact.js";
 import { describeEffects } from "./effects.js";
+import { impactCards, spentLimits } from "./impact.js";
+import { audienceAfter } from "./offer-form.js";
 
 /** @typedef {Api["StoredChangeSet"]} ChangeSet */
 
@@ -42,7 +43,10 @@ export const changeTable = (caption, sets) =>
     sets,
   );
 
-/** Returns the sets that wait for somebody: for an approver, or for an editor to publish them. @type {(signal: AbortSignal) => Promise<ChangeSet[]>} */
+/**
+ * Returns the sets that wait for somebody: for an approver, or for an editor to publish them.
+ * @type {(signal: AbortSignal) => Promise<ChangeSet[]>}
+ */
 export async function waitingChanges(signal) {
   const pages = await Promise.all(["inReview", "approved"].map((status) => call("get", "/api/v1/change-sets", { query: { status }, signal })));
   return pages.flatMap(({ items }) => items);
@@ -55,7 +59,10 @@ export async function unpublishedNote({ signal }) {
   return sets.length > 0 && hint("Not live yet: ", links, sets.length > links.length && [", and ", link("more", "changes")]);
 }
 
-/** Shows the page again once somebody has acted on the set. New content never appears unasked, where a click could approve it. @type {(view: View, shown: ChangeSet) => Child} */
+/**
+ * Shows the page again once somebody has acted on the set. New content never appears unasked, where a click could approve it.
+ * @type {(view: View, shown: ChangeSet) => Child}
+ */
 function watch(view, shown) {
   const load = async () => {
     const { items } = await call("get", "/api/v1/change-sets", { signal: view.signal });
@@ -105,7 +112,10 @@ export async function undo(view, set) {
   return null;
 }
 
-/** Returns the buttons that the user's roles and the set's status allow. @type {(view: View, set: ChangeSet, needsApproval: boolean, out: HTMLElement) => Child} */
+/**
+ * Returns the buttons that the user's roles and the set's status allow.
+ * @type {(view: View, set: ChangeSet, needsApproval: boolean, out: HTMLElement) => Child}
+ */
 function buttons(view, set, needsApproval, out) {
   const { id, hash, status, approved, problem } = set;
   /** Makes a button for an action on the set. `prepare` returns the action's body, or null to cancel. */
@@ -209,6 +219,7 @@ async function changePage(view, id) {
   const [effects, out] = [set.effects ?? [], output()];
   const described = describeEffects(view, effects, !set.published);
   const stored = effects.filter(({ after, before, kind }) => after && (before || set.published) && (kind === "offers" || effects.length === 1));
+  const offerId = may(ALL_CUSTOMERS) && set.changes?.find(({ kind }) => kind === "offers")?.id;
   view.name(set.name, statusBadge(set));
   view.actions(buttons(view, set, requireApproval, out));
   return [
@@ -227,7 +238,7 @@ async function changePage(view, id) {
       described.some(Boolean) ? described : hint("No value changes."),
       row(stored.map(({ kind, id: own, name }) => link(["Open ", named(name || kind)], kind, { id: own }))),
     ),
-    !set.published && !set.problem && impactCards(view, set),
+    !set.published && !set.problem && [offerId && region(view, () => audienceAfter(view, set, offerId)), impactCards(view, set)],
     card("Activity", timeline(set)),
   ];
 }

@@ -113,7 +113,10 @@ function creativeForm(view, part, places, isOpen, removed) {
 export const loadPlaces = async (view) =>
   (await Promise.all([firstPage(view, "channels"), firstPage(view, "placements")])).flatMap(({ items }) => items);
 
-/** Returns the section of an offer's page that edits its creatives. @type {(view: View, draft: import("./draft.js").Draft, places: Entity[]) => HTMLElement} */
+/**
+ * Returns the section of an offer's page that edits its creatives.
+ * @type {(view: View, draft: import("./draft.js").Draft, places: Entity[]) => HTMLElement}
+ */
 export function contentCard(view, draft, places) {
   const channels = places.filter(({ channelId, status }) => !channelId && status === "active");
   const list = redrawable((redraw) => {

@@ -59,7 +59,10 @@ function applyMergePatch(value, patch) {
 /** Returns true if an update merges this member with the stored value. @type {(kind: string, name: string, update: Json) => boolean} */
 const isMerged = (kind, name, update) => kindOf(kind).merged.includes(name) && !update.ruleType;
 
-/** Returns the members that an update must send to turn `before` into `after`. @type {(kind: string, before: Json, after: Json) => Record<string, Json>} */
+/**
+ * Returns the members that an update must send to turn `before` into `after`.
+ * @type {(kind: string, before: Json, after: Json) => Record<string, Json>}
+ */
 export function updateOf(kind, before, after) {
   const names = namesOf(before, after).filter((name) => !SYSTEM_MEMBERS.includes(name) && !isSame(before[name], after[name]));
   const together = SENT_TOGETHER.filter(([first]) => names.includes(first)).flat();
@@ -77,7 +80,10 @@ function updated(kind, value, update) {
   return structuredClone({ ...value, ...Object.fromEntries(members) });
 }
 
-/** Returns the members that a stored change sets, with ids in place of the names that an author may have given. @type {(set: Api["StoredChangeSet"], change: Api["Change"]) => Json} */
+/**
+ * Returns the members that a stored change sets, with ids in place of the names that an author may have given.
+ * @type {(set: Api["StoredChangeSet"], change: Api["Change"]) => Json}
+ */
 export function membersOf({ effects }, { kind, id, set }) {
   const after = Object(effects?.find((effect) => effect.kind === kind && effect.id === id)?.after);
   const members = structuredClone(Object(set));
@@ -229,8 +235,13 @@ export class Draft extends EventTarget {
     });
   }
 
-  /** Moves the edits onto the current entities. An edited entity that somebody has deleted becomes a new one. @param {Loaded[]} current */
+  /**
+   * Moves the edits onto the current entities. An edited entity that somebody has deleted becomes a new one.
+   * Returns true if a value was replaced, so that the form must be drawn again.
+   * @param {Loaded[]} current
+   */
   rebase(current) {
+    const values = this.parts.map(({ value }) => value);
     const known = this.parts.flatMap(({ base }) => (base ? [base.id] : []));
     for (const part of this.parts.filter(({ base }) => base)) {
       const base = current.find(([kind, entity]) => kind === part.kind && entity.id === part.id)?.[1];
@@ -249,5 +260,6 @@ export class Draft extends EventTarget {
       }
     }
     this.load(current.filter(([, entity]) => !known.includes(entity.id)));
+    return this.parts.some(({ value }, index) => value !== values[index]);
   }
 }

@@ -56,7 +56,10 @@ async function publishOrReview({ id, hash, warnings }, done) {
   go("changes", { id });
 }
 
-/** Stores changes as a set, and opens its review page. See `publishOrReview` for `done`. @type {(name: string, changes: Api["ChangeInput"][], done?: () => void) => Promise<null>} */
+/**
+ * Stores changes as a set, and opens its review page. See `publishOrReview` for `done`.
+ * @type {(name: string, changes: Api["ChangeInput"][], done?: () => void) => Promise<null>}
+ */
 export async function propose(name, changes, done) {
   await publishOrReview(await call("post", "/api/v1/change-sets", { query: EVERYWHERE, body: newSet(name, changes) }), done);
   return null;
@@ -90,23 +93,31 @@ export const proposeButton = (verb, kind, { id, name }, change, out, text = verb
  */
 
 /**
- * @typedef {object} Form
+ * @typedef {object} Source The entities of a form.
  * @property {string} kind The kind of the main entity.
  * @property {() => [value: Json, id?: string]} blank Returns a new main entity.
  * @property {(id: string) => Promise<Loaded[]>} [loadParts] Loads the entities that belong to the main one.
  * @property {(change: Api["Change"], draft: Draft) => boolean} [owns] Returns true if a change creates such an entity.
- * @property {(draft: Draft, tools: Tools) => Child} draw
- * @property {(draft: Draft, tools: Tools) => Child} buttons
  */
 
-/** @type {(view: View, form: Form, load: () => Promise<Loaded[]>) => Promise<Draft>} */
-async function openDraft({ params, signal }, { kind, blank, owns }, load) {
-  const [draft, id, setId] = [new Draft(), params.get("id"), params.get("change")];
-  const set = setId ? await call("get", "/api/v1/change-sets/{id}", { id: setId, signal }) : null;
+/** @typedef {Source & Record<"draw" | "buttons", (draft: Draft, tools: Tools) => Child>} Form */
+
+/** @type {(view: View, source: Source, id: string | null) => Promise<Loaded[]>} */
+async function loadEntities(view, { kind, loadParts }, id) {
+  const main = await getEntity(view, kind, id ?? "");
+  return [[kind, main], ...((await loadParts?.(main.id)) ?? [])];
+}
+
+/**
+ * Returns the entities of a form, as they would be after the unpublished `set`. Without an `id`, the main entity is a new one.
+ * @type {(view: View, source: Source, id: string | null, set: Api["StoredChangeSet"] | null) => Promise<Draft>}
+ */
+export async function openDraft(view, source, id, set) {
+  const [draft, { kind, blank, owns }] = [new Draft(), source];
   if (set?.published) throw new Error("This change is already published.");
   const creation = set?.changes?.find((change) => change.create && change.kind === kind && change.id === id);
   if (set && creation) draft.create(kind, membersOf(set, creation), id ?? undefined);
-  else if (id || kind === "settings") draft.load(await load());
+  else if (id || kind === "settings") draft.load(await loadEntities(view, source, id));
   else draft.create(kind, ...blank());
   if (set) draft.resume(set, (change) => owns?.(change, draft) ?? false);
   return draft;
@@ -118,13 +129,9 @@ async function openDraft({ params, signal }, { kind, blank, owns }, load) {
  * @param {Form} form
  */
 export async function editor(view, form) {
-  const [{ kind }, fragment, id] = [form, location.hash, view.params.get("id") ?? ""];
-  /** @returns {Promise<Loaded[]>} */
-  const load = async () => {
-    const main = await getEntity(view, kind, id);
-    return [[kind, main], ...((await form.loadParts?.(main.id)) ?? [])];
-  };
-  const draft = unsaved.get(fragment) ?? (await openDraft(view, form, load));
+  const [{ kind }, fragment, id, setId] = [form, location.hash, view.params.get("id"), view.params.get("change")];
+  const storedSet = async () => (setId ? call("get", "/api/v1/change-sets/{id}", { id: setId, signal: view.signal }) : null);
+  const draft = unsaved.get(fragment) ?? (await openDraft(view, form, id, await storedSet()));
   const [body, out, state] = [h("fieldset", { class: "contents", disabled: !may(DRAFT) }), output(), h("span", { class: "soft" })];
   const element = h("form", { novalidate: true, onsubmit: (/** @type {Event} */ event) => event.preventDefault() });
   const showState = () => show(state, unsaved.has(fragment) && ["Unsaved changes ", button("Discard", discard, { class: "link" })]);
@@ -142,9 +149,9 @@ export async function editor(view, form) {
 
   /** Returns a notice if somebody else has changed the entities. Otherwise brings their revisions up to date. */
   const conflict = async () => {
-    const current = draft.main.base ? await load() : [];
+    const current = draft.main.base ? await loadEntities(view, form, id) : [];
     const effects = draft.effectsOfOthers(current);
-    if (!effects.length) return void draft.rebase(current);
+    if (!effects.length) return void (draft.rebase(current) && draw());
     const merge = () => {
       draft.rebase(current);
       draw();

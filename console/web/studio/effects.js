@@ -21,7 +21,10 @@ import { capSentence, contactHoursSentence, isRestricting, limitSentences, ruleS
  * @property {Json} siblings The object that has the member.
  */
 
-/** The titles of declared members, where they differ from the schema's. An empty one leaves out a level that says nothing. @type {Record<string, string>} */
+/**
+ * The titles of declared members, where they differ from the schema's. An empty one leaves out a level that says nothing.
+ * @type {Record<string, string>}
+ */
 const TITLES = {
   config: "",
   flowConfig: "",
@@ -36,7 +39,10 @@ const TITLES = {
 /** @type {(object: Json, name: string) => Json} */
 const memberOf = (object, name) => (object != null && Object.hasOwn(object, name) ? object[name] : undefined);
 
-/** Returns every value in which two documents differ. @type {(place: Omit<Difference, "before" | "after">, before: Json, after: Json) => Difference[]} */
+/**
+ * Returns every value in which two documents differ.
+ * @type {(place: Omit<Difference, "before" | "after">, before: Json, after: Json) => Difference[]}
+ */
 function differences(place, before, after) {
   const { path, name, schema } = place;
   const isNewDefault = (before == null || after == null) && schema.default !== undefined && isUsual(before ?? after, schema);

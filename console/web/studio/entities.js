@@ -89,7 +89,10 @@ export function columnsOf(view, kind) {
   return columns.flatMap((column) => column || []);
 }
 
-/** Returns the buttons that pause, resume, archive or delete an entity. Each leads to the review page. @type {(kind: string, entity: Entity, out: HTMLElement) => Child} */
+/**
+ * Returns the buttons that pause, resume, archive or delete an entity. Each leads to the review page.
+ * @type {(kind: string, entity: Entity, out: HTMLElement) => Child}
+ */
 export function lifecycleButtons(kind, entity, out) {
   const { status } = entity;
   const setStatus = (/** @type {string} */ verb, /** @type {string} */ next) => proposeButton(verb, kind, entity, { set: { status: next } }, out);
@@ -101,7 +104,10 @@ export function lifecycleButtons(kind, entity, out) {
   ];
 }
 
-/** Names the page after a form's entity, and adds the entity's buttons. @type {(view: View, part: import("./draft.js").Part, out: HTMLElement) => void} */
+/**
+ * Names the page after a form's entity, and adds the entity's buttons.
+ * @type {(view: View, part: import("./draft.js").Part, out: HTMLElement) => void}
+ */
 export function showHeading(view, { kind, base, value }, out) {
   view.name(base?.name ?? value.name ?? `New ${nounOf(kind)}`, base && statusBadge(base));
   view.actions(base && lifecycleButtons(kind, base, out));

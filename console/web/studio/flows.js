@@ -75,7 +75,10 @@ function stepForm(view, cursor, remove) {
   return holding(cursor, h("li", { class: "item" }, element, step.type !== "inventory" && removeButton(`the step ${name}`, remove)));
 }
 
-/** Draws steps in the order in which they run. A branch holds only steps of the first phase. @type {(view: View, cursor: Cursor, isBranch?: boolean) => HTMLElement} */
+/**
+ * Draws steps in the order in which they run. A branch holds only steps of the first phase.
+ * @type {(view: View, cursor: Cursor, isBranch?: boolean) => HTMLElement}
+ */
 const stepList = (view, cursor, isBranch) =>
   redrawable((redraw) => {
     /** @type {Step[]} */

@@ -29,7 +29,10 @@ function headline(changes) {
   return parts.length ? `Changed ${all(parts)}` : "Saved without changes";
 }
 
-/** Returns the way to undo the changes of one revision. @type {(view: View, changes: Api["OfferChange"][], isUndone: boolean, out: HTMLElement) => Child} */
+/**
+ * Returns the way to undo the changes of one revision.
+ * @type {(view: View, changes: Api["OfferChange"][], isUndone: boolean, out: HTMLElement) => Child}
+ */
 function undoing(view, changes, isUndone, out) {
   const [{ changeSetId, kind, id, name, before, after }] = changes;
   if (changes.some((change) => "emergencyExcluded" in Object(change.before) && change.after)) return null;

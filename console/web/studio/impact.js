@@ -7,7 +7,6 @@ import { readNumber } from "../lib/controls.js";
 import { badge, card, field, form, h, hint, named, notice, p, row, select, table } from "../lib/dom.js";
 import { count, day, localMoment, momentText, number, percent, plusDays, stageName, time, today } from "../lib/format.js";
 import { output, perform, region, roleHint } from "../lib/widgets.js";
-
 import { scopesOf } from "./words.js";
 
 const SAMPLE_CUSTOMERS = 1_000;
@@ -18,7 +17,7 @@ const MOVES_LISTED = 10;
  * @typedef {object} Trial The conditions under which a change is tried.
  * @property {Api["Change"][]} changes
  * @property {string[]} offerIds The offers that the change writes.
- * @property {() => {channel?: string, decisionFlowKey?: string, limit?: number}} request
+ * @property {() => {channel?: string, decisionFlowKey?: string}} request
  * @property {() => string} at The time of the decisions, in the tenant's time zone.
  * @property {string} [flow] The key of the flow that the change publishes.
  */
@@ -195,7 +194,10 @@ function limitsOf({ budget, caps = [] }) {
   ]);
 }
 
-/** Warns if a set lowers a limit to what is used already, which stops the offer. @type {(view: View, set: Api["StoredChangeSet"]) => Promise<Child>} */
+/**
+ * Warns if a set lowers a limit to what is used already, which stops the offer.
+ * @type {(view: View, set: Api["StoredChangeSet"]) => Promise<Child>}
+ */
 export function spentLimits({ signal }, { effects }) {
   const warn = async (/** @type {Api["ChangeSetEffect"]} */ { id, name, before, after }) => {
     const [old, limits, { budgets }] = [

@@ -18,9 +18,9 @@ import {
 import { bullets, card, details, h, hint, link, named, p, show } from "../lib/dom.js";
 import { count, timeZone } from "../lib/format.js";
 import { fields, isUsual, memberField, objectFields } from "../lib/schema-form.js";
-import { audienceCard, audienceSentences, loadAudienceData } from "./audience.js";
+import { audienceCard, audienceSentences, countAudience, loadAudienceData, skipsRules } from "./audience.js";
 import { contentCard, loadPlaces } from "./content.js";
-import { editor } from "./editor.js";
+import { editor, openDraft } from "./editor.js";
 import { capSentence, limitSentences, scheduleSentence } from "./words.js";
 
 /** @typedef {import("../lib/controls.js").Cursor} Cursor */
@@ -199,20 +199,37 @@ function summary(draft, data) {
   ];
 }
 
+const randomId = () => `offer_${[...crypto.getRandomValues(new Uint32Array(3))].map((part) => part.toString(36)).join("")}`;
+
+/** @type {(view: View) => import("./editor.js").Source} */
+const offerSource = (view) => ({
+  kind: "offers",
+  blank: () => [{ priority: 50, businessValue: 50 }, randomId()],
+  async loadParts(offerId) {
+    const load = async (/** @type {string} */ kind) =>
+      (await listAll(view, kind, { offerId })).map((entity) => /** @type {import("./draft.js").Loaded} */ ([kind, entity]));
+    return (await Promise.all(["creatives", "qualification-rules"].map(load))).flat();
+  },
+  owns: ({ kind, set }, { main }) =>
+    [main.id, main.value.name].includes(Object(set)[kind === "creatives" ? "offerId" : "scopeId"]) && kind !== "contact-policies",
+});
+
+/**
+ * Returns the size of an offer's audience after an unpublished set.
+ * Returns nothing if the set also changes other entities, because a shared rule may be among them.
+ * @type {(view: View, set: Api["StoredChangeSet"], id: string) => Promise<Child>}
+ */
+export async function audienceAfter(view, set, id) {
+  const [draft, data] = await Promise.all([openDraft(view, offerSource(view), id, set), loadAudienceData(view)]);
+  if (draft.others.length || draft.main.isRemoved || skipsRules(draft.main.value)) return null;
+  return card("Audience", await countAudience(view, data, draft, view.signal));
+}
+
 /** Returns the form of the offer that the URL names, or of a new one. @type {(view: View, opened: (draft: Draft) => void) => Promise<HTMLElement>} */
 export async function offerForm(view, opened) {
   const [categories, places, data] = await Promise.all([listAll(view, "categories"), loadPlaces(view), loadAudienceData(view)]);
-  const randomId = () => `offer_${[...crypto.getRandomValues(new Uint32Array(3))].map((part) => part.toString(36)).join("")}`;
   return editor(view, {
-    kind: "offers",
-    blank: () => [{ priority: 50, businessValue: 50 }, randomId()],
-    async loadParts(offerId) {
-      const load = async (/** @type {string} */ kind) =>
-        (await listAll(view, kind, { offerId })).map((entity) => /** @type {import("./draft.js").Loaded} */ ([kind, entity]));
-      return (await Promise.all(["creatives", "qualification-rules"].map(load))).flat();
-    },
-    owns: ({ kind, set }, { main }) =>
-      [main.id, main.value.name].includes(Object(set)[kind === "creatives" ? "offerId" : "scopeId"]) && kind !== "contact-policies",
+    ...offerSource(view),
     draw(draft) {
       opened(draft);
       const [offer, total, sentences] = [draft.main.cursor, h("div", { role: "status", class: "total" }), h("div", {}, summary(draft, data))];
