@@ -24,6 +24,7 @@ mod references;
 mod renewal;
 mod roster;
 mod scaling;
+mod schedules;
 mod shard_bench;
 mod shard_effects;
 mod shard_leader;
