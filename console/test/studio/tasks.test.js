@@ -307,6 +307,7 @@ test("the review page hides and misstates nothing that a drafter writes", async 
     [[{ kind: "creatives", id: "card", set: { content: { caps: [null, { limit: 5, scope: "Call us" }] } } }], '"scope":"Call us"'],
     [[{ kind: "creatives", id: "card", set: { content: { daysOfWeek: 499, text: "1" } } }], /499/],
     [[{ kind: "creatives", id: "card", set: { content: { text: "1" } } }], '"1"'],
+    [[{ kind: "offers", id: "tea", set: { metadata: { note: "" } } }], /note.\s*None\s*\x22\x22/],
     [[{ kind: "contact-policies", set: { name: "P", ruleType: "cooldown", bypassable: false, config: { cooldownHours: 1 } } }], "Bypassable"],
     [
       [{ kind: "contact-policies", set: { name: "P", ruleType: "time_window", config: { start: "08:00", end: "21:00" } } }],
@@ -324,6 +325,45 @@ test("the review page hides and misstates nothing that a drafter writes", async 
     await page.goto(`${node.url}/console#/changes?id=${(await call("change-sets", { name: "Harmless", changes })).id}`);
     await sees(page, text);
   }
+});
+
+test("the review counts the audience that a change leaves", async () => {
+  const config = { attribute: "tier", operator: "eq", value: "gold" };
+  await call("import", { offers: [{ id: "cake", name: "Cake" }], "qualification-rules": [rule("Gold", { id: "gold", config })] });
+  const page = await open("");
+  const [edit, tea] = [(set) => ({ kind: "qualification-rules", id: "gold", set }), (set) => ({ kind: "offers", id: "tea", set })];
+  const create = (name, more) => ({ kind: "qualification-rules", set: rule(name, more) });
+  for (const [changes, text] of [
+    [[tea({ priority: 1 })], "30 of 60 customers qualify"],
+    [[tea({ priority: 1 }), edit({ scopeId: "cake" })], "60 of 60 customers qualify"],
+    [[create("French", { scopeId: "Tea", config: { ...config, attribute: "country", value: "FR" } })], "10 of 60 customers qualify"],
+    [[edit({ scope: "channel", scopeId: "web" })], "60 of 60 customers qualify"],
+    [[tea({ kind: "fallback" })], "Every customer qualifies."],
+    [Array.from({ length: 50 }, (_, number) => create(`R${number}`)), "No count: the list of rules must have at most 50 items."],
+  ]) {
+    await page.goto(`${node.url}/console#/changes?id=${(await call("change-sets", { name: "Audience", changes })).id}`);
+    await sees(page, text);
+  }
+});
+
+test("a form takes no input while it is being saved, and only edits of one value are contested", async () => {
+  await call("offers/tea", { frequencyCaps: { perCustomer: { monthly: 20 } } }, "PUT");
+  const page = await open("offers?id=tea");
+  await fill(page, "Per day", "3");
+  await call("offers/tea", { frequencyCaps: { perCustomer: { weekly: 8 } } }, "PUT");
+  await click(page, "button", "Review changes");
+  await sees(page, "Somebody else has changed this offer.");
+  assert.equal(await page.getByText("would replace theirs").count(), 0);
+  await click(page, "button", "Apply my changes on top");
+
+  let isLocked;
+  await page.route("**/change-sets?wait=all", async (route) => {
+    isLocked = await page.getByLabel("Per day").isDisabled();
+    await route.continue();
+  });
+  await click(page, "button", "Review changes");
+  await sees(page, "What changes");
+  assert.ok(isLocked);
 });
 
 test("a flow's branches are edited as steps, and a misshapen draft can be repaired", async () => {

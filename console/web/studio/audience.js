@@ -295,12 +295,15 @@ function isComplete({ ruleType, config }) {
   return ruleType === "attribute_condition" ? isFilled(config) : ruleType !== "segment_required" || config.requiredSegments?.length > 0;
 }
 
-/** Returns the shared rules that apply to an offer for every customer and channel. @type {(data: Data, offer: Json) => Entity[]} */
-function sharedRulesOf({ shared }, { categoryId, subCategoryId }) {
-  const applies = (/** @type {{scope: string, scopeId?: string}} */ { scope, scopeId }) =>
-    scope === "global" || (scope === "category" && scopeId === categoryId) || (scope === "subcategory" && scopeId === subCategoryId);
-  return shared.filter((rule) => isRestricting(rule) && scopesOf(rule).some(applies));
+/** Returns true if a rule restricts an offer for every customer and channel. @type {(rule: Json, offer: Part) => boolean} */
+function restricts(rule, { id, value: { categoryId, subCategoryId } }) {
+  /** @type {Record<string, string | undefined>} */
+  const ids = { offer: id, category: categoryId, subcategory: subCategoryId };
+  return isRestricting(rule) && scopesOf(rule).some(({ scope, scopeId }) => scope === "global" || (scopeId && scopeId === ids[scope]));
 }
+
+/** @type {(data: Data, offer: Part) => Entity[]} */
+const sharedRulesOf = ({ shared }, offer) => shared.filter((rule) => restricts(rule, offer));
 
 /** Returns true for an offer to which no rule applies. @param {Json} offer */
 export const skipsRules = ({ mandatory, kind }) => Boolean(mandatory) || kind === "fallback";
@@ -313,12 +316,12 @@ export const audienceSentences = (data, draft) =>
 
 /** Returns the rules that restrict an offer, in the order of the page. @type {(data: Data, draft: Draft) => {rule: Json, part?: Part}[]} */
 function restrictions(data, draft) {
-  const [offer, parts] = [draft.main.value, draft.partsOf(RULES).filter(({ value }) => isRestricting(value))];
-  const { requiredSegments } = offer.eligibility ?? {};
+  const [offer, parts] = [draft.main, draft.partsOf(RULES).filter(({ value }) => restricts(value, draft.main))];
+  const { requiredSegments } = offer.value.eligibility ?? {};
   return [
     ...[...parts.filter(isEditable), ...parts.filter((part) => !isEditable(part))].map((part) => ({ rule: part.value, part })),
     ...sharedRulesOf(data, offer)
-      .filter(({ id }) => !parts.some((part) => part.id === id))
+      .filter(({ id }) => !draft.parts.some((part) => part.kind === RULES && part.id === id))
       .map((rule) => ({ rule })),
     ...(requiredSegments?.length ? [{ rule: { ruleType: "segment_required", config: { requiredSegments } } }] : []),
   ];
@@ -373,6 +376,15 @@ export async function countAudience(view, data, draft, signal, root) {
   return h("p", { class: "lead" }, `${isBound ? "At most " : ""}${number(size.count)} of ${count(size.total, "customer")} qualify`);
 }
 
+/** Says why an audience was not counted. @param {unknown} error */
+export function noCount(error) {
+  const fault = error instanceof Problem && error.document.errors?.[0];
+  if (!fault) return failure(error);
+  return hint(
+    `No count: ${fault.pointer === "/rules" ? "the list of rules" : `a condition's ${fault.pointer.replace(/.*\//, "")}`} ${fault.detail}.`,
+  );
+}
+
 /**
  * Returns the section of an offer's page that edits its audience.
  * @param {View} view
@@ -408,11 +420,7 @@ export function audienceCard(view, draft, data, total) {
   const recount = debounced(async () => {
     const own = counting;
     if (view.signal.aborted || !element.isConnected) return;
-    const invalid = (/** @type {unknown} */ error) =>
-      error instanceof Problem && error.document.errors?.length
-        ? hint(`No count: a condition's ${error.document.errors[0].pointer.replace(/.*\//, "")} ${error.document.errors[0].detail}.`)
-        : failure(error);
-    const result = await countAudience(view, data, draft, AbortSignal.any([own.signal, view.signal]), element).catch(invalid);
+    const result = await countAudience(view, data, draft, AbortSignal.any([own.signal, view.signal]), element).catch(noCount);
     if (own === counting) show(total, result).ariaBusy = null;
   }, 300);
   const refresh = () => {
@@ -439,7 +447,7 @@ export function audienceCard(view, draft, data, total) {
 /** Lists the rules that the builder does not edit. @type {(view: View, draft: Draft, data: Data) => Child} */
 function otherRules(view, draft, data) {
   const own = draft.partsOf(RULES).filter((part) => !isEditable(part));
-  const shared = sharedRulesOf(data, draft.main.value).filter(({ id }) => !own.some((part) => part.id === id));
+  const shared = sharedRulesOf(data, draft.main).filter(({ id }) => !own.some((part) => part.id === id));
   const item = (/** @type {Json} */ rule) => [
     rule.id ? link(named(rule.name), RULES, { id: rule.id }) : named(rule.name),
     ": ",

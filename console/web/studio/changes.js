@@ -219,7 +219,6 @@ async function changePage(view, id) {
   const [effects, out] = [set.effects ?? [], output()];
   const described = describeEffects(view, effects, !set.published);
   const stored = effects.filter(({ after, before, kind }) => after && (before || set.published) && (kind === "offers" || effects.length === 1));
-  const offerId = may(ALL_CUSTOMERS) && set.changes?.find(({ kind }) => kind === "offers")?.id;
   view.name(set.name, statusBadge(set));
   view.actions(buttons(view, set, requireApproval, out));
   return [
@@ -238,7 +237,7 @@ async function changePage(view, id) {
       described.some(Boolean) ? described : hint("No value changes."),
       row(stored.map(({ kind, id: own, name }) => link(["Open ", named(name || kind)], kind, { id: own }))),
     ),
-    !set.published && !set.problem && [offerId && region(view, () => audienceAfter(view, set, offerId)), impactCards(view, set)],
+    !set.published && !set.problem && [may(ALL_CUSTOMERS) && region(view, () => audienceAfter(view, set)), impactCards(view, set)],
     card("Activity", timeline(set)),
   ];
 }

@@ -89,9 +89,12 @@ export function membersOf({ effects }, { kind, id, set }) {
   const members = structuredClone(Object(set));
   const isNewCategory = effects?.some((effect) => effect.kind === "categories" && effect.id === after.categoryId && !effect.before);
   if (members.category && after.categoryId && !isNewCategory) Object.assign(members, { category: undefined, categoryId: after.categoryId });
-  for (const name of Object.keys(members)) if (name.endsWith("Id") && after[name]) members[name] = after[name];
+  for (const name of Object.keys(members)) if (/Id$|^scopes$/.test(name) && after[name]) members[name] = after[name];
   return members;
 }
+
+/** Returns true if two merge patches write the same value. @type {(a: Json, b: Json) => boolean} */
+const overlaps = (a, b) => !isObject(a) || !isObject(b) || Object.keys(a).some((name) => name in b && overlaps(a[name], b[name]));
 
 let partCount = 0;
 
@@ -227,10 +230,13 @@ export class Draft extends EventTarget {
     const added = current.filter(([, entity]) => !known.some(({ after }) => after === entity));
     return [...known, ...added.map(([kind, after]) => ({ part: null, kind, before: null, after }))].flatMap(({ part, kind, before, after }) => {
       // An emergency exclusion is no edit that a form could overwrite.
-      const theirs = before && after && Object.keys(updateOf(kind, before, after)).filter((name) => name !== "emergencyExcluded");
+      const update = before && after && updateOf(kind, before, after);
+      const theirs = update && Object.keys(update).filter((name) => name !== "emergencyExcluded");
       if (theirs?.length === 0) return [];
       const mine = part?.edits() ?? {};
-      const isContested = Boolean(part?.isEdited) && (!theirs || Boolean(part?.isRemoved) || theirs.some((name) => name in mine));
+      const isShared = (/** @type {string} */ name) =>
+        name in mine && (!isMerged(kind, name, { ...update, ...mine }) || overlaps(update?.[name], mine[name]));
+      const isContested = Boolean(part?.isEdited) && (!theirs || Boolean(part?.isRemoved) || theirs.some(isShared));
       return [{ kind, id: (after ?? before)?.id ?? null, name: (after ?? before)?.name ?? "", before, after, isContested }];
     });
   }

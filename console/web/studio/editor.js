@@ -209,18 +209,23 @@ export async function editor(view, form) {
     const { stored } = draft;
     const isUnchanged = !stored && !saving.set && !saving.publish && !draft.parts.some((part) => part.isEdited);
     if (isUnchanged && checkFields(element)) return notice("", p("There are no changes to save."));
-    return submit(saving, async (body) => {
+    const store = async (/** @type {Api["NewChangeSet"]} */ edits) => {
       const set = stored
         ? await call("put", "/api/v1/change-sets/{id}", {
             id: stored.id,
             query: EVERYWHERE,
             headers: { "If-Match": `"${stored.revision}"` },
-            body: { changes: body.changes },
+            body: { changes: edits.changes },
           })
-        : await call("post", "/api/v1/change-sets", { query: EVERYWHERE, body });
+        : await call("post", "/api/v1/change-sets", { query: EVERYWHERE, body: edits });
       unsaved.delete(fragment);
       await publishOrReview(set, saving.isHarmless && !stored ? () => go(kind, { id: set.changes?.[0].id }) : undefined);
       return null;
+    };
+    return submit(saving, (edits) => {
+      // Input that is typed from now on would not be saved.
+      body.disabled = true;
+      return store(edits).finally(() => (body.disabled = false));
     });
   };
 

@@ -46,7 +46,9 @@ const memberOf = (object, name) => (object != null && Object.hasOwn(object, name
 function differences(place, before, after) {
   const { path, name, schema } = place;
   const isNewDefault = (before == null || after == null) && schema.default !== undefined && isUsual(before ?? after, schema);
-  if (isSame(before, after) || isNewDefault) return [];
+  // In an author's own data, such as a custom field, a formula or a channel can tell an empty text from none.
+  const isEmptied = !name && path.length > 1 && (before === "") !== (after === "");
+  if ((isSame(before, after) && !isEmptied) || isNewDefault) return [];
   const [values, shape] = [[before, after].filter((value) => value != null), variantFor(variantsOf(schema), after ?? before)];
   if (values.every(isObject) && values.flatMap(Object.keys).length) {
     const names = [...new Set([...(shape?.["x-order"] ?? []), ...values.flatMap(Object.keys)])].filter(
@@ -95,7 +97,7 @@ const verbatim = (value) =>
   h(
     "bdi",
     { class: "verbatim" },
-    typeof value === "string" && !/^(\s|[-\d.]+$|["[]|{"|(true|false|none)$)|\s$/i.test(value) ? value : JSON.stringify(value),
+    typeof value === "string" && !/^($|\s|[-\d.]+$|["[]|{"|(true|false|none)$)|\s$/i.test(value) ? value : JSON.stringify(value),
   );
 
 /** @type {(view: View, difference: Difference, value: Json) => Child} */
@@ -111,7 +113,7 @@ function describeValue(view, { name, schema, siblings }, value) {
     if (reference && (name !== "scopeId" || item === siblings.scopeId)) return entityLink(view, reference.kind, item, reference.by);
     return pattern?.includes("\\d{2}-\\d{2}") ? momentText(item) : words?.includes(item) ? wordLabel(item) : verbatim(item);
   };
-  if (value == null || value === "" || (shape.items && isSame(value, []))) return h("span", { class: "soft" }, "None");
+  if (value == null || (value === "" && name) || (shape.items && isSame(value, []))) return h("span", { class: "soft" }, "None");
   if (!shape.items || !Array.isArray(value)) return describe(value, shape);
   return value.map((item) => (name === "caps" ? describeCap(item) : h("span", { class: "chip" }, describe(item, variantsOf(shape.items ?? {})[0]))));
 }

@@ -1,6 +1,6 @@
 // The form of one offer: basics, content, audience, schedule and limits.
 
-import { kindOf, listAll, variantsOf } from "../lib/catalog.js";
+import { findEntity, kindOf, listAll, variantsOf } from "../lib/catalog.js";
 import {
   checkbox,
   choice,
@@ -18,8 +18,9 @@ import {
 import { bullets, card, details, h, hint, link, named, p, show } from "../lib/dom.js";
 import { count, timeZone } from "../lib/format.js";
 import { fields, isUsual, memberField, objectFields } from "../lib/schema-form.js";
-import { audienceCard, audienceSentences, countAudience, loadAudienceData, skipsRules } from "./audience.js";
+import { audienceCard, audienceSentences, countAudience, loadAudienceData, noCount, skipsRules } from "./audience.js";
 import { contentCard, loadPlaces } from "./content.js";
+import { membersOf } from "./draft.js";
 import { editor, openDraft } from "./editor.js";
 import { capSentence, limitSentences, scheduleSentence } from "./words.js";
 
@@ -215,14 +216,20 @@ const offerSource = (view) => ({
 });
 
 /**
- * Returns the size of an offer's audience after an unpublished set.
+ * Returns the size of an offer's audience after an unpublished set that changes the offer or its rules.
  * Returns nothing if the set also changes other entities, because a shared rule may be among them.
- * @type {(view: View, set: Api["StoredChangeSet"], id: string) => Promise<Child>}
+ * @type {(view: View, set: Api["StoredChangeSet"]) => Promise<Child>}
  */
-export async function audienceAfter(view, set, id) {
+export async function audienceAfter(view, set) {
+  const [first] = set.changes ?? [];
+  const rule =
+    first?.kind === "qualification-rules" && first.id && (first.create ? membersOf(set, first) : await findEntity(view, first.kind, first.id));
+  const id = set.changes?.find(({ kind }) => kind === "offers")?.id ?? (rule?.scope === "offer" && rule.scopeId);
+  if (!id) return null;
   const [draft, data] = await Promise.all([openDraft(view, offerSource(view), id, set), loadAudienceData(view)]);
-  if (draft.others.length || draft.main.isRemoved || skipsRules(draft.main.value)) return null;
-  return card("Audience", await countAudience(view, data, draft, view.signal));
+  if (draft.others.length || draft.main.isRemoved) return null;
+  const size = skipsRules(draft.main.value) ? p("Every customer qualifies.") : await countAudience(view, data, draft, view.signal).catch(noCount);
+  return card("Audience", hint("Of ", named(draft.main.value.name), ", after this change:"), size);
 }
 
 /** Returns the form of the offer that the URL names, or of a new one. @type {(view: View, opened: (draft: Draft) => void) => Promise<HTMLElement>} */
