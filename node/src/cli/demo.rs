@@ -62,10 +62,12 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
         Data::Rewards => {
             let members = members.unwrap_or_else(coffee::members);
             coffee::load(&client, &members).await?;
+            // The history's visits run concurrently, so the models differ after it. Before it, every run prints the same.
+            let example = show_rewards(&client, &members).await?;
             visitors::prepare(&client).await?;
             let visits = history::replay(&client, &clock).await?;
             history::ask_for_approval(&client).await?;
-            (show_rewards(&client, &members).await?, visits)
+            (example, visits)
         }
         Data::OpenBandit => (show_open_bandit(&client).await?, 0),
     };
