@@ -454,7 +454,7 @@ impl Handle {
             |node: u64| roster.groups().any(|(_, group)| roster.nodes_of(&group.now.voters).contains(&node));
         let replaced = roster.successions().filter(|(old, new)| *new == own && has_votes(*old));
         reasons.extend(replaced.map(|(old, _)| format!("this node is still taking over the replicas of n{old}")));
-        if self.local().lease_holder.is_removed() {
+        if self.local().lease_holder.is_removed() || roster.removed().any(|(node, _)| node == own) {
             // The other reasons follow from the removal, and would suggest a lost majority.
             reasons = vec![format!("this node {REMOVED}")];
         } else if roster.node(own).is_some_and(|record| record.standing == NodeStanding::Removing) {
