@@ -1,5 +1,7 @@
 //! Visitors of the coffee house. They keep asking for offers and react to them, so that the console has something to show.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use anyhow::Context;
 use proffer_api::wire::value::Json;
 use proffer_cluster::ports::clock::Clock;
@@ -76,6 +78,9 @@ pub async fn run(clients: Vec<Client>, first: usize) {
 
 /// Simulates one visit. The chance of a purchase is 1/3 for the favorite offer, 1/10 for others, and 1/20 with none.
 pub(super) async fn visit(client: &Client, number: usize) -> anyhow::Result<()> {
+    // A repeated visit gets a new decision, so its outcomes need new idempotency keys.
+    static ATTEMPTS: AtomicUsize = AtomicUsize::new(0);
+    let attempt = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
     let visitor = number % DEMO_VISITORS;
     let (channel, flow) = [("web", "rewards"), ("mobile", "app"), ("email", "rewards"), ("mobile", "app")][number % 4];
     let (member, customer) = (coffee::member(SEED, visitor), format!("visitor-{visitor}"));
@@ -85,14 +90,14 @@ pub(super) async fn visit(client: &Client, number: usize) -> anyhow::Result<()> 
     let answer = client.post("/recommend", &request).await?;
     let answer = typed(&answer)?;
     let buys = |one_in| coffee::draw(SEED, number, "buys").is_multiple_of(one_in);
-    let mut purchase = json!({"customerId": customer, "outcome": "conversion", "conversionValue": 9, "idempotencyKey": format!("bought-{number}")});
+    let mut purchase = json!({"customerId": customer, "outcome": "conversion", "conversionValue": 9, "idempotencyKey": format!("bought-{attempt}")});
     // Two of three visitors see the first offer.
     let (proposed, place) = (propositions(&answer), coffee::draw(SEED, number, "sees") as usize % 6);
     let has_bought = if let Some(shown) = proposed.get(place.saturating_sub(3)).or(proposed.first()) {
         let decision = answer.recommendation_id;
-        respond(client, &answer, shown.rank, "impression", &format!("shown-{number}")).await?;
+        respond(client, &answer, shown.rank, "impression", &format!("shown-{attempt}")).await?;
         if coffee::draw(SEED, number, "clicks").is_multiple_of(4) {
-            respond(client, &answer, shown.rank, "click", &format!("clicked-{number}")).await?;
+            respond(client, &answer, shown.rank, "click", &format!("clicked-{attempt}")).await?;
         }
         client.post("/release", &json!({"customerId": customer, "recommendationId": decision})).await?;
         (purchase["recommendationId"], purchase["rank"]) = (json!(decision), json!(shown.rank));
