@@ -43,9 +43,6 @@ export class Cursor {
   }
 }
 
-/** Returns a cursor at a document that belongs to no entity. @type {(value: Json, changed?: () => void) => Cursor} */
-export const cursorAt = (value, changed = () => {}) => new Cursor({ value, pointer: "", changed });
-
 /** Marks the element that shows the errors of a value. @type {<E extends HTMLElement>(binding: Binding, element: E) => E} */
 export function holding(binding, element) {
   element.dataset.pointer = binding.pointer;
@@ -86,7 +83,7 @@ export function readNumber(text, isWhole) {
 }
 
 /** Returns a number as text that `readNumber` reads back. @param {unknown} value */
-export const numberText = (value) => (typeof value === "number" ? String(value).replace(/^-?[1-9]\d{0,2}\.\d{3}$/, "$&0") : String(value ?? ""));
+const numberText = (value) => (typeof value === "number" ? String(value).replace(/^-?[1-9]\d{0,2}\.\d{3}$/, "$&0") : String(value ?? ""));
 
 /**
  * Returns a field for a number. Text that is no number is kept as it is, and marked.

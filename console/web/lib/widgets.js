@@ -6,7 +6,7 @@ import { bullets, card, code, debounced, field, h, hint, link, named, notice, p,
 import { capitalized, either, label } from "./format.js";
 
 /** Names the member that a JSON pointer leads to, such as `Schedule › Start date`. @param {string} pointer */
-export const pointerLabel = (pointer) =>
+const pointerLabel = (pointer) =>
   pointer
     .replace(/^\/(query|changes\/\d+(\/set)?)/, "")
     .split("/")

@@ -93,7 +93,7 @@ export function membersOf({ effects }, { kind, id, set }) {
   return members;
 }
 
-/** Returns true if two merge patches write the same value. @type {(a: Json, b: Json) => boolean} */
+/** Returns true if two merge patches write to the same member. @type {(a: Json, b: Json) => boolean} */
 const overlaps = (a, b) => !isObject(a) || !isObject(b) || Object.keys(a).some((name) => name in b && overlaps(a[name], b[name]));
 
 let partCount = 0;

@@ -21,7 +21,7 @@ function valueText(value) {
 }
 
 /** Describes a comparison, such as `tier is gold or silver`. @param {Json} condition */
-export function conditionSentence({ attribute, field, metric, operator = "", value, onMissing, ignoreCase }) {
+function conditionSentence({ attribute, field, metric, operator = "", value, onMissing, ignoreCase }) {
   const values = [value ?? []].flat().map(valueText);
   /** @type {Record<string, string>} */
   const phrases = {
