@@ -32,6 +32,13 @@ pub mod decision_log {
     pub use crate::handlers::insights::decision_log::items::{COLUMNS, ColumnType, TYPES};
 }
 
+/// Answers of `/model-files` and `/counterfactuals`.
+pub mod models {
+    pub use crate::handlers::catalog::models::{ModelFile, Uploaded};
+    pub use crate::handlers::decisions::what_if::counterfactuals::{CounterfactualItem, Counterfactuals};
+    pub use crate::wire::model_file::check::Checked;
+}
+
 /// The answer of `/reports`.
 pub mod reports {
     pub use crate::handlers::insights::reports::{Answer, NotCounted, Row};

@@ -29,7 +29,8 @@ use crate::context::request::{HandlerResult, QueryParams, RequestContext, discar
 use crate::context::request_meters::RouteIndex;
 use crate::limits::{
     AUTHOR_PATIENCE, BODY_BYTES_MAX, BULK_BODY_BYTES_MAX, BULK_BUSY_PAUSE, BULK_TIMEOUT, BUSY_PAUSE, IMPORT_TIMEOUT,
-    KEY_CHECK_FRESH, LAST_WORD, LOST_RETRY_AFTER_MS, PARSED_BYTES_MAX, PARSED_CATALOG_BYTES_MAX, SMALL_ANSWER_BYTES,
+    KEY_CHECK_FRESH, LAST_WORD, LOST_RETRY_AFTER_MS, MODEL_FORM_BYTES_MAX, PARSED_BYTES_MAX, PARSED_CATALOG_BYTES_MAX,
+    SMALL_ANSWER_BYTES,
 };
 use crate::problem::Problem;
 use crate::response::{CATALOG_REVISION, FailedRoute, Pause};
@@ -201,7 +202,7 @@ async fn work(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<R
     if route.weight == Weight::Bulk {
         let is_catalog = matches!(route.contract.takes, Takes::Catalog) && access::allows(WRITE, &ctx.identity.roles);
         let limit = if is_catalog { PARSED_CATALOG_BYTES_MAX } else { PARSED_BYTES_MAX };
-        if !fits_when_parsed(&ctx.body, limit) {
+        if !matches!(route.contract.takes, Takes::ModelForm) && !fits_when_parsed(&ctx.body, limit) {
             return Err(Problem::invalid(
                 "",
                 format!(
@@ -282,7 +283,7 @@ fn time_limit(app: &App, route: &Route) -> Duration {
     match route.weight {
         Weight::Ordinary if route.writes_catalog => app.config.request_timeout * AUTHOR_PATIENCE,
         Weight::Ordinary => app.config.request_timeout,
-        Weight::Bulk if route.access == LOAD => IMPORT_TIMEOUT,
+        Weight::Bulk if route.access == LOAD || route.writes_catalog => IMPORT_TIMEOUT,
         Weight::Bulk => BULK_TIMEOUT,
     }
 }
@@ -327,9 +328,16 @@ async fn pass(
     }
     let body = match route.weight {
         Weight::Ordinary => read_body(&parts.headers, body, BODY_BYTES_MAX).await?,
-        Weight::Bulk => Box::pin(timeout(BULK_TIMEOUT, read_body(&parts.headers, body, BULK_BODY_BYTES_MAX)))
-            .await
-            .map_err(|_late| Problem::Timeout)??,
+        Weight::Bulk => {
+            let limit = if matches!(route.contract.takes, Takes::ModelForm) {
+                MODEL_FORM_BYTES_MAX
+            } else {
+                BULK_BODY_BYTES_MAX
+            };
+            Box::pin(timeout(BULK_TIMEOUT, read_body(&parts.headers, body, limit)))
+                .await
+                .map_err(|_late| Problem::Timeout)??
+        }
     };
     // The key may have been revoked or have expired while the body arrived.
     let is_fresh = app.handle.revision() == checked_under && checked_at.elapsed() < KEY_CHECK_FRESH;

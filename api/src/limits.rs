@@ -17,6 +17,18 @@ pub const DISCARD_TIME_PER_MIB: Duration = Duration::from_millis(20);
 pub const CATALOG_DEPTH_MAX: usize = JSON_DEPTH_MAX + 2;
 /// Maximum body size of a bulk request, such as an import or the rows of a schema.
 pub const BULK_BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Maximum size of a model file.
+pub const MODEL_FILE_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Maximum body size of a model's upload: the file, its check rows and its options.
+pub const MODEL_FORM_BYTES_MAX: usize = MODEL_FILE_BYTES_MAX + 16 * 1024 * 1024;
+/// Maximum size of one tree, and of a model's category names. Each is stored by one command.
+pub const MODEL_PART_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Maximum number of check rows in a model's upload.
+pub const CHECK_ROWS_MAX: usize = 100_000;
+/// Maximum size of one check row, and of their header.
+pub const CHECK_LINE_BYTES_MAX: u64 = 256 * 1024;
+/// Maximum number of rows that one call scores.
+pub const SCORED_ROWS_MAX: usize = 10_000;
 /// Limits one client's connections, as a multiple of the number of connections that are still free.
 pub const CONNECTIONS_OF_ONE: usize = 9;
 /// Number of concurrent customer calls that a node admits, however busy its processors are.

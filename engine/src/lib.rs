@@ -6,6 +6,7 @@
 //! |---|---|
 //! | [`time`], [`keys`], [`limits`], [`level`], [`codec`], [`value`] | what all others use |
 //! | [`fields`] | readers, writers and shapes of authored records |
+//! | [`forest`] | boosted trees, lowered from LightGBM's and XGBoost's files |
 //! | [`calendar`] | a tenant's days, weeks and months |
 //! | [`expr`] | the expression language and conditions |
 //! | [`model`] | the entities that people author |
@@ -29,6 +30,7 @@ pub mod codec;
 pub mod decide;
 pub mod expr;
 pub mod fields;
+pub mod forest;
 pub mod keys;
 pub mod learn;
 pub mod level;

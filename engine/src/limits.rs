@@ -291,6 +291,30 @@ pub const LEARNERS_PER_FLOW: usize = 4;
 pub const MODEL_VALUES_MAX: usize = 200;
 /// Upper bound of scales, deviations and odds in a model's config.
 pub const MODEL_NUMBER_MAX: f64 = 1e12;
+/// Maximum number of trees of one model.
+pub const TREES_MAX: usize = 2_000;
+/// Maximum number of leaves of one tree.
+pub const TREE_LEAVES_MAX: usize = 256;
+/// Maximum number of model files of one tenant.
+pub const MODEL_FILES_MAX: usize = 1_000;
+/// Target size of one piece of a model file, in bytes. A single tree may exceed it.
+pub const MODEL_PIECE_BYTES: usize = 128 * 1_024;
+/// Time for which a model file that nothing names is kept, in milliseconds.
+pub const MODEL_FILE_GRACE_MS: i64 = crate::time::HOUR_MS;
+/// Time for which a replaced model file is kept for replays, in milliseconds: the longest that a node keeps a trace.
+pub const MODEL_FILE_TRACED_MS: i64 = 28 * crate::time::DAY_MS;
+/// Number of words of leaf masks (64 leaves of one tree) that one work step scores for one offer.
+pub const MASK_WORDS_PER_STEP: u64 = 32;
+/// Factor by which walking the trees takes longer than scoring with leaf masks.
+pub const TREE_WALK_SLOWDOWN: u64 = 64;
+/// Maximum number of features that an explanation names for one model.
+pub const EXPLAINED_FEATURES_MAX: usize = 5;
+/// Maximum number of models that one score formula reads.
+pub const FORMULA_MODELS_MAX: usize = 10;
+/// Maximum number of models whose features decisions log for training.
+pub const TRAINING_MODELS_MAX: usize = 10;
+/// Size of a decision's logged features, in bytes, beyond which further propositions get none.
+pub const LOGGED_FEATURE_BYTES_MAX: usize = 64 * 1_024;
 /// Maximum number of conditions in the filters of one metric.
 pub const METRIC_CONDITIONS_MAX: usize = 50;
 /// The highest limit that a tenant may set on the slots in one request.

@@ -322,7 +322,11 @@ impl Client {
             let bytes = response.into_body().collect().await.with_context(|| format!("connection to {url} broke"))?;
             anyhow::Ok((status, bytes.to_bytes()))
         };
-        let patience = if path.contains("/import") || path.contains("/rows") { IMPORT_ANSWER_MAX } else { ANSWER_MAX };
+        let patience = if ["/import", "/rows", "/model-files"].iter().any(|slow| path.contains(slow)) {
+            IMPORT_ANSWER_MAX
+        } else {
+            ANSWER_MAX
+        };
         let answered = timeout(patience, answering).await;
         let (status, bytes) = answered.with_context(|| format!("{url} has not answered within {patience:?}"))??;
         if !status.is_success() {

@@ -71,6 +71,8 @@ pub enum Takes {
     Lines,
     /// The body is a whole catalog: an object with a list of entities for each kind.
     Catalog,
+    /// The body is a form with a model's `file`, its `check` rows and its `options`.
+    ModelForm,
 }
 
 /// The content of a response body.

@@ -24,6 +24,26 @@ pub(super) async fn run_with_pauses<T: Send + 'static>(
     run_for(&ctx.app, &ctx.view, move |pause| work(&own, pause)).await
 }
 
+/// Like [`run_with_pauses`], for work that can stop early. Its second argument also returns false once the request has
+/// timed out or the client has left.
+///
+/// # Errors
+/// The same errors as [`run_with_pauses`].
+pub(super) async fn run_while_wanted<T: Send + 'static>(
+    ctx: &Arc<RequestContext>,
+    work: impl FnOnce(&RequestContext, &dyn Fn() -> bool) -> Result<T, Problem> + Send + 'static,
+) -> Result<T, Problem> {
+    let waiting = Arc::new(());
+    let caller = Arc::downgrade(&waiting);
+    run_with_pauses(ctx, move |ctx, pause| {
+        work(ctx, &|| {
+            pause();
+            caller.strong_count() > 0
+        })
+    })
+    .await
+}
+
 /// Like [`run_with_pauses`], for work that outlasts its request and so must not hold the request's permits.
 ///
 /// # Errors

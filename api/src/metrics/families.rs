@@ -11,6 +11,7 @@ use proffer_cluster::types::group::Group;
 use proffer_cluster::types::invariants::Invariant;
 use proffer_cluster::types::metrics::{Counter, Spread, Stage};
 use proffer_engine::budget::holdings::Holdings;
+use proffer_engine::forest::Absence;
 use proffer_engine::model::settings::quotas::TableUse;
 
 use super::MetricsEncoder;
@@ -27,12 +28,41 @@ pub fn write(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Re
     maintenance(encoder, app, gauges)?;
     requests(encoder, &app.meters)?;
     decisions(encoder, &app.handle.meters().collect::<Vec<_>>())?;
+    models(encoder, app)?;
     queues(encoder, app, gauges)?;
     tables(encoder, app, gauges)?;
     replicas(encoder, &gauges.replicas)?;
     entries(encoder, app)?;
     log(encoder, gauges)?;
     escrow(encoder, gauges.holdings.as_ref())
+}
+
+fn models(encoder: &mut MetricsEncoder<'_>, app: &App) -> Result<(), Error> {
+    let mut models = Default::default();
+    app.handle.meters().for_each(|meter| meter.add_model_counts(&mut models));
+    let rows = models.iter().map(|((tenant, model), count)| ([("tenant", &*tenant.0), ("model", model)], count.scored));
+    encoder.counters("proffer_model_propositions", "Propositions that a tree model has scored.", rows)?;
+    for (absence, name, help) in [
+        (Absence::Missing, "proffer_model_missing_features", "Scored propositions in which a feature had no value."),
+        (
+            Absence::Unseen,
+            "proffer_model_unseen_categories",
+            "Scored propositions with a category that training lacked.",
+        ),
+        (
+            Absence::WrongType,
+            "proffer_model_invalid_features",
+            "Scored propositions in which a feature had the wrong type.",
+        ),
+    ] {
+        let rows = models.iter().flat_map(|((tenant, model), count)| {
+            let absent = count.absent.iter().filter(move |((_, reason), _)| *reason == absence);
+            absent
+                .map(|((feature, _), count)| ([("tenant", &*tenant.0), ("model", model), ("feature", feature)], *count))
+        });
+        encoder.counters(name, help, rows)?;
+    }
+    Ok(())
 }
 
 fn node(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Result<(), Error> {

@@ -9,6 +9,7 @@ use axum::http::{StatusCode, header};
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use proffer_engine::fields::record::Field;
 use proffer_engine::model::Status;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::{Map, Value, json};
@@ -24,6 +25,7 @@ use crate::handlers::insights::budget::LINEARIZABLE;
 use crate::limits::{IDEMPOTENCY_KEY_BYTES_MAX, LOG_PAGE_MAX, PAGE_MAX};
 use crate::problem::{Document, Problem};
 use crate::response::with_content_type;
+use crate::wire::model_file::FileOptions;
 
 /// Descriptions of the query parameters, shared by all routes that accept them.
 const QUERY: &[(&str, &str)] = &[
@@ -228,6 +230,16 @@ fn operation(route: &Route, order: usize, answer: Option<Value>, shapes: &mut Sh
         Takes::Entity(kind) => Some((true, json_of(shapes.new_entity(kind)))),
         Takes::Changes(kind) => Some((true, json_of(shapes.changes(kind)))),
         Takes::Lines => Some((true, json!({"application/x-ndjson": {"schema": {"type": "object"}}}))),
+        Takes::ModelForm => {
+            let file = |description| json!({"type": "string", "format": "binary", "description": description});
+            let properties = json!({
+                "file": file("The model, as save_model() wrote it: LightGBM text, or XGBoost JSON or UBJSON. At most 32 MiB."),
+                "check": file("CSV with a column for each feature, and the trainer's result in the column score."),
+                "options": shapes.schema(&FileOptions::shape(), Use::Sent),
+            });
+            let schema = json!({"type": "object", "properties": properties, "required": ["file"], "additionalProperties": false});
+            Some((true, json!({"multipart/form-data": {"schema": schema}})))
+        }
         Takes::Catalog => {
             let entities = json!({"type": "array", "items": {"type": "object"}});
             Some((true, json_of(json!({"type": "object", "additionalProperties": entities}))))

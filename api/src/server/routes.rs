@@ -113,10 +113,16 @@ mod tests {
     fn a_viewer_changes_nothing() {
         let changes = |route: &Route| route.method != "GET" && allows(route.access, &[Role::Viewer]);
         let mut allowed = routes().iter().filter(|route| changes(route));
+        assert_eq!(
+            allowed.next().map(|route| route.path),
+            Some("/api/v1/algorithm-models/{id}/score"),
+            "scores of rows"
+        );
         assert_eq!(allowed.next().map(|route| route.path), Some("/api/v1/simulate"), "a dry run");
         assert_eq!(allowed.next().map(|route| route.path), Some("/api/v1/why-not"), "the same, for one offer");
         assert_eq!(allowed.next().map(|route| route.path), Some("/api/v1/replay"), "what was decided, again");
         assert_eq!(allowed.next().map(|route| route.path), Some("/api/v1/what-if"), "and what would be");
+        assert_eq!(allowed.next().map(|route| route.path), Some("/api/v1/counterfactuals"), "or would have been");
         assert_eq!(allowed.next().map(|route| route.path), Some("/api/v1/forecast"), "the same, day after day");
         assert!(allowed.next().is_none());
     }

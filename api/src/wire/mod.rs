@@ -10,6 +10,7 @@ pub mod event;
 pub mod field;
 pub mod flat_profile;
 pub mod lines;
+pub mod model_file;
 pub mod node;
 pub mod opt_outs;
 pub mod pacing;

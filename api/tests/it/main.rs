@@ -46,6 +46,7 @@ mod security;
 mod sites;
 mod tenants;
 mod traces;
+mod trees;
 mod tutorial;
 mod uplift;
 mod writes;

@@ -252,7 +252,7 @@ async fn a_backup_counts_only_once_it_was_sent_to_its_end() {
 
 #[tokio::test]
 async fn the_dashboard_asks_for_what_there_is() {
-    let scrape = Scrape::of(&busy().await).await;
+    let scrape = Scrape::of(&crate::trees::with_a_missing_feature(busy().await).await).await;
     let queries = queries(&serde_json::from_str(&read("ops/grafana/proffer.json")).unwrap());
     queries.iter().for_each(|query| check(query, &scrape));
     // Whoever adds a metric says where it is seen.

@@ -256,6 +256,32 @@ class BatchDecisions(TypedDict):
     segment: NotRequired[str | None]
 
 
+class BoostedTrees(TypedDict):
+    calibrate: bool
+    features: dict[str, str]
+    file: str
+
+
+class BoostedTreesAlgorithmModel(TypedDict):
+    config: BoostedTrees
+    createdAt: str
+    description: str
+    id: str
+    key: str | None
+    modelType: Literal["boosted_trees"]
+    name: str
+    revision: int
+    status: Literal["draft", "active", "paused", "archived"]
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class BoostedTreesInput(TypedDict):
+    calibrate: NotRequired[bool | None]
+    features: NotRequired[dict[str, str] | None]
+    file: str
+
+
 class BudgetExhausted(TypedDict):
     checkDailyBudget: bool
     checkImpressions: bool
@@ -592,6 +618,32 @@ class Count(TypedDict):
     times: int
 
 
+class CounterfactualItem(TypedDict):
+    candidateReward: float
+    degraded: bool
+    missingFeatures: list[str]
+    predictedReward: float
+    probability: float | None
+    traceId: str
+
+
+CounterfactualRequest = TypedDict(
+    "CounterfactualRequest",
+    {
+        "decisionFlowKey": NotRequired[str | None],
+        "from": NotRequired[str | None],
+        "modelKey": NotRequired[str | None],
+        "rewardModelKey": NotRequired[str | None],
+        "traceIds": list[str],
+        "until": NotRequired[str | None],
+    },
+)
+
+
+class Counterfactuals(TypedDict):
+    items: list[CounterfactualItem]
+
+
 class Create(TypedDict):
     expiresAt: NotRequired[str | None]
     name: str
@@ -789,6 +841,7 @@ class DecisionLogRecord1(TypedDict):
     decisionId: str | None
     emptyReason: str | None
     experiment: str | None
+    features: dict[str, Any] | None
     kind: str
     model: str | None
     offerId: str | None
@@ -897,6 +950,7 @@ DecisionLogRecord8 = TypedDict(
         "day": str,
         "id": str,
         "time": str,
+        "affectsOutcomes": bool,
         "from": str | None,
         "type": Literal["gap"],
         "until": str,
@@ -1161,12 +1215,27 @@ class Feature(TypedDict):
     scale: float
 
 
+class FeatureEffect(TypedDict):
+    effect: float
+    feature: str
+    model: str | None
+
+
 class FeatureInput(TypedDict):
     coefficient: float
     expression: str
     mean: NotRequired[float]
     missing: NotRequired[float | None]
     scale: NotRequired[float]
+
+
+class FileOptions(TypedDict):
+    allTrees: NotRequired[bool | None]
+    categories: NotRequired[dict[str, list[Any]] | None]
+    categoryCodes: NotRequired[list[str] | None]
+    categoryColumns: NotRequired[list[str] | None]
+    features: NotRequired[dict[str, str] | None]
+    missing: NotRequired[float | None]
 
 
 class FilterCondition(TypedDict):
@@ -1674,6 +1743,27 @@ class MetricConditionInput(TypedDict):
         "all_of",
     ]
     value: NotRequired[Any]
+
+
+class ModelCheck(TypedDict):
+    largestDifference: float
+    meanScore: float
+    rows: int
+
+
+class ModelFile(TypedDict):
+    categories: dict[str, int]
+    featureNames: list[str]
+    file: str
+    isProbability: bool
+    leaves: int
+    library: str
+    objective: str
+    trees: int
+
+
+class ModelScores(TypedDict):
+    scores: list[float | None]
 
 
 class Moved(TypedDict):
@@ -2193,6 +2283,7 @@ class Quotas(TypedDict):
     flowBytes: int
     historySeconds: int
     mayClaimHosts: bool
+    modelBytes: int
     names: int
     outcomeKeySeconds: int
     outcomeKeys: int
@@ -2222,6 +2313,7 @@ class QuotasUpdate(TypedDict):
     flowBytes: NotRequired[int | None]
     historySeconds: NotRequired[int | None]
     mayClaimHosts: NotRequired[bool | None]
+    modelBytes: NotRequired[int | None]
     names: NotRequired[int | None]
     outcomeKeySeconds: NotRequired[int | None]
     outcomeKeys: NotRequired[int | None]
@@ -2544,6 +2636,10 @@ class ScoreOverride(TypedDict):
     productType: NotRequired[str | None]
 
 
+class ScoreRequest(TypedDict):
+    rows: list[dict[str, Any]]
+
+
 class SegmentExclusion(TypedDict):
     excludeSegments: list[str]
 
@@ -2676,64 +2772,6 @@ class SetPropertiesFlowNode(TypedDict):
     phase: int
     position: int
     type: Literal["set_properties"]
-
-
-class Settings(TypedDict):
-    customerTimeZoneAttribute: str | None
-    defaultFlowKey: str | None
-    droppedEvidence: list[DayRange]
-    evidenceDays: int
-    exchangeRates: dict[str, float]
-    explainLimit: int
-    fatigueHalfLifeHours: float
-    fatigueStrength: float
-    globalHoldout: GlobalHoldout | None
-    loggedAttributes: list[str]
-    mandatoryPerDay: int
-    maxSlots: int
-    outcomeWindowDays: int
-    outcomes: list[CustomOutcome]
-    reportingCurrency: str | None
-    requireApproval: bool
-    reservationSeconds: int
-    revision: NotRequired[int]
-    routes: list[Route]
-    timeZone: str
-    tracePercent: float
-    updatedAt: NotRequired[str]
-    warnings: NotRequired[list[str]]
-    weekStart: Literal[
-        "monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"
-    ]
-
-
-class SettingsUpdate(TypedDict):
-    customerTimeZoneAttribute: NotRequired[str | None]
-    defaultFlowKey: NotRequired[str | None]
-    droppedEvidence: NotRequired[list[DayRangeInput] | None]
-    evidenceDays: NotRequired[int | None]
-    exchangeRates: NotRequired[dict[str, float] | None]
-    explainLimit: NotRequired[int | None]
-    fatigueHalfLifeHours: NotRequired[float | None]
-    fatigueStrength: NotRequired[float | None]
-    globalHoldout: NotRequired[GlobalHoldoutInput | None]
-    loggedAttributes: NotRequired[list[str] | None]
-    mandatoryPerDay: NotRequired[int | None]
-    maxSlots: NotRequired[int | None]
-    outcomeWindowDays: NotRequired[int | None]
-    outcomes: NotRequired[list[CustomOutcomeInput] | None]
-    reportingCurrency: NotRequired[str | None]
-    requireApproval: NotRequired[bool | None]
-    reservationSeconds: NotRequired[int | None]
-    routes: NotRequired[list[RouteInput] | None]
-    timeZone: NotRequired[str | None]
-    tracePercent: NotRequired[float | None]
-    weekStart: NotRequired[
-        Literal[
-            "monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"
-        ]
-        | None
-    ]
 
 
 class Shadow(TypedDict):
@@ -3141,6 +3179,18 @@ class TraceEntry(TypedDict):
     trace: str | None
 
 
+class TrainingData(TypedDict):
+    features: list[str]
+    modelKeys: list[str]
+    tracePercent: float
+
+
+class TrainingDataInput(TypedDict):
+    features: NotRequired[list[str] | None]
+    modelKeys: NotRequired[list[str] | None]
+    tracePercent: NotRequired[float | None]
+
+
 class Transfer(TypedDict):
     node: str
 
@@ -3184,6 +3234,20 @@ class UpliftModelInput(TypedDict):
     features: NotRequired[list[StratumFeatureInput] | None]
     learner: NotRequired[Literal["t", "x"] | None]
     outcome: NotRequired[str | None]
+
+
+class UploadedModelFile(TypedDict):
+    categories: dict[str, int]
+    check: ModelCheck | None
+    featureNames: list[str]
+    features: dict[str, str]
+    file: str
+    isProbability: bool
+    leaves: int
+    library: str
+    objective: str
+    trees: int
+    warnings: list[str]
 
 
 class UsedTable(TypedDict):
@@ -3552,6 +3616,15 @@ class BehavioralMetricUpdate(TypedDict):
     per: NotRequired[Literal["lifetime", "day", "week", "month"] | CapHoursInput | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
     window: NotRequired[Literal["rolling", "calendar"] | None]
+
+
+class BoostedTreesAlgorithmModelInput(TypedDict):
+    config: BoostedTreesInput
+    description: NotRequired[str | None]
+    key: NotRequired[str | None]
+    modelType: Literal["boosted_trees"]
+    name: str
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
 class BudgetEntry(TypedDict):
@@ -4153,6 +4226,7 @@ class ExpressionQualificationRuleInput(TypedDict):
 
 
 class ExpressionScore(TypedDict):
+    epsilon: NotRequired[float | None]
     formula: str
     impact: NotRequired[ImpactBlend | None]
     method: Literal["expression"]
@@ -4813,7 +4887,9 @@ class QualifyFlowNode(TypedDict):
 class RankingScores(TypedDict):
     boost: float
     emphasis: float
+    explored: NotRequired[bool]
     fatigue: float
+    features: NotRequired[list[FeatureEffect]]
     impact: float
     match: float
     model: NotRequired[str | None]
@@ -4970,6 +5046,7 @@ class Schema(TypedDict):
 
 
 class Score(TypedDict):
+    epsilon: NotRequired[float | None]
     formula: NotRequired[FormulaWeights | None]
     impact: NotRequired[ImpactBlend | None]
     method: NotRequired[Literal["priority_weighted", "propensity", "formula"] | None]
@@ -5058,6 +5135,66 @@ class SeriesEntry(TypedDict):
     placementId: NotRequired[str | None]
     property: NotRequired[str | None]
     tallies: list[TallyEntry]
+
+
+class Settings(TypedDict):
+    customerTimeZoneAttribute: str | None
+    defaultFlowKey: str | None
+    droppedEvidence: list[DayRange]
+    evidenceDays: int
+    exchangeRates: dict[str, float]
+    explainLimit: int
+    fatigueHalfLifeHours: float
+    fatigueStrength: float
+    globalHoldout: GlobalHoldout | None
+    loggedAttributes: list[str]
+    mandatoryPerDay: int
+    maxSlots: int
+    outcomeWindowDays: int
+    outcomes: list[CustomOutcome]
+    reportingCurrency: str | None
+    requireApproval: bool
+    reservationSeconds: int
+    revision: NotRequired[int]
+    routes: list[Route]
+    timeZone: str
+    tracePercent: float
+    trainingData: TrainingData | None
+    updatedAt: NotRequired[str]
+    warnings: NotRequired[list[str]]
+    weekStart: Literal[
+        "monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"
+    ]
+
+
+class SettingsUpdate(TypedDict):
+    customerTimeZoneAttribute: NotRequired[str | None]
+    defaultFlowKey: NotRequired[str | None]
+    droppedEvidence: NotRequired[list[DayRangeInput] | None]
+    evidenceDays: NotRequired[int | None]
+    exchangeRates: NotRequired[dict[str, float] | None]
+    explainLimit: NotRequired[int | None]
+    fatigueHalfLifeHours: NotRequired[float | None]
+    fatigueStrength: NotRequired[float | None]
+    globalHoldout: NotRequired[GlobalHoldoutInput | None]
+    loggedAttributes: NotRequired[list[str] | None]
+    mandatoryPerDay: NotRequired[int | None]
+    maxSlots: NotRequired[int | None]
+    outcomeWindowDays: NotRequired[int | None]
+    outcomes: NotRequired[list[CustomOutcomeInput] | None]
+    reportingCurrency: NotRequired[str | None]
+    requireApproval: NotRequired[bool | None]
+    reservationSeconds: NotRequired[int | None]
+    routes: NotRequired[list[RouteInput] | None]
+    timeZone: NotRequired[str | None]
+    tracePercent: NotRequired[float | None]
+    trainingData: NotRequired[TrainingDataInput | None]
+    weekStart: NotRequired[
+        Literal[
+            "monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"
+        ]
+        | None
+    ]
 
 
 class Shard(TypedDict):
@@ -5606,6 +5743,7 @@ AlgorithmModel: TypeAlias = (
     ScorecardAlgorithmModel
     | LogisticRegressionAlgorithmModel
     | BayesianAlgorithmModel
+    | BoostedTreesAlgorithmModel
     | ThompsonBanditAlgorithmModel
     | EpsilonGreedyAlgorithmModel
     | OnlineLearnerAlgorithmModel
@@ -5619,6 +5757,7 @@ class AlgorithmModelUpdate(TypedDict):
         ScorecardInput
         | LogisticRegressionInput
         | BayesianInput
+        | BoostedTreesInput
         | ThompsonBanditInput
         | EpsilonGreedyInput
         | OnlineLearnerInput
@@ -5634,6 +5773,7 @@ class AlgorithmModelUpdate(TypedDict):
             "scorecard",
             "logistic_regression",
             "bayesian",
+            "boosted_trees",
             "thompson_bandit",
             "epsilon_greedy",
             "online_learner",
@@ -5694,6 +5834,7 @@ AlgorithmModelInput: TypeAlias = (
     ScorecardAlgorithmModelInput
     | LogisticRegressionAlgorithmModelInput
     | BayesianAlgorithmModelInput
+    | BoostedTreesAlgorithmModelInput
     | ThompsonBanditAlgorithmModelInput
     | EpsilonGreedyAlgorithmModelInput
     | OnlineLearnerAlgorithmModelInput

@@ -116,6 +116,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/api/v1/algorithm-models/{id}/score": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Score rows */
+        post: operations["postAlgorithmModelsIdScore"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/algorithm-models/{id}/uplift": {
         parameters: {
             query?: never;
@@ -695,6 +712,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/api/v1/counterfactuals": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Decide traces under a candidate */
+        post: operations["postCounterfactuals"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/creatives": {
         parameters: {
             query?: never;
@@ -1044,6 +1078,40 @@ export interface paths {
         put?: never;
         /** Import one kind of data */
         post: operations["postImportKind"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/model-files": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Upload a model file */
+        post: operations["postModelFiles"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/model-files/{hash}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get a model file */
+        get: operations["getModelFilesHash"];
+        put?: never;
+        post?: never;
         delete?: never;
         options?: never;
         head?: never;
@@ -2318,15 +2386,15 @@ export interface components {
              */
             "xdm:responseFormat"?: components["schemas"]["ResponseFormat"] | null;
         };
-        AlgorithmModel: components["schemas"]["ScorecardAlgorithmModel"] | components["schemas"]["LogisticRegressionAlgorithmModel"] | components["schemas"]["BayesianAlgorithmModel"] | components["schemas"]["ThompsonBanditAlgorithmModel"] | components["schemas"]["EpsilonGreedyAlgorithmModel"] | components["schemas"]["OnlineLearnerAlgorithmModel"] | components["schemas"]["ChampionChallengerAlgorithmModel"] | components["schemas"]["UpliftAlgorithmModel"];
-        AlgorithmModelInput: components["schemas"]["ScorecardAlgorithmModelInput"] | components["schemas"]["LogisticRegressionAlgorithmModelInput"] | components["schemas"]["BayesianAlgorithmModelInput"] | components["schemas"]["ThompsonBanditAlgorithmModelInput"] | components["schemas"]["EpsilonGreedyAlgorithmModelInput"] | components["schemas"]["OnlineLearnerAlgorithmModelInput"] | components["schemas"]["ChampionChallengerAlgorithmModelInput"] | components["schemas"]["UpliftAlgorithmModelInput"];
+        AlgorithmModel: components["schemas"]["ScorecardAlgorithmModel"] | components["schemas"]["LogisticRegressionAlgorithmModel"] | components["schemas"]["BayesianAlgorithmModel"] | components["schemas"]["BoostedTreesAlgorithmModel"] | components["schemas"]["ThompsonBanditAlgorithmModel"] | components["schemas"]["EpsilonGreedyAlgorithmModel"] | components["schemas"]["OnlineLearnerAlgorithmModel"] | components["schemas"]["ChampionChallengerAlgorithmModel"] | components["schemas"]["UpliftAlgorithmModel"];
+        AlgorithmModelInput: components["schemas"]["ScorecardAlgorithmModelInput"] | components["schemas"]["LogisticRegressionAlgorithmModelInput"] | components["schemas"]["BayesianAlgorithmModelInput"] | components["schemas"]["BoostedTreesAlgorithmModelInput"] | components["schemas"]["ThompsonBanditAlgorithmModelInput"] | components["schemas"]["EpsilonGreedyAlgorithmModelInput"] | components["schemas"]["OnlineLearnerAlgorithmModelInput"] | components["schemas"]["ChampionChallengerAlgorithmModelInput"] | components["schemas"]["UpliftAlgorithmModelInput"];
         AlgorithmModelUpdate: {
-            config?: components["schemas"]["ScorecardInput"] | components["schemas"]["LogisticRegressionInput"] | components["schemas"]["BayesianInput"] | components["schemas"]["ThompsonBanditInput"] | components["schemas"]["EpsilonGreedyInput"] | components["schemas"]["OnlineLearnerInput"] | components["schemas"]["ChampionChallengerInput"] | components["schemas"]["UpliftModelInput"] | null;
+            config?: components["schemas"]["ScorecardInput"] | components["schemas"]["LogisticRegressionInput"] | components["schemas"]["BayesianInput"] | components["schemas"]["BoostedTreesInput"] | components["schemas"]["ThompsonBanditInput"] | components["schemas"]["EpsilonGreedyInput"] | components["schemas"]["OnlineLearnerInput"] | components["schemas"]["ChampionChallengerInput"] | components["schemas"]["UpliftModelInput"] | null;
             description?: string | null;
             id?: string;
             key?: string | null;
             /** @enum {string} */
-            modelType?: "scorecard" | "logistic_regression" | "bayesian" | "thompson_bandit" | "epsilon_greedy" | "online_learner" | "champion_challenger" | "uplift";
+            modelType?: "scorecard" | "logistic_regression" | "bayesian" | "boosted_trees" | "thompson_bandit" | "epsilon_greedy" | "online_learner" | "champion_challenger" | "uplift";
             name?: string;
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
@@ -2741,6 +2809,49 @@ export interface components {
             per?: ("lifetime" | "day" | "week" | "month") | components["schemas"]["CapHoursInput"] | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
             window?: ("rolling" | "calendar") | null;
+        };
+        BoostedTrees: {
+            calibrate: boolean;
+            features: {
+                [key: string]: string;
+            };
+            file: string;
+        };
+        BoostedTreesAlgorithmModel: {
+            config: components["schemas"]["BoostedTrees"];
+            createdAt: string;
+            description: string;
+            id: string;
+            key: string | null;
+            /** @enum {string} */
+            modelType: "boosted_trees";
+            name: string;
+            revision: number;
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            updatedAt: string;
+            warnings?: string[];
+        };
+        BoostedTreesAlgorithmModelInput: {
+            config: components["schemas"]["BoostedTreesInput"];
+            /** @default  */
+            description?: string | null;
+            /** @default null */
+            key?: string | null;
+            /** @enum {string} */
+            modelType: "boosted_trees";
+            name: string;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        BoostedTreesInput: {
+            /** @default false */
+            calibrate?: boolean | null;
+            /** @default {} */
+            features?: {
+                [key: string]: string;
+            } | null;
+            file: string;
         };
         Branch: {
             nodes: components["schemas"]["FlowNode"][];
@@ -3380,6 +3491,30 @@ export interface components {
             scope: string;
             times: number;
         };
+        CounterfactualItem: {
+            candidateReward: number;
+            degraded: boolean;
+            missingFeatures: string[];
+            predictedReward: number;
+            probability: number | null;
+            traceId: string;
+        };
+        CounterfactualRequest: {
+            /** @default null */
+            decisionFlowKey?: string | null;
+            /** @default null */
+            from?: string | null;
+            /** @default null */
+            modelKey?: string | null;
+            /** @default null */
+            rewardModelKey?: string | null;
+            traceIds: string[];
+            /** @default null */
+            until?: string | null;
+        };
+        Counterfactuals: {
+            items: components["schemas"]["CounterfactualItem"][];
+        };
         Create: {
             /** @default null */
             expiresAt?: string | null;
@@ -3680,6 +3815,7 @@ export interface components {
             decisionId: string | null;
             emptyReason: string | null;
             experiment: string | null;
+            features: Record<string, never> | null;
             kind: string;
             model: string | null;
             offerId: string | null;
@@ -3758,6 +3894,7 @@ export interface components {
             /** @constant */
             type: "watermark";
         } | {
+            affectsOutcomes: boolean;
             from: string | null;
             /** @constant */
             type: "gap";
@@ -4126,6 +4263,8 @@ export interface components {
             multiplier?: number | null;
         };
         ExpressionScore: {
+            /** @default 0 */
+            epsilon?: number | null;
             formula: string;
             /** @default null */
             impact?: components["schemas"]["ImpactBlend"] | null;
@@ -4166,6 +4305,11 @@ export interface components {
             missing: number | null;
             scale: number;
         };
+        FeatureEffect: {
+            effect: number;
+            feature: string;
+            model: string | null;
+        };
         FeatureInput: {
             coefficient: number;
             expression: string;
@@ -4175,6 +4319,24 @@ export interface components {
             missing?: number | null;
             /** @default 1 */
             scale?: number;
+        };
+        FileOptions: {
+            /** @default false */
+            allTrees?: boolean | null;
+            /** @default {} */
+            categories?: {
+                [key: string]: unknown[];
+            } | null;
+            /** @default [] */
+            categoryCodes?: string[] | null;
+            /** @default null */
+            categoryColumns?: string[] | null;
+            /** @default {} */
+            features?: {
+                [key: string]: string;
+            } | null;
+            /** @default null */
+            missing?: number | null;
         };
         FilterCondition: {
             field: string;
@@ -4867,6 +5029,26 @@ export interface components {
             stage?: ("eligibility" | "fit" | "match" | "ranking") | null;
             /** @default active */
             status?: ("draft" | "active" | "paused" | "archived") | null;
+        };
+        ModelCheck: {
+            largestDifference: number;
+            meanScore: number;
+            rows: number;
+        };
+        ModelFile: {
+            categories: {
+                [key: string]: number;
+            };
+            featureNames: string[];
+            file: string;
+            isProbability: boolean;
+            leaves: number;
+            library: string;
+            objective: string;
+            trees: number;
+        };
+        ModelScores: {
+            scores: (number | null)[];
         };
         Moved: {
             after: number;
@@ -5743,6 +5925,7 @@ export interface components {
             flowBytes: number;
             historySeconds: number;
             mayClaimHosts: boolean;
+            modelBytes: number;
             names: number;
             outcomeKeySeconds: number;
             outcomeKeys: number;
@@ -5771,6 +5954,7 @@ export interface components {
             flowBytes?: number | null;
             historySeconds?: number | null;
             mayClaimHosts?: boolean | null;
+            modelBytes?: number | null;
             names?: number | null;
             outcomeKeySeconds?: number | null;
             outcomeKeys?: number | null;
@@ -5804,7 +5988,9 @@ export interface components {
         RankingScores: {
             boost: number;
             emphasis: number;
+            explored?: boolean;
             fatigue: number;
+            features?: components["schemas"]["FeatureEffect"][];
             impact: number;
             match: number;
             model?: string | null;
@@ -6242,6 +6428,8 @@ export interface components {
             scopeId?: string | null;
         };
         Score: {
+            /** @default 0 */
+            epsilon?: number | null;
             /** @default null */
             formula?: components["schemas"]["FormulaWeights"] | null;
             /** @default null */
@@ -6286,6 +6474,11 @@ export interface components {
             modelKey?: string | null;
             /** @default null */
             productType?: string | null;
+        };
+        ScoreRequest: {
+            rows: {
+                [key: string]: unknown;
+            }[];
         };
         Scorecard: {
             basePoints: number;
@@ -6499,6 +6692,7 @@ export interface components {
             routes: components["schemas"]["Route"][];
             timeZone: string;
             tracePercent: number;
+            trainingData: components["schemas"]["TrainingData"] | null;
             updatedAt?: string;
             warnings?: string[];
             /** @enum {string} */
@@ -6527,6 +6721,7 @@ export interface components {
             routes?: components["schemas"]["RouteInput"][] | null;
             timeZone?: string | null;
             tracePercent?: number | null;
+            trainingData?: components["schemas"]["TrainingDataInput"] | null;
             weekStart?: ("monday" | "tuesday" | "wednesday" | "thursday" | "friday" | "saturday" | "sunday") | null;
         };
         Shadow: {
@@ -7012,6 +7207,19 @@ export interface components {
             revision: number;
             trace: string | null;
         };
+        TrainingData: {
+            features: string[];
+            modelKeys: string[];
+            tracePercent: number;
+        };
+        TrainingDataInput: {
+            /** @default [] */
+            features?: string[] | null;
+            /** @default [] */
+            modelKeys?: string[] | null;
+            /** @default 10 */
+            tracePercent?: number | null;
+        };
         Transfer: {
             node: string;
         };
@@ -7107,6 +7315,23 @@ export interface components {
             strata: components["schemas"]["OfStratum"][];
             tau: number | null;
             treatment: components["schemas"]["UpliftArm"];
+        };
+        UploadedModelFile: {
+            categories: {
+                [key: string]: number;
+            };
+            check: components["schemas"]["ModelCheck"] | null;
+            featureNames: string[];
+            features: {
+                [key: string]: string;
+            };
+            file: string;
+            isProbability: boolean;
+            leaves: number;
+            library: string;
+            objective: string;
+            trees: number;
+            warnings: string[];
         };
         Usage: {
             items: components["schemas"]["UsedTable"][];
@@ -7610,6 +7835,32 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Learned"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postAlgorithmModelsIdScore: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ScoreRequest"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ModelScores"];
                 };
             };
             default: components["responses"]["problem"];
@@ -9365,6 +9616,30 @@ export interface operations {
             default: components["responses"]["problem"];
         };
     };
+    postCounterfactuals: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["CounterfactualRequest"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Counterfactuals"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
     getCreatives: {
         parameters: {
             query?: {
@@ -10285,6 +10560,58 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["Imported"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postModelFiles: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "multipart/form-data": {
+                    check?: string;
+                    file: string;
+                    options?: components["schemas"]["FileOptions"];
+                };
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["UploadedModelFile"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getModelFilesHash: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                hash: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ModelFile"];
                 };
             };
             default: components["responses"]["problem"];

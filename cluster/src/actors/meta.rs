@@ -221,7 +221,14 @@ impl MetaBody {
                 match offload::call(&*offload, Pool::Bulk, run).await {
                     Ok((compiled, time)) => {
                         throttle.charge_edit(time);
+                        let masked = compiled.with_masks();
                         let _ = myself.cast(MetaMsg::Compiled(Box::new(compiled)));
+                        // The next compile, which may be for an emergency exclusion, does not wait for the masks.
+                        if let Some(snapshot) = masked {
+                            // The job ends early once it alone holds the snapshot: a newer one has replaced it.
+                            let fill = move || snapshot.fill_masks(|| Arc::strong_count(&snapshot) > 1);
+                            let _filled = offload::call(&*offload, Pool::Background, fill).await;
+                        }
                     }
                     // The thread is gone: no later catalog can be put in force.
                     Err(error) => fatal.stop(&format!("compiling the catalog: {error}")),

@@ -169,6 +169,7 @@ pub(crate) fn is_exclusion(command: &catalog::Command) -> bool {
         | Op::PublishFlow { .. }
         | Op::RollbackFlow { .. }
         | Op::PutRows { .. }
+        | Op::PutModelFile { .. }
         | Op::DeleteRows { .. }
         | Op::UpdateSettings { .. }
         | Op::UpdateQuotas { .. }

@@ -53,6 +53,13 @@ pub(crate) struct Compiled {
     snapshot: Option<Arc<Snapshot>>,
 }
 
+impl Compiled {
+    /// Returns the compiled catalog if it has tree models with leaf masks.
+    pub(crate) fn with_masks(&self) -> Option<Arc<Snapshot>> {
+        self.snapshot.clone().filter(|snapshot| snapshot.mask_cells() > 0)
+    }
+}
+
 impl Compiler {
     /// Records a change of a tenant's catalog. `exclusion` is its revision if it may be an emergency exclusion.
     pub(crate) fn note(&mut self, tenant: &TenantId, touched: &[Touched], exclusion: Option<Revision>) {
@@ -182,7 +189,8 @@ impl Compile {
         let whole = self.touched.contains(&Touched::Everything);
         match &self.before {
             Some(before) if !whole && !before.wants_rebuild() => before.update(&self.catalog, &self.touched, revision),
-            Some(_) | None => Snapshot::compile(&self.tenant, &self.catalog, revision),
+            Some(before) => before.rebuild(&self.catalog, revision),
+            None => Snapshot::compile(&self.tenant, &self.catalog, revision),
         }
     }
 }

@@ -32,7 +32,8 @@ pub struct TenantView {
 }
 
 impl TenantView {
-    pub(crate) fn over_budget(&self, spender: Spender) -> Error {
+    /// Returns the error of a decision that has exceeded its work budget, mostly for `spender`.
+    pub fn over_budget(&self, spender: Spender) -> Error {
         Error::over_budget(&self.catalog, spender, self.catalog.quotas().decision_steps)
     }
 }

@@ -81,6 +81,10 @@ impl Handle {
                 limit: view.catalog.quotas().of(table),
             }
         });
-        sharded.chain(view.catalog.usage()).collect()
+        // Leaf masks take only the cells that are left, so they never make a write fail.
+        let masks = |table: &TableUse| if table.table == "compiledCells" { view.snapshot.mask_cells() } else { 0 };
+        let catalog =
+            view.catalog.usage().into_iter().map(|table| TableUse { used: table.used + masks(&table), ..table });
+        sharded.chain(catalog).collect()
     }
 }

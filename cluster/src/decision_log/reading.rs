@@ -1,15 +1,17 @@
 //! Reads one stream of this node. All calls block.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use bincode::{Decode, Encode};
 use proffer_engine::keys::TenantId;
 use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::records::LogOffset;
 use proffer_engine::profile::state::merges::LoggedId;
-use proffer_engine::time::Timestamp;
+use proffer_engine::time::{Span, Timestamp};
 
 use super::frame::{Block, Frame, blocks, frames};
+use super::segments::Segment;
 use super::{DecisionLog, Stream, StreamLog, lock};
 use crate::ports::disk::DiskError;
 use crate::traces::KeptTrace;
@@ -21,6 +23,9 @@ const SCAN_BYTES_MAX: usize = 32 << 20;
 pub(crate) const CHUNK_WEIGHT_MAX: usize = 8 << 20;
 /// The time for which a decision may be on its way to the spool without getting a later time there, in milliseconds.
 const SPOOL_SLACK_MS: i64 = 1_000;
+
+/// The most by which the times of a decision and of its trace can differ in their streams, in milliseconds.
+const TRACE_SLACK_MS: i64 = 10_000;
 
 /// The records that a reader wants.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -81,11 +86,19 @@ pub(crate) enum StreamAnswer {
     NotYet,
 }
 
+/// The traces of some decisions.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct WantedTraces {
+    pub(crate) decisions: BTreeSet<DecisionId>,
+    /// The times of the first and of the last of these decisions. Segments outside them are not read.
+    pub(crate) span: Span,
+}
+
 /// A request for the newest traces of a node.
 pub(crate) struct TraceRead {
     pub(crate) filter: RecordFilter,
-    /// The decision whose trace is wanted; `None` for any.
-    pub(crate) decision: Option<DecisionId>,
+    /// The decisions whose traces are wanted; `None` for any.
+    pub(crate) wanted: Option<WantedTraces>,
     pub(crate) most: usize,
     /// The nodes that have left the cluster. Their traces are included if this node has inherited them.
     pub(crate) removed: Vec<u64>,
@@ -165,7 +178,7 @@ impl DecisionLog {
         traces.into_iter().take(request.most).take_while(fits).collect()
     }
 
-    fn traces_in(&self, stream: &StreamLog, TraceRead { filter, decision, most, .. }: &TraceRead) -> Vec<KeptTrace> {
+    fn traces_in(&self, stream: &StreamLog, TraceRead { filter, wanted, most, .. }: &TraceRead) -> Vec<KeptTrace> {
         let erased = self.erasures().set.clone();
         let _unwritten = self.flush(stream);
         let (mut traces, mut size, no_tenant) = (Vec::new(), 0, TenantId::new(""));
@@ -174,14 +187,22 @@ impl DecisionLog {
         starts.dedup();
         for start in starts.into_iter().rev() {
             let segments = lock(&stream.segments);
-            let Some(Ok((bytes, _))) = segments.covering(start).map(|segment| segments.load(&segment, start)) else {
+            let is_near = |span: Span, segment: &Segment| {
+                segment.oldest.plus_ms(-TRACE_SLACK_MS) <= span.until
+                    && span.from <= segment.newest.plus_ms(TRACE_SLACK_MS)
+            };
+            let segment =
+                segments.covering(start).filter(|own| wanted.as_ref().is_none_or(|wanted| is_near(wanted.span, own)));
+            let Some(Ok((bytes, _))) = segment.map(|segment| segments.load(&segment, start)) else {
                 continue;
             };
             drop(segments);
             let all = blocks(&bytes).flat_map(|block| frames(block.frames)).map(|(frame, _)| frame);
             let selected: Vec<_> = all.filter(|frame| filter.selects(frame) && !frame.is_erased(&erased)).collect();
             let found = selected.iter().rev().filter_map(|frame| KeptTrace::of(frame.record(&no_tenant)?));
-            for trace in found.filter(|trace| decision.is_none_or(|wanted| wanted == trace.decision)) {
+            for trace in
+                found.filter(|trace| wanted.as_ref().is_none_or(|wanted| wanted.decisions.contains(&trace.decision)))
+            {
                 size += trace.record.len();
                 traces.push(trace);
                 if traces.len() >= *most || size >= TRACE_BYTES_READ {

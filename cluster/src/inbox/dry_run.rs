@@ -20,6 +20,7 @@ use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Overlay;
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::snapshot::Binding;
+use proffer_engine::snapshot::models::AbsentFeatures;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
@@ -61,6 +62,8 @@ pub(crate) struct Draft {
     pub(crate) took: Times,
     /// The sum of the decision's scores before pacing, if the pacing certificate counts the decision.
     pub(crate) earned: Option<f64>,
+    /// The features that tree models read as missing.
+    pub(crate) absent_features: Vec<AbsentFeatures>,
 }
 
 impl Inputs {
@@ -213,7 +216,14 @@ impl Inputs {
             expires: vec![None; decision.propositions.len()],
             ..Decided::new(decision, DecisionId(self.seed), self.at.now, self.seed, self.view)
         };
-        Ok(Box::new(Draft { decided, inputs: None, trace, took: Times::default(), earned: None }))
+        Ok(Box::new(Draft {
+            decided,
+            inputs: None,
+            trace,
+            took: Times::default(),
+            earned: None,
+            absent_features: Vec::new(),
+        }))
     }
 }
 

@@ -1,8 +1,16 @@
 //! Metrics of a shard's calls.
 
-use proffer_engine::profile::command::decision::{EmptyReason, PropositionKind};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 
+use proffer_engine::forest::Absence;
+use proffer_engine::keys::TenantId;
+use proffer_engine::profile::command::decision::{EmptyReason, PropositionKind};
+use proffer_engine::snapshot::models::AbsentFeatures;
+
+use crate::catalog::view::TenantView;
 use crate::requests::{Decided, Responded};
+use crate::types::limits::COUNTED_MODELS_MAX;
 use crate::types::metrics::{Counter, Histogram, Stage, Times};
 
 /// The reasons for empty slots in answers, in the order of [`ShardMeter::empty`].
@@ -70,9 +78,50 @@ pub struct ShardMeter {
     pub entries: Counter,
     /// The number of commands in the proposed log entries.
     pub commands: Counter,
+    /// The inputs of the propositions that tree models have scored.
+    models: Mutex<ModelCounts>,
+}
+
+/// The counts of tree models, by tenant and by the model's key.
+pub type ModelCounts = BTreeMap<(TenantId, String), ModelCount>;
+
+/// The propositions that one tree model has scored.
+#[derive(Clone, Debug, Default)]
+pub struct ModelCount {
+    /// The number of propositions.
+    pub scored: u64,
+    /// The number of times that a feature was read as missing, by its expression and by the reason.
+    pub absent: BTreeMap<(Arc<str>, Absence), u64>,
 }
 
 impl ShardMeter {
+    /// Counts the features that a decision's tree models read as missing.
+    pub(crate) fn note_absent(&self, view: &TenantView, scored: &[AbsentFeatures]) {
+        for AbsentFeatures { model, features } in scored {
+            let Some(key) = view.catalog.models().get(*model).and_then(|row| row.body.key.clone()) else { continue };
+            let mut models = self.models.lock().unwrap_or_else(PoisonError::into_inner);
+            if models.len() >= COUNTED_MODELS_MAX {
+                models.clear();
+            }
+            let count = models.entry((view.tenant.clone(), key)).or_default();
+            // Replaced models leave their features behind. Prometheus reads the fresh start as a counter's reset.
+            if count.absent.len() >= COUNTED_MODELS_MAX {
+                *count = ModelCount::default();
+            }
+            count.scored += 1;
+            features.iter().for_each(|feature| *count.absent.entry(feature.clone()).or_default() += 1);
+        }
+    }
+
+    /// Adds this shard's counts of tree models to `all`.
+    pub fn add_model_counts(&self, all: &mut ModelCounts) {
+        for (model, ModelCount { scored, absent }) in &*self.models.lock().unwrap_or_else(PoisonError::into_inner) {
+            let sum = all.entry(model.clone()).or_default();
+            sum.scored += scored;
+            absent.iter().for_each(|(feature, count)| *sum.absent.entry(feature.clone()).or_default() += count);
+        }
+    }
+
     /// Counts an answered decision.
     pub(crate) fn note_decided(&self, decided: &Decided, took: &Times) {
         for (stage, took) in self.stages.iter().zip(took) {

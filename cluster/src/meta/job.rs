@@ -53,6 +53,7 @@ impl Space {
             | Op::PublishFlow { .. }
             | Op::RollbackFlow { .. }
             | Op::PutRows { .. }
+            | Op::PutModelFile { .. }
             | Op::DeleteRows { .. }
             | Op::CreateApiKey(_)
             | Op::RotateApiKey { .. }

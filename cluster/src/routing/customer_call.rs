@@ -185,7 +185,7 @@ impl Local {
         deadline: Instant,
     ) -> Result<Box<Draft>, Error> {
         let (call, assumed, tenant) = (decide.call, decide.assumed.clone(), &view.tenant);
-        let is_traced = !call.dry_run && self.draw(view.catalog.settings().trace_percent.0 / 100.0);
+        let is_traced = !call.dry_run && self.draw(view.catalog.settings().traced_share());
         if is_traced {
             Arc::make_mut(&mut decide).call.trace = true;
         }
@@ -216,6 +216,7 @@ impl Local {
             if !draft.decided.duplicate {
                 let Decided { view, at, decision, .. } = &draft.decided;
                 self.delivery.note_decided(view, *at, decision, draft.earned);
+                inbox.meter.note_absent(view, &draft.absent_features);
                 if let Some(inputs) = inputs {
                     self.count_sample(sample, place, inputs, decision.clone());
                 }

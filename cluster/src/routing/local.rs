@@ -4,7 +4,6 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
-use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::slots::{Slot, SlotKey};
 use proffer_engine::profile::state::merges::LoggedId;
 use proffer_engine::profile::store::shard::ShardState;
@@ -16,7 +15,7 @@ use super::{LeaderClient, Message, Request, Retry};
 use crate::catalog::roster::Roster;
 use crate::catalog::view::Views;
 use crate::decision_log::DecisionLog;
-use crate::decision_log::reading::{RecordFilter, TraceRead};
+use crate::decision_log::reading::{RecordFilter, TraceRead, WantedTraces};
 use crate::delivery::Delivery;
 use crate::inbox::background::Background;
 use crate::inbox::meta::MetaInbox;
@@ -102,13 +101,13 @@ impl Local {
         &self,
         tenant: &TenantId,
         customers: Vec<LoggedId>,
-        decision: Option<DecisionId>,
+        wanted: Option<WantedTraces>,
         most: usize,
     ) -> Result<Vec<KeptTrace>, Error> {
         let (log, since) = (Arc::clone(&self.log), self.time().map_or(Timestamp(0), |now| self.log.kept_since(now)));
         let filter = RecordFilter { tenant: Some(tenant.clone()), customers, since };
         let removed = self.roster.borrow().removed().map(|(node, _)| node).collect();
-        let request = TraceRead { filter, decision, most, removed };
+        let request = TraceRead { filter, wanted, most, removed };
         self.background.run(tenant, move || log.traces(&request)).await
     }
 

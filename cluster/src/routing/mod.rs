@@ -159,7 +159,7 @@ fn way_of(message: &Message) -> (Lane, Class) {
         | Message::Node(
             ToNode::ExportTraces { .. }
             | ToNode::ReadLog(_)
-            | ToNode::FindTrace { .. }
+            | ToNode::FindTraces { .. }
             | ToNode::Days(_)
             | ToNode::Delivery(DeliveryQuery { offer: None, .. }),
         ) => (Lane::Bulk, Class::Call),

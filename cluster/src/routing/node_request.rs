@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use proffer_engine::keys::{CustomerId, TenantId};
-use proffer_engine::profile::command::{DecisionId, Position};
+use proffer_engine::profile::command::Position;
 use proffer_engine::profile::records::LogOffset;
 use proffer_engine::profile::state::merges::LoggedId;
 use proffer_engine::time::Timestamp;
@@ -15,7 +15,7 @@ use super::message::Condition;
 use super::{Answer, LeaderClient, Message, Request, Retry, not_led};
 use crate::catalog::planner;
 use crate::decision_log::Stream;
-use crate::decision_log::reading::StreamRead;
+use crate::decision_log::reading::{StreamRead, WantedTraces};
 use crate::delivery::DeliveryQuery;
 use crate::requests::Progress;
 use crate::traces::{KeptTrace, limit_export};
@@ -54,7 +54,7 @@ pub(crate) enum ToNode {
     /// Summarize the newest traces of a tenant.
     ListTraces(TenantId),
     /// Return the trace of a decision.
-    FindTrace { tenant: TenantId, decision: DecisionId },
+    FindTraces { tenant: TenantId, wanted: WantedTraces },
     /// Return the node's delivery statistics: the results of sampled decisions, by offer.
     Delivery(DeliveryQuery),
     /// Return the node's daily decision counts for a tenant.
@@ -155,8 +155,9 @@ impl ToNode {
                 let summarize = move || kept.iter().filter_map(KeptTrace::summary).collect();
                 local.background.run(&tenant, summarize).await.map(Answer::TraceSummaries)
             }
-            ToNode::FindTrace { tenant, decision } => {
-                local.read_traces(&tenant, Vec::new(), Some(decision), 1).await.map(Answer::Traces)
+            ToNode::FindTraces { tenant, wanted } => {
+                let most = wanted.decisions.len();
+                local.read_traces(&tenant, Vec::new(), Some(wanted), most).await.map(Answer::Traces)
             }
             ToNode::ReadLog(request) => {
                 let (log, now) = (Arc::clone(&local.log), local.time());

@@ -175,6 +175,10 @@ impl Planner<'_> {
         let (mut selections, mut chosen) = (scratch.take_selections(), decision.propositions.iter());
         selections.retain(|_| chosen.next().is_some_and(|chosen| contention.keeps(chosen)));
         contention.withhold(&mut decision);
+        if contention != Contention::None {
+            // The chances were those of other ranks.
+            selections.iter_mut().filter(|how| how.propensity.is_some()).for_each(|how| how.probability = None);
+        }
         let trace = call.trace.then(|| {
             let (refused, learned) = (attempts.masked.clone(), Arc::clone(learned));
             let (rows, strata) = (scratch.take_rows(), scratch.strata());
@@ -203,7 +207,7 @@ impl Planner<'_> {
         };
         let take = take_of(&view.snapshot, reader.subject(id), binding, &held, &request, &decision, &at, taking);
         let facts = DecisionFacts::new(&view.catalog, reader.subject(id), &request, &decision);
-        let facts = DecisionFacts { alias_hash, is_traced: call.trace, ..facts };
+        let facts = DecisionFacts { alias_hash, features: scratch.features.take(), is_traced: call.trace, ..facts };
         let (take, uncommitted) = match take {
             Some(mut take) => {
                 take.propositions.iter_mut().zip(selections).for_each(|(taken, selection)| taken.selection = selection);
@@ -231,6 +235,7 @@ impl Planner<'_> {
             },
             trace,
             inputs,
+            absent_features: std::mem::take(&mut scratch.absent_features),
             took: Times::default(),
         };
 

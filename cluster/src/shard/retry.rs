@@ -82,7 +82,14 @@ impl Planner<'_> {
             degraded: first.contended.then_some(Degraded::Contention),
             ..Decided::new(decision, id, at, params.seed, Arc::clone(view))
         };
-        Ok(Box::new(Draft { decided, inputs: None, trace: None, took: Times::default(), earned: None }))
+        Ok(Box::new(Draft {
+            decided,
+            inputs: None,
+            trace: None,
+            took: Times::default(),
+            earned: None,
+            absent_features: Vec::new(),
+        }))
     }
 }
 

@@ -285,6 +285,8 @@ pub const LOG_HEAD_ERASURES: usize = 8_192;
 pub const LOG_HEAD_TICK_MS: i64 = 2_000;
 /// Maximum number of rows in a report.
 pub const REPORT_ROWS_MAX: usize = 500_000;
+/// Number of tree models, and of one model's missing features, at which a shard's counts of them start again.
+pub const COUNTED_MODELS_MAX: usize = 1_000;
 /// Maximum number of traces in a list of recent decisions.
 pub const LISTED_TRACES_MAX: usize = 100;
 /// The time for which each sampled decision lowers the sampling probability, as a multiple of the sample's processor

@@ -71,7 +71,7 @@ async fn factors(cluster: &Cluster, entry: usize, number: usize) -> (OfferKey, F
     let asked = Request { explain: Explain::Full { limit: 5 }, ..request(customer(number)) };
     let decide = async |node: &Handle| node.decide(asked.clone(), Call::until(soon())).await;
     let decided = cluster.at(entry, decide).await.unwrap();
-    (decided.decision.propositions[0].offer, decided.decision.explanation.unwrap().factors[0])
+    (decided.decision.propositions[0].offer, decided.decision.explanation.unwrap().factors[0].clone())
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,6 +5,7 @@ use bincode::{Decode, Encode};
 use crate::catalog::change_sets::SetAction;
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::tables::reference::ReferenceRow;
+use crate::catalog::write::model_files::FilePiece;
 use crate::fields::record::choice;
 use crate::keys::{Revision, TenantId};
 use crate::model::Entity;
@@ -172,6 +173,13 @@ pub enum Op {
         id: String,
         /// The action.
         action: SetAction,
+    },
+    /// Stores one piece of a tree model's file. It changes no decision until a model names the file.
+    PutModelFile {
+        /// The file's hash, from [`FilePiece::with_hash`].
+        hash: String,
+        /// The piece.
+        piece: FilePiece,
     },
 }
 

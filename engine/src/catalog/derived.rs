@@ -66,6 +66,7 @@ pub(crate) fn reindex_all(tenant: &mut TenantCatalog) {
     // References are looked up by key, so every kind is indexed before the first reference is.
     EntityKind::ALL.iter().for_each(|kind| for_kind!(*kind, Body => reindex::<Body>(tenant)));
     EntityKind::ALL.iter().for_each(|kind| for_kind!(*kind, Body => index_references::<Body>(tenant)));
+    tenant.index.reread(&Default::default(), algorithm::training_names(tenant.settings().training_data.as_ref()));
     tenant.recount_flows();
 }
 

@@ -97,7 +97,7 @@ impl Outcomes {
     }
 
     /// Replaces the custom outcome types with `authored`.
-    pub(crate) fn set(&mut self, authored: &[CustomOutcome]) {
+    pub fn set(&mut self, authored: &[CustomOutcome]) {
         for (_, in_force) in self.custom.values_mut() {
             *in_force = false;
         }

@@ -44,13 +44,13 @@ impl TenantCatalog {
         self.is_as_at(revision) || self.history.position(revision).is_some()
     }
 
-    /// Returns true if only unpublished change sets have changed since `revision`.
+    /// Returns true if only unpublished change sets and model files have changed since `revision`.
     fn is_as_at(&self, revision: Revision) -> bool {
         (self.state.content_revision..=self.revision()).contains(&revision)
     }
 
-    /// Returns the catalog as it was at `revision`, with today's API keys, reference rows, change sets and
-    /// audit trail.
+    /// Returns the catalog as it was at `revision`, with today's API keys, reference rows, change sets,
+    /// model files and audit trail.
     /// Returns `None` if the history does not reach that far back. O(catalog).
     pub fn at(&self, revision: Revision) -> Option<TenantCatalog> {
         let mut past = self.clone();

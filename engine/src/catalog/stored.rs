@@ -16,10 +16,12 @@ use crate::catalog::tables::reference::{ReferenceRow, ReferenceTable};
 use crate::catalog::tables::table::Table;
 use crate::catalog::tables::trail::{Trail, TrailEntry};
 use crate::catalog::tenant::{Stored, TenantCatalog, TenantState};
+use crate::catalog::write::model_files::{FilePiece, restore};
 use crate::codec::{self, DecodeError};
 use crate::keys::{FlowKey, OfferKey, SchemaKey, TenantId};
 use crate::limits::{IDS_PER_RECORD, PIECE_BYTES};
 use crate::model::flow::FlowVersion;
+use crate::time::Timestamp;
 
 /// One record of a stored catalog. Each tenant starts with `Tenant`; the other records follow in the order below.
 #[derive(Debug, Encode, Decode)]
@@ -39,6 +41,8 @@ enum Record {
     /// A batch of rows of a reference schema, sorted by key.
     Rows(SchemaKey, Vec<ReferenceRow>),
     ChangeSet(Arc<ChangeSet>),
+    /// A piece of a model file, after the file's hash and the time of its last use.
+    ModelFile(String, Timestamp, FilePiece),
     /// The number of audit entries ever written, and the hash of the last one.
     Trail(u64, [u8; 32]),
     /// A retained audit entry. Entries come oldest first.
@@ -97,6 +101,10 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> impl Iterator<Ite
         .flow_versions
         .iter()
         .flat_map(|(key, versions)| versions.iter().map(|version| Record::Version(*key, Arc::clone(version))));
+    let files = tenant
+        .model_files
+        .iter()
+        .flat_map(|(hash, file)| file.pieces().map(move |piece| Record::ModelFile(hash.clone(), file.used_at, piece)));
     let history = tenant.history.steps().flat_map(|step| {
         once(Record::Step(step.before.clone())).chain(step.replaced.iter().cloned().map(Record::Replaced))
     });
@@ -107,6 +115,7 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> impl Iterator<Ite
         .chain(versions)
         .chain(tenant.reference.iter().flat_map(|(schema, table)| rows_of(*schema, table)))
         .chain(tenant.change_sets().cloned().map(Record::ChangeSet))
+        .chain(files)
         .chain(once(Record::Trail(tenant.trail.count, tenant.trail.head)))
         .chain(tenant.trail.after(0).map(Record::TrailEntry))
         .chain(history)
@@ -183,6 +192,7 @@ impl Builder {
             Record::Version(flow, version) => self.tenant()?.flow_versions.entry(flow).or_default().push(version),
             Record::Rows(schema, rows) => self.pending()?.reference.entry(schema).or_default().extend(rows),
             Record::ChangeSet(set) => drop(self.tenant()?.change_sets.insert_cow(set.id.clone(), set)),
+            Record::ModelFile(hash, at, piece) => restore(&mut self.tenant()?.model_files, &hash, &piece, at)?,
             Record::Trail(count, head) => self.tenant()?.trail = Trail::resumed(count, head),
             Record::TrailEntry(entry) => self.tenant()?.trail.restore(entry),
             Record::Step(before) => self.tenant()?.history.begin(before),

@@ -17,6 +17,7 @@ use crate::catalog::tables::index::Index;
 use crate::catalog::tables::reference::ReferenceTable;
 use crate::catalog::tables::table::{Table, TableKey};
 use crate::catalog::tables::trail::Trail;
+use crate::catalog::write::model_files::ModelFiles;
 use crate::keys::{
     ActivityKey, ChannelKey, CreativeKey, FlowKey, ModelKey, OfferKey, PlacementKey, PolicyKey, Revision, RuleKey,
     SchemaKey, SiteRowKey,
@@ -84,6 +85,7 @@ macro_rules! tenant_catalog {
             pub(crate) caps: ByKey<OfferKey, Arc<[CapDefinition]>>,
             /// The rows of each reference schema that has rows.
             pub(crate) reference: BTreeMap<SchemaKey, ReferenceTable>,
+            pub(crate) model_files: ModelFiles,
             pub(crate) state: TenantState,
             pub(crate) index: Index,
             pub(crate) history: History,
@@ -135,7 +137,7 @@ with_tables!(tenant_catalog);
 pub(crate) struct TenantState {
     pub(crate) created_at: Timestamp,
     pub(crate) revision: Revision,
-    /// The revision of the last change that did more than draft, approve or schedule a change set.
+    /// The revision of the last change that did more than upload a model file, or draft, approve or schedule a change set.
     pub(crate) content_revision: Revision,
     pub(crate) next_cap: u32,
     pub(crate) settings: Settings,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::catalog::ReferenceRow;
+use crate::decide::analysis::counterfactual::{Counterfactual, Question};
 use crate::decide::request::Request;
 use crate::keys::{
     CategoryKey, ChannelKey, CreativeKey, CustomerId, ModelKey, OfferKey, PlacementKey, SchemaKey, Slot, SubCategoryKey,
@@ -12,11 +13,12 @@ use crate::keys::{
 use crate::learn::Learned;
 use crate::primitives::counting::Window;
 use crate::profile::command::Counted;
-use crate::profile::records::LoggedSelection;
+use crate::profile::records::{LoggedFeatures, LoggedSelection};
 use crate::profile::state::Profile;
 use crate::profile::state::view::{EscrowView, Instant};
 use crate::snapshot::logic::metrics::Measures;
 use crate::snapshot::logic::policies::Limit;
+use crate::snapshot::models::AbsentFeatures;
 use crate::snapshot::shared::Shared;
 use crate::snapshot::{Part, Snapshot, bitset};
 use crate::time::{CalendarFrame, Timestamp};
@@ -38,6 +40,13 @@ pub struct Scratch {
     /// True if decisions also work out how each offer was selected; see [`Scratch::take_selections`].
     pub notes_selections: bool,
     pub(crate) selections: Vec<LoggedSelection>,
+    /// The features that the last decision logs for training, if `notes_selections` was set. The reader must take them.
+    pub features: Option<Box<LoggedFeatures>>,
+    /// One entry for each proposition and tree model of that decision. The reader must take them.
+    pub absent_features: Vec<AbsentFeatures>,
+    /// The question of an off-policy evaluation, and the answer of the last decision.
+    pub(crate) question: Option<Question>,
+    pub(crate) counterfactual: Option<Counterfactual>,
 }
 
 /// Identifies the strata (groups of similar customers) whose statistics a decision read, for its trace.

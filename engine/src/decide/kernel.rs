@@ -11,6 +11,7 @@ use crate::decide::explain::Reasons;
 use crate::decide::explain::degraded::is_degraded;
 use crate::decide::filling::{Filled, Filling, Pick};
 use crate::decide::holdout::is_held_out;
+use crate::decide::logging::note_features;
 use crate::decide::pools::Pools;
 use crate::decide::qualify::{self, FlowEvaluation};
 use crate::decide::request::{EarlierChoice, Explain, Request};
@@ -18,7 +19,7 @@ use crate::decide::slots::{self, OpenSlot};
 use crate::decide::{contact, effects, screen};
 use crate::keys::OfferKey;
 use crate::learn::Learned;
-use crate::model::flow::{Arbitration, ControlGroupAction};
+use crate::model::flow::ControlGroupAction;
 use crate::model::settings::GLOBAL_HOLDOUT;
 use crate::profile::command::decision::{
     Arm, Decision, EmptyReason, Explanation, FlowChoice, Ghost, Proposition, PropositionKind, Remarks, RemovalReason,
@@ -114,6 +115,11 @@ fn run_stages<'a>(
 
     if scratch.notes_selections && decision.remarks.over_budget.is_none() {
         scratch.selections = filling.selections(&lanes, &outcomes);
+        scratch.counterfactual =
+            scratch.question.and_then(|question| filling.counterfactual(&lanes, &outcomes, question));
+        if ctx.shared.training.is_some() || !ctx.shared.models.is_empty() {
+            note_features(ctx, &evaluation, &lanes, &outcomes, scratch);
+        }
     }
     outcomes.iter_mut().filter_map(|filled| filled.competitors.take()).for_each(|left| scratch.give(left));
     filling.recycle(scratch);
@@ -180,8 +186,7 @@ fn fill(filling: &mut Filling<'_, '_>, lanes: &[OpenSlot], outcomes: &mut [Fille
     request.earlier.iter().for_each(|earlier| filling.count_earlier(earlier));
     filling.prepend_mandatory(lanes, outcomes);
     filling.pools.fill(lanes, &filling.mandatory, scratch);
-    let arbitration = request.arbitration.unwrap_or(filling.evaluation.flow.arbitration);
-    if arbitration == Arbitration::Optimal && lanes.len() > 1 {
+    if filling.is_shared(lanes) && !filling.explores() {
         filling.share(lanes, outcomes, scratch);
     } else {
         for (lane, filled) in lanes.iter().zip(outcomes.iter_mut()) {
@@ -247,7 +252,7 @@ fn explain(
         Explain::Full { limit } => limit as usize,
     };
     let picks = outcomes.iter().flat_map(|filled| &filled.picks);
-    let factors = picks.filter_map(|pick| pick.factors.as_deref().copied()).collect();
+    let factors = picks.filter_map(|pick| pick.factors.as_deref().cloned()).collect();
     Box::new(Explanation { factors, removed: reasons.removed(ctx, answered, limit) })
 }
 

@@ -301,7 +301,7 @@ pub(crate) fn gather_facts<'a>(
         calendar: &ctx.shared.calendar,
         measures: ctx.measures(),
         learned: ctx.learned,
-        models: Models::new(ctx.shared, ctx.seed, (&ctx.request.tenant, ctx.bucketing_id())),
+        models: Models::new(ctx.snapshot, ctx.steps, ctx.seed, (&ctx.request.tenant, ctx.bucketing_id())),
         plan: Some(&ctx.shared.parts.plans.values()[flow.plan]),
         uplift: OnceCell::new(),
         meter: Meter::new(ctx.steps),

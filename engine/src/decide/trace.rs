@@ -220,7 +220,9 @@ impl Trace {
     pub fn replay(&self, snapshot: &Snapshot) -> Decision {
         let then = (!snapshot.references.is_empty() || snapshot.revision != self.recorded.revision)
             .then(|| snapshot.with_rows(self.recorded.revision, &self.rows));
-        let mut decision = self.decide(then.as_ref().unwrap_or(snapshot), &self.recorded.request, |_| None);
+        let Recorded { request, seed, .. } = &self.recorded;
+        let mut decision =
+            self.decide(then.as_ref().unwrap_or(snapshot), request, |_| None, *seed, &mut Scratch::new());
         self.recorded.contention.withhold(&mut decision);
         decision
     }
@@ -228,21 +230,40 @@ impl Trace {
     /// Decides the recorded request under another catalog and its reference rows. `flow`, if given, overrides the
     /// request's flow. Caps that the trace did not read count as unlimited.
     pub fn decide_under(&self, snapshot: &Snapshot, flow: Option<FlowKey>) -> Decision {
-        let request = &self.recorded.request;
-        match flow {
-            Some(_) => self.decide(snapshot, &Request { flow, ..request.clone() }, plenty),
-            None => self.decide(snapshot, request, plenty),
-        }
+        let Recorded { request, seed, .. } = &self.recorded;
+        self.decide_with(
+            snapshot,
+            &Request { flow: flow.or(request.flow), ..request.clone() },
+            *seed,
+            &mut Scratch::new(),
+        )
     }
 
-    fn decide(&self, snapshot: &Snapshot, request: &Request, unseen: fn(CapKey) -> Option<Free>) -> Decision {
-        let Recorded { escrow, now, frame, seed, .. } = &self.recorded;
+    /// Decides `request` for the traced customer. Caps that the trace did not read count as unlimited.
+    pub(super) fn decide_with(
+        &self,
+        snapshot: &Snapshot,
+        request: &Request,
+        seed: u64,
+        scratch: &mut Scratch,
+    ) -> Decision {
+        self.decide(snapshot, request, plenty, seed, scratch)
+    }
+
+    fn decide(
+        &self,
+        snapshot: &Snapshot,
+        request: &Request,
+        unseen: fn(CapKey) -> Option<Free>,
+        seed: u64,
+        scratch: &mut Scratch,
+    ) -> Decision {
+        let Recorded { escrow, now, frame, .. } = &self.recorded;
         let escrow = RecordedEscrow { seen: escrow, unseen };
         let (profile, symbols) = self.customer();
         let subject = Subject { profile: profile.as_ref(), symbols: &symbols };
         let at = Instant { now: *now, frame: *frame };
-        let (mut binding, mut scratch) = (Binding::new(), Scratch::new());
-        decide(snapshot, subject, &mut binding, &escrow, &self.learned, request, &at, *seed, &mut scratch)
+        decide(snapshot, subject, &mut Binding::new(), &escrow, &self.learned, request, &at, seed, scratch)
     }
 
     /// Returns the customer's profile at the time of the decision, and the names of its symbols.

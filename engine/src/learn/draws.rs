@@ -15,6 +15,10 @@ pub enum Purpose {
     Explored = 3,
     /// The rounding of a model's value for calibration.
     Rounding = 4,
+    /// The choice whether a score node with an `epsilon` ranks in random order.
+    Shuffles = 5,
+    /// Drawing an offer's place in that order.
+    Shuffled = 6,
 }
 
 /// A sequence of pseudorandom numbers, seeded by a hash: SplitMix64 (Steele, Lea and Flood, *Fast splittable

@@ -6,6 +6,7 @@ mod calibration;
 mod draws;
 mod experiment;
 mod index;
+pub mod off_policy;
 mod online_regression;
 mod propensity;
 pub mod statistics;

@@ -1,6 +1,8 @@
 //! Models that estimate propensity or uplift. Their parameters are imported (docs/adr/0021), learned from outcomes
 //! (docs/adr/0026) or learned from experiments (docs/adr/0024).
 
+use std::collections::BTreeMap;
+
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec;
@@ -45,6 +47,8 @@ tagged! {
         LogisticRegression(LogisticRegression) => "logistic_regression",
         /// Naive Bayes: combines how much likelier each predictor's value is when the outcome is positive.
         Bayesian(Bayesian) => "bayesian",
+        /// Scores with gradient-boosted trees from a LightGBM or XGBoost file.
+        BoostedTrees(BoostedTrees) => "boosted_trees",
         /// Draws each offer's propensity at random from the range that its outcomes so far make plausible.
         ThompsonBandit(ThompsonBandit) => "thompson_bandit",
         /// Uses each offer's observed outcomes, and explores at random in a share of the decisions.
@@ -207,6 +211,23 @@ record! {
 }
 
 record! {
+    /// The parameters of a `boosted_trees` model.
+    pub struct BoostedTrees {
+        /// The hash of the model's file, from `POST /model-files`.
+        pub file: String => "file",
+        /// The expression for each of the file's features, by the feature's name. Default: the name is the expression.
+        pub features: BTreeMap<String, String> => "features" = BTreeMap::new(),
+        /// Corrects each offer's propensity up or down to match the offer's observed outcomes.
+        pub calibrate: bool => "calibrate" = false,
+    }
+}
+
+/// Returns the hash of the model file that a stored `config` names. Only `boosted_trees` models name one.
+pub fn file_named_by(config: &Value) -> Option<&str> {
+    config.as_map()?.get("file")?.as_text()
+}
+
+record! {
     /// The parameters of a `thompson_bandit` model. For each decision and offer, the propensity is drawn from
     /// `Beta(k + w·prior, n − k + w·(1 − prior))`: k of n propositions succeeded, and w is the prior weight.
     pub struct ThompsonBandit {
@@ -307,6 +328,7 @@ impl ModelConfig {
                 config.features.iter().map(|one| one.expression.as_str()).collect()
             }
             ModelConfig::Bayesian(config) => config.predictors.iter().map(|one| one.expression.as_str()).collect(),
+            ModelConfig::BoostedTrees(config) => config.features.values().map(String::as_str).collect(),
             ModelConfig::OnlineLearner(OnlineLearner { features })
             | ModelConfig::Uplift(UpliftModel { features, .. }) => {
                 features.iter().map(|one| one.expression.as_str()).collect()

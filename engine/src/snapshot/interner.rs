@@ -23,4 +23,9 @@ impl<T: PartialEq> Interner<T> {
     pub fn values(&self) -> &[T] {
         &self.0
     }
+
+    /// Returns all values for changing. They may then be equal.
+    pub(crate) fn values_mut(&mut self) -> &mut [T] {
+        &mut self.0
+    }
 }

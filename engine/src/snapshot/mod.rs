@@ -12,7 +12,9 @@ use bitset::{Bits, words_for};
 
 use crate::calendar::Calendar;
 use crate::catalog::{ReferenceRow, TenantCatalog};
-use crate::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, Revision, SchemaKey, TenantId};
+use crate::keys::{
+    CategoryKey, ChannelKey, CreativeKey, ModelKey, OfferKey, PlacementKey, Revision, SchemaKey, TenantId,
+};
 use crate::model::Entity;
 use crate::model::offer::{CapScope, Offer};
 use crate::profile::state::view::{Instant, Subject};
@@ -25,6 +27,7 @@ mod interner;
 pub mod logic;
 pub mod models;
 pub mod offers;
+mod plan;
 pub mod references;
 pub mod shared;
 pub mod slots;
@@ -118,15 +121,42 @@ pub(crate) struct OfferPosition {
 impl Snapshot {
     /// Compiles a tenant's whole catalog. O(catalog).
     pub fn compile(tenant: &TenantId, catalog: &TenantCatalog, revision: Revision) -> Self {
+        Snapshot::build(tenant, catalog, revision, None, |_| {})
+    }
+
+    /// Like [`Snapshot::compile`], but copies the leaf masks of unchanged offers from this snapshot.
+    #[must_use]
+    pub fn rebuild(&self, catalog: &TenantCatalog, revision: Revision) -> Self {
+        Snapshot::build(&self.tenant, catalog, revision, Some(self), |_| {})
+    }
+
+    /// Compiles `catalog` for off-policy evaluation. If `model` is given, every flow ranks by it and does not explore.
+    /// That model and `reward_model` are in force whatever their status.
+    #[must_use]
+    pub fn candidate(&self, catalog: &TenantCatalog, model: Option<ModelKey>, reward_model: Option<ModelKey>) -> Self {
+        Snapshot::build(&self.tenant, catalog, self.revision, Some(self), |shared| {
+            model.into_iter().chain(reward_model).for_each(|model| shared.activate(model));
+            model.into_iter().for_each(|model| shared.score_by(model));
+        })
+    }
+
+    fn build(
+        tenant: &TenantId,
+        catalog: &TenantCatalog,
+        revision: Revision,
+        before: Option<&Snapshot>,
+        adjust: impl FnOnce(&mut Shared),
+    ) -> Self {
         let mut names = Names::new();
-        let shared = Shared::new(catalog, &mut names);
+        let mut shared = Shared::new(catalog, &mut names);
+        adjust(&mut shared);
         let policies = policies::compile(catalog, &mut names);
         let rows: Vec<_> = catalog.offers().iter().cloned().collect();
         let base = offers::compile::compile(catalog, &shared, &mut names, &rows);
         let order = shared.default_plan().clone();
         let compiled =
             Compiled { names: names.count(), facts: names.fact_count(), fields: names.fields().len(), order };
-        Snapshot {
+        let mut snapshot = Snapshot {
             tenant: tenant.clone(),
             revision,
             references: References::new(catalog, &names, &shared.parts.references),
@@ -135,7 +165,9 @@ impl Snapshot {
             parts: vec![Part::new(Arc::new(base), 0)],
             compiled: Arc::new(compiled),
             shared: Arc::new(shared),
-        }
+        };
+        snapshot.compile_masks(catalog, before);
+        snapshot
     }
 
     /// Returns a copy at an earlier `revision` that differed only in reference rows. The copy holds only `rows`.

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::flows::{CompiledExperiment, Flow, Parts, Plan};
-use super::models::{self, Model};
+use super::models::{self, Model, TrainingFeatures};
 use super::slots::Names;
 use crate::calendar::Calendar;
 use crate::catalog::TenantCatalog;
 use crate::expr::Program;
 use crate::keys::{
-    ActivityKey, CategoryKey, ChannelKey, CollectionKey, FlowKey, MetricKey, OfferKey, PlacementKey, RuleKey,
+    ActivityKey, CategoryKey, ChannelKey, CollectionKey, FlowKey, MetricKey, ModelKey, OfferKey, PlacementKey, RuleKey,
     SubCategoryKey,
 };
 use crate::limits::{CELL_STEPS_MAX, COMPILE_STEPS_PER_CELL};
@@ -137,6 +137,8 @@ pub struct Shared {
     pub(crate) impression_metrics: Vec<MetricKey>,
     /// The compiled models, sorted by key.
     pub(crate) models: Box<[Model]>,
+    /// The features that decisions log.
+    pub(crate) training: Option<TrainingFeatures>,
     /// Largest margin and revenue of active general offers.
     pub(crate) largest: LargestValues,
 }
@@ -181,7 +183,7 @@ impl Shared {
         let (wide_rules, wide_sources) = wide.into_iter().unzip();
         let (computed, computed_of) = compute(catalog, names);
         let guardrails = Guardrails::new(catalog, names, &mut parts);
-        let models = models::compile(catalog, names);
+        let models = models::compile(catalog, names, &computed);
         let collections: Vec<_> = catalog.collections().iter().cloned().collect();
         Shared {
             zone_attribute: settings.zone_attribute(),
@@ -224,8 +226,26 @@ impl Shared {
             metrics: metrics::compile(catalog),
             impression_metrics: metrics::of_impressions(catalog),
             models,
+            training: TrainingFeatures::new(catalog, names),
             largest: catalog.largest_values(),
         }
+    }
+
+    /// Makes every flow rank by `model` without exploring. A plan that reads no propensity is replaced by one that reads
+    /// nothing else.
+    pub(crate) fn score_by(&mut self, model: ModelKey) {
+        let (plans, priority_plan) = (self.parts.plans.values_mut(), self.priority_plan);
+        plans
+            .iter_mut()
+            .enumerate()
+            .filter(|(number, _)| *number != priority_plan)
+            .for_each(|(_, plan)| plan.score_by(model));
+        self.flows.iter_mut().for_each(Flow::stop_exploring);
+    }
+
+    /// Puts a model in force, whatever its status.
+    pub(crate) fn activate(&mut self, model: ModelKey) {
+        self.models.iter_mut().filter(|own| own.key == model).for_each(|own| own.active = true);
     }
 
     /// Returns the scoring plan of the default flow.

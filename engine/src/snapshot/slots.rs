@@ -1,6 +1,6 @@
 //! Maps names to numbers at compile time (facts to slots, offer fields to columns), so decisions hash no stored name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use hashbrown::HashMap;
@@ -19,6 +19,9 @@ pub const FACTS_MAX: usize = u16::MAX as usize;
 pub const FIELDS_MAX: usize = FACTORS_FROM as usize;
 /// The first field number reserved for the score factors that a scoring formula reads.
 pub(crate) const FACTORS_FROM: u16 = u16::MAX - 15;
+
+/// The first field number reserved for the models that a scoring formula reads. The five factors come before it.
+pub(crate) const MODELS_FROM: u16 = FACTORS_FROM + 5;
 
 /// The slot or segment number of a name that no compiled expression reads.
 pub const UNREAD: u32 = u32::MAX;
@@ -65,6 +68,8 @@ struct Known {
     metrics: BTreeMap<Box<str>, (MetricKey, bool)>,
     /// Slots of metrics that are the same for all offers.
     measured: Vec<(Slot, Reading)>,
+    /// The keys of the models that the thresholds of offers name.
+    gating: BTreeSet<Box<str>>,
 }
 
 impl Default for Names {
@@ -214,9 +219,21 @@ impl Names {
         self.0.fact_count
     }
 
-    /// Returns the total number of facts, segments, fields and namespaces, which grows with every new name.
+    /// Returns the total number of facts, segments, fields, namespaces and models, which grows with every new name.
     pub(crate) fn count(&self) -> usize {
-        self.0.fact_count + self.0.segments.len() + self.0.fields.len() + self.0.namespaces.len()
+        self.0.fact_count + self.0.segments.len() + self.0.fields.len() + self.0.namespaces.len() + self.0.gating.len()
+    }
+
+    /// Notes that the threshold of an offer names the model with this key.
+    pub(crate) fn gate_by(&mut self, model: &str) {
+        if !self.is_gating(model) {
+            Arc::make_mut(&mut self.0).gating.insert(model.into());
+        }
+    }
+
+    /// Returns true if the threshold of a compiled offer names the model with this key.
+    pub(crate) fn is_gating(&self, model: &str) -> bool {
+        self.0.gating.contains(model)
     }
 
     /// Returns true if anything compiled reads one of these built-in fields of offers. O(fields read).

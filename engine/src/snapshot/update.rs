@@ -40,7 +40,7 @@ impl Snapshot {
                 Touched::Shared => is_shared_stale = true,
                 // All that reads them is looked at below.
                 Touched::Rows => {}
-                Touched::Everything => return Snapshot::compile(&self.tenant, catalog, revision),
+                Touched::Everything => return self.rebuild(catalog, revision),
             }
         }
         let mut next = self.clone();
@@ -51,7 +51,7 @@ impl Snapshot {
             // What read a prefix before any flow loaded rows under it was compiled as null.
             // Any column may have compared dates in the old zone.
             if names.namespace_count() != self.names.namespace_count() || shared.calendar != self.shared.calendar {
-                return Snapshot::compile(&self.tenant, catalog, revision);
+                return self.rebuild(catalog, revision);
             }
             next.policies = policies::compile(catalog, &mut names);
             next.follow(catalog, &names, shared);
@@ -74,6 +74,7 @@ impl Snapshot {
         if names.count() != self.names.count() || !names.agree_on_metrics(&self.names) {
             next.names = Arc::new(names);
         }
+        next.compile_masks(catalog, Some(self));
         next
     }
 

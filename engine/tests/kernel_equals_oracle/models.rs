@@ -457,7 +457,7 @@ fn a_challenger_scores_its_share_of_customers_and_tells_of_the_rest() {
         assert!(scene.made.refused.is_empty(), "{:?}", scene.made.refused);
     };
     let key = |scene: &Scene, key: &str| scene.catalog().model_by_key(key).map(|row| row.key);
-    let explained_factors = |scene: &Scene| scene.explained_factors()[0].1;
+    let explained_factors = |scene: &Scene| scene.explained_factors()[0].1.clone();
     // 0 %: it only tells what it would say.
     let (old, new) = (key(&scene, "old"), key(&scene, "new"));
     let shadow = explained_factors(&scene).shadow.expect("there is one that does not score");

@@ -21,6 +21,7 @@ pub mod export;
 pub mod import;
 pub mod keys;
 pub mod manual;
+pub mod models;
 pub mod recover_meta;
 pub mod replay;
 pub mod report;
@@ -70,10 +71,14 @@ pub enum Command {
     Serve(serve::ServeArgs),
     /// Import entities or profiles into a running node.
     Import(import::ImportArgs),
-    /// Export the decision log, or the opt-outs.
+    /// Export the decision log, training data, or the opt-outs.
     Export(export::ExportArgs),
     /// Export the catalog, compare it with a file, or apply a file.
     Catalog(catalog::CatalogArgs),
+    /// Import a LightGBM or XGBoost model.
+    Model(models::ModelArgs),
+    /// Estimate from the decision log what a model or flow would have earned.
+    Evaluate(models::evaluate::EvaluateArgs),
     /// Ask a running node for a decision.
     Decide(decide::DecideArgs),
     /// Show the paced and the exhausted budgets, worst first.

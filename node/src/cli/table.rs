@@ -52,6 +52,9 @@ fn row(entry: &Entry<'_>) -> Vec<String> {
             let how = match (entry.mandatory, entry.fallback) {
                 (true, _) => "mandatory",
                 (_, true) => "fallback",
+                _ if entry.explanation.as_ref().is_some_and(|explanation| explanation.ranking_scores.explored) => {
+                    "explored"
+                }
                 _ => "ranked",
             };
             (entry.rank, entry.offer_name, entry.placement, entry.score, entry.explanation.as_ref(), how)
@@ -111,6 +114,14 @@ pub fn decision(answer: &Answer<'_>) -> String {
     );
     let _ = writeln!(out, "{}", fitted(table));
     let _ = writeln!(out, "P propensity · R relevance · I impact (business value) · E emphasis (priority)");
+    for entry in &answer.decisions {
+        let Entry::Standard(entry) = entry else { continue };
+        let features = entry.explanation.iter().flat_map(|explanation| &explanation.ranking_scores.features);
+        let effects: Vec<_> = features.map(|one| format!("{} {:+.2}", one.feature, one.effect.0)).collect();
+        if !effects.is_empty() {
+            let _ = writeln!(out, "#{} moved most by {}", entry.rank, effects.join(" · "));
+        }
+    }
     if let Some(explanation) = answer.explanation.as_ref().filter(|explanation| !explanation.removed.is_empty()) {
         let mut table = new_table(&["not proposed", "removed at", "why"]);
         for entry in &explanation.removed {

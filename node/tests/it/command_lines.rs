@@ -88,7 +88,7 @@ fn curl_fault(words: &[String]) -> Option<String> {
             .find_map(|(origin, base)| Some(format!("{base}/{}", word.strip_prefix(origin)?.strip_prefix('/')?)))
     })?;
     let parts: Vec<&str> = path.split('?').next()?.split('/').collect();
-    let has_body = words.iter().any(|word| ["-d", "--json", "--data", "--data-binary"].contains(&word.as_str()));
+    let has_body = words.iter().any(|word| ["-d", "-F", "--json", "--data", "--data-binary"].contains(&word.as_str()));
     let named = words.iter().skip_while(|word| *word != "-X").nth(1);
     let method = named.map_or(if has_body { "POST" } else { "GET" }, String::as_str);
     let fits = |template: &str| {

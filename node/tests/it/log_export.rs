@@ -19,20 +19,20 @@ async fn recommend(client: &Client, customer: &str) -> Value {
     insist(async || client.post("/recommend", &json!({"customerId": customer, "channel": "web"})).await).await
 }
 
-fn run(url: &str, folder: &Path, line: &str) -> Output {
+pub fn run(url: &str, folder: &Path, line: &str) -> Output {
     let mut command = Command::new(BINARY);
     command.args(line.split(' ')).env("PROFFER_URL", url).current_dir(folder);
     tokio::task::block_in_place(|| command.output()).expect("the binary runs")
 }
 
 /// Runs a command that must succeed, and returns the JSON lines that it has printed.
-fn printed(url: &str, folder: &Path, line: &str) -> Vec<Value> {
+pub fn printed(url: &str, folder: &Path, line: &str) -> Vec<Value> {
     let output = run(url, folder, line);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     serde_json::Deserializer::from_slice(&output.stdout).into_iter().map_while(Result::ok).collect()
 }
 
-fn refusal(url: &str, folder: &Path, line: &str) -> String {
+pub fn refusal(url: &str, folder: &Path, line: &str) -> String {
     let output = run(url, folder, line);
     assert!(!output.status.success(), "{line} has succeeded");
     String::from_utf8_lossy(&output.stderr).into_owned()

@@ -34,4 +34,5 @@ mod security;
 mod shoppers;
 mod sockets;
 mod tls;
+mod training;
 mod walkthrough;

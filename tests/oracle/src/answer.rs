@@ -13,6 +13,7 @@ use proffer_engine::decide::holdout::is_held_out;
 use proffer_engine::decide::request::{Duplicates, Explain};
 use proffer_engine::expr::Meter;
 use proffer_engine::keys::{CreativeKey, OfferKey};
+use proffer_engine::learn::{Draws, Purpose};
 use proffer_engine::model::creative::template;
 use proffer_engine::model::flow::{Arbitration, ControlGroupAction};
 use proffer_engine::model::offer::OfferKind;
@@ -131,7 +132,10 @@ pub(super) fn answer(case: &Case<'_>) -> Decision {
                 last.map(|place| removed.remove(place));
             }
             Some(Box::new(Explanation {
-                factors: fillings.iter().flat_map(|filling| filling.picks.iter().map(|pick| pick.factors)).collect(),
+                factors: fillings
+                    .iter()
+                    .flat_map(|filling| filling.picks.iter().map(|pick| pick.factors.clone()))
+                    .collect(),
                 removed,
             }))
         }
@@ -278,7 +282,10 @@ fn fill(
     }
     let mut choosing = Choosing { case, offers, chosen, filled, most, note };
     let arbitration = case.request.arbitration.unwrap_or(case.flow.arbitration);
-    if arbitration == Arbitration::Optimal && fillings.len() > 1 {
+    let competes =
+        |standing: &Standing| matches!(standing, Standing::Competes(_, scored) if scored.factors.is_explored);
+    let explores = fillings.iter().flat_map(|filling| &filling.standings).any(competes);
+    if arbitration == Arbitration::Optimal && fillings.len() > 1 && !explores {
         share(&mut choosing, fillings);
         return;
     }
@@ -288,7 +295,13 @@ fn fill(
             continue;
         }
         let had_room = choosing.filled < most;
-        for competing in ranked(case, offers, &filling.standings) {
+        let mut order = ranked(case, offers, &filling.standings);
+        if explores {
+            let seed = case.seed.wrapping_add(choosing.filled as u64);
+            order
+                .sort_by_key(|one| Draws::of_offer(seed, Purpose::Shuffled, offers[one.offer].key).uniform().to_bits());
+        }
+        for competing in order {
             choosing.consider(filling, competing);
         }
         if filling.picks.is_empty() {
@@ -454,7 +467,7 @@ fn ranked(case: &Case<'_>, offers: &[Arc<OfferRow>], standings: &[Standing]) -> 
         .enumerate()
         .filter_map(|(offer, standing)| match standing {
             Standing::Competes(creative, scored) => {
-                (!scored.is_removed).then(|| Competing { offer, creative: creative.clone(), scored: *scored })
+                (!scored.is_removed).then(|| Competing { offer, creative: creative.clone(), scored: scored.clone() })
             }
             Standing::Admitted | Standing::Removed(_) => None,
         })

@@ -230,6 +230,11 @@ impl<'a> Case<'a> {
         struct Factored<'c, 'a>(Substitution<'c, 'a>, [f64; 5]);
         impl Resolver for Factored<'_, '_> {
             fn resolve(&mut self, name: &Name) -> Source {
+                if name.namespace.prefix() == Some("model") {
+                    return Source::Constant(
+                        self.0.case.formula_value(&name.path, self.0.offer).map_or(Value::Null, Value::Number),
+                    );
+                }
                 let place = FACTOR_NAMES.iter().position(|factor| name.to_string() == *factor);
                 place.map_or_else(|| self.0.resolve(name), |place| Source::Constant(Value::Number(self.1[place])))
             }

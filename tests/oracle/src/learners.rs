@@ -38,7 +38,7 @@ impl Case<'_> {
     /// The customer as the learners see them that the flow scores by, or leaves it to.
     pub(super) fn feature_bins(&self) -> Vec<FeatureBins> {
         let mut named: Vec<String> = match &self.flow.formula {
-            Some(formula) => formula.model_key.iter().cloned().collect(),
+            Some(formula) => formula.model_key.iter().cloned().chain(self.formula_models()).collect(),
             None => self.flow.score.model_keys().map(str::to_owned).collect(),
         };
         for key in named.clone() {

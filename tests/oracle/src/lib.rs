@@ -23,6 +23,7 @@ mod scoring;
 mod slots;
 mod stages;
 mod ties;
+mod trees;
 mod uplift;
 
 use proffer_engine::catalog::TenantCatalog;

@@ -16,14 +16,14 @@ use proffer_engine::model::metric::Dimension;
 use proffer_engine::model::rule::{RuleConfig, RuleStage};
 use proffer_engine::model::{Entity, Status};
 use proffer_engine::primitives::stable_hash::draw;
-use proffer_engine::profile::command::decision::{PropensitySource, RemovalReason};
+use proffer_engine::profile::command::decision::{FeatureEffect, PropensitySource, RemovalReason};
 use proffer_engine::value::Value;
 
 pub(super) type ModelRow = Arc<Entity<ModelKey, AlgorithmModel>>;
 
 impl Case<'_> {
     /// The model of this key; of one that leaves it to others, the one that scores this customer.
-    fn model(&self, key: &str) -> Option<&ModelRow> {
+    pub(super) fn model(&self, key: &str) -> Option<&ModelRow> {
         let found = self.row(key)?;
         match self.split(found) {
             Some((scores, _)) => self.row(&scores),
@@ -119,6 +119,7 @@ impl Case<'_> {
                 ModelConfig::Scorecard(_)
                 | ModelConfig::LogisticRegression(_)
                 | ModelConfig::Bayesian(_)
+                | ModelConfig::BoostedTrees(_)
                 | ModelConfig::ChampionChallenger(_)
                 | ModelConfig::OnlineLearner(_)
                 | ModelConfig::Uplift(_),
@@ -130,6 +131,38 @@ impl Case<'_> {
     /// P as rules look at it: expected, not drawn.
     pub(super) fn expected(&self, offer: &OfferRow) -> Propensity {
         self.scoring_model(offer, None).map_or_else(|| self.learned(offer), |model| self.expected_of(model, offer))
+    }
+
+    /// Returns the value that a formula reads as `model.KEY`.
+    pub(super) fn formula_value(&self, key: &str, offer: &OfferRow) -> Option<f64> {
+        let model = self.model(key).filter(|model| model.body.status == Status::Active)?;
+        match self.tree_value(model, offer) {
+            Some((value, false)) => Some(value),
+            _ => (!self.is_silent(model, offer)).then(|| self.expected_of(model, offer).value),
+        }
+    }
+
+    /// Returns the keys of the models that the flow's formula reads, in the order of their first use.
+    pub(super) fn formula_models(&self) -> Vec<String> {
+        let mut keys = Vec::new();
+        for ast in self.flow.formula.iter().filter_map(|score| expr::parse(&score.formula).ok()) {
+            for name in
+                ast.names().filter(|name| name.namespace.prefix() == Some("model") && self.row(&name.path).is_some())
+            {
+                keys.extend((!keys.contains(&name.path)).then(|| name.path.clone()));
+            }
+        }
+        keys
+    }
+
+    /// Returns the effects of features in each tree model that the score of `offer` reads.
+    pub(super) fn explained_features(&self, offer: &OfferRow, slot: &Slot) -> Vec<FeatureEffect> {
+        let read = self.formula_models();
+        let own = self
+            .scoring_key(offer, Some(slot))
+            .filter(|key| self.reads_propensity(offer, slot) && !read.iter().any(|read| read == key));
+        let models = own.into_iter().chain(read.iter().map(String::as_str)).filter_map(|key| self.model(key));
+        models.flat_map(|model| self.feature_effects(model, offer)).collect()
     }
 
     /// Returns a model's expectation. A learner uses the offer's outcomes among similar customers; an estimator uses its value.
@@ -160,6 +193,7 @@ impl Case<'_> {
             self.is_threshold(rule) && (is_hard || !by_priority) && self.binds(&rule.body.all_scopes(), offer, slot)
         };
         is_scored_blindly
+            || !by_priority && self.formula_models().iter().any(|key| self.formula_value(key, offer).is_none())
             || self.is_gated_blindly(offer)
             || self.is_expected_blindly(offer) && self.rules().iter().any(compares)
     }
@@ -217,6 +251,10 @@ impl Case<'_> {
             ModelConfig::Scorecard(config) => self.points(&config, offer)?,
             ModelConfig::LogisticRegression(config) => self.log_odds(&config, offer)?,
             ModelConfig::Bayesian(config) => self.posterior(&config, offer)?,
+            ModelConfig::BoostedTrees(_) => {
+                let (value, is_probability) = self.tree_value(model, offer)?;
+                return is_probability.then(|| value.clamp(1e-9, 1.0 - 1e-9));
+            }
             ModelConfig::ThompsonBandit(_)
             | ModelConfig::EpsilonGreedy(_)
             | ModelConfig::ChampionChallenger(_)

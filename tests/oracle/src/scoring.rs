@@ -5,6 +5,7 @@ use super::creatives::CreativeRow;
 use super::slots::Slot;
 use proffer_engine::expr::compare::fold_case;
 use proffer_engine::keys::ModelKey;
+use proffer_engine::learn::{Draws, Purpose};
 use proffer_engine::model::Status;
 use proffer_engine::model::flow::scoring::{FormulaWeights, ScoreMethod};
 use proffer_engine::model::guardrail::GuardrailMode;
@@ -16,7 +17,7 @@ use proffer_engine::time::HOUR_MS;
 use proffer_engine::value::Value;
 
 /// A score with what it is made of.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(super) struct Scored {
     pub(super) log_score: f64,
     /// A factor of 0 with a positive weight, or nothing left after pacing.
@@ -82,7 +83,21 @@ impl Case<'_> {
         let optimized = objectives.map(|objectives| score::weigh(objectives, &aims, &self.largest_values()));
         let terms = optimized.map_or(terms, |sum| score::term(1.0, sum));
         let factors = factors(&prieu, source, &modifiers, exponents, optimized);
+        let value = |key: String| Some((self.row(&key)?.key, self.formula_value(&key, offer)));
+        let model_values = self.formula_models().into_iter().filter_map(value).collect();
+        let factors = Factors {
+            model_values,
+            features: self.explained_features(offer, slot),
+            is_explored: self.explores(),
+            ..factors
+        };
         Scored { log_score: modifiers.apply(terms), is_removed, factors }
+    }
+
+    /// Returns true if the score node ranks this decision in random order, unless the customer is ranked by priority.
+    pub(super) fn explores(&self) -> bool {
+        let epsilon = self.flow.formula.as_ref().map_or(self.flow.score.epsilon, |formula| formula.epsilon);
+        Draws::of_decision(self.seed, Purpose::Shuffles).uniform() < epsilon
     }
 
     /// Factors of what is not scored: mandatory and fallback offers.
@@ -226,5 +241,8 @@ fn factors(
         weights,
         optimized,
         pacing: None,
+        model_values: Vec::new(),
+        features: Vec::new(),
+        is_explored: false,
     }
 }

@@ -70,6 +70,7 @@ impl Run {
         self.read_all();
         self.check_decision_log();
         self.check_visitors();
+        self.check_uploads();
         self.compare_all();
     }
 
@@ -192,6 +193,18 @@ impl Run {
             let wish = json!({"customerId": format!("c{number}"), "channel": "web"});
             if self.insist("POST", "/recommend", &wish, until).is_none() {
                 self.violated(format!("c{number} is not served"));
+            }
+        }
+    }
+
+    /// Every acknowledged model file is complete.
+    fn check_uploads(&mut self) {
+        let until = self.sim.now_ms + SETTLED_MS_MAX;
+        for hash in std::mem::take(&mut self.workload.uploads.stored) {
+            let stored =
+                self.insist("GET", &format!("/model-files/{hash}"), &Value::Null, until).map(|reply| reply.body);
+            if stored.as_ref().is_none_or(|stored| stored["trees"] != 1) {
+                return self.violated(format!("a model file stays: {hash} is {stored:?}"));
             }
         }
     }

@@ -3,6 +3,7 @@
 
 pub(crate) mod answers;
 pub(crate) mod orders;
+mod uploads;
 pub(crate) mod visitors;
 mod wishes;
 
@@ -185,6 +186,8 @@ pub struct Workload {
     pub orders: Vec<orders::Order>,
     /// The page that opts visitors out.
     pub page: visitors::Page,
+    /// The uploads of model files.
+    pub uploads: uploads::Uploads,
     kept: Vec<Kept>,
     /// The counts of calls and responses.
     pub tally: Tally,
@@ -226,6 +229,7 @@ impl Workload {
             recommendation_ids: BTreeMap::new(),
             orders: Vec::new(),
             page: visitors::Page::default(),
+            uploads: uploads::Uploads::default(),
             kept: Vec::new(),
             tally: Tally::default(),
             violations: Vec::new(),
@@ -347,6 +351,7 @@ impl Workload {
             self.drive(sim, number);
         }
         self.drive_page(sim);
+        self.drive_uploads(sim);
     }
 
     fn drive(&mut self, sim: &mut Simulation, number: usize) {

@@ -8,6 +8,7 @@ mod flows;
 mod history;
 pub(crate) mod import;
 mod matching;
+pub(crate) mod models;
 mod patch;
 mod rows;
 mod settings;
@@ -43,7 +44,7 @@ pub(crate) fn entity_routes(routes: Routes) -> Routes {
 /// Adds the routes for schema rows, flow versions, settings, and the tags and history of offers.
 pub(crate) fn content_routes(routes: Routes) -> Routes {
     let flow = EntityKind::Flow;
-    routes
+    models::routes(routes)
         .tag(tags::entities(EntityKind::Schema))
         .on(
             bulk("POST", "/api/v1/schemas/{id}/rows", LOAD)

@@ -8,7 +8,7 @@ mod orders;
 mod recommend;
 mod respond;
 pub(crate) mod traces;
-mod what_if;
+pub(crate) mod what_if;
 pub(crate) mod why_not;
 
 use proffer_engine::fields::record::Field;
@@ -94,6 +94,18 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                 .request(Takes::Whole(what_if::WhatIf::shape))
                 .answers(&[200], Content::JsonOrLines(schema_of::<what_if::Report>, what_if::line_schema)),
             what_if::what_if,
+        )
+        .on(
+            bulk("POST", "/api/v1/counterfactuals", READ)
+                .reading_customers()
+                .summary("Decide traces under a candidate")
+                .description(
+                    "Returns the chance that another model or flow would have picked the first ranked offer of each \
+                     traced decision. `proffer evaluate` builds its estimates from the answer.",
+                )
+                .request(Takes::Whole(what_if::counterfactuals::CounterfactualRequest::shape))
+                .response::<what_if::counterfactuals::Counterfactuals>(),
+            what_if::counterfactuals::answer,
         )
         .on(
             bulk("POST", "/api/v1/forecast", READ)

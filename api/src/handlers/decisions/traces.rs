@@ -11,6 +11,7 @@ use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::request::SlotTarget;
 use proffer_engine::profile::command::DecisionId;
 use proffer_engine::record;
+use proffer_engine::time::{Span, Timestamp};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
@@ -196,14 +197,17 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json_ok(&List { items, unreachable_nodes: unreachable.into_iter().map(NodeName).collect() }))
 }
 
+/// Returns the decision that a trace's id stands for.
+pub(super) fn decision_id(id: &str) -> Option<DecisionId> {
+    u64::from_str_radix(id, 16).ok().filter(|_| id.len() == 16).map(DecisionId)
+}
+
 /// `GET /api/v1/traces/{id}`: returns a trace from the node that holds it.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let id = ctx.param("id");
-    let decision = u64::from_str_radix(id, 16).ok().filter(|_| id.len() == 16).map(DecisionId);
-    let kept = match decision {
-        Some(decision) => ctx.handle().find_trace(ctx.tenant(), decision, ctx.deadline).await?,
-        None => None,
-    };
+    let (decisions, ever) =
+        (decision_id(id).into_iter().collect(), Span { from: Timestamp(0), until: Timestamp::FOREVER });
+    let kept = ctx.handle().find_traces(ctx.tenant(), decisions, ever, ctx.deadline).await?.pop();
     let kept = kept.ok_or_else(|| Problem::not_found(format!("trace {id:?}")))?;
     let entry = Entry {
         id: &kept.id(),

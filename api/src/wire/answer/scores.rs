@@ -1,5 +1,7 @@
 //! The factors of a score, as an explanation shows them.
 
+use std::collections::BTreeMap;
+
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::keys::OfferKey;
 use proffer_engine::profile::command::decision::{Factors, PropensitySource};
@@ -41,6 +43,26 @@ pub struct RankingScores<'a> {
     /// The effect of a paced budget on the score.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pacing: Option<PacingEntry<'a>>,
+    /// The value of each model that the score formula reads as `model.KEY`; null if the model could not score.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    model_values: BTreeMap<String, Option<Number>>,
+    /// The features that moved the value of each tree model most, largest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub features: Vec<FeatureEffect<'a>>,
+    /// True if the score node explored, so that chance and not the score gave the offer its rank.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub explored: bool,
+}
+
+/// The effect of one feature on the value of a tree model.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+pub struct FeatureEffect<'a> {
+    /// The key of the model.
+    model: Option<&'a str>,
+    /// The feature's expression.
+    pub feature: String,
+    /// The change of the model's raw score against its mean in training. For a probability, the unit is log-odds.
+    pub effect: Number,
 }
 
 /// The propensity from the champion or challenger model that ran for comparison only, and did not affect the score.
@@ -83,6 +105,21 @@ impl<'a> RankingScores<'a> {
             weights: Weights { propensity, relevance, impact, emphasis, uplift },
             optimized: factors.optimized.map(number),
             pacing: factors.pacing.map(|paced| PacingEntry::new(catalog, offer, paced)),
+            features: factors
+                .features
+                .iter()
+                .map(|one| FeatureEffect {
+                    model: name(one.model),
+                    feature: one.expression.to_string(),
+                    effect: number(one.effect),
+                })
+                .collect(),
+            explored: factors.is_explored,
+            model_values: factors
+                .model_values
+                .iter()
+                .filter_map(|(model, value)| Some((name(*model)?.to_owned(), value.map(number))))
+                .collect(),
         }
     }
 }

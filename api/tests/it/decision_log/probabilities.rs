@@ -80,3 +80,11 @@ async fn epsilon_greedy_mixes_the_greedy_ranking_with_an_explored_one() {
         assert_calibrated(&decide_many(offers.clone(), greedy(0.5), score).await, 8);
     }
 }
+
+#[tokio::test]
+async fn a_score_node_explores_whatever_its_model() {
+    let offers = offers(&[(90, 3), (90, 1), (60, 1), (30, 1)]);
+    for (model, method) in [(greedy(0.0), "priority_weighted"), (greedy(0.5), "propensity")] {
+        assert_calibrated(&decide_many(offers.clone(), model, json!({"method": method, "epsilon": 0.4})).await, 12);
+    }
+}

@@ -80,6 +80,8 @@ pub struct LogEntry {
     pub items: Range<u32>,
     /// The record; `None` for a watermark. A gap that begins at time 0 has no known start.
     pub record: Option<LogRecord>,
+    /// True for a gap in records that a shard has committed, such as counted outcomes.
+    pub is_committed_gap: bool,
 }
 
 /// A page of the decision log.
@@ -189,7 +191,7 @@ impl Reader<'_> {
             let Span { from, until } = lost.unwrap_or(Span { from: now, until: now });
             // The reader may have records that the restore has undone, or may lack older ones.
             let from = from.min(self.cursor.watermark);
-            self.add_gap("restored".to_owned(), Span { from, until: until.min(now) });
+            self.add_gap("restored".to_owned(), Span { from, until: until.min(now) }, true);
         }
         let spools = &heads.get(&FIRST_SHARD).ok_or(Error::Unknown)?.spools.folded;
         let is_recent = |folded: &Folded| folded.through >= self.client.local.log.kept_since(now);
@@ -230,7 +232,7 @@ impl Reader<'_> {
         if self.room > 0 && is_due && self.filter.customers.is_empty() || self.entries.is_empty() && !is_up_to_date {
             self.cursor.watermark = self.cursor.watermark.max(time);
             let (id, time) = (self.id(format_args!("watermark-{}", self.cursor.watermark.0)), self.cursor.watermark);
-            self.entries.push(LogEntry { id, time, items: 0..1, record: None });
+            self.entries.push(LogEntry { id, time, items: 0..1, record: None, is_committed_gap: false });
         }
         Ok(is_up_to_date)
     }
@@ -250,14 +252,14 @@ impl Reader<'_> {
     }
 
     /// Adds a gap, unless it ends before the time that the reader has asked for.
-    fn add_gap(&mut self, name: String, span: Span) {
+    fn add_gap(&mut self, name: String, span: Span, is_committed_gap: bool) {
         if span.until >= self.cursor.since {
             let span = Span { from: span.from.min(span.until), ..span };
             // The span depends on the reader's position, and one id must always mean one record.
             let id = self.id(format_args!("gap-{name}-{}-{}", span.from.0, span.until.0));
             let (at, body) = (span.until, RecordBody::Gap(span));
             let record = Some(LogRecord { tenant: self.tenant.clone(), customer: None, at, body });
-            self.entries.push(LogEntry { id, time: at, items: 0..1, record });
+            self.entries.push(LogEntry { id, time: at, items: 0..1, record, is_committed_gap });
             self.room = self.room.saturating_sub(1);
         }
     }
@@ -265,7 +267,7 @@ impl Reader<'_> {
     /// Moves past records that no node has any more.
     fn skip(&mut self, source: Source, next: LogOffset, until: Timestamp) {
         let Progress { next: lost, time: from, .. } = *self.progress(source);
-        self.add_gap(name_of(source, lost), Span { from, until: until.max(from) });
+        self.add_gap(name_of(source, lost), Span { from, until: until.max(from) }, matches!(source, Source::Shard(_)));
         let progress = self.progress(source);
         (progress.next, progress.time) = (next, if next == ENDED { Timestamp::FOREVER } else { from });
     }
@@ -278,7 +280,7 @@ impl Reader<'_> {
                 return Ok(Stop::Page);
             }
             let until = self.roster.recovery(group).map_or(head.time, |recovery| recovery.at).max(from);
-            self.add_gap(format!("s{}-recovery-{}", shard.0, head.generation), Span { from, until });
+            self.add_gap(format!("s{}-recovery-{}", shard.0, head.generation), Span { from, until }, true);
             self.progress(source).generation = head.generation;
         }
         let voters =
@@ -399,6 +401,7 @@ impl Reader<'_> {
                 let within = |at: LogOffset| at.clamp(frame.offset, frame.end()).item - frame.offset.item;
                 let id = format!("{cluster:08x}-{}", name_of(source, frame.offset));
                 Some(LogEntry {
+                    is_committed_gap: false,
                     id,
                     time: frame.time,
                     items: within(from)..within(next),

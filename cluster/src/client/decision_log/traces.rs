@@ -1,14 +1,16 @@
 //! Finds the traces that the nodes keep with their logs. A trace stays on the node that made the decision.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::command::DecisionId;
-use proffer_engine::time::Timestamp;
+use proffer_engine::time::{Span, Timestamp};
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
+use crate::decision_log::reading::WantedTraces;
 use crate::requests::{Found, Gathered};
 use crate::routing::{Answer, ToNode};
 use crate::traces::{KeptTrace, TraceSummary, limit_export};
@@ -39,22 +41,34 @@ impl Handle {
         gathered
     }
 
-    /// Looks up a decision's trace on every node.
+    /// Looks up the traces of decisions on every node. `span` covers the times of those decisions. Traces that no node
+    /// keeps are left out.
     ///
     /// # Errors
-    /// A retryable error if only a node that does not answer can have the trace.
-    pub async fn find_trace(
+    /// A retryable error if only a node that does not answer can have one of the traces.
+    pub async fn find_traces(
         &self,
         tenant: &TenantId,
-        decision: DecisionId,
+        mut decisions: BTreeSet<DecisionId>,
+        span: Span,
         deadline: Instant,
-    ) -> Result<Option<KeptTrace>, Error> {
-        let (mut traces, silent) =
-            self.search_traces(tenant, ToNode::FindTrace { tenant: tenant.clone(), decision }, deadline).await;
-        match silent.first().filter(|_| traces.is_empty()) {
-            Some(node) => Err(Error::unavailable(format!("n{node} may have the trace, and does not answer"))),
-            None => Ok(traces.pop()),
+    ) -> Result<Vec<KeptTrace>, Error> {
+        let mut all = Vec::new();
+        // A node's answer has a size limit, so the search repeats while it finds more.
+        while !decisions.is_empty() {
+            let wanted = WantedTraces { decisions: decisions.clone(), span };
+            let (mut traces, silent) =
+                self.search_traces(tenant, ToNode::FindTraces { tenant: tenant.clone(), wanted }, deadline).await;
+            traces.retain(|trace| decisions.remove(&trace.decision));
+            match silent.first() {
+                _ if !traces.is_empty() => all.extend(traces),
+                Some(node) => {
+                    return Err(Error::unavailable(format!("n{node} may have the trace, and does not answer")));
+                }
+                None => break,
+            }
         }
+        Ok(all)
     }
 
     /// Returns a profile's newest traces from all nodes that answer.

@@ -54,6 +54,7 @@ impl TenantCatalog {
             | Op::RevokeApiKey { .. }
             | Op::RevokeAdminKeys
             | Op::UpdateQuotas { .. }
+            | Op::PutModelFile { .. }
             | Op::PutRows { .. }
             | Op::DeleteRows { .. } => return Ok(Cow::Borrowed(op)),
         };

@@ -47,6 +47,11 @@ pub enum Subject {
 }
 
 impl Subject {
+    /// Returns the kind of the entity; `None` for the settings.
+    pub(crate) fn kind(&self) -> Option<EntityKind> {
+        if let Subject::Entity(kind, _) = self { Some(*kind) } else { None }
+    }
+
     /// Returns the subject's `kind` and `id`, as a [`Change`] has them.
     pub fn kind_and_id(&self) -> (&'static str, Option<&str>) {
         match self {

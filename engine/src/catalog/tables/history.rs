@@ -82,9 +82,18 @@ impl History {
         // Without a step the way back has become too long for what is kept: it begins anew with the next revision.
         replaced.into_iter().for_each(|record| _ = self.add(record));
         while self.steps.len() > PAST_REVISIONS_MAX || self.bytes > PAST_BYTES_MAX {
-            let Some(first) = self.steps.pop_front() else { break };
-            self.bytes -= first.bytes;
+            self.forget_first(1);
         }
+    }
+
+    /// Returns the values that the current command has replaced so far.
+    pub(crate) fn open(&self) -> &[Replaced] {
+        &self.open
+    }
+
+    /// Drops the oldest `count` steps, which must exist.
+    pub(crate) fn forget_first(&mut self, count: usize) {
+        self.bytes -= self.steps.drain(..count).map(|step| step.bytes).sum::<usize>();
     }
 
     /// Starts the step of a new revision.

@@ -11,6 +11,7 @@ mod invariants;
 mod lookups;
 mod mandatory;
 mod metrics;
+mod model_files;
 mod models;
 mod offers;
 mod publishing;

@@ -11,15 +11,18 @@ use crate::catalog::slug::slug;
 use crate::catalog::tables::index::rekey;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::{formula, text};
-use crate::expr::compare;
-use crate::fields::fault::Faults;
+use crate::expr::{self, Name, Namespace, compare};
+use crate::fields::fault::{Fault, Faults};
+use crate::forest::Feature;
 use crate::keys::ModelKey;
 use crate::limits;
 use crate::model::algorithm::{
-    AlgorithmModel, Bayesian, Gaussian, LogisticRegression, ModelConfig, ModelType, Predictor, Scorecard,
-    StratumFeature, UpliftModel, strata,
+    AlgorithmModel, Bayesian, BoostedTrees, Gaussian, LogisticRegression, ModelConfig, ModelType, Predictor, Scorecard,
+    StratumFeature, UpliftModel, file_named_by, strata,
 };
+use crate::model::flow::scoring::{ExpressionScore, MODEL_PREFIX};
 use crate::model::flow::{FlowConfig, Node};
+use crate::model::settings::TrainingData;
 use crate::model::{Entity, Status};
 use crate::value::Value;
 
@@ -65,9 +68,12 @@ impl Authored for AlgorithmModel {
         let stands = |row: &Entity<_, Self>| row.body.model_type == self.model_type && row.body.config == self.config;
         let is_new = !context.before.is_some_and(stands);
         faults.within("config", |faults| {
-            let Some(config) = ModelConfig::read(self.model_type, &self.config, faults).filter(|_| is_new) else {
+            let Some(mut config) = ModelConfig::read(self.model_type, &self.config, faults).filter(|_| is_new) else {
                 return;
             };
+            if let ModelConfig::BoostedTrees(config) = &mut config {
+                complete_trees(tenant, config, faults);
+            }
             check_config(tenant, &key, &config, faults);
             if config.members().is_some() && member_of(tenant, &key).next().is_some() {
                 faults.add("a model that another one leaves scoring to cannot do so itself");
@@ -82,6 +88,20 @@ impl Authored for AlgorithmModel {
         }
         if context.before.is_some_and(|row| row.body.key.as_ref() != Some(&key)) {
             findings.conflicts.add_at("key", "cannot change: flows and offers name the model by it");
+        }
+        if let Some(objective) = other_objective(tenant, self)
+            && let Some(user) = users(tenant, &key, propensity_models).next()
+        {
+            let why = format!("{user}, which needs a probability, and the objective {objective} gives none");
+            findings.conflicts.add_at("config", why);
+        } else if context
+            .before
+            .is_some_and(|row| other_objective(tenant, &row.body).is_some() != other_objective(tenant, self).is_some())
+            && let Some(user) = users(tenant, &key, named_by).next()
+        {
+            let why =
+                format!("{user}, and only one of the old and the new model gives a probability: create another model");
+            findings.conflicts.add_at("config", why);
         }
         let learned_by = |body: &Self| match body.typed() {
             Some(ModelConfig::Uplift(config)) => Some((Some(config.outcome), config.features)),
@@ -109,7 +129,11 @@ impl Authored for AlgorithmModel {
 
     fn check_deletion(row: &Entity<ModelKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
         if let Some(key) = &row.body.key {
-            add_users(deletion.tenant, key, &mut findings.conflicts);
+            let logging =
+                deletion.tenant.settings().training_data.iter().filter(|setting| setting.model_keys.contains(key));
+            let logging = logging.map(|_| "the setting trainingData logs its features".to_owned());
+            let all = users(deletion.tenant, key, named_by).chain(logging);
+            all.take(USERS_SHOWN).for_each(|user| findings.conflicts.add(user));
         }
     }
 }
@@ -126,6 +150,61 @@ pub(crate) fn check_named(tenant: &TenantCatalog, member: &str, key: Option<&str
             "names a model of type uplift, which says no propensity: a score node names it in upliftModelKey",
         );
     }
+    let row = key.and_then(|key| tenant.model_by_key(key));
+    if let Some(objective) = row.and_then(|row| other_objective(tenant, &row.body)) {
+        let read = format!("model[{:?}]", key.unwrap_or_default());
+        faults.add_at(
+            member,
+            format!("names a model with the objective {objective}, which gives no probability: a score formula can read it as {read}"),
+        );
+    }
+}
+
+/// Returns the objective of a tree model whose value is not a probability.
+pub(crate) fn other_objective<'t>(tenant: &'t TenantCatalog, model: &AlgorithmModel) -> Option<&'t str> {
+    let head = &tenant.forest(file_named_by(&model.config)?)?.head;
+    (!head.is_probability()).then_some(&head.objective)
+}
+
+/// Checks the models that a score formula reads as `model.KEY`.
+pub(crate) fn check_read(tenant: &TenantCatalog, score: &ExpressionScore, faults: &mut Faults) {
+    let keys = &score.models_read();
+    if keys.len() > limits::FORMULA_MODELS_MAX {
+        return faults.add_at("formula", format!("must read at most {} models", limits::FORMULA_MODELS_MAX));
+    }
+    for key in keys {
+        let is_cut = |whole: &&String| whole.strip_prefix(key).is_some_and(|rest| rest.starts_with('-'));
+        let is_written = |whole: &&String| score.formula.contains(&format!("{MODEL_PREFIX}.{whole}"));
+        if let Some(whole) = tenant.index.model_keys.keys().filter(is_cut).find(is_written) {
+            faults.add_at("formula", format!("reads the hyphen in a model's key as a minus: write model[{whole:?}]"));
+        } else if model_type(tenant, "formula", Some(key), faults) == Some(ModelType::Uplift) {
+            faults
+                .add_at("formula", format!("reads the uplift model {key:?}: name it in upliftModelKey, and read tau"));
+        }
+    }
+}
+
+/// Checks the setting `trainingData`.
+pub(crate) fn check_training(tenant: &TenantCatalog, setting: &TrainingData, faults: &mut Faults) {
+    text::check_count("features", &setting.features, limits::MODEL_FEATURES_MAX, faults);
+    text::check_count("modelKeys", &setting.model_keys, limits::TRAINING_MODELS_MAX, faults);
+    faults.within("features", |faults| {
+        for (index, expression) in setting.features.iter().enumerate().take(limits::MODEL_FEATURES_MAX) {
+            formula::check_feature(tenant, &index.to_string(), expression, true, faults);
+        }
+        formula::check_reads(tenant, &training_names(Some(setting)), faults);
+    });
+    faults.within("modelKeys", |faults| {
+        for (index, key) in setting.model_keys.iter().enumerate().take(limits::TRAINING_MODELS_MAX) {
+            model_type(tenant, &index.to_string(), Some(key), faults);
+        }
+    });
+}
+
+/// Returns the names that the expressions of the setting `trainingData` read.
+pub(crate) fn training_names(setting: Option<&TrainingData>) -> BTreeSet<String> {
+    let expressions = setting.into_iter().flat_map(|setting| &setting.features).take(limits::MODEL_FEATURES_MAX);
+    expressions.flat_map(|expression| formula::names_read(expression)).collect()
 }
 
 /// Checks that the uplift model of a score node exists and estimates uplift.
@@ -146,10 +225,11 @@ fn model_type(tenant: &TenantCatalog, member: &str, key: Option<&str>, faults: &
     Some(found?.body.model_type)
 }
 
-/// Returns true if a stored model's config is readable and its member models exist. O(models).
+/// Returns true if a stored model's config is readable, and its file and member models exist. O(models).
 pub(crate) fn is_usable(tenant: &TenantCatalog, model: &AlgorithmModel) -> bool {
     let exists = |key: &str| tenant.models.iter().any(|row| row.body.key.as_deref() == Some(key));
     model.typed().is_some_and(|config| config.members().is_none_or(|members| members.into_iter().all(exists)))
+        && file_named_by(&model.config).is_none_or(|hash| tenant.forest(hash).is_some())
 }
 
 /// Returns the ids of the models that have the model with this key as a member.
@@ -160,16 +240,27 @@ fn member_of<'a>(tenant: &'a TenantCatalog, key: &'a str) -> impl Iterator<Item 
     tenant.models.iter().filter(names).map(|row| row.id.as_str())
 }
 
-/// Returns the keys of the models that a flow scores with.
-fn named_by(config: &FlowConfig) -> Vec<&str> {
+/// Returns the keys of the models that give a flow's propensities.
+fn propensity_models(config: &FlowConfig) -> Vec<String> {
     let mut named = Vec::new();
     for node in config.all_nodes() {
         match &node.node {
-            Node::Score(score) => {
-                named.extend(score.model_keys().chain(score.uplift_model_key.as_deref()));
-            }
+            Node::Score(score) => named.extend(score.model_keys().map(str::to_owned)),
+            Node::ScoreByExpression(score) => named.extend(score.model_key.clone()),
+            _ => {}
+        }
+    }
+    named
+}
+
+/// Returns the keys of all models that a flow scores with.
+fn named_by(config: &FlowConfig) -> Vec<String> {
+    let mut named = propensity_models(config);
+    for node in config.all_nodes() {
+        match &node.node {
+            Node::Score(score) => named.extend(score.uplift_model_key.clone()),
             Node::ScoreByExpression(score) => {
-                named.extend([&score.model_key, &score.uplift_model_key].into_iter().filter_map(|key| key.as_deref()));
+                named.extend(score.models_read().into_iter().chain(score.uplift_model_key.clone()))
             }
             _ => {}
         }
@@ -177,25 +268,32 @@ fn named_by(config: &FlowConfig) -> Vec<&str> {
     named
 }
 
-/// Returns the key of the first model that a flow uses but that no longer exists.
-pub(crate) fn missing<'a>(tenant: &TenantCatalog, config: &'a FlowConfig) -> Option<&'a str> {
-    named_by(config).into_iter().find(|key| tenant.model_by_key(key).is_none())
+/// Returns the key of the first model that a flow uses but that no longer exists, or that no longer gives a probability.
+pub(crate) fn missing(tenant: &TenantCatalog, config: &FlowConfig) -> Option<String> {
+    let is_unfit =
+        |key: &String| tenant.model_by_key(key).is_some_and(|row| other_objective(tenant, &row.body).is_some());
+    let gone = named_by(config).into_iter().find(|key| tenant.model_by_key(key).is_none());
+    gone.or_else(|| propensity_models(config).into_iter().find(is_unfit))
 }
 
-/// Adds a conflict for each published flow, offer and model that uses the model, up to a limit. Archived flows and
-/// offers do not count. O(offers + flows), because these uses are not indexed.
-fn add_users(tenant: &TenantCatalog, key: &str, conflicts: &mut Faults) {
+/// Describes each published flow, offer and model that uses the model. `named` gives the models of a flow. Archived
+/// flows and offers do not count. O(offers + flows), because these uses are not indexed.
+fn users<'a>(
+    tenant: &'a TenantCatalog,
+    key: &'a str,
+    named: fn(&FlowConfig) -> Vec<String>,
+) -> impl Iterator<Item = String> + 'a {
     let flows = tenant.flows.iter().filter(|row| row.body.status != Status::Archived);
-    let flows = flows.filter(|row| {
+    let flows = flows.filter(move |row| {
         let version = tenant.current_version(row.key);
-        version.is_some_and(|version| named_by(&version.config).contains(&key))
+        version.is_some_and(|version| named(&version.config).iter().any(|named| named == key))
     });
     let offers = tenant.offers.iter().filter(|row| row.body.status != Status::Archived);
-    let offers = offers.filter(|row| row.body.eligibility.model_reference.as_deref() == Some(key));
+    let offers = offers.filter(move |row| row.body.eligibility.model_reference.as_deref() == Some(key));
     let flows = flows.map(|row| format!("decision flow {} scores by it", row.id));
     let offers = offers.map(|row| format!("the eligibility of offer {} refers to it", row.id));
     let models = member_of(tenant, key).map(|id| format!("algorithm model {id} leaves scoring to it"));
-    flows.chain(offers).chain(models).take(USERS_SHOWN).for_each(|user| conflicts.add(user));
+    flows.chain(offers).chain(models)
 }
 
 /// Checks a model's config. `own` is the model's key.
@@ -204,6 +302,8 @@ fn check_config(tenant: &TenantCatalog, own: &str, config: &ModelConfig, faults:
         ModelConfig::Scorecard(config) => check_scorecard(tenant, config, faults),
         ModelConfig::LogisticRegression(config) => check_regression(tenant, config, faults),
         ModelConfig::Bayesian(config) => check_bayesian(tenant, config, faults),
+        // `complete_trees` has checked it.
+        ModelConfig::BoostedTrees(_) => {}
         ModelConfig::ThompsonBandit(config) => {
             text::check_range("priorWeight", config.prior_weight, 0.1, 1_000.0, faults);
         }
@@ -228,6 +328,69 @@ fn check_config(tenant: &TenantCatalog, own: &str, config: &ModelConfig, faults:
             }
         }
     }
+}
+
+impl TenantCatalog {
+    /// Returns the config of a tree model as the catalog would store it, with an expression for every feature.
+    ///
+    /// # Errors
+    /// The faults of the config.
+    pub fn complete_trees(&self, mut config: BoostedTrees) -> Result<BoostedTrees, Vec<Fault>> {
+        let mut faults = Faults::new();
+        complete_trees(self, &mut config, &mut faults);
+        if faults.is_empty() { Ok(config) } else { Err(faults.into_vec()) }
+    }
+
+    /// Adds a fault at `member` unless the model with this key gives a propensity or, with `may_be_any`, any value.
+    pub fn check_model_use(&self, member: &str, key: &str, may_be_any: bool, faults: &mut Faults) {
+        if !may_be_any || self.model_by_key(key).is_none_or(|row| other_objective(self, &row.body).is_none()) {
+            check_named(self, member, Some(key), faults);
+        }
+    }
+}
+
+/// Returns true if a feature's name can be its expression: it is a single name that a decision can have a value for.
+/// LightGBM turns `a + b` into `a_+_b`, which would parse and always be null.
+fn is_own_expression(name: &str) -> bool {
+    let is_known = |read: &Name| !matches!(read.namespace, Namespace::Other(_)) && read.to_string() == name;
+    expr::parse(name).is_ok_and(|ast| ast.names().next().is_some_and(is_known))
+}
+
+/// Checks the config of a tree model, and adds the features whose name is their expression.
+fn complete_trees(tenant: &TenantCatalog, config: &mut BoostedTrees, faults: &mut Faults) {
+    let Some(forest) = tenant.forest(&config.file) else {
+        let advice = "upload the file first, with proffer model import or POST /api/v1/model-files";
+        return faults.add_at("file", format!("no model file has this hash: {advice}"));
+    };
+    if config.calibrate && !forest.head.is_probability() {
+        faults.add_at(
+            "calibrate",
+            format!("needs a probability, and the objective {} gives none", forest.head.objective),
+        );
+    }
+    faults.within("features", |faults| {
+        for Feature { name, .. } in
+            forest.head.features.iter().filter(|one| !config.features.contains_key(&one.name)).collect::<Vec<_>>()
+        {
+            let mut own = Faults::new();
+            formula::check_feature(tenant, name, name, true, &mut own);
+            if is_own_expression(name) && own.is_empty() {
+                config.features.insert(name.clone(), name.clone());
+            } else {
+                let reason = own.into_vec().pop().map_or(String::new(), |fault| format!(" ({})", fault.message));
+                faults.add_at(
+                    name,
+                    format!("needs an expression, such as customer.age, because its name is not one{reason}"),
+                );
+            }
+        }
+        for (name, expression) in config.features.iter().take(2 * limits::MODEL_FEATURES_MAX) {
+            match forest.head.features.iter().any(|feature| feature.name == *name) {
+                true => formula::check_feature(tenant, name, expression, true, faults),
+                false => faults.add_at(name, "is not a feature of the file"),
+            }
+        }
+    });
 }
 
 fn check_uplift_model(tenant: &TenantCatalog, config: &UpliftModel, faults: &mut Faults) {

@@ -7,6 +7,7 @@ use crate::catalog::entity::resolve;
 use crate::catalog::outcomes;
 use crate::catalog::refusal::shown;
 use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::validate::algorithm;
 use crate::catalog::validate::common::text;
 use crate::catalog::validate::{flow, rule};
 use crate::expr::{Name, Namespace};
@@ -48,6 +49,12 @@ pub(crate) fn check(settings: &mut Settings, tenant: &TenantCatalog, faults: &mu
     text::check_range("evidenceDays", f64::from(settings.evidence_days), 1.0, most, faults);
     check_dropped_evidence(&settings.dropped_evidence, faults);
     check_logged_attributes(&settings.logged_attributes, faults);
+    // A field that a feature reads may be deleted later, and must not block other settings then.
+    if let Some(setting) =
+        settings.training_data.as_ref().filter(|new| tenant.settings().training_data.as_ref() != Some(new))
+    {
+        faults.within("trainingData", |faults| algorithm::check_training(tenant, setting, faults));
+    }
     check_currencies(settings, tenant, faults);
     check_routes(settings, tenant, faults);
     check_outcomes(settings, tenant, faults);

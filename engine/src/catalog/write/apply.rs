@@ -62,7 +62,7 @@ impl Catalog {
     /// Applies an operation that needs no further approval.
     pub(crate) fn write(&mut self, tenant_id: &TenantId, op: &Op, stamp: &Stamp<'_>) -> Result<Changed, Refusal> {
         let Stamp { actor, at, revision } = *stamp;
-        let known = self.tenants.get(tenant_id).filter(|tenant| tenant.revision() != revision);
+        let known = self.tenants.get(tenant_id).filter(|tenant| tenant.state.content_revision != revision);
         let before = known.map(TenantCatalog::counters);
         let seen = self.tenants.get(tenant_id).map_or(Value::Null, |tenant| audit::current_value(tenant, op));
         if matches!(op, Op::PublishFlow { .. } | Op::RollbackFlow { .. }) {
@@ -100,9 +100,16 @@ impl Catalog {
             Op::UpdateQuotas { patch } => tenant.update_quotas(patch)?,
             Op::PutRows { schema, columns, rows } => reference::put_rows(tenant, schema, columns, rows)?,
             Op::DeleteRows { schema, name } => reference::delete_rows(tenant, schema, name.as_deref())?,
+            // An upload changes no decision, so it leaves the history and the audit trail to those that do.
+            Op::PutModelFile { hash, piece } => {
+                tenant.put_file_piece(hash, piece, at)?;
+                tenant.state.revision = revision;
+                return Ok(Changed::plain(hash, Vec::new()));
+            }
             Op::ChangeSet { id, action } => return self.act_on_change_set(tenant_id, (op, id, action), stamp),
         };
         (tenant.state.revision, tenant.state.content_revision) = (revision, revision);
+        tenant.note_replaced_files(at);
         tenant.history.close(before);
         tenant.note(op, seen, &changed, stamp);
         Ok(changed)

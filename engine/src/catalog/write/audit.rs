@@ -19,7 +19,9 @@ use crate::value::{Members, Value};
 /// Returns the current value of the entity, key or settings that a command will change, for the audit entry.
 pub(crate) fn current_value(tenant: &TenantCatalog, op: &Op) -> Value {
     match op {
-        Op::Create { .. } | Op::CreateTenant | Op::CreateApiKey(_) | Op::ChangeSet { .. } => Value::Null,
+        Op::Create { .. } | Op::CreateTenant | Op::CreateApiKey(_) | Op::ChangeSet { .. } | Op::PutModelFile { .. } => {
+            Value::Null
+        }
         Op::Update { id, .. } | Op::Delete { id, .. } | Op::RotateApiKey { id, .. } | Op::RevokeApiKey { id } => {
             audited(tenant, op, id)
         }
@@ -48,7 +50,7 @@ fn audited(tenant: &TenantCatalog, op: &Op, id: &str) -> Value {
         }
         Op::UpdateQuotas { .. } => Some(tenant.quotas().write()),
         Op::ChangeSet { .. } => tenant.change_set(id).map(|set| set.audited()),
-        Op::CreateTenant => None,
+        Op::CreateTenant | Op::PutModelFile { .. } => None,
     };
     found.unwrap_or_default()
 }
@@ -75,6 +77,7 @@ impl TenantCatalog {
     /// Appends the audit entry of an accepted command. `before` is the subject's value before the command.
     pub(crate) fn note(&mut self, op: &Op, before: Value, changed: &Changed, stamp: &Stamp<'_>) {
         let (action, kind) = match op {
+            Op::PutModelFile { .. } => return,
             Op::CreateTenant => (Action::Create, "tenants"),
             Op::Create { kind, .. } => (Action::Create, kind.as_str()),
             Op::Update { kind, .. } => (Action::Update, kind.as_str()),

@@ -5,6 +5,7 @@ pub(super) mod audit;
 pub(super) mod compile_cost;
 pub(super) mod delete;
 pub(super) mod mandatory;
+pub(super) mod model_files;
 pub mod probes;
 pub(super) mod publish;
 pub(super) mod quotas;

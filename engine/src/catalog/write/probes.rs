@@ -106,6 +106,10 @@ impl CustomerReads {
                     | RuleConfig::OfferAttribute(_) => {}
                 }
             }
+            EntityKind::Model => {
+                let config = tenant.models().by_id(id)?.body.typed()?;
+                config.expressions().into_iter().for_each(|expression| self.add_expression(expression));
+            }
             EntityKind::Policy => {
                 let policy = tenant.policies().by_id(id)?;
                 self.add_scopes(policy.body.all_scopes());

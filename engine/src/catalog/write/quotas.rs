@@ -36,6 +36,7 @@ impl TenantCatalog {
                 used: self.change_set_bytes(|_| true),
                 limit: self.quotas().change_set_bytes,
             },
+            TableUse { table: "modelBytes", used: self.model_bytes(), limit: self.quotas().model_bytes },
             TableUse { table: "flowBytes", used: self.index.flows.bytes, limit: self.quotas().flow_bytes },
             TableUse { table: "compiledCells", used: self.compiled_cells(), limit: self.quotas().compiled_cells },
             TableUse { table: "tags", used: self.index.tags.len() as u64, limit: self.quotas().tags },

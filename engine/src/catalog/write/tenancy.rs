@@ -4,6 +4,7 @@ use crate::catalog::Catalog;
 use crate::catalog::command::Stamp;
 use crate::catalog::refusal::{Changed, Refusal, Touched, shown};
 use crate::catalog::tenant::{TenantCatalog, TenantState};
+use crate::catalog::validate::algorithm::training_names;
 use crate::catalog::validate::common::text;
 use crate::catalog::validate::settings;
 use crate::fields::fault::Faults;
@@ -81,6 +82,8 @@ pub(crate) fn update_settings(
     Refusal::from_findings(faults, conflicts)?;
     let before = tenant.settings();
     let effect = if *before == after { Vec::new() } else { vec![Touched::Shared] };
+    let [old, new] = [before, &after].map(|settings| training_names(settings.training_data.as_ref()));
+    tenant.index.reread(&old, new);
     tenant.remember_settings();
     tenant.state.outcomes.set(&after.outcomes);
     tenant.state.settings = after;

@@ -49,6 +49,7 @@ fn rests_on_silence(
     let set = plan.weights(&block.offers[position as usize].body, block.categories[position as usize]);
     let at = OfferFacts::new(&evaluation.facts, ctx.shared, block, position);
     plan.reads_propensity(set) && at.is_unscored(set.model)
+        || plan.formula_models.iter().any(|model| at.model_value(*model).is_none())
         || evaluation.flow.rules.is_some()
             && (at.is_gated_blindly()
                 || at.is_expected_blindly() && is_compared(ctx, evaluation, slot_scope, offer_index))

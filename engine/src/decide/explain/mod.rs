@@ -179,7 +179,12 @@ fn failing_rule(slot: &SlotContext<'_, '_>, offer_index: u32) -> Option<RuleKey>
 }
 
 /// Returns the score factors of a regular proposition.
-pub(crate) fn factors(scorer: &Scorer<'_, '_, '_>, offer_index: u32, creative: CreativeKey) -> Factors {
+pub(crate) fn factors(
+    scorer: &Scorer<'_, '_, '_>,
+    offer_index: u32,
+    creative: CreativeKey,
+    is_explored: bool,
+) -> Factors {
     let (part, position) = scorer.slot.ctx.locate(offer_index);
     let block = &part.block;
     let weights = scorer.exponents(&block.offers[position as usize].body, block, position);
@@ -189,7 +194,18 @@ pub(crate) fn factors(scorer: &Scorer<'_, '_, '_>, offer_index: u32, creative: C
         scorer.modifiers(block, offer_index, position, Some(creative))
     };
     let optimized = scorer.optimized(block, offer_index, position);
-    Factors { optimized, pacing: scorer.paced_score(offer_index), ..assemble(scorer, offer_index, modifiers, weights) }
+    let at = OfferFacts::new(&scorer.slot.evaluation.facts, scorer.slot.ctx.shared, block, position);
+    let set = scorer.plan.weights(&block.offers[position as usize].body, block.categories[position as usize]);
+    let features = scorer.plan.models_read(set).flat_map(|model| at.feature_effects(model)).collect();
+    let model_values = scorer.plan.formula_models.iter().map(|model| (*model, at.model_value(*model))).collect();
+    Factors {
+        optimized,
+        pacing: scorer.paced_score(offer_index),
+        model_values,
+        features,
+        is_explored,
+        ..assemble(scorer, offer_index, modifiers, weights)
+    }
 }
 
 /// Returns the factors of a mandatory or fallback offer, which is not scored.
@@ -230,5 +246,8 @@ fn assemble(scorer: &Scorer<'_, '_, '_>, offer_index: u32, modifiers: Modifiers,
         weights,
         optimized: None,
         pacing: None,
+        model_values: Vec::new(),
+        features: Vec::new(),
+        is_explored: false,
     }
 }

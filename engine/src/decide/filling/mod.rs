@@ -1,7 +1,9 @@
 //! Fills slots one by one with the best allowed offers, or with a fallback offer if none is left. `mandatory` offers
 //! go first. `sharing` fills all slots at once, using the solver in `assignment`. `probability` gives the chance of each pick.
+//! `exploring` ranks a share of the decisions at random.
 
 pub mod assignment;
+mod exploring;
 pub(super) mod mandatory;
 mod probability;
 pub(super) mod sharing;
@@ -266,7 +268,7 @@ impl<'a, 'b> Filling<'a, 'b> {
             self.clear_barred(lane, left);
         }
         let mut want = if explained { usize::MAX } else { room(self, filled) };
-        let mut examined = 0;
+        let (mut examined, round) = (0, self.filled);
         while want > 0 {
             // An offer that may be chosen again can also run out of a global cap, which the answer must say.
             if !explained
@@ -275,7 +277,12 @@ impl<'a, 'b> Filling<'a, 'b> {
             {
                 return;
             }
-            let ranked = self.scorer(slot).best(left, want, scratch);
+            let scorer = self.scorer(slot);
+            let ranked = if self.explores() {
+                self.shuffled(&scorer, left, want, round)
+            } else {
+                scorer.best(left, want, scratch)
+            };
             for candidate in &ranked[examined..] {
                 if room(self, filled) == 0 {
                     if !explained {
@@ -335,8 +342,10 @@ impl<'a, 'b> Filling<'a, 'b> {
                 return policy.map_or((), |policy| self.note(offer_index, RemovalReason::Policy(policy)));
             }
         }
-        let factors =
-            self.reasons.as_ref().map(|_| Box::new(explain::factors(&self.scorer(slot), offer_index, creative)));
+        let factors = self
+            .reasons
+            .as_ref()
+            .map(|_| Box::new(explain::factors(&self.scorer(slot), offer_index, creative, self.explores())));
         self.choose(lane.slot_scope, offer_index, creative, false);
         let (score, kind) = (score::score(ranked.log_score), PropositionKind::Regular);
         filled.picks.push(Pick {

@@ -6,6 +6,7 @@
 
 use smallvec::SmallVec;
 
+use crate::decide::analysis::counterfactual::{Counterfactual, Question};
 use crate::decide::candidates::SlotContext;
 use crate::decide::contact::Candidate;
 use crate::decide::context::Chosen;
@@ -14,6 +15,7 @@ use crate::decide::rank::{Ranked, Scorer, ties};
 use crate::decide::slots::OpenSlot;
 use crate::decide::{contact, suppress};
 use crate::profile::records::LoggedSelection;
+use crate::snapshot::logic::facts::OfferFacts;
 use crate::snapshot::models::{Model, ModelKind};
 use crate::snapshot::offers::columns::BOUND_SLACK;
 use crate::snapshot::{Part, bitset};
@@ -32,9 +34,9 @@ const LOG_SCORE_RANGE: f64 = 40.0;
 const NEGLIGIBLE: f64 = 1e-18;
 
 /// A regular pick, with the choices that the answer had before it.
-struct Step<'p> {
-    ranked: Ranked,
-    before: &'p [Chosen],
+pub(super) struct Step<'p> {
+    pub(super) ranked: Ranked,
+    pub(super) before: &'p [Chosen],
 }
 
 /// A range of the decision's exploration draw within which the same epsilon-greedy models explore.
@@ -45,25 +47,98 @@ struct Regime {
     weight: f64,
 }
 
+/// The chances of the decision's random draws, given the picks so far.
+struct Beliefs {
+    regimes: Vec<Regime>,
+    /// The chance that the score node explores.
+    explores: f64,
+}
+
 impl Filling<'_, '_> {
     /// Returns the selection of each pick, in the order of the answer. The work is not charged to the decision.
     #[inline(never)]
     pub(crate) fn selections(&self, lanes: &[OpenSlot], outcomes: &[Filled]) -> Vec<LoggedSelection> {
         let mut selections = Vec::with_capacity(self.filled);
-        let mut regimes = Vec::new();
+        let mut beliefs = Beliefs { regimes: Vec::new(), explores: self.epsilon() };
         self.evaluation.facts.meter.within(u32::MAX, || {
             for (lane, filled) in lanes.iter().zip(outcomes) {
-                self.select(lane, filled, &mut regimes, &mut selections);
+                self.select(lanes, lane, filled, &mut beliefs, &mut selections);
             }
         });
         selections
     }
 
+    /// Answers the question of an off-policy evaluation; `None` if this decision ranks no offer in the question's slot.
+    #[cold]
+    pub(crate) fn counterfactual(
+        &self,
+        lanes: &[OpenSlot],
+        outcomes: &[Filled],
+        question: Question,
+    ) -> Option<Counterfactual> {
+        let (lane, filled) = lanes.iter().zip(outcomes).find(|(lane, _)| lane.number == question.slot)?;
+        let (own, place) = filled.picks.iter().find_map(|pick| pick.ranked)?;
+        let (slot, before, left) = (self.slot_context(lane), &self.chosen[..place], filled.competitors.as_deref()?);
+        let (scorer, logged) = (self.scorer(&slot), self.ctx.snapshot.offer_index(question.offer));
+        self.evaluation.facts.meter.within(u32::MAX, || {
+            let competing =
+                logged.filter(|offer| bitset::has(left, *offer) && !self.is_ruled_out(lane, &slot, *offer, before));
+            let chance = competing.and_then(|offer| scorer.rank_one(offer)).map_or(0.0, |ranked| {
+                let mut beliefs = Beliefs { regimes: Vec::new(), explores: self.epsilon() };
+                let is_drawn = ranked.offer_index == own.offer_index;
+                let exact = (!self.is_shared(lanes))
+                    .then(|| self.chances((lane, &scorer, left), &[Step { ranked, before }], false, &mut beliefs));
+                exact.and_then(|chances| chances.first().copied()).unwrap_or(f64::from(is_drawn))
+            });
+            let predict = |offer_index: Option<u32>| {
+                let (Part { block, .. }, position) = self.ctx.locate(offer_index?);
+                OfferFacts::new(&self.evaluation.facts, self.ctx.shared, block, position)
+                    .model_value(question.reward_model?)
+            };
+            Counterfactual {
+                chance,
+                predicted: [logged, Some(own.offer_index)].map(|offer| predict(offer).unwrap_or(0.0)),
+            }
+        })
+    }
+
+    /// Returns the chance of each of a slot's `steps`, given those before it. `are_best` is true if ranking by score has
+    /// made these steps. Returns fewer chances, or none, where they have no closed form.
+    #[inline]
+    fn chances(
+        &self,
+        (lane, scorer, left): (&OpenSlot, &Scorer, &[u64]),
+        steps: &[Step],
+        are_best: bool,
+        beliefs: &mut Beliefs,
+    ) -> SmallVec<[f64; 5]> {
+        let models = &self.evaluation.facts.models;
+        let kinds = || scorer.plan.ranking_models().filter_map(|model| models.active_kind(model));
+        let mut chances = if steps.is_empty() || kinds().any(|kind| matches!(kind, ModelKind::Thompson { .. })) {
+            SmallVec::new()
+        } else if !are_best || kinds().any(|kind| matches!(kind, ModelKind::EpsilonGreedy { .. })) {
+            if beliefs.regimes.is_empty() {
+                beliefs.regimes = regimes_of(&self.ctx.shared.models);
+            }
+            let steps = &steps[..steps.len().min(EXPLORED_PICKS_MAX)];
+            let chances = self.explored(lane, scorer, left, steps, &mut beliefs.regimes);
+            models.forced.set(None);
+            chances.unwrap_or_default()
+        } else {
+            self.tied(lane, scorer, left, steps)
+        };
+        if beliefs.explores > 0.0 {
+            self.mix_in_exploration((lane, scorer, left), steps, &mut chances, &mut beliefs.explores);
+        }
+        chances
+    }
+
     fn select(
         &self,
+        lanes: &[OpenSlot],
         lane: &OpenSlot,
         filled: &Filled,
-        regimes: &mut Vec<Regime>,
+        beliefs: &mut Beliefs,
         selections: &mut Vec<LoggedSelection>,
     ) {
         let step = |pick: &Pick| pick.ranked.map(|(ranked, place)| Step { ranked, before: &self.chosen[..place] });
@@ -71,21 +146,9 @@ impl Filling<'_, '_> {
         let (slot, models) = (self.slot_context(lane), &self.evaluation.facts.models);
         let scorer = self.scorer(&slot);
         let left = filled.competitors.as_deref().unwrap_or_default();
-        let kinds = || scorer.plan.ranking_models().filter_map(|model| models.active_kind(model));
-        let mut probabilities = if steps.is_empty() || kinds().any(|kind| matches!(kind, ModelKind::Thompson { .. })) {
-            SmallVec::new()
-        } else if kinds().any(|kind| matches!(kind, ModelKind::EpsilonGreedy { .. })) {
-            if regimes.is_empty() {
-                *regimes = regimes_of(&self.ctx.shared.models);
-            }
-            let steps = &steps[..steps.len().min(EXPLORED_PICKS_MAX)];
-            let probabilities = self.explored(lane, &scorer, left, steps, regimes);
-            models.forced.set(None);
-            probabilities.unwrap_or_default()
-        } else {
-            self.tied(lane, &scorer, left, &steps)
-        }
-        .into_iter();
+        // A decision that explores does not know which picks the best assignment to all slots would have had.
+        let steps = if self.epsilon() > 0.0 && self.is_shared(lanes) { &[] } else { &steps[..] };
+        let mut probabilities = self.chances((lane, &scorer, left), steps, !self.explores(), beliefs).into_iter();
         selections.extend(filled.picks.iter().map(|pick| {
             if pick.ranked.is_none() {
                 return LoggedSelection::CERTAIN;
@@ -101,7 +164,13 @@ impl Filling<'_, '_> {
     }
 
     /// Returns true if the choices in `before` keep an offer out of a slot. Mirrors [`Filling::consider`].
-    fn is_ruled_out(&self, lane: &OpenSlot, slot: &SlotContext<'_, '_>, offer_index: u32, before: &[Chosen]) -> bool {
+    pub(super) fn is_ruled_out(
+        &self,
+        lane: &OpenSlot,
+        slot: &SlotContext<'_, '_>,
+        offer_index: u32,
+        before: &[Chosen],
+    ) -> bool {
         let (ctx, slot_scope) = (self.ctx, lane.slot_scope);
         let mut earlier = before.iter().filter(|chosen| chosen.offer_index == offer_index).peekable();
         let is_again = earlier.peek().is_some();

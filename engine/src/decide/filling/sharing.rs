@@ -8,11 +8,18 @@ use crate::decide::filling::{Filled, Filling};
 use crate::decide::request::Duplicates;
 use crate::decide::slots::OpenSlot;
 use crate::expr::Spender;
+use crate::model::flow::Arbitration;
 use crate::primitives::score;
 use crate::profile::command::decision::EmptyReason;
 use crate::snapshot::bitset;
 
 impl Filling<'_, '_> {
+    /// Returns true if the slots are filled together, unless the decision explores.
+    pub(crate) fn is_shared(&self, lanes: &[OpenSlot]) -> bool {
+        self.ctx.request.arbitration.unwrap_or(self.evaluation.flow.arbitration) == Arbitration::Optimal
+            && lanes.len() > 1
+    }
+
     /// Fills all slots together for the highest total score. Slots that stay empty get their fallback offers.
     pub(crate) fn share(&mut self, lanes: &[OpenSlot], outcomes: &mut [Filled], scratch: &mut Scratch) {
         let ctx = self.ctx;

@@ -134,6 +134,10 @@ impl Scorer<'_, '_, '_> {
                         if log_score < least {
                             continue;
                         }
+                        // The decision will be discarded, and all remaining offers would tie.
+                        if self.slot.evaluation.facts.meter.is_exceeded() {
+                            return SmallVec::new();
+                        }
                         let ranked = Ranked::new(log_score, offer_index, standings[position as usize]);
                         if all {
                             best.push(ranked);

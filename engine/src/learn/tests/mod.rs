@@ -1,3 +1,4 @@
 //! Statistical tests of experiment results.
 
+mod off_policy;
 mod peeking;

@@ -26,6 +26,8 @@ record! {
         /// Different scoring for certain channels, categories or product types. The first override that matches
         /// applies.
         pub overrides: Vec<ScoreOverride> => "overrides" = Vec::new(),
+        /// The share of decisions that rank their offers in random order, from 0 to 1. Training and evaluation need it.
+        pub epsilon: f64 => "epsilon" = 0.0; Range(0.0, 1.0),
     }
 }
 
@@ -125,6 +127,7 @@ record! {
         pub method: ExpressionMethod => "method",
         /// The expression that gives the score, such as `P * offer.margin`. It can read the offer, the customer, the
         /// request and the factors `P` (propensity), `R` (relevance), `I` (impact), `E` (emphasis) and `tau` (uplift).
+        /// `model.KEY` is the value of the model with that key.
         pub formula: String => "formula",
         /// The key of the model that estimates the propensity, the chance of a positive response.
         pub model_key: Option<String> => "modelKey" = None,
@@ -135,6 +138,8 @@ record! {
         /// The blend of business value, margin and revenue that makes up an offer's impact. Default: business value
         /// alone.
         pub impact: Option<ImpactBlend> => "impact" = None,
+        /// The share of decisions that rank their offers in random order, from 0 to 1. Training and evaluation need it.
+        pub epsilon: f64 => "epsilon" = 0.0; Range(0.0, 1.0),
     }
 }
 
@@ -157,11 +162,21 @@ impl ExpressionScore {
         self.names(FACTOR_NAMES[4])
     }
 
+    /// Returns the keys of the models that the formula reads as `model.KEY`, sorted.
+    pub fn models_read(&self) -> Vec<String> {
+        let Ok(formula) = expr::parse(&self.formula) else { return Vec::new() };
+        let read = formula.names().filter(|name| name.namespace.prefix() == Some(MODEL_PREFIX));
+        read.map(|name| name.path.clone()).collect::<std::collections::BTreeSet<_>>().into_iter().collect()
+    }
+
     fn names(&self, factor: &str) -> bool {
         let Ok(formula) = expr::parse(&self.formula) else { return false };
         formula.names().any(|name| name.namespace == Namespace::Bare && name.path == factor)
     }
 }
+
+/// The prefix under which a formula reads the values of models.
+pub const MODEL_PREFIX: &str = "model";
 
 /// The names by which a formula reads propensity, relevance, impact, emphasis and uplift.
 pub const FACTOR_NAMES: [&str; 5] = ["P", "R", "I", "E", "tau"];

@@ -61,6 +61,8 @@ record! {
         pub trace_percent: TracePercent => "tracePercent" = TracePercent(0.0),
         /// Up to 32 values that the decision log records with each decision, such as `customer.tier` or `context.page`.
         pub logged_attributes: Vec<String> => "loggedAttributes" = Vec::new(),
+        /// Logs features for `proffer export training`, and traces a share of the decisions for `proffer evaluate`.
+        pub training_data: Option<TrainingData> => "trainingData" = None,
         /// If true, the catalog changes only through approved change sets. Emergency exclusions and revocations never wait.
         pub require_approval: bool => "requireApproval" = false,
     }
@@ -73,6 +75,18 @@ record! {
         pub percent: f64 => "percent",
         /// Days in which outcomes count after an offer was first proposed or withheld, 1–365.
         pub window_days: u32 => "windowDays" = 30,
+    }
+}
+
+record! {
+    /// The data that decisions record for training and evaluating models.
+    pub struct TrainingData {
+        /// Up to 200 expressions whose values the decision log records with each proposition, such as `offer.margin`.
+        pub features: Vec<String> => "features" = Vec::new(),
+        /// The keys of up to 10 models whose features are recorded too.
+        pub model_keys: Vec<String> => "modelKeys" = Vec::new(),
+        /// The least percentage of decisions that are traced, 0–100.
+        pub trace_percent: TracePercent => "tracePercent" = TracePercent(10.0),
     }
 }
 
@@ -109,6 +123,11 @@ impl Settings {
     pub fn exchange_rate(&self, currency: Currency) -> Option<f64> {
         let is_own = self.reporting_currency? == currency;
         if is_own { Some(1.0) } else { self.exchange_rates.get(&currency.to_string()).copied() }
+    }
+
+    /// Returns the share of decisions that are traced without being requested, from 0 to 1.
+    pub fn traced_share(&self) -> f64 {
+        self.training_data.as_ref().map_or(0.0, |training| training.trace_percent.0).max(self.trace_percent.0) / 100.0
     }
 
     /// Returns the name of the time zone attribute, without `customer.` before it.

@@ -39,6 +39,8 @@ record! {
         pub catalog_bytes: u64 => "catalogBytes" = 1 << 30,
         /// The maximum stored bytes of change sets. Half is for unpublished sets. Of published sets, the oldest are dropped.
         pub change_set_bytes: u64 => "changeSetBytes" = 32 << 20,
+        /// The maximum bytes of the trees of imported models, including replaced ones that replays still need.
+        pub model_bytes: u64 => "modelBytes" = 512 << 20,
         /// The maximum bytes of the published flows, with all branches and calls expanded.
         pub flow_bytes: u64 => "flowBytes" = 4 << 20,
         /// The maximum size of the compiled catalog: the number of offers times the number of offer tests and of the

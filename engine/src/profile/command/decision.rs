@@ -1,5 +1,7 @@
 //! The result of a decision, as keys and numbers; `api` turns them into text.
 
+use std::sync::Arc;
+
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
@@ -200,7 +202,7 @@ pub struct Explanation {
 }
 
 /// The factors that make up an offer's score.
-#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Factors {
     /// The propensity P: the estimated probability of a positive outcome.
     pub propensity: f64,
@@ -233,6 +235,23 @@ pub struct Factors {
     pub optimized: Option<f64>,
     /// The effect of pacing, if it has any.
     pub pacing: Option<PacedScore>,
+    /// The value of each model that the score formula reads; `None` if the model could not score.
+    pub model_values: Vec<(ModelKey, Option<f64>)>,
+    /// The features that moved the values of the offer's tree models most.
+    pub features: Vec<FeatureEffect>,
+    /// True if the decision explored, so that chance and not the score gave the offer its rank.
+    pub is_explored: bool,
+}
+
+/// The effect of one feature on the value of a tree model.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct FeatureEffect {
+    /// The model that reads the feature.
+    pub model: ModelKey,
+    /// The feature's expression.
+    pub expression: Arc<str>,
+    /// The change of the sum of the leaves against its mean in training. For a probability, the unit is log-odds.
+    pub effect: f64,
 }
 
 /// The effect of pacing on a score: the offer is ranked by `before − unit_worth`.

@@ -135,8 +135,30 @@ pub struct DecisionFacts {
     pub empty: Option<EmptyReason>,
     /// The values of the tenant's `loggedAttributes` at the time of the decision. Missing values are left out.
     pub attributes: Vec<(Arc<str>, Value)>,
+    /// The values of the features in the tenant's `trainingData`, if it lists any.
+    pub features: Option<Box<LoggedFeatures>>,
     /// True if the decision was traced.
     pub is_traced: bool,
+}
+
+/// The features of a decision, as its models read them. A missing value is null.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct LoggedFeatures {
+    /// The expression and value of each feature that is the same for all offers.
+    pub of_request: Vec<(Arc<str>, Value)>,
+    /// The expressions of the other features.
+    pub offer_expressions: Vec<Arc<str>>,
+    /// The values of those features for each proposed offer. In a very large answer, the last offers are left out.
+    pub of_offers: Vec<(OfferKey, Vec<Value>)>,
+}
+
+impl LoggedFeatures {
+    /// Returns each expression with its value for `offer`; `None` if the offer was left out.
+    pub fn of(&self, offer: OfferKey) -> Option<impl Iterator<Item = (&str, &Value)>> {
+        let (_, values) = self.of_offers.iter().find(|(own, _)| *own == offer)?;
+        let of_request = self.of_request.iter().map(|(expression, value)| (&**expression, value));
+        Some(of_request.chain(self.offer_expressions.iter().map(|expression| &**expression).zip(values)))
+    }
 }
 
 /// One offer of a [`LoggedDecision`].

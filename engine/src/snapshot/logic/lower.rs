@@ -44,6 +44,7 @@ pub(crate) fn lower_rule(names: &mut Names, config: &RuleConfig) -> Predicate {
 pub(crate) fn lower_eligibility(names: &mut Names, eligibility: &Eligibility) -> impl Iterator<Item = Predicate> {
     let Eligibility { propensity_threshold, recency, required_segments, model_reference } = eligibility;
     let threshold = propensity_threshold.map(|least| lower_threshold(least, model_reference.as_deref()));
+    model_reference.iter().filter(|_| threshold.is_some()).for_each(|model| names.gate_by(model));
     let recency = recency.map(|days| Predicate::Recency { days });
     let segments = lower_segments(names, required_segments);
     threshold.into_iter().chain(recency).chain([segments]).filter(|predicate| *predicate != ALWAYS)

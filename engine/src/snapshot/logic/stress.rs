@@ -24,7 +24,7 @@ impl Snapshot {
             let facts = RequestFacts {
                 facts: SmallVec::from_elem(fact, self.names.fact_count()),
                 meter: Meter::new(self.shared.decision_steps),
-                models: Models::new(&self.shared, 0, (&self.tenant, &nobody)),
+                models: Models::new(self, self.shared.decision_steps, 0, (&self.tenant, &nobody)),
                 ..RequestFacts::of_nothing(&self.shared.calendar)
             };
             Stress { snapshot: self, facts: &facts }.spend(spender);

@@ -1,18 +1,23 @@
 //! Compiled models (docs/adr/0021). `estimator` sums features into a propensity (P); `tails` precomputes the offers'
 //! share of each sum. `selection` picks a customer's model, `scoring` applies it, and `contests` records test sides.
 //! `parting` groups customers for online learners and uplift `strata`; `learner` reads what was learned per group.
+//! `trees` scores with boosted trees, by the leaf `masks` if it can. `training` lists the features that decisions log.
 
 mod contests;
 mod estimator;
 mod learner;
+mod masks;
 mod parting;
 mod scoring;
 mod selection;
 mod strata;
 pub(super) mod tails;
+mod training;
+mod trees;
 
 use smallvec::{SmallVec, smallvec};
 
+use super::shared::ComputedField;
 use super::slots::Names;
 use crate::catalog::TenantCatalog;
 use crate::keys::ModelKey;
@@ -20,11 +25,14 @@ use crate::model::Status;
 use crate::model::algorithm::ModelConfig;
 
 pub use estimator::Estimator;
+pub use masks::Masks;
 pub use parting::Parting;
 pub use selection::Models;
 pub use strata::Strata;
 pub use tails::Tails;
 pub(crate) use tails::tails;
+pub(crate) use training::TrainingFeatures;
+pub use trees::{AbsentFeatures, Trees};
 
 /// A compiled model.
 #[derive(Clone, Debug, PartialEq)]
@@ -46,6 +54,8 @@ pub struct Model {
 pub enum ModelKind {
     /// Computes P from features: a scorecard, a logistic regression or naive Bayes.
     Estimator(Estimator),
+    /// Computes a value with boosted trees. It is P only if it is a probability.
+    Trees(Trees),
     /// Thompson sampling: draws P from the posterior distribution of observed outcomes.
     Thompson {
         /// The weight of the prior, as a number of propositions (0.1–1,000).
@@ -72,7 +82,7 @@ pub enum ModelKind {
 }
 
 /// Compiles all models of a catalog, sorted by key.
-pub(crate) fn compile(catalog: &TenantCatalog, names: &mut Names) -> Box<[Model]> {
+pub(crate) fn compile(catalog: &TenantCatalog, names: &mut Names, computed: &[ComputedField]) -> Box<[Model]> {
     let rows = || catalog.models().iter();
     let place = |key: &str| rows().position(|row| row.body.key.as_deref() == Some(key));
     let compiled = rows().map(|row| {
@@ -83,6 +93,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, names: &mut Names) -> Box<[Model]
                     ModelKind::Estimator(estimator::regression(catalog, names, config))
                 }
                 ModelConfig::Bayesian(config) => ModelKind::Estimator(estimator::bayesian(catalog, names, config)),
+                ModelConfig::BoostedTrees(config) => ModelKind::Trees(Trees::new(catalog, names, computed, config)?),
                 ModelConfig::ThompsonBandit(config) => ModelKind::Thompson { prior_weight: config.prior_weight },
                 ModelConfig::EpsilonGreedy(config) => ModelKind::EpsilonGreedy { epsilon: config.epsilon },
                 ModelConfig::ChampionChallenger(config) => ModelKind::Versus {

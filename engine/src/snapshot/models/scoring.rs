@@ -33,10 +33,16 @@ impl OfferFacts<'_, '_> {
     fn value(&self, place: usize) -> Option<f64> {
         let models = &self.facts.models;
         let model = &models.all[place];
-        let ModelKind::Estimator(estimator) = &model.kind else { return None };
         if !model.active {
             return None;
         }
+        let estimator = match &model.kind {
+            ModelKind::Estimator(estimator) => estimator,
+            ModelKind::Trees(trees) if trees.forest.head.is_probability() => {
+                return Some(modeled(self.tree_value(place, trees)?).value);
+            }
+            _ => return None,
+        };
         let (meter, spender) = (&self.facts.meter, Spender::Model(model.key));
         let head = (*models.found(place).head.get_or_init(|| meter.charge(spender, || estimator.head(self.facts))))?;
         let tail = match &self.block.tails[place] {
@@ -87,12 +93,23 @@ impl OfferFacts<'_, '_> {
         }
     }
 
+    /// Returns the value that a formula reads as `model.KEY`: a tree model's own value if that is no probability, or else
+    /// the expected propensity. Returns `None` if the model is inactive or cannot score.
+    pub(crate) fn model_value(&self, model: ModelKey) -> Option<f64> {
+        let place = self.facts.models.place(model)?;
+        let found = Some(&self.facts.models.all[place]).filter(|found| found.active)?;
+        match &found.kind {
+            ModelKind::Trees(trees) if !trees.forest.head.is_probability() => self.tree_value(place, trees),
+            _ => (!self.is_silent(found)).then(|| self.expected_by(Some(found.key)).value),
+        }
+    }
+
     /// Returns the propensity that a threshold is compared with: by the model named `model`, else by the flow's model.
     pub(crate) fn threshold_propensity(&self, model: Option<&str>) -> f64 {
         match model.and_then(|name| self.facts.models.named(name)) {
-            Some(Model { key, kind: ModelKind::Estimator(_) | ModelKind::Versus { .. }, .. }) => {
-                self.estimate(*key).unwrap_or(UNKNOWN)
-            }
+            Some(Model {
+                key, kind: ModelKind::Estimator(_) | ModelKind::Trees(_) | ModelKind::Versus { .. }, ..
+            }) => self.estimate(*key).unwrap_or(UNKNOWN),
             Some(model) => self.expected_by(Some(model.key)).value,
             None => self.expected_by(self.rules_model()).value,
         }
@@ -102,7 +119,7 @@ impl OfferFacts<'_, '_> {
     /// learner without data falls back to the default, so neither counts as failing.
     fn is_silent(&self, model: &Model) -> bool {
         match model.kind {
-            ModelKind::Estimator(_) => self.estimate(model.key).is_none(),
+            ModelKind::Estimator(_) | ModelKind::Trees(_) => self.estimate(model.key).is_none(),
             ModelKind::Thompson { .. } | ModelKind::EpsilonGreedy { .. } | ModelKind::Learner(_) => false,
             // One that is in force has left it to another, and none is asked that says no P.
             ModelKind::Versus { .. } | ModelKind::Uplift(_) => true,

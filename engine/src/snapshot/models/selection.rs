@@ -2,12 +2,13 @@
 
 use std::cell::{Cell, OnceCell};
 
+use super::trees::Scores;
 use super::{Model, ModelKind};
 use crate::keys::{CustomerId, ModelKey, TenantId};
 use crate::learn::FeatureEffects;
 use crate::primitives::challenge::is_challenged;
 use crate::profile::tallies::receptions::Groups;
-use crate::snapshot::shared::Shared;
+use crate::snapshot::Snapshot;
 
 /// A tenant's models, with the cached values of one decision. A decision that uses no model allocates nothing.
 #[derive(Debug, Default)]
@@ -16,6 +17,8 @@ pub struct Models<'a> {
     /// The tenant and the customer's bucketing ID.
     customer: Option<(&'a TenantId, &'a CustomerId)>,
     pub(super) seed: u64,
+    /// The number of offers in the catalog, if the decision is a trial with less than the tenant's work budget; else 0.
+    pub(super) trial_offers: u64,
     /// Cached values by model index, allocated when the first model is used.
     found: OnceCell<Box<[Found<'a>]>>,
     /// The decision's random number. An epsilon-greedy model explores if the number is below its `epsilon`.
@@ -33,6 +36,8 @@ pub(super) struct Found<'a> {
     is_challenged: OnceCell<bool>,
     /// An online learner's state for the customer. Few models are online learners.
     pub(super) known: OnceCell<Box<Known<'a>>>,
+    /// A tree model's inputs and scores.
+    pub(super) scores: OnceCell<Box<Scores>>,
 }
 
 /// A learner's state for the customer of a decision.
@@ -43,9 +48,11 @@ pub(super) struct Known<'a> {
 }
 
 impl<'a> Models<'a> {
-    /// Creates the view of the tenant's models for one decision, with an empty cache.
-    pub(crate) fn new(shared: &'a Shared, seed: u64, customer: (&'a TenantId, &'a CustomerId)) -> Self {
-        Models { all: &shared.models, customer: Some(customer), seed, ..Models::default() }
+    /// Creates the view of the tenant's models for one decision, with an empty cache. `steps` is its work budget.
+    pub(crate) fn new(snapshot: &'a Snapshot, steps: u32, seed: u64, customer: (&'a TenantId, &'a CustomerId)) -> Self {
+        let shared = &snapshot.shared;
+        let trial_offers = if steps < shared.decision_steps { 64 * snapshot.words() as u64 } else { 0 };
+        Models { all: &shared.models, customer: Some(customer), seed, trial_offers, ..Models::default() }
     }
 
     pub(super) fn found(&self, place: usize) -> &Found<'a> {
@@ -109,7 +116,8 @@ impl<'a> Models<'a> {
     pub(crate) fn learners_used(&self) -> Vec<ModelKey> {
         let found = self.found.get().into_iter().flatten().zip(self.all);
         let found = found.filter(|(found, model)| {
-            found.known.get().is_some() || model.calibrated.is_some() && found.head.get().is_some()
+            found.known.get().is_some()
+                || model.calibrated.is_some() && (found.head.get().is_some() || found.scores.get().is_some())
         });
         found.map(|(_, model)| model.key).collect()
     }

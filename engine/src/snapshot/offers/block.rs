@@ -21,7 +21,7 @@ use crate::snapshot::bitset::{Bits, Members};
 use crate::snapshot::logic::metrics::Reading;
 use crate::snapshot::logic::predicate::Predicate;
 use crate::snapshot::logic::rules::{Rule, Scopes};
-use crate::snapshot::models::Tails;
+use crate::snapshot::models::{Masks, Tails};
 use crate::time::Timestamp;
 use crate::value::Value;
 
@@ -322,6 +322,8 @@ pub struct OfferBlock {
     pub(crate) tests: Box<[Option<Arc<PredicateColumn>>]>,
     /// For each scoring model, by model index, the part of its estimate that each offer's stored fields determine.
     pub(crate) tails: Box<[Option<Arc<Tails>>]>,
+    /// The leaf masks of the tree models that have any, by model index. Empty if no model has.
+    pub(crate) masks: Box<[Option<Arc<Masks>>]>,
     /// The segments that each offer prefers, which the `segmentMatch` relevance signal reads.
     pub(crate) preferred: Lists<u32>,
     /// The predicates of each offer's own `eligibility`, by position.

@@ -16,7 +16,7 @@ use crate::primitives::score::{
 use crate::snapshot::bitset::Bits;
 use crate::snapshot::flows::{Plan, WeightSet};
 use crate::snapshot::logic::facts::OfferFacts;
-use crate::snapshot::slots::FACTORS_FROM;
+use crate::snapshot::slots::{FACTORS_FROM, MODELS_FROM};
 use crate::time::Timestamp;
 use crate::value::Value;
 
@@ -53,7 +53,23 @@ impl Plan {
 
     /// Returns the models that the plan scores by.
     pub fn models(&self) -> impl Iterator<Item = ModelKey> {
-        self.sets().filter_map(|set| set.model)
+        self.sets().filter_map(|set| set.model).chain(self.formula_models.iter().copied())
+    }
+
+    /// Returns the models that the score of an offer with the weights `set` reads.
+    pub(crate) fn models_read(&self, set: &WeightSet) -> impl Iterator<Item = ModelKey> {
+        let own = set.model.filter(|model| self.reads_propensity(set) && !self.formula_models.contains(model));
+        own.into_iter().chain(self.formula_models.iter().copied())
+    }
+
+    /// Makes `model` give the propensity of every offer. If no score reads the propensity, it becomes the score.
+    pub(crate) fn score_by(&mut self, model: ModelKey) {
+        if !self.sets().any(|set| self.reads_propensity(set)) {
+            *self = Plan::priority_weighted();
+            self.base.method = ScoreMethod::Propensity;
+        }
+        self.base.model = Some(model);
+        self.overrides.iter_mut().for_each(|(_, _, set)| set.model = Some(model));
     }
 
     /// Returns the models whose propensities affect a score.
@@ -163,7 +179,7 @@ impl Plan {
 
     /// Returns the log-score from a custom formula. A result that is not a positive number counts as a score of 0.
     pub fn formula_terms(&self, program: &Program, at: &OfferFacts<'_, '_>, factors: &Prieu) -> f64 {
-        let scored = Scored { at, factors: factors.by_name().map(Value::Number) };
+        let scored = Scored { at, models: &self.formula_models, factors: factors.by_name().map(Value::Number) };
         term(1.0, program.eval(&scored).as_number().unwrap_or(0.0).max(0.0))
     }
 
@@ -188,10 +204,11 @@ impl Plan {
     }
 }
 
-/// The inputs of a custom scoring formula: an offer's facts and its five score factors.
+/// The inputs of a custom scoring formula: an offer's facts, its five score factors and the models that it reads.
 struct Scored<'x, 'a, 'b> {
     at: &'x OfferFacts<'a, 'b>,
     factors: [Value; 5],
+    models: &'x [ModelKey],
 }
 
 impl Environment for Scored<'_, '_, '_> {
@@ -201,7 +218,9 @@ impl Environment for Scored<'_, '_, '_> {
 
     fn offer(&self, field: u16) -> Value {
         match field.checked_sub(FACTORS_FROM) {
-            Some(factor) => self.factors.get(usize::from(factor)).cloned().unwrap_or_default(),
+            Some(factor) => self.factors.get(usize::from(factor)).cloned().unwrap_or_else(|| {
+                self.at.model_value(self.models[usize::from(field - MODELS_FROM)]).map_or(Value::Null, Value::Number)
+            }),
             None => self.at.offer(field),
         }
     }

@@ -91,6 +91,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
         wide: Box::default(),
         rule_columns: Box::default(),
         tests: Box::default(),
+        masks: Box::default(),
         tails: Box::default(),
         preferred: facts.preferred.arrange(&order),
         eligibility,

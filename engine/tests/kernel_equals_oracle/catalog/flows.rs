@@ -25,6 +25,10 @@ fn weights(dice: &mut Dice) -> Value {
     ])
 }
 
+fn epsilon(dice: &mut Dice) -> (&'static str, Value) {
+    ("epsilon", number(dice, &[0.0, 0.0, 0.0, 0.5]))
+}
+
 fn expression_score(dice: &mut Dice) -> Value {
     let formulas = [
         "P * R * I",
@@ -36,8 +40,11 @@ fn expression_score(dice: &mut Dice) -> Value {
         "R",
         "E + metric.views_of / 10",
         "E * (1 + metric.clicks)",
+        "model.value + 2",
+        "P * model.value + model.mdl_3",
+        "coalesce(model.mdl_0, E) * model.lrn_1",
     ];
-    let mut members = vec![("method", text("expression")), ("formula", text(dice.pick(&formulas)))];
+    let mut members = vec![("method", text("expression")), ("formula", text(dice.pick(&formulas))), epsilon(dice)];
     if dice.chance(40) {
         members.push(("modelKey", any_model(dice)));
     }
@@ -60,6 +67,7 @@ fn score(dice: &mut Dice) -> Value {
     let mut members = vec![
         ("method", text(dice.pick(&["priority_weighted", "propensity", "formula", "formula"]))),
         ("formula", weights(dice)),
+        epsilon(dice),
     ];
     if dice.chance(45) {
         members.push(("modelKey", any_model(dice)));

@@ -9,12 +9,17 @@ use proffer_engine::value::Value;
 
 use super::dice::Dice;
 use flows::draft;
-use models::{LEARNERS, MODELS, UPLIFTS, create_learner, create_model, create_uplift, edit_learning, edit_model};
+use forests::FILES;
+use models::{
+    LEARNERS, MODELS, UPLIFTS, create_learner, create_model, create_uplift, create_value_model, edit_learning,
+    edit_model,
+};
 use offers::{create_creative, create_offer, create_slot_part, edit_offer};
 use rules::{METRICS, create_guardrail, create_metric, create_policy, create_rule, edit_metric};
 
 mod filters;
 mod flows;
+mod forests;
 mod models;
 mod offers;
 mod rules;
@@ -147,7 +152,7 @@ impl Made {
     pub fn change(&mut self, seed: u64) -> Vec<Touched> {
         let mut dice = Dice(seed);
         let known = self.known();
-        let op = match dice.below(31) {
+        let op = match dice.below(32) {
             0..=4 => edit_offer(&known, &mut dice),
             5 => create_offer(self.offer_ids, &mut dice),
             6 => create_creative(&known, &mut dice),
@@ -175,6 +180,8 @@ impl Made {
             26 => edit_learning(&mut dice),
             27 => edit_model(&mut dice),
             28 | 29 => edit_reference_rows(&mut dice),
+            // The lower quota leaves room for few leaf masks, or for none.
+            31 => Op::UpdateQuotas { patch: Value::map([("compiledCells", number(&mut dice, &[600.0, 1e8, 1e8]))]) },
             _ => edit(&mut dice, EntityKind::Rule, &known.rules, &["scope"]),
         };
         self.apply(op)
@@ -240,6 +247,10 @@ impl Made {
         for key in LEARNERS {
             self.apply(create_learner(dice, key));
         }
+        for op in FILES.map(|hash| forests::upload(dice, hash)).concat() {
+            self.apply(op);
+        }
+        self.apply(create_value_model(dice));
         for key in MODELS {
             self.apply(create_model(dice, key));
         }

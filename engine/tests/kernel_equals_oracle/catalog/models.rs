@@ -4,6 +4,7 @@ use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::value::Value;
 
 use super::super::dice::Dice;
+use super::forests::{FILES, NAMES};
 use super::{number, text};
 
 /// Keys of models, which are ids of theirs as well.
@@ -86,6 +87,21 @@ fn bins(dice: &mut Dice, mut worth: impl FnMut(&mut Dice) -> Vec<(&'static str, 
     Value::list(bins)
 }
 
+fn trees(dice: &mut Dice, file: &str, calibrate: Value) -> Value {
+    let features = NAMES.iter().enumerate().map(|(index, name)| (name, feature(dice, index >= 4)));
+    Value::map([("file", text(file)), ("features", Value::map(features)), ("calibrate", calibrate)])
+}
+
+/// Creates the model `value`, which gives no probability. Only formulas read it.
+pub(super) fn create_value_model(dice: &mut Dice) -> Op {
+    let members = [
+        ("name", text("value")),
+        ("modelType", text("boosted_trees")),
+        ("config", trees(dice, FILES[2], Value::Bool(false))),
+    ];
+    Op::Create { kind: EntityKind::Model, id: "value".to_owned(), body: Value::map(members) }
+}
+
 fn config(dice: &mut Dice, key: &str) -> (&'static str, Value) {
     if !MODELS[..SCORING].contains(&key) && dice.chance(50) {
         let members = [
@@ -96,7 +112,11 @@ fn config(dice: &mut Dice, key: &str) -> (&'static str, Value) {
         return ("champion_challenger", Value::map(members));
     }
     let (count, calibrate) = (1 + dice.below(4), ("calibrate", Value::Bool(dice.chance(50))));
-    match dice.below(8) {
+    match dice.below(12) {
+        8.. => {
+            let file = dice.pick(&FILES[..2]);
+            ("boosted_trees", trees(dice, file, calibrate.1))
+        }
         0 | 1 => {
             let features = (0..count).map(|_| {
                 let mut one = vec![

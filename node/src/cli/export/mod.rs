@@ -1,6 +1,6 @@
-//! `proffer export …`: the decision log, and opt-outs as a file that `proffer import` reads.
+//! `proffer export …`: the decision log, training data, and opt-outs as a file that `proffer import` reads.
 
-mod log;
+pub(super) mod log;
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, BufWriter, Write};
@@ -14,6 +14,7 @@ use proffer_cluster::client::opt_outs::ExportedOptOut;
 
 use crate::cli::backup::{Part, create_private};
 use crate::cli::import::call::for_each;
+use crate::cli::models::training;
 use crate::client::{Client, Target};
 
 /// Arguments of `proffer export`.
@@ -29,6 +30,8 @@ pub struct ExportArgs {
 enum ExportCommand {
     /// Export the decision log to standard output, a directory, S3 or a webhook. A later run continues where this one ends.
     Log(log::LogArgs),
+    /// Write CSV with one row for each shown proposition: its features as served, its probability and its label.
+    Training(training::TrainingArgs),
     /// Write all opt-outs of the key's tenant as NDJSON, those of visitors included. `import` and `backup restore --opt-outs` read the file.
     OptOuts {
         /// File to write, such as opt-outs.ndjson. It is replaced only once the export is complete. Default: standard output.
@@ -44,6 +47,7 @@ pub async fn run(ExportArgs { command, target }: ExportArgs) -> anyhow::Result<(
     let client = Client::new(target)?;
     let file = match command {
         ExportCommand::Log(args) => return log::run(args, &client).await,
+        ExportCommand::Training(args) => return training::run(args, &client).await,
         ExportCommand::OptOuts { file } => file,
     };
     let Some(file) = file else { return write_opt_outs(&client, std::io::stdout()).await.map(drop) };

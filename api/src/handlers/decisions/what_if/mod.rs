@@ -1,5 +1,6 @@
 //! `POST /what-if`: what decisions would be under a changed catalog, or by another flow. Nothing is written and nothing counted.
 
+pub(crate) mod counterfactuals;
 pub(super) mod forecast;
 mod report;
 mod sample;

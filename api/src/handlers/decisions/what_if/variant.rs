@@ -61,7 +61,7 @@ impl Variant {
     }
 }
 
-fn find_flow(catalog: &TenantCatalog, key: &str) -> Result<FlowKey, Problem> {
+pub(super) fn find_flow(catalog: &TenantCatalog, key: &str) -> Result<FlowKey, Problem> {
     let fault = |message: String| Problem::invalid("/decisionFlowKey", message);
     let flow = catalog.flow_by_key(key).ok_or_else(|| fault(format!("decision flow {key:?} does not exist")))?;
     if catalog.current_version(flow.key).is_none() {

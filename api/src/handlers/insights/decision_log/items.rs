@@ -9,7 +9,8 @@ use proffer_engine::keys::{CustomerId, Micros, OfferKey};
 use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::command::decision::PropositionKind;
 use proffer_engine::profile::records::{
-    BudgetAlert, Dimensions, LogRecord, LoggedDecision, LoggedOutcome, LoggedProposition, OutcomeKind, RecordBody,
+    BudgetAlert, Dimensions, LogRecord, LoggedDecision, LoggedFeatures, LoggedOutcome, LoggedProposition, OutcomeKind,
+    RecordBody,
 };
 use proffer_engine::time::{Day, SECOND_MS, Timestamp};
 use proffer_engine::value::Value;
@@ -57,7 +58,7 @@ pub const COLUMNS: &[(ColumnType, &[&str])] = &[
     (ColumnType::Label, &["model", "decisionFlowKey", "experiment", "arm", "emptyReason"]),
     (ColumnType::Integer, &["catalogRevision"]),
     (ColumnType::Text, &["traceId"]),
-    (ColumnType::Json, &["attributes", "withheldOfferIds"]),
+    (ColumnType::Json, &["attributes", "features", "withheldOfferIds"]),
     (ColumnType::Label, &["outcome", "notCountedReason", "currency"]),
     (ColumnType::Time, &["clientTime"]),
     (ColumnType::Text, &["orderId"]),
@@ -69,6 +70,7 @@ pub const COLUMNS: &[(ColumnType, &[&str])] = &[
     (ColumnType::Label, &["alert", "cap", "unit"]),
     (ColumnType::Float, &["limit", "spent"]),
     (ColumnType::Time, &["from", "until"]),
+    (ColumnType::Boolean, &["affectsOutcomes"]),
 ];
 
 /// One record of the decision log.
@@ -139,6 +141,8 @@ enum Content<'a> {
         /// The start of the period; null if it is not known.
         from: Option<String>,
         until: String,
+        /// True if counted outcomes may be among them. Otherwise only decisions that took nothing may be.
+        affects_outcomes: bool,
     },
 }
 
@@ -216,6 +220,8 @@ struct Choice<'a> {
     probability: Option<f64>,
     /// The key of the model that gave the propensity.
     model: Option<&'a str>,
+    /// The values of the features in the tenant's `trainingData`, by expression. Null if none were logged.
+    features: Option<Features<'a>>,
     /// The reason why the answer has no offer.
     empty_reason: Option<&'static str>,
     /// The offers that a held-out customer would have got.
@@ -270,7 +276,11 @@ struct Hex(u64);
 
 struct Attributes<'a>(&'a [(Arc<str>, Value)]);
 
+/// The logged features of a decision, for one of its offers.
+struct Features<'a>(&'a LoggedFeatures, OfferKey);
+
 looks_like! {
+Features<'_> => {"type": "object"},
     Hex => {"type": "string", "pattern": "^[0-9a-f]{16}$"},
     Attributes<'_> => {"type": "object"},
 }
@@ -286,6 +296,13 @@ impl Serialize for Hex {
 impl Serialize for Attributes<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.0.iter().map(|(name, value)| (name, Json(value))))
+    }
+}
+
+impl Serialize for Features<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer
+            .collect_map(self.0.of(self.1).into_iter().flatten().map(|(expression, value)| (expression, Json(value))))
     }
 }
 
@@ -341,7 +358,9 @@ impl<'a> Renderer<'a> {
         let (mut date, mut head) = ((Day(0), Day(0).date().to_string()), Vec::new());
         let mut places = HashMap::<Dimensions, Vec<u8>>::new();
         for entry @ LogEntry { id, record, items, .. } in entries {
-            let Some(content) = record.as_ref().map_or(Some(Content::Watermark), |record| self.content(record)) else {
+            let Some(content) =
+                record.as_ref().map_or(Some(Content::Watermark), |record| self.content(record, entry.is_committed_gap))
+            else {
                 continue;
             };
             let day = self.day(entry);
@@ -395,7 +414,7 @@ impl<'a> Renderer<'a> {
     }
 
     /// Returns the content that all items of a record share; `None` for a trace.
-    fn content(&self, record: &'a LogRecord) -> Option<Content<'a>> {
+    fn content(&self, record: &'a LogRecord, is_committed: bool) -> Option<Content<'a>> {
         let customer = self.customer(record);
         Some(match &record.body {
             RecordBody::Outcome(outcome) => Content::Outcome(self.outcome(customer, outcome)),
@@ -410,6 +429,7 @@ impl<'a> Renderer<'a> {
             RecordBody::Gap(span) => Content::Gap {
                 from: (span.from > Timestamp(0)).then(|| instant(span.from)),
                 until: instant(span.until),
+                affects_outcomes: is_committed,
             },
             RecordBody::Decision { decision, .. } => Content::Proposition(self.decision(record, customer, decision)),
             RecordBody::Trace { .. } => return None,
@@ -476,7 +496,7 @@ impl<'a> Renderer<'a> {
     }
 
     /// Describes a decision's item number `index`. The item after the last proposition has no offer.
-    fn choice(&self, decision: &LoggedDecision, spend: &[(u16, Micros)], index: usize) -> Choice<'a> {
+    fn choice(&self, decision: &'a LoggedDecision, spend: &[(u16, Micros)], index: usize) -> Choice<'a> {
         let (catalog, chosen) = (&*self.view.catalog, decision.propositions.get(index));
         let (rank, selection) = (chosen.map(|_| index as u16 + 1), chosen.map(|chosen| chosen.selection));
         let is_holdout = chosen.is_none() && !decision.ghosts.is_empty();
@@ -496,6 +516,9 @@ impl<'a> Renderer<'a> {
             propensity: selection.and_then(|selection| selection.propensity),
             probability: selection.map_or(Some(1.0), |selection| selection.probability),
             model: selection.and_then(|selection| model(selection.model?)),
+            features: decision.facts.features.as_deref().zip(chosen).and_then(|(logged, chosen)| {
+                logged.of(chosen.dimensions.offer).map(|_| Features(logged, chosen.dimensions.offer))
+            }),
             empty_reason: decision.facts.empty.filter(|_| chosen.is_none()).map(empty_reason),
             withheld_offer_ids: is_holdout.then(|| withheld.collect()),
             spend: money(spend.iter().find(|(of, _)| Some(*of) == rank).map_or(Micros(0), |(_, spend)| *spend)),

@@ -67,7 +67,7 @@ call 09050701016101620201740163
 fetch answer 0a07
 spending 020f0174
 list traces 04060174
-find trace 0407017409
+find traces 0407017401090204
 delivery 04080174020106
 progress 080003
 console 040a

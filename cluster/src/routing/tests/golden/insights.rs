@@ -8,6 +8,7 @@ use proffer_engine::profile::command::decision::{EmptyReason, RemovalReason};
 use proffer_engine::time::{Span, Timestamp};
 
 use super::tenant;
+use crate::decision_log::reading::WantedTraces;
 use crate::delivery::{Bucket, Count, Day, DaysReport, DeliveryQuery, DeliveryReport, Fate, Window};
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::requests::{Progress, Spending};
@@ -63,7 +64,13 @@ pub(super) fn messages() -> [Message; 7] {
     [
         Message::Meta(MetaRequest::Spending(tenant())),
         Message::Node(ToNode::ListTraces(tenant())),
-        Message::Node(ToNode::FindTrace { tenant: tenant(), decision: DecisionId(9) }),
+        Message::Node(ToNode::FindTraces {
+            tenant: tenant(),
+            wanted: WantedTraces {
+                decisions: [DecisionId(9)].into(),
+                span: Span { from: Timestamp(1), until: Timestamp(2) },
+            },
+        }),
         Message::Node(ToNode::Delivery(DeliveryQuery {
             tenant: tenant(),
             now: Timestamp(1),

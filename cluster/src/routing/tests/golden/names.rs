@@ -83,7 +83,7 @@ pub(super) fn name(message: &Message) -> &'static str {
             ToNode::ExportTraces { .. } => "export traces",
             ToNode::ForgetTraces { .. } => "forget traces",
             ToNode::ListTraces(_) => "list traces",
-            ToNode::FindTrace { .. } => "find trace",
+            ToNode::FindTraces { .. } => "find traces",
             ToNode::Delivery(_) => "delivery",
             ToNode::Days(_) => "days",
             ToNode::Console => "console",

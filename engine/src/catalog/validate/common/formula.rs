@@ -11,7 +11,7 @@ use crate::fields::fault::Faults;
 use crate::fields::record::Record;
 use crate::limits;
 use crate::model::category::{CustomField, CustomFieldType, OutputType};
-use crate::model::flow::scoring::FACTOR_NAMES;
+use crate::model::flow::scoring::{FACTOR_NAMES, MODEL_PREFIX};
 use crate::model::offer::Offer;
 use crate::value::Value;
 
@@ -200,6 +200,10 @@ pub(crate) fn check_reads(tenant: &TenantCatalog, names: &BTreeSet<String>, faul
 
 /// Refuses names of unknown offer fields and metrics, which would always be null. Names in `words` are allowed.
 fn check_names(tenant: &TenantCatalog, ast: &Ast, words: &[&str], faults: &mut Faults) {
+    // Only a score formula has words.
+    if words.is_empty() && ast.names().any(|name| name.namespace.prefix() == Some(MODEL_PREFIX)) {
+        faults.add("reads a model, which only the formula of a score node can do");
+    }
     for name in fields_read(ast).filter(|name| !words.contains(&name.to_string().as_str())) {
         if tenant.index.kinds_of_field(&name.path).next().is_some() {
             continue;

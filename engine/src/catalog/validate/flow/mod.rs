@@ -59,8 +59,10 @@ impl Authored for DecisionFlow {
             && self.status != Status::Archived
             && let Some(model) = algorithm::missing(tenant, &version.config)
         {
-            let message =
-                format!("it scores by the algorithm model {:?}, which is gone: make one with that key", shown(model));
+            let message = format!(
+                "it scores by the algorithm model {:?}, which is gone or gives no probability: make one with that key",
+                shown(&model)
+            );
             findings.conflicts.add_at("status", message);
         }
     }

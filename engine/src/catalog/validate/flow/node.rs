@@ -13,7 +13,9 @@ use crate::model::Status;
 use crate::model::category::{Category, SubCategory};
 use crate::model::channel::Channel;
 use crate::model::flow::branch::Conditional;
-use crate::model::flow::scoring::{ExpressionScore, FormulaWeights, ImpactBlend, Relevance, Score, ScoreMethod};
+use crate::model::flow::scoring::{
+    ExpressionScore, FormulaWeights, ImpactBlend, MODEL_PREFIX, Relevance, Score, ScoreMethod,
+};
 use crate::model::flow::{
     Enrich, EnrichSource, FlowNode, Inventory, InventoryScope, Node, Rank, Selection, SelectionMode,
 };
@@ -118,7 +120,7 @@ fn check_source(lookups: &Lookups<'_>, source: &mut EnrichSource, faults: &mut F
     let tenant = lookups.tenant;
     if !text::is_identifier(&source.prefix) {
         faults.add_at("prefix", "must be letters, digits and _, not starting with a digit");
-    } else if ["offer", "attributes", "context", "metric"].contains(&source.prefix.as_str()) {
+    } else if ["offer", "attributes", "context", "metric", MODEL_PREFIX].contains(&source.prefix.as_str()) {
         faults.add_at("prefix", format!("{:?} means something else", source.prefix));
     }
     let schema = resolve::<Schema>(tenant, "schemaId", &mut source.schema_id, faults);
@@ -167,6 +169,7 @@ fn check_score(tenant: &TenantCatalog, config: &mut Score, faults: &mut Faults) 
     }
     algorithm::check_named(tenant, "modelKey", config.model_key.as_deref(), faults);
     algorithm::check_uplift(tenant, config.uplift_model_key.as_deref(), faults);
+    text::check_range("epsilon", config.epsilon, 0.0, 1.0, faults);
     text::check_count("overrides", &config.overrides, limits::SCOPES_MAX, faults);
     let has_weights = config.formula.is_some();
     faults.each_in("overrides", config.overrides.iter_mut().take(limits::SCOPES_MAX), |one, faults| {
@@ -189,7 +192,9 @@ fn check_score(tenant: &TenantCatalog, config: &mut Score, faults: &mut Faults) 
 }
 
 fn check_expression_score(tenant: &TenantCatalog, config: &ExpressionScore, faults: &mut Faults) {
+    algorithm::check_read(tenant, config, faults);
     formula::check_number(tenant, "formula", &config.formula, faults);
+    text::check_range("epsilon", config.epsilon, 0.0, 1.0, faults);
     faults.within("relevance", |faults| check_relevance(&config.relevance, faults));
     if let Some(blend) = &config.impact {
         faults.within("impact", |faults| check_blend(blend, faults));

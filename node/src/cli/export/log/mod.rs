@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The first and the longest pause between two attempts. Each pause is twice as long as the one before.
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(15));
 /// The time for which a job without `--follow` waits for a node that has stopped answering.
-const NODE_PATIENCE: Duration = Duration::from_secs(120);
+pub(in crate::cli) const NODE_PATIENCE: Duration = Duration::from_secs(120);
 
 /// Arguments of `proffer export log`.
 #[derive(Debug, clap::Args)]
@@ -189,7 +189,12 @@ async fn copy<S: Sink>(args: &LogArgs, client: &Client, mut sink: S, mut cursor:
 }
 
 /// Reads one page into `body`. It retries an unreachable node for `patience`, and an unavailable one for at least [`NODE_PATIENCE`].
-async fn fetch(client: &Client, path: &str, patience: Duration, body: &mut Vec<u8>) -> anyhow::Result<()> {
+pub(in crate::cli) async fn fetch(
+    client: &Client,
+    path: &str,
+    patience: Duration,
+    body: &mut Vec<u8>,
+) -> anyhow::Result<()> {
     let (began, mut backoff) = (Instant::now(), Backoff::default());
     loop {
         body.clear();

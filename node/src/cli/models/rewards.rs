@@ -1,0 +1,217 @@
+//! Reads the decision log, and joins each proposition with the outcomes in its window.
+
+use std::collections::{BTreeMap, HashMap};
+
+use anyhow::{Context, ensure};
+use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
+use proffer_api::answers::decision_log::Page;
+use proffer_api::limits::LOG_PAGE_MAX;
+use proffer_engine::calendar::Calendar;
+use proffer_engine::catalog::Outcomes;
+use proffer_engine::model::settings::{Sentiment, Settings};
+use proffer_engine::time::{self, DAY_MS};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::cli::export::log::{NODE_PATIENCE, fetch};
+use crate::client::{Client, UNEXPECTED_ANSWER, query_escaped, record};
+
+/// The options that select decisions and define their reward.
+#[derive(Debug, clap::Args)]
+pub(super) struct RewardArgs {
+    /// Outcomes that count as a success, separated by commas. Default: all positive outcomes, such as click and conversion.
+    #[arg(long = "outcome", value_name = "KEYS", value_delimiter = ',')]
+    outcomes: Vec<String>,
+    /// Time after a decision in which its outcomes count, such as 30m, 6h or 3d. Younger decisions are left out.
+    #[arg(long, value_name = "DURATION", default_value = "1d", value_parser = duration)]
+    window: SignedDuration,
+    /// Date or time of the first decision, such as 2026-06-01 or 2026-06-01T09:00:00Z. Default: the oldest in the log.
+    #[arg(long, value_name = "TIME")]
+    from: Option<String>,
+    /// Date or time before which the last decision was made. Default: no limit.
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+}
+
+fn duration(text: &str) -> anyhow::Result<SignedDuration> {
+    let duration = text.parse::<Span>().and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
+    duration.ok().filter(|duration| duration.is_positive()).context("must be a time such as 30s, 6h or 3d")
+}
+
+/// A record of the decision log, with the members that are read here. Members that its type lacks have their default.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Record {
+    r#type: String,
+    pub(super) time: String,
+    pub(super) customer_hash: Option<String>,
+    pub(super) decision_id: Option<String>,
+    pub(super) rank: Option<u16>,
+    pub(super) kind: String,
+    pub(super) offer_id: Option<String>,
+    pub(super) probability: Option<f64>,
+    pub(super) trace_id: Option<String>,
+    pub(super) features: Option<BTreeMap<String, Value>>,
+    outcome: Option<String>,
+    not_counted_reason: Option<String>,
+    implied: bool,
+    revenue: f64,
+    from: Option<String>,
+    affects_outcomes: bool,
+}
+
+/// A proposition whose window has closed. `T` is what the caller has kept of its record.
+pub(super) struct Rewarded<T> {
+    pub(super) kept: T,
+    pub(super) time: Timestamp,
+    /// The way in which the log knows of an impression; `None` if the proposition was not shown.
+    pub(super) shown: Option<Shown>,
+    pub(super) is_success: bool,
+    /// The revenue within the window, less refunds, in the reporting currency.
+    pub(super) revenue: f64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Shown {
+    /// Only a click or another outcome has implied an impression.
+    ByOutcome,
+    /// The channel has reported an impression, or counts each decision as one.
+    ByChannel,
+}
+
+/// An outcome of a proposition.
+struct Reaction {
+    time: Timestamp,
+    /// For an impression, true if it was implied.
+    impression: Option<bool>,
+    is_success: bool,
+    revenue: f64,
+}
+
+/// The rewarded propositions of a period, oldest first.
+pub(super) struct Rewards<T> {
+    pub(super) rows: Vec<Rewarded<T>>,
+    /// The number of propositions that were left out, by the reason.
+    pub(super) left_out: BTreeMap<&'static str, usize>,
+}
+
+/// A proposition's decision and rank.
+type Key = (u64, u16);
+
+impl Record {
+    fn key(&self) -> Option<Key> {
+        Some((hex(&self.decision_id)?, self.rank?))
+    }
+}
+
+fn hex(text: &Option<String>) -> Option<u64> {
+    u64::from_str_radix(text.as_ref()?, 16).ok()
+}
+
+/// Reads the whole log, and returns the propositions for which `keep` returns a value. O(those propositions) in memory.
+pub(super) async fn read<T>(
+    client: &Client,
+    args: &RewardArgs,
+    mut keep: impl FnMut(&Record) -> Option<T>,
+) -> anyhow::Result<Rewards<T>> {
+    let settings: Settings = record(client.get("/settings").await?)?;
+    let (successes, until) = (successes(args, &settings)?, until(args, &settings)?);
+    let (mut propositions, mut reactions) = (Vec::new(), HashMap::<Key, Vec<Reaction>>::new());
+    let (mut erased, mut gaps, mut watermark) = (HashMap::new(), Vec::new(), None);
+    let (mut start, mut body) =
+        (format!("from={}", query_escaped(args.from.as_deref().unwrap_or_default())), Vec::new());
+    loop {
+        fetch(client, &format!("/api/v1/decision-log?limit={LOG_PAGE_MAX}&{start}"), NODE_PATIENCE, &mut body).await?;
+        let page: Page<Vec<Record>> = serde_json::from_slice(&body).context(UNEXPECTED_ANSWER)?;
+        for record in &page.items {
+            let time: Timestamp = record.time.parse()?;
+            match (record.r#type.as_str(), record.key()) {
+                ("proposition", Some(key)) if time < until => {
+                    propositions.extend(keep(record).map(|kept| (time, key, hex(&record.customer_hash), kept)));
+                }
+                // An outcome beyond a cap has happened all the same.
+                ("outcome", Some(key))
+                    if matches!(record.not_counted_reason.as_deref(), None | Some("overCap" | "repeat")) =>
+                {
+                    let outcome = record.outcome.as_deref().unwrap_or_default();
+                    let (impression, is_success) = (
+                        (outcome == "impression").then_some(record.implied),
+                        successes.iter().any(|own| own == outcome),
+                    );
+                    reactions.entry(key).or_default().push(Reaction {
+                        time,
+                        impression,
+                        is_success,
+                        revenue: record.revenue,
+                    });
+                }
+                ("erasure", _) => drop(erased.insert(hex(&record.customer_hash), time)),
+                ("gap", _) if record.affects_outcomes => {
+                    gaps.push((record.from.as_deref().map(str::parse::<Timestamp>).transpose()?, time))
+                }
+                ("watermark", _) => watermark = Some(time),
+                _ => {}
+            }
+        }
+        if page.up_to_date {
+            ensure!(
+                page.unreachable_nodes.is_empty(),
+                "{} does not answer, and has a part of the log",
+                page.unreachable_nodes[0]
+            );
+            break;
+        }
+        start = format!("cursor={}", query_escaped(&page.next_cursor));
+    }
+    propositions.retain(|(time, _, customer, _)| erased.get(customer).is_none_or(|erased| erased < time));
+    propositions.sort_by_key(|(time, key, ..)| (*time, *key));
+    let mut rewards = Rewards { rows: Vec::new(), left_out: BTreeMap::new() };
+    for (time, key, _, kept) in propositions {
+        let (end, day) = (time.checked_add(args.window)?, time.as_millisecond() / DAY_MS);
+        let reason = if watermark.is_none_or(|watermark| watermark <= end) {
+            "their window is still open (--window)"
+        } else if gaps.iter().any(|(from, until)| from.is_none_or(|from| from <= end) && time <= *until) {
+            "the log may have lost outcomes in their window"
+        } else if settings.dropped_evidence.iter().any(|days| (days.from.0.into()..=days.to.0.into()).contains(&day)) {
+            "their day is in the setting droppedEvidence"
+        } else {
+            let within = || reactions.get(&key).into_iter().flatten().filter(|reaction| reaction.time <= end);
+            let shown = |one: &Reaction| {
+                Some(if one.impression? && one.time > time { Shown::ByOutcome } else { Shown::ByChannel })
+            };
+            let (is_success, revenue) =
+                (within().any(|one| one.is_success), within().fold(0.0, |sum, one| sum + one.revenue));
+            rewards.rows.push(Rewarded { kept, time, shown: within().filter_map(shown).max(), is_success, revenue });
+            continue;
+        };
+        *rewards.left_out.entry(reason).or_default() += 1;
+    }
+    Ok(rewards)
+}
+
+/// Returns the keys of the outcomes that count as a success.
+fn successes(args: &RewardArgs, settings: &Settings) -> anyhow::Result<Vec<String>> {
+    let mut outcomes = Outcomes::default();
+    outcomes.set(&settings.outcomes);
+    if let Some(unknown) = args.outcomes.iter().find(|key| outcomes.get(key).is_none()) {
+        anyhow::bail!(outcomes.unknown(unknown));
+    }
+    let positive = outcomes.iter().filter(|(_, known)| known.sentiment == Sentiment::Positive);
+    Ok(if args.outcomes.is_empty() { positive.map(|(key, _)| key.to_owned()).collect() } else { args.outcomes.clone() })
+}
+
+fn until(args: &RewardArgs, settings: &Settings) -> anyhow::Result<Timestamp> {
+    let Some(text) = &args.until else { return Ok(Timestamp::MAX) };
+    let until = Calendar::of(settings).parse_relative(text, time::Timestamp(Timestamp::now().as_millisecond()));
+    let until = until.context("--until must be a date or time, such as 2026-06-01 or 2026-06-01T09:00:00Z")?;
+    Ok(Timestamp::from_millisecond(until.0)?)
+}
+
+impl<T> Rewards<T> {
+    /// Says on standard error how many `rows`, such as "propositions", were left out for each reason.
+    pub(super) fn report_left_out(&self, rows: &str) {
+        for (reason, count) in self.left_out.iter().filter(|(_, count)| **count > 0) {
+            eprintln!("{count} {rows} are left out, because {reason}");
+        }
+    }
+}
