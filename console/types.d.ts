@@ -60,6 +60,8 @@ declare global {
     body?: unknown;
     /** A body of NDJSON, instead of `body`. */
     lines?: string;
+    /** A body with files, instead of `body`. */
+    form?: FormData;
     headers?: Record<string, string>;
     /** Ends the call when the user leaves the screen. Writes have none. */
     signal?: AbortSignal;

@@ -3,7 +3,7 @@
 import { CUSTOMERS, call, may } from "../lib/api.js";
 import { firstPage } from "../lib/catalog.js";
 import { shareBar } from "../lib/charts.js";
-import { card, details, field, figures, form, go, h, hint, link, named, notice, p, row, select, submit, table } from "../lib/dom.js";
+import { badge, card, details, field, figures, form, go, h, hint, link, named, notice, p, row, select, submit, table } from "../lib/dom.js";
 import { count, emptyReason, capitalized, factor, number, parseValue, stageName, timeZone } from "../lib/format.js";
 import { channelField, missingRoles, offerField, offerLink } from "../lib/widgets.js";
 
@@ -178,6 +178,20 @@ function factorBars(scores) {
   return h("div", { class: "factors" }, bars);
 }
 
+/** Returns a bar for each feature that moved the value of a tree model. @param {Api["RankingScores"]} scores */
+function featureBars({ features = [] }) {
+  return [...new Set(features.map(({ model }) => model))].map((model) => {
+    const own = features.filter((one) => one.model === model);
+    const largest = Math.max(...own.map(({ effect }) => Math.abs(effect)));
+    const bars = own.map(({ feature, effect }) => [
+      h("code", {}, feature),
+      shareBar(Math.abs(effect) / (largest || 1), effect > 0 ? "good" : "bad"),
+      h("span", {}, effect > 0 && "+", factor(effect)),
+    ]);
+    return [h("p", { class: "sub" }, "Features that moved the model ", named(model ?? "")), h("div", { class: "factors" }, bars)];
+  });
+}
+
 /** @param {Api["RecommendAnswer"]["decisions"]} decisions */
 function chosenTable(decisions) {
   const rows = decisions.map((chosen) => {
@@ -186,8 +200,13 @@ function chosenTable(decisions) {
     const remark = [chosen.placement ?? chosen.activity, chosen.mandatory && "mandatory", chosen.fallback && "fallback", scores?.model].filter(
       Boolean,
     );
-    const offer = [offerLink(chosen), remark.length > 0 && h("div", { class: "sub" }, remark.join(", ")), pacedNote(scores?.pacing)];
-    return [offer, chosen.rank, h("b", {}, factor(chosen.score)), scores && factorBars(scores)];
+    const offer = [
+      offerLink(chosen),
+      remark.length > 0 && h("div", { class: "sub" }, remark.join(", ")),
+      pacedNote(scores?.pacing),
+      scores?.explored && h("div", { class: "sub" }, badge("info", "Explored"), " Ranked at random"),
+    ];
+    return [offer, chosen.rank, h("b", {}, factor(chosen.score)), scores && [factorBars(scores), featureBars(scores)]];
   });
   return table("Proposed offers", ["Offer", "#Rank", "#Score", "Factors of the score"], rows);
 }

@@ -76,10 +76,10 @@ export async function send(method, path, options) {
 }
 
 /** @type {(method: string, path: string, options: CallOptions, key: string) => Promise<string>} */
-async function sendOnce(method, path, { id = "", query = {}, body, lines, headers, signal, timeoutMs = TIMEOUT_MS }, key) {
+async function sendOnce(method, path, { id = "", query = {}, body, lines, form, headers, signal, timeoutMs = TIMEOUT_MS }, key) {
   if (id === "." || id === "..") throw new Error(`A browser cannot ask for the id "${id}".`);
   const url = path.replace(/{\w+}/, () => encodeURIComponent(id)) + queryString(query);
-  if (lines === undefined) session.calls.set(`${method} ${path}`, { method, url, body, headers });
+  if (lines === undefined && !form) session.calls.set(`${method} ${path}`, { method, url, body, headers });
   const timeout = AbortSignal.timeout(timeoutMs);
   let response, text;
   try {
@@ -91,7 +91,7 @@ async function sendOnce(method, path, { id = "", query = {}, body, lines, header
         ...(body !== undefined && { "Content-Type": "application/json" }),
         ...headers,
       },
-      body: lines ?? JSON.stringify(body),
+      body: form ?? lines ?? JSON.stringify(body),
       signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
     });
     text = await response.text();

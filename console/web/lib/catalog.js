@@ -70,7 +70,7 @@ export const isObject = (value) => typeof value === "object" && value !== null &
  */
 export function referenceOf(member, siblings = {}) {
   if (/flowKey$/i.test(member)) return { kind: "decision-flows", by: "key" };
-  if (/model(Key|Reference)$/i.test(member)) return { kind: "algorithm-models", by: "key" };
+  if (/model(Keys?|Reference)$/i.test(member)) return { kind: "algorithm-models", by: "key" };
   if (member === "metric") return { kind: "behavioral-metrics", by: "name" };
   const noun = member === "scopeId" ? siblings.scope : /^(?:fallback)?(\w+)Ids?$/.exec(member)?.[1].toLowerCase();
   // The `siteId` of a site's slot is a number of Kevel's.

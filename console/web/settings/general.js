@@ -2,7 +2,7 @@
 
 import { ADMIN, READ, call, may } from "../lib/api.js";
 import { kindOf } from "../lib/catalog.js";
-import { labeled, suggestions, textInput } from "../lib/controls.js";
+import { converted, labeled, suggestions, textInput } from "../lib/controls.js";
 import { ask, button, card, details, h, p, row } from "../lib/dom.js";
 import { objectFields } from "../lib/schema-form.js";
 import { output, perform, region, roleHint } from "../lib/widgets.js";
@@ -41,6 +41,21 @@ function timeZoneField(value) {
   return labeled(value, "Time zone", input, "Schedules, limits and reports use it.");
 }
 
+/** An expression may contain commas, so each has its own line. @param {Binding} list */
+function featuresField(list) {
+  const lines = converted(
+    list,
+    (items) => items?.join("\n"),
+    (text) => text?.split("\n").filter((/** @type {string} */ line) => line.trim()),
+  );
+  return labeled(
+    list,
+    "Features",
+    textInput(lines, { rows: 4, class: "code" }),
+    "The expressions that the decision log records, one on each line, such as offer.margin.",
+  );
+}
+
 /** @type {ConsoleScreen} */
 export const general = {
   path: "settings",
@@ -48,7 +63,7 @@ export const general = {
   needs: [READ],
   render(view) {
     const [{ schema }, out] = [kindOf("settings"), output()];
-    const context = { view, custom: { timeZone: timeZoneField } };
+    const context = { view, custom: { timeZone: timeZoneField, features: featuresField } };
     const rest = schema["x-order"]?.filter((name) => !COMMON.includes(name) && name !== "requireApproval");
     const load = () =>
       editor(view, {

@@ -1,11 +1,12 @@
 // The effects of a change in words. An approver relies on them, so no value is left out, and a name that an author chose gets no meaning.
 
-import { entityLink, findEntity, isObject, kindOf, kinds, referenceOf, variantFor, variantsOf } from "../lib/catalog.js";
+import { entityLink, findEntity, isObject, kindOf, kinds, referenceOf, tagOf, variantFor, variantsOf } from "../lib/catalog.js";
 import { badge, code, facts, h, hint, named, p, show, table } from "../lib/dom.js";
 import { WEEKDAYS, capitalized, label, momentText } from "../lib/format.js";
 import { isUsual, titleOf, wordLabel } from "../lib/schema-form.js";
 import { CARD } from "./content.js";
 import { SYSTEM_MEMBERS, isSame } from "./draft.js";
+import { fileSummary } from "./models.js";
 import { preview } from "./preview.js";
 import { capSentence, contactHoursSentence, isRestricting, limitSentences, ruleSentence, scheduleSentence, scopeText } from "./words.js";
 
@@ -49,7 +50,9 @@ function differences(place, before, after) {
   // In an author's own data, such as a custom field, a formula or a channel can tell an empty text from none.
   const isEmptied = !name && path.length > 1 && (before === "") !== (after === "");
   if ((isSame(before, after) && !isEmptied) || isNewDefault) return [];
-  const [values, shape] = [[before, after].filter((value) => value != null), variantFor(variantsOf(schema), after ?? before)];
+  const values = [before, after].filter((value) => value != null);
+  // An entity's variant is already chosen, and an effect may lack the member that names it.
+  const shape = !path.length && tagOf(schema) ? schema : variantFor(variantsOf(schema), after ?? before);
   if (values.every(isObject) && values.flatMap(Object.keys).length) {
     const names = [...new Set([...(shape?.["x-order"] ?? []), ...values.flatMap(Object.keys)])].filter(
       (own) => path.length || !SYSTEM_MEMBERS.includes(own),
@@ -110,6 +113,7 @@ function describeValue(view, { name, schema, siblings }, value) {
     if (type && typeof item === "number")
       return (/^(daysOfWeek|allowedDays)$/.test(name) && WEEKDAYS[item]) || item.toLocaleString("en", { maximumFractionDigits: 20 });
     if (typeof item !== "string") return verbatim(item);
+    if (name === "file") return fileSummary(view, item);
     if (reference && (name !== "scopeId" || item === siblings.scopeId)) return entityLink(view, reference.kind, item, reference.by);
     return pattern?.includes("\\d{2}-\\d{2}") ? momentText(item) : words?.includes(item) ? wordLabel(item) : verbatim(item);
   };

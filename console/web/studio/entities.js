@@ -11,6 +11,7 @@ import { output, region } from "../lib/widgets.js";
 import { unpublishedNote } from "./changes.js";
 import { blankContent, contentFields } from "./content.js";
 import { editor, proposeButton } from "./editor.js";
+import { MODELS, blankTrees, importButton, modelConfig } from "./models.js";
 import { ruleSentence, scopeText, statusBadge } from "./words.js";
 
 /** @typedef {import("../lib/list.js").Column<Entity>} Column */
@@ -127,14 +128,15 @@ function entityPage(view, kind) {
     showHeading(view, main, out);
     const { cursor } = main;
     /** @type {import("../lib/schema-form.js").FormContext["custom"]} */
-    const custom = isCreative ? { content: () => contentFields(cursor) } : {};
+    const custom = isCreative ? { content: () => contentFields(cursor) } : kind === MODELS ? { config: modelConfig(view, main) } : {};
     return h(
       "div",
       { class: "card" },
       objectFields({ view, custom, titles: TITLES[kind] }, schema, cursor, { without: isCreative ? ["contentType"] : ["generation"] }),
     );
   };
-  const blank = () => /** @type {[Json]} */ ([{ ...blankOf(schema), ...(isCreative && { status: "active", ...blankContent() }) }]);
+  const preset = () => (isCreative ? { status: "active", ...blankContent() } : kind === MODELS && view.params.has("import") && blankTrees());
+  const blank = () => /** @type {[Json]} */ ([{ ...blankOf(schema), ...preset() }]);
   return [out, region(view, () => editor(view, { kind, blank, draw, buttons: saveButtons }))];
 }
 
@@ -145,7 +147,7 @@ export const entityScreen = (kind, title) => ({
   needs: [READ],
   render(view) {
     if (view.params.has("id") || view.params.has("new")) return entityPage(view, kind);
-    view.actions(newButton(kind));
+    view.actions(kind === MODELS && importButton(), newButton(kind));
     return entityList(view, kind, kindOf(kind).schema.description, (items) => sortableTable(title, columnsOf(view, kind), items));
   },
 });
