@@ -6,18 +6,20 @@ import json
 import random
 import re
 import time
+import warnings
 from collections import OrderedDict
 from collections.abc import Iterator, Mapping, Sequence
 from threading import Lock
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 from urllib.parse import quote, urlencode
 
 import urllib3
 
 from proffer import types
+from proffer._models import Trained
 from proffer._values import parameter, plain
 
-__all__ = ["Client", "Problem", "types"]
+__all__ = ["Client", "ModelUpload", "Problem", "types"]
 
 RETRY_AFTER = 0.2
 """Seconds to the next try where the node does not say how long to wait."""
@@ -25,7 +27,7 @@ AVOID_FOR = 5.0
 """Seconds for which a node that failed is asked only if all have failed."""
 TRY_FOR = 3.0
 """Seconds for a try, at most, if another node could take the call. A node that works gives up after two, and says so."""
-LONG = re.compile("/api/v1/(attributes|batch-decisions|import|replay|what-if|schemas/[^/]+/rows)|/cluster/(backup|doctor|erasures)")
+LONG = re.compile("/api/v1/(attributes|batch-decisions|import|model-files|replay|what-if|[^/]+/[^/]+/(rows|score))|/cluster/(backup|doctor|erasures)")
 """Paths for which a node takes more time than that."""
 LEADERS_MAX = 100_000
 """Customers whose leader a client remembers."""
@@ -52,6 +54,17 @@ class Problem(Exception):
         """Whether the call took effect."""
         self.retry_after = retry_after
         """Seconds after which it is worth another try."""
+
+
+class ModelUpload(NamedTuple):
+    """The result of `Client.upload_model`."""
+
+    file: types.UploadedModelFile
+    """What the node found in the file, and the result of the check."""
+    key: str | None
+    """The key by which flows refer to the model; None if the model is in a change set."""
+    change_set_id: str | None
+    """The change set that must be published before the model is in use, if the key may not write the model directly."""
 
 
 class _Nodes:
@@ -134,6 +147,62 @@ class Client:
         answer: types.RespondAnswer = self.call("POST", "/api/v1/respond", outcome, headers=_keyed(idempotency_key))
         return answer
 
+    def upload_model(
+        self,
+        model: object,
+        name: str,
+        check: object,
+        *,
+        features: Mapping[str, str] | Sequence[str] | None = None,
+        replace: bool = False,
+        calibrate: bool | None = None,
+        positive: object = 1,
+        missing: float | None = None,
+    ) -> ModelUpload:
+        """Uploads a fitted LightGBM or XGBoost model, and creates the model `name`. Where changes need approval, drafts a change set.
+
+        `check`: rows like those of the training, as a DataFrame or an array. The node refuses the model unless its scores equal the library's.
+        `features`: the expressions of features whose name is not their expression, by name, or all of them in the order of the columns.
+        `replace`: gives the existing model `name` this file. It keeps its expressions and `calibrate`, unless they are given.
+        `positive`: the label whose probability a classifier is to give.
+        `missing`: XGBoost only, the number that stood for a missing value in training. An estimator knows it, and a `Booster` does not.
+
+        Raises `Problem`, or `ValueError` or `TypeError` before anything is stored. The node's warnings become Python warnings.
+        """
+        trained = Trained(model, check, positive, missing)
+        try:
+            existing = self.call("GET", "/api/v1/algorithm-models/{id}", params={"id": name})
+        except Problem as problem:
+            if problem.status != 404:
+                raise
+            existing = None
+        if existing and not replace:
+            raise ValueError(f"a model is already named {name!r}: choose another name, or pass replace=True")
+        if replace and not existing:
+            raise ValueError(f"no model is named {name!r}: leave out replace")
+        old = existing["config"] if existing and existing["modelType"] == "boosted_trees" else {}
+        kept = {feature: expression for feature, expression in old.get("features", {}).items() if feature in trained.names}
+        options = {**trained.options, "features": kept | trained.expressions({} if features is None else features)}
+        form, content_type = urllib3.encode_multipart_formdata({"file": trained.file, "check": trained.check, "options": json.dumps(plain(options))})
+        # The next calls may go to another node, which must have the file by then.
+        file = self.call("POST", "/api/v1/model-files", form, params={"wait": "all"}, headers={"Content-Type": content_type})
+        for warning in file["warnings"]:
+            warnings.warn(warning, stacklevel=2)
+        calibrate = old.get("calibrate", False) if calibrate is None else calibrate
+        config = {"file": file["file"], "features": file["features"], "calibrate": calibrate}
+        body = {"modelType": "boosted_trees", "config": config, **({} if existing else {"name": name})}
+        try:
+            if existing:
+                written = self.call("PUT", "/api/v1/algorithm-models/{id}", body, params={"id": existing["id"]})
+            else:
+                written = self.call("POST", "/api/v1/algorithm-models", body)
+        except Problem as problem:
+            if problem.status != 403:
+                raise
+            change = {"kind": "algorithm-models", "id": existing and existing["id"], "set": body}
+            return ModelUpload(file, None, self.call("POST", "/api/v1/change-sets", {"name": f"Import {name}", "changes": [change]})["id"])
+        return ModelUpload(file, written["key"], None)
+
     def call(
         self,
         method: Literal["GET", "POST", "PUT", "PATCH", "DELETE"],
@@ -149,10 +218,12 @@ class Client:
         was done. If it may have been done, only where twice is as good as once: for reads, and with an idempotency key in the `headers` or the `body`.
 
         `body` and `params` may hold dates, and values of numpy and pandas. NaN is sent as null.
+        A `body` of bytes is sent as it is, if `headers` has its `Content-Type`.
 
         Raises `Problem`.
         """
-        body, params = plain(body), {name: parameter(name, value) for name, value in (params or {}).items()}
+        body = body if isinstance(body, bytes) and "Content-Type" in (headers or {}) else plain(body)
+        params = {name: parameter(name, value) for name, value in (params or {}).items()}
         path, headers = _filled(path, params), {**self._headers, **(headers or {})}
         customer = _member(params, "customerId") or _member(body, "customerId")
         has_key_in_body = path.startswith(KEY_IN_BODY) and _member(body, "idempotencyKey") is not None
@@ -187,7 +258,7 @@ class Client:
         self, method: str, url: str, path: str, body: object, headers: Mapping[str, str], timeout: urllib3.Timeout
     ) -> tuple[Any, Mapping[str, str]]:
         """Returns the body and the headers of a successful answer."""
-        data = None if body is None else json.dumps(body)
+        data = body if body is None or isinstance(body, bytes) else json.dumps(body)
         try:
             answer = self._pool.request(
                 method, url + path, body=data, headers=headers, timeout=timeout, retries=False, redirect=False, preload_content=False
