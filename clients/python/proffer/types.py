@@ -4893,6 +4893,7 @@ class RankingScores(TypedDict):
     impact: float
     match: float
     model: NotRequired[str | None]
+    modelValues: NotRequired[dict[str, float | None]]
     optimized: NotRequired[float | None]
     pacing: NotRequired[PacingEntry | None]
     propensity: float

@@ -5994,6 +5994,9 @@ export interface components {
             impact: number;
             match: number;
             model?: string | null;
+            modelValues?: {
+                [key: string]: number | null;
+            };
             optimized?: number | null;
             pacing?: components["schemas"]["PacingEntry"] | null;
             propensity: number;
