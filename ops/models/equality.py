@@ -101,7 +101,7 @@ def lightgbm_cases():
         Case("is_unbalance", train(is_unbalance=True), says="Warning: .*is_unbalance"),
         Case("scale_pos_weight", train(scale_pos_weight=4), says="Warning: .*scale_pos_weight"),
         Case("class_weight", partial(lightgbm_classifier, class_weight={0: 1, 1: 20}), says="Mean score: "),
-        Case("chance of the first label", partial(lightgbm_classifier, ("ignore", "click"), "click"), refusal="the other class"),
+        Case("chance of the first label", partial(lightgbm_classifier, ("ignore", "click"), "click"), refusal="differs.*predict_proba"),
         Case("init_score", train("regression", "number", offset=0.5), refusal="differs.*init_score"),
         Case("custom objective", train(squared_error, "number"), refusal="custom objective"),
         Case("multiclass", train("multiclass", "grade", num_class=3), refusal="3 classes"),
