@@ -2,7 +2,8 @@
 
     python ops/models/speed.py BINARY      BINARY is a `dist` build. `ops/test-long models` installs the packages.
 
-The model has 500 trees of 63 leaves, and 30 features, 20 of them the customer's. Proffer's figure is that of the whole process, with HTTP.
+The model has 500 trees of 63 leaves, and 30 features, 20 of them the customer's.
+Proffer has two figures: the elapsed time of the decision on its thread, and the processor time of the whole process, with HTTP.
 """
 import http.client, json, os, pathlib, re, statistics, subprocess, sys, tempfile, time
 
@@ -11,7 +12,7 @@ sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "export"))
 import lightgbm, numpy, xgboost
 from node import serve
 
-OFFERS, CUSTOMERS, ROUNDS = 1000, 50, 7
+OFFERS, CUSTOMERS, ROUNDS = 1000, 50, 5
 NAMES = [f"customer.c{number}" for number in range(20)] + [f"offer.o{number}" for number in range(10)]
 random = numpy.random.default_rng(1)
 customers, offers = random.normal(size=(CUSTOMERS, 20)), random.normal(size=(OFFERS, 10))
@@ -44,7 +45,8 @@ with serve(pathlib.Path(sys.argv[1]).resolve(), "--ephemeral") as node, tempfile
         return call("POST", "/api/v1/recommend", {"customerId": f"c{customer}", "channel": "web", "decisionFlowKey": flow})
 
     def node_seconds():
-        return float(re.search(r"^process_cpu_seconds_total (\S+)", call("GET", "/metrics"), re.M)[1])
+        metrics, names = call("GET", "/metrics"), ['proffer_decision_stage_seconds_sum{stage="decide"}', "process_cpu_seconds_total"]
+        return numpy.array([float(re.search(rf"^{re.escape(name)} (\S+)", metrics, re.M)[1]) for name in names])
 
     fields = lambda prefix, values: {f"{prefix}{number}": value for number, value in enumerate(values)}
     call("POST", "/api/v1/import", {
@@ -73,6 +75,7 @@ with serve(pathlib.Path(sys.argv[1]).resolve(), "--ephemeral") as node, tempfile
             for rows in requests:
                 predict(rows)
             theirs.append((time.process_time() - begun) * 1e3 / CUSTOMERS)
-        ratios = sorted(library_ms / own_ms for own_ms, library_ms in zip(ours, theirs))
-        print(f"{imported.splitlines()[0]}\n  library {statistics.median(theirs):.2f} ms, Proffer {statistics.median(ours):.3f} ms:"
-              f" {statistics.median(ratios):.1f} times faster ({ratios[0]:.1f} to {ratios[-1]:.1f})")
+        print(f"{imported.splitlines()[0]}\n  the library: {statistics.median(theirs):.2f} ms")
+        for name, times in zip(["the decision", "the whole process"], zip(*ours)):
+            ratios = sorted(library_ms / own_ms for own_ms, library_ms in zip(times, theirs))
+            print(f"  {name}: {statistics.median(times):.2f} ms, {statistics.median(ratios):.1f} times faster ({ratios[0]:.1f} to {ratios[-1]:.1f})")

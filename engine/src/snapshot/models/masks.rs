@@ -243,7 +243,7 @@ impl Masks {
                 sums[lane] += leaves[(masks[lane] & word.mask).trailing_zeros() as usize];
             }
         };
-        // A loop without a branch keeps the sums in registers.
+        // Most models have no such feature, and need no copy of the masks.
         if request.cuts.is_empty() {
             request.words.iter().for_each(|word| add(word, &offers[word.index].0));
             return sums;
