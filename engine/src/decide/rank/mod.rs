@@ -274,6 +274,7 @@ impl Scorer<'_, '_, '_> {
     }
 
     /// Returns true if no soft rule, soft guardrail or fatigue can modify the offer's score.
+    #[inline(always)]
     fn is_plain(&self, block: &OfferBlock, offer_index: u32, position: u32) -> bool {
         let soft = match self.slot.evaluation.flow.rules {
             Some(rules) => block.rule_columns[rules].soft.has(position) || !self.slot.evaluation.soft.is_empty(),

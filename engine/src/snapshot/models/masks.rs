@@ -7,10 +7,12 @@
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use hashbrown::HashMap;
+
 use super::trees::{Owner, Trees};
 use super::{ModelKind, members};
 use crate::catalog::TenantCatalog;
-use crate::forest::{Span, Test};
+use crate::forest::{Inputs, Span, Test};
 use crate::limits::CELL_STEPS_MAX;
 use crate::snapshot::Snapshot;
 use crate::snapshot::flows::Plan;
@@ -20,6 +22,10 @@ use crate::snapshot::shared::Shared;
 
 /// The number of offers that are scored together. Their sums are independent, so the processor overlaps them.
 pub(super) const GROUP: usize = 16;
+
+/// The number of runs in which a group's masks lie in memory. Neighboring words lie in different runs, and the processor
+/// prefetches all runs at once. Masks that are not in the cache are read a fifth faster than from one run.
+const RUNS: usize = 4;
 
 /// A model with its layout, which is built on first use. The blocks of successive snapshots share it.
 #[derive(Debug)]
@@ -36,6 +42,8 @@ struct Layout {
     leaves: Vec<[f64; 65]>,
     /// The splits of all words, by [`Owner`] of their feature.
     cuts: [Vec<Cut>; 3],
+    /// The distinct tests of those splits, by owner. Trainers choose from a few hundred thresholds for each feature.
+    tests: [Vec<Test>; 3],
 }
 
 /// Up to 64 neighboring leaves of one tree.
@@ -48,12 +56,13 @@ struct Word {
     cuts: [Range<usize>; 3],
 }
 
-/// A split, with the bits of one word that lie on its left and on its right.
+/// A split within one word.
 #[derive(Debug)]
 struct Cut {
-    test: Test,
-    left: u64,
-    right: u64,
+    /// The index in [`Layout::tests`].
+    test: u32,
+    /// The bits `edges[0]..edges[1]` lie on the split's left, and `edges[1]..edges[2]` on its right.
+    edges: [u8; 3],
 }
 
 /// The masks of a block's offers for one model.
@@ -73,7 +82,7 @@ pub struct Masks {
 /// The masks of neighboring offers.
 #[derive(Debug)]
 struct Group {
-    /// The masks, by word.
+    /// The masks, by [`Layout::place`] of their word.
     words: OnceLock<Arc<[Lanes]>>,
     /// Until then, the place of each offer's masks in an earlier snapshot. `None` if the offer is new or has changed.
     sources: Mutex<Vec<Option<Source>>>,
@@ -98,6 +107,7 @@ pub(super) struct RequestMasks {
 #[derive(Clone, Debug)]
 struct RequestWord {
     index: usize,
+    place: usize,
     mask: u64,
 
     /// The word's range in [`RequestMasks::cuts`].
@@ -105,58 +115,74 @@ struct RequestWord {
 }
 
 impl Cut {
-    /// Returns the bits that remain possible for this input.
+    /// Returns the bits that remain possible after the split's test.
     #[inline]
-    fn allowed(&self, input: f64) -> u64 {
-        !std::hint::select_unpredictable(self.test.goes_left(input), self.right, self.left)
+    fn allowed(&self, goes_left: bool) -> u64 {
+        !bits(self.edges[usize::from(goes_left)], self.edges[usize::from(goes_left) + 1])
     }
 }
 
-/// Returns the bits of `leaves` within the word that starts at the leaf `start`.
-fn bits(leaves: Range<usize>, start: usize) -> u64 {
-    let below = |leaf: usize| ((1_u128 << leaf.saturating_sub(start).min(64)) - 1) as u64;
-    below(leaves.end) & !below(leaves.start)
+/// Returns the bits `from..to`, for `from` ≤ `to` ≤ 64.
+#[inline]
+fn bits(from: u8, to: u8) -> u64 {
+    u64::MAX.unbounded_shl(from.into()) ^ u64::MAX.unbounded_shl(to.into())
 }
 
 impl Layout {
     fn new(trees: &Trees) -> Self {
-        let mut layout = Layout::default();
+        let (mut layout, mut known) = (Layout::default(), HashMap::new());
         for tree in &trees.forest.trees {
             for (values, start) in tree.leaves.chunks(64).zip((0..).step_by(64)) {
                 let before = layout.cuts.each_ref().map(Vec::len);
                 for (split, Span { first, middle, end }) in tree.splits.iter().zip(tree.spans()) {
-                    let (left, right) = (bits(first..middle, start), bits(middle..end, start));
-                    let owner = trees.features[usize::from(split.test.feature)].owner;
-                    if left | right != 0 {
-                        layout.cuts[owner as usize].push(Cut { test: split.test.clone(), left, right });
+                    let edges = [first, middle, end].map(|leaf| leaf.saturating_sub(start).min(64) as u8);
+                    if edges[0] == edges[2] {
+                        continue;
                     }
+                    let Test { feature, left, is_missing_left, is_zero_missing } = &split.test;
+                    let left = match left {
+                        Inputs::AtMost(threshold) => (threshold.to_bits(), None),
+                        Inputs::OneOf(codes) => (0, Some(codes)),
+                    };
+                    let owner = trees.features[usize::from(*feature)].owner as usize;
+                    let test = *known.entry((feature, left, is_missing_left, is_zero_missing)).or_insert_with(|| {
+                        layout.tests[owner].push(split.test.clone());
+                        layout.tests[owner].len() as u32 - 1
+                    });
+                    layout.cuts[owner].push(Cut { test, edges });
                 }
                 let cuts = std::array::from_fn(|owner| before[owner]..layout.cuts[owner].len());
-                layout.words.push(Word { all: bits(0..values.len(), 0), cuts });
+                layout.words.push(Word { all: bits(0, values.len() as u8), cuts });
                 layout.leaves.push(std::array::from_fn(|bit| values.get(bit).copied().unwrap_or(-0.0)));
             }
         }
         layout
     }
 
-    /// Returns the bits of a word that the splits on one owner's features allow. `inputs` has one number for each feature.
-    #[inline]
-    fn mask(&self, word: &Word, owner: Owner, inputs: &[f64]) -> u64 {
-        let cuts = self.cuts[owner as usize][word.cuts[owner as usize].clone()].iter();
-        cuts.fold(word.all, |mask, cut| mask & cut.allowed(inputs[usize::from(cut.test.feature)]))
+    /// Returns the place of a word among the masks of a group.
+    fn place(&self, word: usize) -> usize {
+        word % RUNS * self.words.len().div_ceil(RUNS) + word / RUNS
+    }
+
+    /// Returns, for each word, the bits that the splits on one owner's features allow. `inputs` has one number for each feature.
+    fn masks(&self, owner: Owner, inputs: &[f64]) -> impl Iterator<Item = u64> {
+        let tests = self.tests[owner as usize].iter();
+        let go_left: Vec<bool> = tests.map(|test| test.goes_left(inputs[usize::from(test.feature)])).collect();
+        self.words.iter().map(move |word| {
+            let cuts = self.cuts[owner as usize][word.cuts[owner as usize].clone()].iter();
+            cuts.fold(word.all, |mask, cut| mask & cut.allowed(go_left[cut.test as usize]))
+        })
     }
 
     /// Tests the splits on the request's features.
     fn request_masks(&self, inputs: &[f64]) -> RequestMasks {
         let mut masks = RequestMasks { words: Vec::with_capacity(self.words.len()), cuts: Vec::new() };
-        for (index, word) in self.words.iter().enumerate() {
-            let mask = self.mask(word, Owner::Request, inputs);
+        for (index, (word, mask)) in self.words.iter().zip(self.masks(Owner::Request, inputs)).enumerate() {
             if mask != 0 {
                 let (before, open) = (masks.cuts.len(), &self.cuts[Owner::Both as usize]);
-                let is_reached = |cut: &usize| mask & (open[*cut].left | open[*cut].right) != 0;
+                let is_reached = |cut: &usize| mask & bits(open[*cut].edges[0], open[*cut].edges[2]) != 0;
                 masks.cuts.extend(word.cuts[Owner::Both as usize].clone().filter(is_reached));
-
-                masks.words.push(RequestWord { index, mask, cuts: before..masks.cuts.len() });
+                masks.words.push(RequestWord { index, place: self.place(index), mask, cuts: before..masks.cuts.len() });
             }
         }
         masks
@@ -213,18 +239,18 @@ impl Masks {
         self.groups[group].words.get_or_init(|| {
             let (trees, layout) = (&self.model.trees, self.layout());
             let sources = std::mem::take(&mut *self.groups[group].sources());
-            let mut words = vec![Lanes([0; GROUP]); layout.words.len()];
+            let mut words = vec![Lanes([0; GROUP]); layout.words.len().next_multiple_of(RUNS)];
             let mut inputs = vec![f64::NAN; trees.features.len()];
             for (lane, (source, own)) in sources.iter().zip(&self.inputs[group * GROUP..]).enumerate() {
-                trees
-                    .owned_by(Owner::Offer)
-                    .zip(own)
-                    .for_each(|(feature, bits)| inputs[feature] = f64::from_bits(*bits));
-                for (index, (Lanes(masks), word)) in words.iter_mut().zip(&layout.words).enumerate() {
-                    masks[lane] = match source {
-                        Some((earlier, there)) => earlier[index].0[*there],
-                        None => layout.mask(word, Owner::Offer, &inputs),
-                    };
+                if let Some((earlier, there)) = source {
+                    words.iter_mut().zip(&**earlier).for_each(|(word, earlier)| word.0[lane] = earlier.0[*there]);
+                    continue;
+                }
+                for (feature, bits) in trees.owned_by(Owner::Offer).zip(own) {
+                    inputs[feature] = f64::from_bits(*bits);
+                }
+                for (index, mask) in layout.masks(Owner::Offer, &inputs).enumerate() {
+                    words[layout.place(index)].0[lane] = mask;
                 }
             }
             words.into()
@@ -237,26 +263,33 @@ impl Masks {
     pub(super) fn sums(&self, group: usize, request: &RequestMasks, inputs: &[[f64; GROUP]]) -> [f64; GROUP] {
         let (offers, layout) = (self.of_group(group), self.layout());
         let mut sums = [self.model.trees.forest.head.base; GROUP];
-        let mut add = |word: &RequestWord, masks: &[u64; GROUP]| {
-            let leaves = &layout.leaves[word.index];
-            for lane in 0..GROUP {
-                sums[lane] += leaves[(masks[lane] & word.mask).trailing_zeros() as usize];
-            }
-        };
         // Most models have no such feature, and need no copy of the masks.
         if request.cuts.is_empty() {
-            request.words.iter().for_each(|word| add(word, &offers[word.index].0));
+            for word in &request.words {
+                add(&mut sums, &layout.leaves[word.index], word.mask, &offers[word.place].0);
+            }
             return sums;
         }
         for word in &request.words {
-            let mut masks = offers[word.index].0;
+            let mut masks = offers[word.place].0;
             for cut in request.cuts[word.cuts.clone()].iter().map(|cut| &layout.cuts[Owner::Both as usize][*cut]) {
-                let inputs = &inputs[usize::from(cut.test.feature)];
-                masks.iter_mut().zip(inputs).for_each(|(mask, input)| *mask &= cut.allowed(*input));
+                let test = &layout.tests[Owner::Both as usize][cut.test as usize];
+                let allowed = [false, true].map(|goes_left| cut.allowed(goes_left));
+                for (mask, input) in masks.iter_mut().zip(&inputs[usize::from(test.feature)]) {
+                    *mask &= allowed[usize::from(test.goes_left(*input))];
+                }
             }
-            add(word, &masks);
+            add(&mut sums, &layout.leaves[word.index], word.mask, &masks);
         }
         sums
+    }
+}
+
+/// Adds to each offer's sum the leaf that both the request and the offer allow. Inlined, so that the sums stay in registers.
+#[inline(always)]
+fn add(sums: &mut [f64; GROUP], leaves: &[f64; 65], request: u64, offers: &[u64; GROUP]) {
+    for lane in 0..GROUP {
+        sums[lane] += leaves[(offers[lane] & request).trailing_zeros() as usize];
     }
 }
 

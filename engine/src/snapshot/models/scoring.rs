@@ -33,16 +33,10 @@ impl OfferFacts<'_, '_> {
     fn value(&self, place: usize) -> Option<f64> {
         let models = &self.facts.models;
         let model = &models.all[place];
+        let ModelKind::Estimator(estimator) = &model.kind else { return self.tree_probability(place) };
         if !model.active {
             return None;
         }
-        let estimator = match &model.kind {
-            ModelKind::Estimator(estimator) => estimator,
-            ModelKind::Trees(trees) if trees.forest.head.is_probability() => {
-                return Some(modeled(self.tree_value(place, trees)?).value);
-            }
-            _ => return None,
-        };
         let (meter, spender) = (&self.facts.meter, Spender::Model(model.key));
         let head = (*models.found(place).head.get_or_init(|| meter.charge(spender, || estimator.head(self.facts))))?;
         let tail = match &self.block.tails[place] {
@@ -52,6 +46,15 @@ impl OfferFacts<'_, '_> {
             Some(_) | None => meter.charge(spender, || estimator.tail(self)),
         };
         estimator.probability(head + tail?)
+    }
+
+    /// Returns the value of the model at `place`, if it is an active tree model that gives a probability.
+    #[inline(never)]
+    fn tree_probability(&self, place: usize) -> Option<f64> {
+        let Model { active: true, kind: ModelKind::Trees(trees), .. } = &self.facts.models.all[place] else {
+            return None;
+        };
+        trees.forest.head.is_probability().then(|| Some(modeled(self.tree_value(place, trees)?).value))?
     }
 
     /// Returns the propensity used to rank the offer. Bandits draw it at random.

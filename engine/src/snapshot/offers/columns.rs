@@ -31,6 +31,7 @@ pub const FULL_WEIGHT: u8 = 100;
 
 impl Plan {
     /// Returns the weights of the first override that matches the offer, or else the plan's base weights.
+    #[inline]
     pub fn weights(&self, offer: &Offer, category: Option<CategoryKey>) -> &WeightSet {
         let matching = self.overrides.iter().find(|(of_category, of_type, _)| {
             of_category.is_none_or(|of| of.is_some() && of == category)
@@ -184,6 +185,7 @@ impl Plan {
     }
 
     /// Returns the scoring method's log-score of an offer, given `personal` and a creative `weight` in percent.
+    #[inline]
     pub fn method_terms(
         &self,
         offer: &Offer,
