@@ -19,10 +19,11 @@
 //! | [`answers`] | the types of the answers that the command line reads |
 //! | `sites` | the routes that browsers call without a key |
 //! | `metrics`, `openapi` | the Prometheus page and the OpenAPI document |
+//! | `mcp` | tools for AI agents, each of which calls a route |
 //! | [`server`] | the list of routes and the service around it |
 //!
-//! Invariants: no response of 400 or more without a problem document; no route without a declared role; no panic leaves a
-//! handler; nothing here knows of actors, Raft or files.
+//! Invariants: no response of 400 or more without a problem document, except the JSON-RPC errors of MCP; no route without
+//! a declared role; no panic leaves a handler; nothing here knows of actors, Raft or files.
 
 pub mod admission;
 pub mod answers;
@@ -32,6 +33,7 @@ mod gate;
 mod handlers;
 pub mod ids;
 pub mod limits;
+mod mcp;
 mod metrics;
 mod openapi;
 pub mod problem;

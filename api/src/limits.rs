@@ -205,6 +205,13 @@ pub const STRESSED_MAX: usize = 100;
 /// Number of node ids whose header values are cached. The name of a higher id is formatted for each response.
 pub const NODE_NAMES_KEPT: u64 = 1_024;
 
+/// Maximum size of an MCP message.
+pub const MCP_BODY_BYTES_MAX: usize = 256 * 1024;
+/// Maximum nesting depth of an MCP message, which wraps a tool's arguments in two objects.
+pub const MCP_DEPTH_MAX: usize = JSON_DEPTH_MAX + 2;
+/// Maximum size of the response that becomes a tool's result. A larger one would fill an agent's context.
+pub const MCP_RESULT_BYTES_MAX: usize = 256 * 1024;
+
 /// Maximum body size of a call to a site. A browser's beacon has at most 64 KiB.
 pub const SITE_BODY_BYTES_MAX: usize = 128 * 1024;
 /// Maximum number of events in one call of Adobe's Web SDK (alloy), which itself sends one.

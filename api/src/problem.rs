@@ -331,7 +331,7 @@ impl Problem {
 pub struct Document {
     #[serde(rename = "type")]
     type_uri: String,
-    title: Cow<'static, str>,
+    pub(crate) title: Cow<'static, str>,
     status: u16,
     /// A sentence about this occurrence of the problem.
     pub detail: String,

@@ -61,7 +61,7 @@ fn folders_of_the_api_import_only_earlier_ones() {
     assert_order(
         "api",
         "limits problem ids response spans wire tokens auth admission context gate handlers answers sites
-         metrics openapi server",
+         metrics openapi mcp server",
     );
 }
 

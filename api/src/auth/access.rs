@@ -159,6 +159,11 @@ impl Route {
         self.path.starts_with("/api/")
     }
 
+    /// Returns true if a caller with these roles passes the gate.
+    pub(crate) fn permits(&self, roles: &[Role]) -> bool {
+        allows(self.access, roles) && (!self.reads_customers || allows(CUSTOMERS, roles))
+    }
+
     /// Marks the route as one whose response depends on stored profiles.
     pub(crate) const fn reading_customers(self) -> Route {
         Route { reads_customers: true, ..self }

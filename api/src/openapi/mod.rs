@@ -1,6 +1,7 @@
 //! Generates the OpenAPI 3.1 document from the routes, the declarations of request bodies and the response types, so
 //! that it always matches the code (docs/adr/0032).
 
+pub(crate) mod inputs;
 mod shapes;
 
 use std::sync::Arc;
@@ -257,9 +258,8 @@ fn parameters(route: &Route) -> Vec<Value> {
         in_path.map(|name| json!({"name": name, "in": "path", "required": true, "schema": named_by(name)})).collect();
     let wait = route.writes_catalog.then_some("wait");
     for name in route.contract.query.iter().copied().chain(wait) {
-        let meaning = QUERY.iter().find(|(known, _)| *known == name).map_or("", |(_, meaning)| meaning);
         let mut parameter =
-            json!({"name": name, "in": "query", "description": meaning, "schema": asked_for(route, name)});
+            json!({"name": name, "in": "query", "description": query_meaning(name), "schema": asked_for(route, name)});
         if route.contract.needs.contains(&name) {
             parameter["required"] = json!(true);
         }
@@ -290,6 +290,11 @@ fn named_by(parameter: &str) -> Value {
         "shard" => json!({"type": "string", "pattern": format!("^({META}|[0-9]+)$")}),
         _ => json!({"type": "string", "minLength": 1}),
     }
+}
+
+/// Returns the description of a query parameter.
+fn query_meaning(name: &str) -> &'static str {
+    QUERY.iter().find(|(known, _)| *known == name).map_or("", |(_, meaning)| meaning)
 }
 
 /// Returns the schema of a query parameter.

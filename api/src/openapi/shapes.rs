@@ -301,7 +301,7 @@ impl Shapes {
     }
 }
 
-fn members_of(shape: &Shape) -> Vec<Member> {
+pub(super) fn members_of(shape: &Shape) -> Vec<Member> {
     if let Shape::Object(declaration) = shape { (declaration.members)() } else { Vec::new() }
 }
 
@@ -311,7 +311,7 @@ fn may_be_empty(shape: &Shape) -> bool {
 }
 
 /// Adds the keywords of `limit` to a member's schema.
-fn restrict(schema: &mut Value, limit: Limit) {
+pub(super) fn restrict(schema: &mut Value, limit: Limit) {
     if let Some(not_null) = schema.pointer_mut("/anyOf/0") {
         return restrict(not_null, limit);
     }
@@ -418,7 +418,7 @@ fn number(value: f64) -> Value {
 }
 
 /// Extracts the text from stringified doc attributes, such as `doc = r" The name."`, and joins the lines.
-fn meaning(docs: &str) -> String {
+pub(super) fn meaning(docs: &str) -> String {
     let lines = docs.split("doc =").skip(1).filter_map(|attribute| {
         let text = attribute.get(attribute.find('"')? + 1..attribute.rfind('"')?)?;
         let is_raw = attribute.trim_start().starts_with('r');

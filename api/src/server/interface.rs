@@ -14,6 +14,7 @@ use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 use tower::Service;
+use tower::util::BoxCloneSyncService;
 use tracing::Span;
 
 use crate::admission::rates::Counted;
@@ -25,7 +26,8 @@ use crate::ids::request_id;
 use crate::limits::{BUSY_PAUSE, OUTCOME_RETRY_PAUSE};
 use crate::problem::Problem;
 use crate::response::{FailedRoute, Pause, add_common_headers};
-use crate::sites;
+use crate::server::routes::routes;
+use crate::{mcp, sites};
 
 /// The HTTP interface of a node. Cheap to clone.
 #[derive(Clone)]
@@ -98,9 +100,15 @@ impl Interface {
             return Box::pin(self.shed(gated.index, request)).await;
         }
         key::take_bearer(request.headers_mut());
-        let Counted { headers, refused } = self.app.throttle.count(&request);
+        let is_counted = request.extensions().get::<mcp::ToolCall>().is_some();
+        let Counted { headers, refused } =
+            if is_counted { Counted::default() } else { self.app.throttle.count(&request) };
         // The spans of a call begin in the router.
         let mut response = match (refused, hot.filter(|_| self.app.config.spans.is_none())) {
+            (refused, None) if request.uri().path() == mcp::PATH => {
+                let api = mcp::Api { service: BoxCloneSyncService::new(self.clone()), routes: routes() };
+                Box::pin(mcp::answer(&self.app, api, request, refused)).await
+            }
             (Some(problem), _) => Box::pin(unwanted(&self.app, request, problem)).await.into_response(),
             (None, Some(gated)) => Box::pin(gated.answer(&self.app, Some(Vec::new()), request)).await,
             // A router is always ready.

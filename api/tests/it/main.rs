@@ -27,6 +27,7 @@ mod imports;
 mod jwt;
 mod learners;
 mod learning;
+mod mcp;
 mod merging;
 mod metrics;
 mod models;

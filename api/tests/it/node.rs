@@ -224,7 +224,7 @@ impl Node {
     }
 }
 
-fn config(clock: &Arc<ManualClock>, seed: u64) -> Config {
+pub fn config(clock: &Arc<ManualClock>, seed: u64) -> Config {
     let defaults =
         Config::new(clock.clone(), Arc::new(SeededEntropy::new(seed)), Arc::new(InlineOffload), token_keys());
     // Unoptimized code on a busy machine must not run into the deadline.

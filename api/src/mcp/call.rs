@@ -1,0 +1,123 @@
+//! Turns a tool call into a request to the tool's route, and the response into the tool's result.
+
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderValue, header};
+use axum::response::Response;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use proffer_engine::fields::fault::Faults;
+use rmcp::model::{CallToolResult, ContentBlock, JsonObject};
+use serde_json::Value;
+use tokio::time::timeout;
+use tower::ServiceExt;
+
+use super::Api;
+use super::tools::{IDEMPOTENCY_KEY, Tool};
+use crate::auth::access::Route;
+use crate::limits::{BULK_TIMEOUT, MCP_RESULT_BYTES_MAX};
+use crate::problem::{Document, Problem};
+use crate::wire::value::Opaque;
+
+/// The only headers of a message that reach a route.
+const FORWARDED: [&str; 7] = [
+    "x-api-key",
+    "authorization",
+    "x-tenant-id",
+    "x-request-id",
+    "x-min-catalog-revision",
+    "traceparent",
+    "tracestate",
+];
+
+/// A request extension that marks the request of a tool. The client's rate limits have already counted its message.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ToolCall;
+
+/// Calls the tool's route with the credentials in `headers`. Every failure is a result that the agent can read.
+pub(super) async fn run(api: &Api, tool: &Tool, arguments: JsonObject, headers: &HeaderMap) -> CallToolResult {
+    let calling = async {
+        let request = request_of(tool, tool.route(api.routes), arguments, headers)?;
+        let Ok(response) = api.service.clone().oneshot(request).await;
+        timeout(BULK_TIMEOUT, result_of(response)).await.unwrap_or(Err(Problem::Timeout))
+    };
+    calling.await.unwrap_or_else(|problem| refusal(&problem.document()))
+}
+
+/// Builds a route's request. The method and the path are constants: arguments reach only the query, the body and the key.
+fn request_of(tool: &Tool, route: &Route, arguments: JsonObject, headers: &HeaderMap) -> Result<Request, Problem> {
+    let mut request = Request::builder().method(route.method).extension(ToolCall);
+    let (mut query, mut members, mut faults) = (Vec::new(), JsonObject::new(), Faults::new());
+    if route.contract.keyed {
+        match arguments.get(IDEMPOTENCY_KEY).and_then(Value::as_str).map(HeaderValue::from_str) {
+            Some(Ok(key)) => request = request.header("idempotency-key", key),
+            _ => faults.add_at(IDEMPOTENCY_KEY, "is required: text of visible characters, such as a new UUID"),
+        }
+    }
+    for (name, value) in arguments {
+        if !tool.arguments.contains(&name.as_str()) {
+            faults.add_at(&name, format!("unknown argument; this tool takes {}", tool.arguments.join(", ")));
+        } else if value.is_null() || name == IDEMPOTENCY_KEY {
+            continue;
+        } else if !route.contract.query.contains(&name.as_str()) {
+            members.insert(name, value);
+        } else if value.is_array() || value.is_object() {
+            faults.add_at(&name, "must not be a list or an object");
+        } else {
+            let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+            query.push(format!("{name}={}", utf8_percent_encode(&text, NON_ALPHANUMERIC)));
+        }
+    }
+    Problem::check(faults)?;
+    for name in FORWARDED {
+        request = headers.get_all(name).iter().fold(request, |request, value| request.header(name, value));
+    }
+    let body = if route.method == "GET" { String::new() } else { Value::Object(members).to_string() };
+    let request = request.uri(format!("{}?{}", route.path, query.join("&"))).header(header::CONTENT_LENGTH, body.len());
+    request.body(Body::from(body)).map_err(|_| Problem::invalid("", "an argument is too long"))
+}
+
+/// Reads a route's response. Of a stream of lines only the last counts, which is the report or the problem.
+async fn result_of(response: Response) -> Result<CallToolResult, Problem> {
+    let is_success = response.status().is_success();
+    let Ok(bytes) = to_bytes(response.into_body(), MCP_RESULT_BYTES_MAX).await else {
+        let ending = if is_success { "succeeded" } else { "failed" };
+        return Ok(error(format!(
+            "The call {ending}, but its result exceeds {MCP_RESULT_BYTES_MAX} bytes. Ask for less."
+        )));
+    };
+    let last = bytes.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
+    let Opaque(mut answer) = serde_json::from_slice(last).map_err(|_| Problem::Internal)?;
+    let problem = match (is_success, answer["type"] == "brokenOff") {
+        (true, false) => return Ok(CallToolResult::structured(answer)),
+        (true, true) => answer["problem"].take(),
+        (false, _) => answer,
+    };
+    Ok(refusal(&serde_json::from_value(problem).map_err(|_| Problem::Internal)?))
+}
+
+/// Describes a problem to an agent: each faulty argument, and whether to repeat the call.
+pub(super) fn refusal(problem: &Document) -> CallToolResult {
+    let mut lines = vec![problem.title.to_string()];
+    if problem.errors.is_empty() {
+        lines.push(problem.detail.clone());
+    }
+    for fault in &problem.errors {
+        let pointer = fault.pointer.strip_prefix("/query").unwrap_or(&fault.pointer);
+        let argument = if pointer == "/headers/Idempotency-Key" { IDEMPOTENCY_KEY } else { pointer };
+        lines.push(
+            format!("{}: {}", argument.trim_start_matches('/'), fault.detail).trim_start_matches(": ").to_owned(),
+        );
+    }
+    if problem.outcome != "notApplied" {
+        lines.push("The call may have taken effect.".to_owned());
+    }
+    if problem.retryable {
+        lines.push("Wait a moment, then repeat the call with the same arguments.".to_owned());
+    }
+    error(lines.join("\n"))
+}
+
+/// Builds a failed result. It has no `structuredContent`, with which some clients throw and lose the text.
+fn error(text: String) -> CallToolResult {
+    CallToolResult::error(vec![ContentBlock::text(text)])
+}
