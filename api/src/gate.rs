@@ -202,7 +202,7 @@ async fn work(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<R
     if route.weight == Weight::Bulk {
         let is_catalog = matches!(route.contract.takes, Takes::Catalog) && access::allows(WRITE, &ctx.identity.roles);
         let limit = if is_catalog { PARSED_CATALOG_BYTES_MAX } else { PARSED_BYTES_MAX };
-        if !matches!(route.contract.takes, Takes::ModelForm) && !fits_when_parsed(&ctx.body, limit) {
+        if !matches!(route.contract.takes, Takes::ModelForm | Takes::Text) && !fits_when_parsed(&ctx.body, limit) {
             return Err(Problem::invalid(
                 "",
                 format!(

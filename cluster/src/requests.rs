@@ -1,5 +1,7 @@
 //! The requests and results of the cluster handle.
 
+mod operation;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -19,6 +21,7 @@ use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{DecisionId, OptOut, Position};
 use proffer_engine::profile::records::LoggedDecision;
 use proffer_engine::profile::slots::{SLOTS, Slot};
+use proffer_engine::profile::state::codes::PersonalCode;
 use proffer_engine::profile::state::orders::OrderReport;
 use proffer_engine::profile::state::pages::PageKey;
 use proffer_engine::profile::state::{Exposure, InteractionHistory};
@@ -29,6 +32,7 @@ use proffer_engine::time::{Span, Timestamp};
 use proffer_engine::value::Value;
 use tokio::time::Instant;
 
+pub use self::operation::Operation;
 use crate::catalog::roster::NodeStanding;
 use crate::catalog::view::TenantView;
 use crate::types::group::Group;
@@ -286,6 +290,8 @@ pub struct Decided<View = Arc<TenantView>> {
     pub expires: Vec<Option<Timestamp>>,
     /// The encoded trace, if it was requested and fits into an answer. A duplicate has no trace.
     pub trace: Option<Vec<u8>>,
+    /// The customer's personal codes for the proposed offers, oldest first.
+    pub(crate) codes: Vec<PersonalCode>,
     /// The decision's record, if no shard has committed it. The node that answers the client logs it.
     pub(crate) uncommitted: Option<Box<LoggedDecision>>,
 }
@@ -304,6 +310,7 @@ impl<View> Decided<View> {
             degraded: None,
             view,
             expires: Vec::new(),
+            codes: Vec::new(),
             trace: None,
             uncommitted: None,
         }
@@ -322,6 +329,7 @@ impl<View> Decided<View> {
             degraded,
             expires,
             trace,
+            codes,
             uncommitted,
             view: _,
         } = self;
@@ -337,6 +345,7 @@ impl<View> Decided<View> {
             view,
             expires,
             trace,
+            codes,
             uncommitted,
         }
     }
@@ -556,45 +565,4 @@ pub struct Status {
     pub revision: Revision,
     /// Number of shards.
     pub shards: u16,
-}
-
-/// An operator's request to the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub enum Operation {
-    /// Moves a node's leaderships, and then its replicas, to other nodes.
-    Drain {
-        /// The node to drain.
-        node: u64,
-    },
-    /// Stops draining a node, so that it can hold replicas and lead again.
-    Undrain {
-        /// The node to stop draining.
-        node: u64,
-    },
-    /// Removes a node permanently.
-    Remove {
-        /// The node to remove.
-        node: u64,
-        /// Allows the removal even if it leaves shards with fewer replicas.
-        reduce_redundancy: bool,
-    },
-    /// Makes a node the leader of a group, for as long as the node is fit to lead.
-    Transfer {
-        /// The group whose leadership moves.
-        group: Group,
-        /// The node that becomes the leader.
-        node: u64,
-    },
-    /// Spreads leaderships evenly again, including manually transferred ones.
-    Rebalance,
-    /// Adds shards, and moves an even share of the customers to each.
-    Scale {
-        /// The new number of shards.
-        shards: u16,
-    },
-    /// Sets the number of shards up to which the cluster scales by itself.
-    Autoscale {
-        /// The largest number of shards; 0 switches automatic scaling off.
-        max_shards: u16,
-    },
 }

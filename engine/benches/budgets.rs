@@ -44,6 +44,8 @@ pub fn add(load: &mut Workload, pacing: Pacing) -> ShardState {
             version: 0,
             soft: None,
             quote: (pacing != Pacing::Asap).then_some(Quote { number: 0, worth, morning: worth }),
+            kind: Default::default(),
+            is_sold_out: false,
         };
         shard.put_account(account, EscrowAccount::open(&message, NOW));
     }

@@ -52,6 +52,8 @@ key! {
     ModelKey(u32);
     /// The numeric key of a site. Not to be confused with `siteKey`, the text by which web pages name the site.
     SiteRowKey(u32);
+    /// The numeric key of a code pool.
+    PoolKey(u32);
     /// The key of one cap of one offer (its `capId`). Editing the limit keeps the key.
     /// Changing `per`, `window`, `countOn`, `scope` or the placement gives the cap a new key.
     CapKey(u32);

@@ -367,3 +367,14 @@ pub const SITE_TEXT_CHARS_MAX: usize = 512;
 pub const SHARED_TEXT_BYTES: usize = 16;
 /// Number of recently decoded texts that each thread keeps for that sharing.
 pub const RECENT_TEXTS: usize = 4_096;
+
+/// Maximum length of a promotion code.
+pub const CODE_CHARS_MAX: usize = 64;
+/// Maximum number of codes that a pool imports.
+pub const IMPORTED_CODES_MAX: u64 = 1_000_000;
+/// Maximum number of codes that a pool generates.
+pub const GENERATED_CODES_MAX: u64 = 1_000_000_000;
+/// Maximum size of one command's part of a list of codes.
+pub const CODE_PIECE_BYTES: usize = 128 * 1_024;
+/// Maximum number of personal codes in a profile. Beyond it, the oldest are dropped.
+pub const CODES_PER_PROFILE: usize = 1_024;

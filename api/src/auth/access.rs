@@ -69,6 +69,8 @@ pub enum Takes {
     Changes(EntityKind),
     /// NDJSON: one JSON object per line.
     Lines,
+    /// Plain text, with one item on each line.
+    Text,
     /// The body is a whole catalog: an object with a list of entities for each kind.
     Catalog,
     /// The body is a form with a model's `file`, its `check` rows and its `options`.

@@ -13,6 +13,7 @@ pub struct Tag {
 
 pub(crate) const DECISIONS: Tag = topic("Decisions", "Choose the best offers for one customer or for many.");
 pub(crate) const OUTCOMES: Tag = topic("Outcomes", "Report impressions, clicks, conversions and other events.");
+pub(crate) const REDEMPTIONS: Tag = topic("Redemptions", "Check, hold, redeem and refund promotion codes at checkout.");
 pub(crate) const PROFILES: Tag = topic("Profiles", "Store, merge, export and erase the data of customers.");
 pub(crate) const OPT_OUTS: Tag = topic("Opt-outs", "Record the offers, categories and channels that customers refuse.");
 pub(crate) const EXPLANATIONS: Tag = topic("Explanations", "Explain past decisions, and try changes without risk.");
@@ -38,18 +39,10 @@ pub(crate) const fn entities(kind: EntityKind) -> Tag {
 
 /// Returns all tags in the order of the API reference: routes for applications, then authors, then operators.
 pub(crate) fn all() -> impl Iterator<Item = Tag> {
-    [DECISIONS, OUTCOMES, PROFILES, OPT_OUTS].into_iter().chain(EntityKind::ALL.iter().copied().map(entities)).chain([
-        CHANGE_SETS,
-        IMPORTS,
-        EXPLANATIONS,
-        REPORTS,
-        SETTINGS,
-        ACCESS,
-        TENANTS,
-        CLUSTER,
-        MONITORING,
-        REFERENCE,
-    ])
+    [DECISIONS, OUTCOMES, REDEMPTIONS, PROFILES, OPT_OUTS]
+        .into_iter()
+        .chain(EntityKind::ALL.iter().copied().map(entities))
+        .chain([CHANGE_SETS, IMPORTS, EXPLANATIONS, REPORTS, SETTINGS, ACCESS, TENANTS, CLUSTER, MONITORING, REFERENCE])
 }
 
 impl Tag {

@@ -231,6 +231,7 @@ fn operation(route: &Route, order: usize, answer: Option<Value>, shapes: &mut Sh
         Takes::Entity(kind) => Some((true, json_of(shapes.new_entity(kind)))),
         Takes::Changes(kind) => Some((true, json_of(shapes.changes(kind)))),
         Takes::Lines => Some((true, json!({"application/x-ndjson": {"schema": {"type": "object"}}}))),
+        Takes::Text => Some((true, json!({"text/plain": {"schema": {"type": "string"}}}))),
         Takes::ModelForm => {
             let file = |description| json!({"type": "string", "format": "binary", "description": description});
             let properties = json!({

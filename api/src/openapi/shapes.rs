@@ -98,6 +98,9 @@ impl Shapes {
             EntityKind::Category => {
                 added["subCategories"] = json!({"type": "array", "items": self.entity(EntityKind::SubCategory)});
             }
+            EntityKind::CodePool => {
+                added["importedCodes"] = json!({"type": "integer", "description": "The number of imported codes."});
+            }
             EntityKind::Flow => {
                 added["decisionFlowVersion"] =
                     json!({"type": ["integer", "null"], "description": "The newest published version."});

@@ -28,6 +28,7 @@ pub(crate) fn all() -> Routes {
         catalog::change_sets::routes,
         admin::tenant_routes,
         decisions::routes,
+        decisions::redemptions::routes,
         customers::routes,
         catalog::import_routes,
         metrics::routes,
@@ -105,7 +106,7 @@ mod tests {
             count += 1;
             waited += usize::from(route.writes_catalog);
         }
-        assert_eq!((count, waited), (5 * 14 + 5 + 5 + 3, count));
+        assert_eq!((count, waited), (5 * 15 + 5 + 5 + 4, count));
         assert!(routes().iter().all(|route| !(route.writes_catalog && route.method == "GET")));
     }
 

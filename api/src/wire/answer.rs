@@ -10,12 +10,14 @@ use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::request::{SlotRequest, SlotTarget};
 use proffer_engine::keys::{ChannelKey, OfferKey};
+use proffer_engine::model::Status;
+use proffer_engine::model::code_pool::CodeTerms;
 use proffer_engine::model::creative::Creative;
 use proffer_engine::model::creative::template::{self, Escape};
 use proffer_engine::model::offer::Offer;
 use proffer_engine::profile::command::decision::{
-    Arm, EmptyReason, Factors, Funnel, PLACEHOLDERS, PROPERTIES, Proposition, PropositionKind, RemovalReason, Removed,
-    SlotOutcome,
+    Arm, CODE, EmptyReason, Factors, Funnel, PLACEHOLDERS, PROPERTIES, Proposition, PropositionKind, RemovalReason,
+    Removed, SlotOutcome,
 };
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
@@ -80,6 +82,46 @@ pub struct CompactEntry<'a> {
     pub rank: usize,
     creative_id: Option<&'a str>,
     placement_id: Option<&'a str>,
+    #[serde(borrow, skip_serializing_if = "Option::is_none")]
+    promotion: Option<Promotion<'a>>,
+}
+
+/// The promotion code of a proposed offer.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+pub struct Promotion<'a> {
+    /// The code for this customer. A simulation shows only a shared code.
+    code: Option<Cow<'a, str>>,
+    terms: Terms,
+}
+
+/// The discount that a promotion code stands for. Members that the pool does not set are absent.
+#[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+#[schemars(rename = "DiscountTerms")]
+pub struct Terms {
+    /// The discount in percent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    percent: Option<Number>,
+    /// The discount as an amount of money.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    amount: Option<Number>,
+    /// The lowest subtotal of a cart that may use the code.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    minimum: Option<Number>,
+    /// The currency of `amount` and `minimum`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    currency: Option<String>,
+}
+
+impl From<&CodeTerms> for Terms {
+    fn from(terms: &CodeTerms) -> Self {
+        let [amount, minimum] = [terms.amount, terms.minimum].map(|money| Some(Number(money?.0.0 as f64 / 1e6)));
+        Terms {
+            percent: terms.percent.map(Number),
+            amount,
+            minimum,
+            currency: terms.currency.map(|code| code.to_string()),
+        }
+    }
 }
 
 /// A proposed offer with all its details.
@@ -111,6 +153,8 @@ pub struct StandardEntry<'a> {
     pub placement: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     activity: Option<&'a str>,
+    #[serde(borrow, skip_serializing_if = "Option::is_none")]
+    promotion: Option<Promotion<'a>>,
     short_desc: &'a str,
     /// True if the offer is proposed because it is mandatory.
     pub mandatory: bool,
@@ -309,6 +353,10 @@ pub struct RemovedEntry<'a> {
     pub pacing: Option<PacingEntry<'a>>,
 }
 
+fn promotion_code(chosen: &Proposition) -> Option<&Value> {
+    chosen.computed.iter().find(|(index, _)| *index == CODE).map(|(_, code)| code)
+}
+
 /// Renders a decision's keys as the ids and names of the catalog.
 #[derive(Clone, Copy, Debug)]
 pub struct Words<'a> {
@@ -338,8 +386,20 @@ impl<'a> Words<'a> {
         let score = Number(round_score(chosen.score));
         let creative_id = creative.map(|creative| creative.id.as_str());
         let placement_id = placement.map(|placement| placement.id.as_str());
+        let pool = self.catalog.pool_of(chosen.offer).filter(|pool| pool.body.status == Status::Active);
+        let promotion = pool.map(|pool| Promotion {
+            code: promotion_code(chosen).and_then(Value::as_text).map(Cow::Borrowed),
+            terms: Terms::from(&pool.body.terms),
+        });
         if self.compact {
-            return Some(Entry::Compact(CompactEntry { offer_id: &offer.id, score, rank, creative_id, placement_id }));
+            return Some(Entry::Compact(CompactEntry {
+                offer_id: &offer.id,
+                score,
+                rank,
+                creative_id,
+                placement_id,
+                promotion,
+            }));
         }
         Some(Entry::Standard(Box::new(StandardEntry {
             offer_id: &offer.id,
@@ -357,6 +417,7 @@ impl<'a> Words<'a> {
             placement_id,
             placement: placement.and_then(|placement| placement.body.key.as_deref()),
             activity: chosen.activity.and_then(|key| self.catalog.activities().get(key)?.body.key.as_deref()),
+            promotion,
             short_desc: &offer.body.short_desc,
             mandatory: chosen.kind == PropositionKind::Mandatory,
             fallback: chosen.kind == PropositionKind::Fallback,
@@ -375,6 +436,9 @@ impl<'a> Words<'a> {
         let computed = self.personalization(chosen);
         let evaluated = chosen.computed.iter().find(|(index, _)| *index == PLACEHOLDERS);
         let value = |name: &str| {
+            if name == template::PROMOTION_CODE {
+                return promotion_code(chosen).cloned().unwrap_or_default();
+            }
             let found = computed.0.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).clone());
             let found = found.or_else(|| evaluated?.1.as_map()?.get(name).cloned());
             found.or_else(|| offer.custom_fields.get(name).cloned()).unwrap_or_default()

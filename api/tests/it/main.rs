@@ -12,6 +12,7 @@ mod audit;
 mod batch;
 mod change_sets;
 mod cluster;
+mod codes;
 mod conditions;
 mod contract;
 mod crud;

@@ -501,6 +501,20 @@ Chosen = TypedDict(
 )
 
 
+class CodeTerms(TypedDict):
+    amount: float | None
+    currency: str | None
+    minimum: float | None
+    percent: float | None
+
+
+class CodeTermsInput(TypedDict):
+    amount: NotRequired[float | None]
+    currency: NotRequired[str | None]
+    minimum: NotRequired[float | None]
+    percent: NotRequired[float | None]
+
+
 class Collection(TypedDict):
     allOf: list[str]
     anyOf: list[str]
@@ -532,14 +546,6 @@ class CollectionUpdate(TypedDict):
     name: NotRequired[str]
     offerIds: NotRequired[list[str] | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
-
-
-class CompactEntry(TypedDict):
-    creativeId: str | None
-    offerId: str
-    placementId: str | None
-    rank: int
-    score: float
 
 
 class ComparedInput(TypedDict):
@@ -1005,6 +1011,13 @@ class Details(TypedDict):
     reasons: list[str]
     remarks: list[str]
     shards: int
+
+
+class DiscountTerms(TypedDict):
+    amount: NotRequired[float | None]
+    currency: NotRequired[str | None]
+    minimum: NotRequired[float | None]
+    percent: NotRequired[float | None]
 
 
 class Done(TypedDict):
@@ -1507,6 +1520,11 @@ class ImportedChange(TypedDict):
     before: Any
     id: str
     line: int
+
+
+class ImportedCodes(TypedDict):
+    added: int
+    total: int
 
 
 class Inventory(TypedDict):
@@ -2229,6 +2247,11 @@ class Profile(TypedDict):
     segments: list[str]
 
 
+class Promotion(TypedDict):
+    code: str | None
+    terms: DiscountTerms
+
+
 class PropensityThreshold(TypedDict):
     boost: float | None
     minPropensity: float
@@ -2400,6 +2423,29 @@ class Recovered(TypedDict):
     generation: int
 
 
+class Redemption(TypedDict):
+    attributes: NotRequired[dict[str, Any] | None]
+    cartId: str
+    channel: NotRequired[str | None]
+    code: str
+    context: NotRequired[dict[str, Any] | None]
+    customerId: str
+    orderId: NotRequired[str | None]
+    segments: NotRequired[list[str] | None]
+    subtotal: NotRequired[float | None]
+
+
+class RedemptionAnswer(TypedDict):
+    expiresAt: NotRequired[str | None]
+    message: NotRequired[str | None]
+    offerId: NotRequired[str | None]
+    reason: NotRequired[str | None]
+    repeat: NotRequired[bool]
+    retryAfterSeconds: NotRequired[int | None]
+    terms: NotRequired[DiscountTerms | None]
+    valid: bool
+
+
 class Rejection(TypedDict):
     comment: NotRequired[str | None]
 
@@ -2461,6 +2507,7 @@ class ReportRow(TypedDict):
     placement: NotRequired[str | None]
     placementId: NotRequired[str | None]
     proposed: int
+    redemptions: int
     refunds: int
     revenue: float
     spend: float
@@ -3831,6 +3878,52 @@ class CharacteristicInput(TypedDict):
     expression: str
     missing: NotRequired[float | None]
     otherwise: NotRequired[float]
+
+
+class CodePool(TypedDict):
+    code: str | None
+    createdAt: str
+    description: str
+    id: str
+    importedCodes: int
+    kind: Literal["shared", "generated", "imported"]
+    name: str
+    offerId: str
+    revision: int
+    status: Literal["draft", "active", "paused", "archived"]
+    terms: CodeTerms
+    updatedAt: str
+    warnings: NotRequired[list[str]]
+
+
+class CodePoolInput(TypedDict):
+    code: NotRequired[str | None]
+    description: NotRequired[str | None]
+    kind: Literal["shared", "generated", "imported"]
+    name: str
+    offerId: str
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+    terms: NotRequired[CodeTermsInput | None]
+
+
+class CodePoolUpdate(TypedDict):
+    code: NotRequired[str | None]
+    description: NotRequired[str | None]
+    id: NotRequired[str]
+    kind: NotRequired[Literal["shared", "generated", "imported"]]
+    name: NotRequired[str]
+    offerId: NotRequired[str]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+    terms: NotRequired[CodeTermsInput | None]
+
+
+class CompactEntry(TypedDict):
+    creativeId: str | None
+    offerId: str
+    placementId: str | None
+    promotion: NotRequired[Promotion | None]
+    rank: int
+    score: float
 
 
 class Compared(TypedDict):
@@ -5531,6 +5624,7 @@ class Export(TypedDict):
     outcomes: list[Outcome]
     pageOffers: list[ExportedMark]
     policyHolds: list[PolicyHeld]
+    promotionCodes: list[str]
     reservations: list[Held]
     rows: dict[str, dict[str, Any]]
     segments: list[str]
@@ -5723,6 +5817,7 @@ class StandardEntry(TypedDict):
     placement: NotRequired[str | None]
     placementId: str | None
     priority: int
+    promotion: NotRequired[Promotion | None]
     properties: NotRequired[Any]
     rank: int
     score: float

@@ -617,6 +617,62 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/api/v1/code-pools": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List code pools */
+        get: operations["getCodePools"];
+        /** Update a code pool (id in body) */
+        put: operations["putCodePools"];
+        /** Create a code pool */
+        post: operations["postCodePools"];
+        /** Delete a code pool (id in query) */
+        delete: operations["deleteCodePools"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/code-pools/{id}": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get a code pool */
+        get: operations["getCodePoolsId"];
+        /** Update a code pool */
+        put: operations["putCodePoolsId"];
+        post?: never;
+        /** Delete a code pool */
+        delete: operations["deleteCodePoolsId"];
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/code-pools/{id}/codes": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Import codes */
+        post: operations["postCodePoolsIdCodes"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/collections": {
         parameters: {
             query?: never;
@@ -1506,6 +1562,91 @@ export interface paths {
         put?: never;
         /** Recommend offers */
         post: operations["postRecommend"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/redemptions/check": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Check a code */
+        post: operations["postRedemptionsCheck"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/redemptions/hold": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Hold a code */
+        post: operations["postRedemptionsHold"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/redemptions/redeem": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Redeem a code */
+        post: operations["postRedemptionsRedeem"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/redemptions/refund": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Refund a redemption */
+        post: operations["postRedemptionsRefund"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/redemptions/release": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Release a hold */
+        post: operations["postRedemptionsRelease"];
         delete?: never;
         options?: never;
         head?: never;
@@ -3295,6 +3436,71 @@ export interface components {
             "xdm:name"?: string | null;
             "xdm:score"?: number | null;
         };
+        CodePool: {
+            code: string | null;
+            createdAt: string;
+            description: string;
+            id: string;
+            importedCodes: number;
+            /** @enum {string} */
+            kind: "shared" | "generated" | "imported";
+            name: string;
+            offerId: string;
+            revision: number;
+            /** @enum {string} */
+            status: "draft" | "active" | "paused" | "archived";
+            terms: components["schemas"]["CodeTerms"];
+            updatedAt: string;
+            warnings?: string[];
+        };
+        CodePoolInput: {
+            /** @default null */
+            code?: string | null;
+            /** @default  */
+            description?: string | null;
+            /** @enum {string} */
+            kind: "shared" | "generated" | "imported";
+            name: string;
+            offerId: string;
+            /** @default active */
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+            /**
+             * @default {
+             *       "amount": null,
+             *       "currency": null,
+             *       "minimum": null,
+             *       "percent": null
+             *     }
+             */
+            terms?: components["schemas"]["CodeTermsInput"] | null;
+        };
+        CodePoolUpdate: {
+            code?: string | null;
+            description?: string | null;
+            id?: string;
+            /** @enum {string} */
+            kind?: "shared" | "generated" | "imported";
+            name?: string;
+            offerId?: string;
+            status?: ("draft" | "active" | "paused" | "archived") | null;
+            terms?: components["schemas"]["CodeTermsInput"] | null;
+        };
+        CodeTerms: {
+            amount: number | null;
+            currency: string | null;
+            minimum: number | null;
+            percent: number | null;
+        };
+        CodeTermsInput: {
+            /** @default null */
+            amount?: number | null;
+            /** @default null */
+            currency?: string | null;
+            /** @default null */
+            minimum?: number | null;
+            /** @default null */
+            percent?: number | null;
+        };
         Collection: {
             allOf: string[];
             anyOf: string[];
@@ -3335,6 +3541,7 @@ export interface components {
             creativeId: string | null;
             offerId: string;
             placementId: string | null;
+            promotion?: components["schemas"]["Promotion"] | null;
             rank: number;
             score: number;
         };
@@ -3954,6 +4161,12 @@ export interface components {
             interval: components["schemas"]["Ends"] | null;
             value: number;
         };
+        DiscountTerms: {
+            amount?: number | null;
+            currency?: string | null;
+            minimum?: number | null;
+            percent?: number | null;
+        };
         Done: {
             message: string;
         };
@@ -4140,6 +4353,7 @@ export interface components {
             outcomes: components["schemas"]["Outcome"][];
             pageOffers: components["schemas"]["ExportedMark"][];
             policyHolds: components["schemas"]["PolicyHeld"][];
+            promotionCodes: string[];
             reservations: components["schemas"]["Held"][];
             rows: {
                 [key: string]: Record<string, never>;
@@ -4704,6 +4918,10 @@ export interface components {
             before: unknown;
             id: string;
             line: number;
+        };
+        ImportedCodes: {
+            added: number;
+            total: number;
         };
         Inventory: {
             /** @default [] */
@@ -5803,6 +6021,10 @@ export interface components {
             };
             segments: string[];
         };
+        Promotion: {
+            code: string | null;
+            terms: components["schemas"]["DiscountTerms"];
+        };
         PropensityThreshold: {
             boost: number | null;
             minPropensity: number;
@@ -6148,6 +6370,37 @@ export interface components {
             by: string;
             generation: number;
         };
+        Redemption: {
+            /** @default {} */
+            attributes?: {
+                [key: string]: unknown;
+            } | null;
+            cartId: string;
+            /** @default null */
+            channel?: string | null;
+            code: string;
+            /** @default {} */
+            context?: {
+                [key: string]: unknown;
+            } | null;
+            customerId: string;
+            /** @default null */
+            orderId?: string | null;
+            /** @default [] */
+            segments?: string[] | null;
+            /** @default null */
+            subtotal?: number | null;
+        };
+        RedemptionAnswer: {
+            expiresAt?: string | null;
+            message?: string | null;
+            offerId?: string | null;
+            reason?: string | null;
+            repeat?: boolean;
+            retryAfterSeconds?: number | null;
+            terms?: components["schemas"]["DiscountTerms"] | null;
+            valid: boolean;
+        };
         Rejection: {
             /** @default  */
             comment?: string | null;
@@ -6240,6 +6493,7 @@ export interface components {
             placement?: string | null;
             placementId?: string | null;
             proposed: number;
+            redemptions: number;
             refunds: number;
             revenue: number;
             spend: number;
@@ -6954,6 +7208,7 @@ export interface components {
             placement?: string | null;
             placementId: string | null;
             priority: number;
+            promotion?: components["schemas"]["Promotion"] | null;
             properties?: unknown;
             rank: number;
             score: number;
@@ -9225,6 +9480,219 @@ export interface operations {
                     [name: string]: unknown;
                 };
                 content?: never;
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getCodePools: {
+        parameters: {
+            query?: {
+                text?: string;
+                status?: "draft" | "active" | "paused" | "archived";
+                categoryId?: string;
+                offerId?: string;
+                shared?: boolean;
+                tags?: string;
+                limit?: number;
+                cursor?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": {
+                        items: components["schemas"]["CodePool"][];
+                        nextCursor: string | null;
+                    };
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    putCodePools: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: {
+                "If-Match"?: string;
+            };
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["CodePoolUpdate"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["CodePool"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postCodePools: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["CodePoolInput"];
+            };
+        };
+        responses: {
+            201: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["CodePool"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    deleteCodePools: {
+        parameters: {
+            query: {
+                id: string;
+                force?: boolean;
+                dryRun?: boolean;
+                wait?: "all";
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getCodePoolsId: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["CodePool"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    putCodePoolsId: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: {
+                "If-Match"?: string;
+            };
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["CodePoolUpdate"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["CodePool"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    deleteCodePoolsId: {
+        parameters: {
+            query?: {
+                force?: boolean;
+                dryRun?: boolean;
+                wait?: "all";
+            };
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postCodePoolsIdCodes: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "text/plain": string;
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ImportedCodes"];
+                };
             };
             default: components["responses"]["problem"];
         };
@@ -11702,6 +12170,136 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["RecommendAnswer"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postRedemptionsCheck: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["Redemption"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RedemptionAnswer"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postRedemptionsHold: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["Redemption"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RedemptionAnswer"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postRedemptionsRedeem: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["Redemption"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RedemptionAnswer"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postRedemptionsRefund: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["Redemption"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RedemptionAnswer"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postRedemptionsRelease: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["Redemption"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    "Proffer-Leader": components["headers"]["leader"];
+                    "Proffer-Node": components["headers"]["node"];
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RedemptionAnswer"];
                 };
             };
             default: components["responses"]["problem"];

@@ -159,6 +159,8 @@ mod tests {
             version: 0,
             soft: None,
             quote: None,
+            kind: Default::default(),
+            is_sold_out: false,
         }
     }
 

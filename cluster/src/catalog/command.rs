@@ -170,6 +170,7 @@ pub(crate) fn is_exclusion(command: &catalog::Command) -> bool {
         | Op::RollbackFlow { .. }
         | Op::PutRows { .. }
         | Op::PutModelFile { .. }
+        | Op::PutCodes { .. }
         | Op::DeleteRows { .. }
         | Op::UpdateSettings { .. }
         | Op::UpdateQuotas { .. }
@@ -230,8 +231,12 @@ mod tests {
         let golden: [(MetaOp, &[u8]); 15] = [
             (MetaOp::Found(Founding::new([9; 16], 16)), &[0, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 16, 0]),
             (
-                MetaOp::Open(vec![(account, Terms { limit: 100, span, unit: 1, cooling_ms: 0, soft: true }, None)]),
-                &[2, 1, 1, 2, 3, 100, 0, 2, 1, 0, 1, 0],
+                MetaOp::Open(vec![(
+                    account,
+                    Terms { limit: 100, span, unit: 1, cooling_ms: 0, soft: true, kind: Default::default() },
+                    None,
+                )]),
+                &[2, 1, 1, 2, 3, 100, 0, 2, 1, 0, 1, 0, 0],
             ),
             (
                 MetaOp::Settle { generation: 0, shard: ShardId(5), reports: vec![report] },

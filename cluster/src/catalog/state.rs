@@ -77,6 +77,12 @@ impl MetaState {
         Self::default()
     }
 
+    /// Takes back the personal codes that the shards of a backup have not given out.
+    pub(crate) fn take_numbers_back(&mut self, shards: &mut [ShardState]) {
+        shards.iter_mut().zip(0..).for_each(|(state, shard)| state.return_numbers(ShardId(shard), &mut self.ledger));
+        self.ledger.reverse_numbers();
+    }
+
     /// Prepares this state for a restore into a new cluster: keeps catalog, ledger and feature level, and drops the
     /// nodes.
     pub(crate) fn in_another_cluster(mut self, founding: Founding, shards: &[ShardState]) -> Self {
@@ -255,6 +261,7 @@ impl MetaState {
         let (at, revision) = (self.log_time.max(now), Revision(last.index));
         self.arrange(|roster| roster.begin_alone(surviving, at, revision))?;
         self.log_time = at;
+        self.ledger.reverse_numbers();
         for shard in (0..self.shards()).map(ShardId) {
             self.ledger.begin_generation(shard, at);
         }
@@ -357,7 +364,7 @@ mod tests {
             group.change(Op::Create { kind: EntityKind::Offer, id: "one".to_owned(), body });
             group.apply(MetaOp::Open(vec![(
                 ACCOUNT,
-                Terms { limit, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false },
+                Terms { limit, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false, kind: Default::default() },
                 None,
             )]));
             group

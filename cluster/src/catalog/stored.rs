@@ -111,7 +111,14 @@ mod tests {
         let account = |cap| AccountId { tenant: 0, cap: CapKey(cap), ordinal: 0 };
         let mut ledger = Ledger::default();
         for cap in 0..accounts {
-            let terms = Terms { limit: 1_000_000, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false };
+            let terms = Terms {
+                limit: 1_000_000,
+                span: Span::ALWAYS,
+                unit: 1,
+                cooling_ms: 0,
+                soft: false,
+                kind: Default::default(),
+            };
             ledger.open(account(cap), terms, shards).unwrap();
         }
         for shard in (0..shards).map(ShardId) {
@@ -205,7 +212,8 @@ mod tests {
         let (shard, report) = ("0100fc90d00300000000", "01000000fc90d0030000fc8fd003000002");
         let (wish_minted_version_soft, as_of_pacing_loans) = ("00000000", "0a0000");
         let (is_loose, starving, is_soft, version, pacer) = ("00", "00", "00", "00", "00");
-        let rest = format!("{is_loose}{starving}{is_soft}{version}{pacer}");
+        let (numbers, kind_returned_sold_out) = ("0000", "000000");
+        let rest = format!("{is_loose}{numbers}{starving}{is_soft}{version}{pacer}{kind_returned_sold_out}");
         assert_eq!(found, format!("{keys}{terms}{shard}{report}{wish_minted_version_soft}{as_of_pacing_loans}{rest}"));
     }
 }

@@ -43,10 +43,11 @@ impl Handle {
     /// As [`Handle::decide`], and [`Error::Invalid`] if the assumed attributes do not fit into the profile.
     pub async fn decide_assuming(
         &self,
-        request: Request,
+        mut request: Request,
         call: Call,
         assumed: Vec<(String, Value)>,
     ) -> Result<Decided, Error> {
+        request.withholds_codes = call.trust.is_anonymous();
         self.leased_for(&request.tenant, call.deadline).await?;
         let view = self.known(&request.tenant)?;
         let retry = match (call.dry_run, call.idempotency) {
@@ -91,6 +92,9 @@ impl Handle {
                     let (at, day) = (decided.at, view.snapshot.calendar().day_at(decided.at));
                     let body = RecordBody::Decision { day, decision, spend: Vec::new() };
                     self.log(&LogRecord { tenant: view.tenant.clone(), customer: Some(customer), at, body });
+                }
+                if !decided.codes.is_empty() || !decided.view.catalog.code_pools().is_empty() {
+                    Box::pin(self.add_codes(&mut decided, &call)).await.map_err(doubt)?;
                 }
                 return Ok(decided);
             }
@@ -316,7 +320,7 @@ impl Handle {
     }
 
     /// As [`Handle::call`], but follows a profile that was merged into another. Returns the id that answered, with the result.
-    async fn call_following_merges(
+    pub(super) async fn call_following_merges(
         &self,
         view: &TenantView,
         named: &CustomerId,

@@ -20,6 +20,7 @@ use crate::catalog::command::{exclusion_patch, is_exclusion};
 use crate::catalog::keyring::Identity;
 use crate::catalog::roster::NodeStanding;
 use crate::catalog::view::{CatalogAt, SiteName, TenantSet, TenantView};
+use crate::client::Checkouts;
 use crate::client::accounts::Sides;
 use crate::client::bulk::next_part;
 use crate::client::change_sets::keep_schedules;
@@ -52,6 +53,7 @@ pub(crate) struct Inner {
     pub(crate) step_down: Option<StepDown>,
     /// The tasks that run beside the actors for the lifetime of the node.
     pub(crate) tasks: Mutex<JoinSet<()>>,
+    pub(crate) checkouts: Checkouts,
     /// True once shutdown has begun and no more calls are admitted.
     pub(crate) closing: AtomicBool,
     /// Tells the supervisor to drain, and signals when it has finished.

@@ -14,5 +14,8 @@ mod insights;
 pub(crate) mod merging;
 mod operations;
 pub mod opt_outs;
+mod redemptions;
 mod scanning;
 pub mod usage;
+
+pub(crate) use redemptions::Checkouts;

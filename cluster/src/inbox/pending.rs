@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use proffer_engine::keys::{OfferKey, Revision};
+use proffer_engine::profile::command::redemption::Accepted;
 use proffer_engine::profile::store::overlay::Sequence;
 use proffer_engine::profile::store::shard::ShardState;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -68,6 +69,8 @@ pub(crate) enum CallStage {
     AwaitsCommit(Sequence, Option<Result<Served, Error>>),
     /// The call waits for the commit of its own command. A decision also carries its unsent answer.
     Proposed(Option<Box<Draft>>),
+    /// The call waits for the commit of its hold, redemption or refund. It then gets this answer.
+    Accepted(Box<Accepted>),
 }
 
 /// The leader's result for a call. Slow work is left to the caller's task, so that it does not hold up the shard.

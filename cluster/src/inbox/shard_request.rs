@@ -13,6 +13,7 @@ use proffer_engine::keys::{CustomerId, OfferKey, Revision, TenantId};
 use proffer_engine::profile::apply::erasures::Erasure;
 use proffer_engine::profile::command::handover::ParcelPart;
 use proffer_engine::profile::command::measuring::EventRequest;
+use proffer_engine::profile::command::redemption::{CodeCall, Shortage, Verdict};
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{OptOut, ProfileTransfer, ShardOp};
 use proffer_engine::profile::records::LogOffset;
@@ -39,6 +40,8 @@ pub(crate) enum ShardRequest {
     Decide(Arc<DecideRequest>),
     /// Records an outcome or an event.
     Record(Arc<RecordRequest>),
+    /// Checks, holds, redeems, releases or refunds a promotion code.
+    Code(Arc<CodeRequest>),
     /// Reads a profile, once all changes to it have committed.
     Profile { tenant: TenantId, customer: CustomerId },
     /// Applies commands that need no catalog, in order.
@@ -69,6 +72,7 @@ impl ShardRequest {
         match self {
             ShardRequest::Decide(decide) => Some(&decide.request.tenant),
             ShardRequest::Record(record) => Some(record.event.tenant()),
+            ShardRequest::Code(code) => Some(&code.request.tenant),
             ShardRequest::Profile { tenant, .. }
             | ShardRequest::Write {
                 class: TrafficClass::Interactive(tenant, _) | TrafficClass::Bulk(tenant), ..
@@ -102,6 +106,7 @@ impl ShardRequest {
         match self {
             ShardRequest::Decide(decide) => holds(&decide.request.tenant, &decide.request.customer),
             ShardRequest::Record(record) => holds(record.event.tenant(), record.event.customer()),
+            ShardRequest::Code(code) => holds(&code.request.tenant, &code.request.customer),
             ShardRequest::Profile { tenant, customer }
             | ShardRequest::Lookup(tenant, Lookup::Transfer { customer, .. } | Lookup::Arrival { customer, .. }) => {
                 holds(tenant, customer)
@@ -125,6 +130,7 @@ impl ShardRequest {
             ShardRequest::Write { class: TrafficClass::Interactive(_, trust), .. } => *trust,
             ShardRequest::Write { .. }
             | ShardRequest::Profile { .. }
+            | ShardRequest::Code(_)
             | ShardRequest::Notice(_)
             | ShardRequest::Lookup(..)
             | ShardRequest::Scan(..)
@@ -175,6 +181,16 @@ pub(crate) struct DecideRequest {
     pub(crate) assumed: Vec<(String, Value)>,
     /// XXH3-128 of the customer id in the call, if the request has followed that id to another profile.
     pub(crate) alias_hash: Option<u128>,
+}
+
+/// A call about a promotion code.
+#[derive(Clone, Debug, Encode, Decode)]
+pub(crate) struct CodeRequest {
+    /// The customer, and the facts that the offer's rules read.
+    pub(crate) request: Request,
+    pub(crate) call: CodeCall,
+    /// True if the caller has found a free unit elsewhere, so that the shard should wait even if it knows the cap as sold out.
+    pub(crate) expects_unit: bool,
 }
 
 /// An outcome or event to record.
@@ -334,6 +350,10 @@ pub(crate) enum ShardAnswer {
     Audience(Option<AudienceCount>),
     /// The most frequent values in a sample.
     Values(ValueCounts),
+    /// The answer to a call about a promotion code.
+    Code(Box<Verdict>),
+    /// The code is valid, but the shard lacks a unit for it.
+    Short(Box<Shortage>),
 }
 
 /// The facts that a reader of the decision log needs from a shard's leader.

@@ -54,6 +54,7 @@ impl Space {
             | Op::RollbackFlow { .. }
             | Op::PutRows { .. }
             | Op::PutModelFile { .. }
+            | Op::PutCodes { .. }
             | Op::DeleteRows { .. }
             | Op::CreateApiKey(_)
             | Op::RotateApiKey { .. }

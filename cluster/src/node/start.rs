@@ -325,7 +325,17 @@ async fn build(
     spawn_until_drained(drained.clone(), keep_up_log(leader_client.clone(), config.erase_within));
     let closing = AtomicBool::new(false);
     let tasks = Mutex::new(JoinSet::new());
-    let inner = Inner { learning, leader_client, founding, step_down: None, tasks, closing, drain, drained };
+    let inner = Inner {
+        learning,
+        leader_client,
+        founding,
+        step_down: None,
+        tasks,
+        checkouts: Default::default(),
+        closing,
+        drain,
+        drained,
+    };
     Ok(Built { inner, supervisor })
 }
 

@@ -298,6 +298,9 @@ pub(crate) fn is_unchanged(decision: &Decision, catalog: &TenantCatalog, revisio
         if let Some(category) = &offer.body.category_id {
             last = last.max(catalog.categories().by_id(&category.0)?.revision);
         }
+        if let Some(pool) = catalog.pool_of(chosen.offer) {
+            last = last.max(pool.revision);
+        }
         if chosen.creative != CreativeKey::NONE {
             last = last.max(catalog.creatives().get(chosen.creative)?.revision);
         }

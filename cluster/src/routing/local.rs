@@ -221,7 +221,9 @@ impl Request for ShardRequest {
     fn retry(&self) -> Retry {
         match self {
             ShardRequest::Notice(_) | ShardRequest::State => Retry::Never,
-            ShardRequest::Decide(_) | ShardRequest::Record(_) | ShardRequest::Write { .. } => Retry::IfNotApplied,
+            ShardRequest::Decide(_) | ShardRequest::Record(_) | ShardRequest::Code(_) | ShardRequest::Write { .. } => {
+                Retry::IfNotApplied
+            }
             // Its outcome stays unknown once the source has left. The merge then has to begin again.
             ShardRequest::Lookup(_, Lookup::Transfer { .. }) => Retry::IfNotApplied,
             ShardRequest::Profile { .. }

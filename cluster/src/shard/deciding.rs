@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use proffer_engine::budget::message::{AccountId, UnitKind};
 use proffer_engine::keys::Revision;
 use proffer_engine::profile::command::decision::PropositionKind;
 use proffer_engine::profile::command::measuring;
@@ -12,6 +13,7 @@ use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Sequence;
 use proffer_engine::time::Timestamp;
+use tokio::time::Instant;
 
 use crate::catalog::view::TenantView;
 use crate::inbox::pending::{Attempts, CallStage, Served};
@@ -23,7 +25,7 @@ use crate::shard::plan::{Caches, Params, PlanJob, Planner, guarded};
 use crate::shard::retry::{first_call, seed_of, stored_key};
 use crate::types::error::Error;
 use crate::types::fault_injection::{InjectedFault, is};
-use crate::types::limits::{BATCH_STEPS_MAX, ESCROW_WAIT_MS};
+use crate::types::limits::{BATCH_STEPS_MAX, CODE_WAIT_MS, ESCROW_WAIT_MS};
 
 impl ShardLeader {
     /// Chooses the offers for a request, and returns what the leader must do next: answer, wait, propose a command, or
@@ -75,6 +77,7 @@ impl ShardLeader {
             learned: self.context.learning.of(&view.tenant),
         };
         let (state, overlay, revision) = (&self.state, &self.overlay, in_force.revision);
+        let waits_until = if let CallStage::AwaitsUnits(until) = stage { Some(until) } else { None };
         let planned = if let CallStage::Planned(done) = stage {
             done.is_fresh(overlay.view(state).profile(&params.id), now).then_some((done.plan, done.revision))
         } else {
@@ -85,7 +88,7 @@ impl ShardLeader {
             (!is_long).then_some((plan, revision))
         };
         match planned {
-            Some((Ok(plan), revision)) => self.carry_out(plan, revision, params, attempts, leader),
+            Some((Ok(plan), revision)) => self.carry_out(plan, revision, params, (attempts, waits_until), leader),
             Some((Err(error), _)) => {
                 if error == Error::Poisonous {
                     self.panicked("deciding");
@@ -110,13 +113,28 @@ impl ShardLeader {
         Plan { draft, take, missed }: Plan,
         revision: Revision,
         Params { id, call, .. }: Params,
-        attempts: &Attempts,
+        (attempts, waits_until): (&Attempts, Option<Instant>),
         leader: Leader,
     ) -> Result<Step, Error> {
         self.escrow_client.want(&missed);
-        if draft.decided.decision.remarks.budget_limited && !attempts.waited && self.escrow_client.may_have(&missed) {
-            self.report_changes();
-            return Ok(Step::Wait(CallStage::AwaitsUnits(self.now.instant + Duration::from_millis(ESCROW_WAIT_MS))));
+        if draft.decided.decision.remarks.budget_limited {
+            let awaits_code = !call.trust.is_anonymous() && self.may_get_code(&missed);
+            let wait = Duration::from_millis(if awaits_code { CODE_WAIT_MS } else { ESCROW_WAIT_MS });
+            let until = match attempts.waited {
+                false => Some(self.now.instant + wait),
+                // Codes come in small grants, which earlier calls may take. A call waits for as long as grants arrive.
+                true if awaits_code => waits_until.max(self.escrow_client.last_codes(&missed).map(|at| at + wait)),
+                true => None,
+            };
+            if let Some(until) =
+                until.filter(|until| self.now.instant < *until && (awaits_code || self.escrow_client.may_have(&missed)))
+            {
+                self.report_changes();
+                return Ok(Step::Wait(CallStage::AwaitsUnits(until)));
+            } // The answer to a call with an idempotency key is kept, so no retry could get the code. Batches make such calls.
+            if awaits_code && call.trust == Trust::Key && call.idempotency.is_some() {
+                return Err(Error::unavailable("a personal code is free, but could not be fetched in time"));
+            }
         }
         let Some(take) = take else {
             // An answer without offers must pass: the page's fallback offers would ignore an opt-out.
@@ -135,6 +153,13 @@ impl ShardLeader {
         };
         let op = self.measure_take(take, &id, &draft.decided.view, draft.decided.at);
         Ok(Step::Take { op, revision, id, draft, supersedes: call.supersedes.is_some() })
+    }
+
+    /// Returns true if one of the `missed` accounts counts personal codes, and is not sold out.
+    fn may_get_code(&self, missed: &[AccountId]) -> bool {
+        let reader = self.overlay.view(&self.state);
+        let mut accounts = missed.iter().filter_map(|id| reader.account(*id));
+        accounts.any(|account| matches!(account.kind(), UnitKind::Numbered(_)) && !account.is_sold_out())
     }
 
     /// Returns the operation that makes a decision's reservations and updates the behavioral metrics.
@@ -156,7 +181,7 @@ impl ShardLeader {
 }
 
 /// Returns the step that answers with `result`, after waiting for the uncommitted command `read`, if any.
-fn after_commit(read: Option<Sequence>, result: Result<Served, Error>) -> Result<Step, Error> {
+pub(super) fn after_commit(read: Option<Sequence>, result: Result<Served, Error>) -> Result<Step, Error> {
     match read {
         Some(read) => Ok(Step::Wait(CallStage::AwaitsCommit(read, Some(result)))),
         None => result.map(Step::Answer),

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proffer_engine::budget::escrow::{EscrowAccount, EscrowReport};
-use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall};
+use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall, UnitKind};
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::command::{CountEvent, MergeStep, Respond, ShardCommand, ShardOp, Take, TakeAccount};
 use proffer_engine::profile::state::orders::{Counter, Order, OrderRecord};
@@ -45,6 +45,10 @@ pub struct EscrowClient {
     reported: BTreeMap<AccountId, u64>,
     /// The accounts whose free units must be returned, because other shards have run out or the limit was lowered.
     recalled: BTreeMap<AccountId, EscrowMessage>,
+    /// For each account whose units are not plain, true if the shard had a free unit at its last urgent report.
+    had_units: BTreeMap<AccountId, bool>,
+    /// For each account of personal codes, the time of its last grant.
+    codes_granted_at: BTreeMap<AccountId, Instant>,
     last_round: Instant,
 }
 
@@ -62,6 +66,8 @@ impl EscrowClient {
             empty: BTreeSet::new(),
             reported: BTreeMap::new(),
             recalled: BTreeMap::new(),
+            had_units: BTreeMap::new(),
+            codes_granted_at: BTreeMap::new(),
             last_round: now,
         }
     }
@@ -85,6 +91,10 @@ impl EscrowClient {
             ShardOp::Event(event) => {
                 self.note_held(state, &event.tenant, &event.customer);
                 self.note_refund(state, &event.tenant, &event.customer, event.order.as_deref());
+            }
+            ShardOp::Hold(hold) => {
+                self.note_held(state, &hold.tenant, &hold.customer);
+                self.used.extend(hold.units.iter().filter_map(|unit| global(&unit.account)));
             }
             ShardOp::Release(release) => self.note_held(state, &release.tenant, &release.customer),
             ShardOp::PutProfile(put) => self.note_held(state, &put.tenant, &put.customer),
@@ -191,12 +201,15 @@ impl EscrowClient {
         for id in touched.union(&self.wanted) {
             let Some(account) = state.account(*id) else { continue };
             let mut report = account.report(*id, state.log_time());
-            let is_open = !self.requested.contains(id) && !self.empty.contains(id);
+            let is_open = !self.requested.contains(id) && !self.empty.contains(id) && account.may_ask();
             report.wish = match (is_open, self.wanted.contains(id)) {
                 (true, true) => report.wish.max(1),
                 (true, false) if used.contains(id) && !self.recalled.contains_key(id) => report.wish,
                 (_, _) => 0,
             };
+            // The ledger marks such an account as sold out, or finds a unit for a waiting shard.
+            let has_turned = account.kind() != UnitKind::Plain
+                && self.had_units.insert(*id, report.free > 0) != Some(report.free > 0);
             let returns =
                 refunded.contains(id) || self.recalled.contains_key(id) || account.span().until <= state.log_time();
             if touched.contains(id) {
@@ -206,7 +219,7 @@ impl EscrowClient {
                 self.requested.insert(*id);
                 self.reported.insert(*id, account.minted());
                 reports.push(report);
-            } else if returns && touched.contains(id) {
+            } else if has_turned || returns && touched.contains(id) {
                 reports.push(report);
             }
         }
@@ -242,7 +255,7 @@ impl EscrowClient {
             if account.left().is_some() {
                 self.reported.insert(*id, account.minted());
             }
-            if self.wanted.contains(id) {
+            if self.wanted.contains(id) && account.may_ask() {
                 report.wish = report.wish.max(1);
                 self.requested.insert(*id);
             } else {
@@ -252,6 +265,8 @@ impl EscrowClient {
         }
         self.unbooked.retain(|id| state.account(*id).is_some());
         self.reported.retain(|id, _| state.account(*id).is_some());
+        self.had_units.retain(|id, _| state.account(*id).is_some());
+        self.codes_granted_at.retain(|id, _| state.account(*id).is_some());
         self.wanted.clear();
         Some(reports)
     }
@@ -305,6 +320,20 @@ impl EscrowClient {
             }
         }
         to_commit
+    }
+
+    /// Records which of the `messages` from [`EscrowClient::receive`] grant personal codes.
+    pub(crate) fn note_codes(&mut self, reader: &impl StateReader, messages: &[EscrowMessage], now: Instant) {
+        for message in messages.iter().filter(|message| matches!(message.kind, UnitKind::Numbered(_))) {
+            if reader.account(message.account).is_none_or(|account| message.granted > account.granted_seen()) {
+                self.codes_granted_at.insert(message.account, now);
+            }
+        }
+    }
+
+    /// Returns the time of the last grant of personal codes to one of the `accounts`.
+    pub(crate) fn last_codes(&self, accounts: &[AccountId]) -> Option<Instant> {
+        accounts.iter().filter_map(|id| self.codes_granted_at.get(id).copied()).max()
     }
 
     /// Returns a command that gives newly freed units back to the ledger, for accounts that the ledger has recalled.
@@ -382,6 +411,8 @@ mod tests {
             version: 0,
             soft: None,
             quote: None,
+            kind: Default::default(),
+            is_sold_out: false,
         }
     }
 

@@ -11,4 +11,5 @@ pub(crate) mod leader;
 pub(crate) mod plan;
 pub(crate) mod reading;
 mod recording;
+mod redeeming;
 mod retry;

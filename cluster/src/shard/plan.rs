@@ -135,10 +135,22 @@ impl Planner<'_> {
     pub(super) fn plan(mut self) -> Result<Plan, Error> {
         #[cfg(test)]
         assert_ne!(self.params.seed, PANICKING_SEED);
-        match self.repeat() {
-            Some(draft) => Ok(Plan { draft: draft?, take: None, missed: Vec::new() }),
-            None => self.decide(),
+        let (reader, id) = (self.overlay.view(self.state), &self.params.id);
+        let has_pools = !self.view.catalog.code_pools().is_empty();
+        let mut plan = match self.repeat() {
+            Some(draft) => Plan { draft: draft?, take: None, missed: Vec::new() },
+            None => self.decide()?,
+        };
+        if has_pools && let Some(profile) = reader.profile(id) {
+            let Decided { decision, codes, .. } = &mut plan.draft.decided;
+            codes.extend(
+                profile
+                    .codes()
+                    .iter()
+                    .filter(|code| decision.propositions.iter().any(|shown| shown.offer == code.offer)),
+            );
         }
+        Ok(plan)
     }
 
     fn decide(self) -> Result<Plan, Error> {

@@ -1,11 +1,13 @@
 //! Reads of the committed state.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use proffer_engine::budget::message::AccountId;
 use proffer_engine::decide::analysis::audience::Audience;
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, Symbol, TenantId};
-use proffer_engine::profile::command::{Counted, OptOut, Position};
+use proffer_engine::profile::command::{Counted, OptOut, Position, TakeAccount};
 use proffer_engine::profile::records::LogOffset;
 use proffer_engine::profile::state::Profile;
 use proffer_engine::profile::state::merges::Merges;
@@ -108,20 +110,40 @@ fn view_profile(state: &ShardState, id: &ProfileId, now: Timestamp) -> Option<Pr
     })
 }
 
+/// Returns the units of each account whose reservations have expired by `now`, but that no command has freed yet.
+fn expired_reservations(state: &ShardState, now: Timestamp) -> BTreeMap<AccountId, u64> {
+    let mut units = BTreeMap::new();
+    for history in state.due(now).profiles.iter().filter_map(|id| state.profile(id)?.interactions.as_ref()) {
+        for held in history.reservations.iter().filter(|held| held.expires_at <= now) {
+            if let TakeAccount::Global { account, amount } = held.account {
+                *units.entry(account).or_default() += amount;
+            }
+        }
+    }
+    units
+}
+
 /// Answers a [`Lookup`]: a short read of the shard's committed state.
-pub(super) fn look_up(state: &ShardState, tenant: &TenantId, lookup: &Lookup) -> Result<ShardAnswer, Error> {
+pub(super) fn look_up(
+    state: &ShardState,
+    tenant: &TenantId,
+    lookup: &Lookup,
+    now: Timestamp,
+) -> Result<ShardAnswer, Error> {
     let id = |customer: &CustomerId| ProfileId { tenant: tenant.clone(), customer: customer.clone() };
     Ok(match lookup {
         Lookup::Held(accounts, _) => {
+            let expired = expired_reservations(state, now);
             let held = accounts.iter().filter_map(|&account| {
                 let held = state.account(account)?;
+                let expired = expired.get(&account).map_or(0, |units| held.reserved().min(*units));
                 Some(Held {
                     account,
                     granted_seen: held.granted_seen(),
                     returned: held.returned(),
                     minted: held.minted(),
-                    free: held.free(),
-                    reserved: held.reserved(),
+                    free: held.free() + expired,
+                    reserved: held.reserved() - expired,
                     spent: held.spent(),
                     as_of: state.log_time(),
                     net_loans: held.net_loans(),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use proffer_engine::budget::message::AccountId;
+use proffer_engine::catalog::outcomes::REDEMPTION;
 use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, was_erased_since};
 use proffer_engine::profile::command::measuring::{measure_event, measure_respond};
 use proffer_engine::profile::command::planning::{self, plan_respond};
@@ -98,6 +99,9 @@ impl ShardLeader {
             }
             CustomerEvent::Outcome(request) => request,
         };
+        if request.outcome == REDEMPTION {
+            return Err(Error::Invalid("only the routes below /api/v1/redemptions record a redemption".to_owned()));
+        }
         let word = view.catalog.outcomes().word(request.outcome);
         let Some(outcome) = word.and_then(|word| view.catalog.outcomes().get(word)) else {
             return Err(Error::NotFound(format!("outcome {}", request.outcome)));

@@ -130,6 +130,14 @@ pub const RECOVERED_BY_BYTES_MAX: usize = 1_024;
 pub const ESCROW_WAIT_MS: u64 = 20;
 /// Maximum time that a reported outcome waits for a unit of a strict cap, in milliseconds. No page load waits for it.
 pub(crate) const OUTCOME_WAIT_MS: u64 = 500;
+/// Maximum time that a shard waits for the next grant of personal codes, or for a unit to hold or redeem, in milliseconds.
+pub(crate) const CODE_WAIT_MS: u64 = 250;
+/// Number of wrong codes after which a customer or a cart is blocked.
+pub const FAILED_TRIES_MAX: u32 = 10;
+/// Time from the first wrong code of a customer or a cart until its count and its block end, in milliseconds.
+pub const FAILED_TRIES_MS: i64 = 10 * 60 * 1_000;
+/// Maximum number of customers whose wrong codes a shard counts, and of carts whose wrong codes a node counts.
+pub(crate) const FAILED_TRIES_KEPT: usize = 50_000;
 /// Maximum number of caps that one decision records as being out of units.
 pub const MISSES_MAX: usize = 4_096;
 /// A restore also applies erasures listed this many milliseconds before the backup, which may not have run yet.

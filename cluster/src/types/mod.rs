@@ -4,6 +4,7 @@
 pub mod activity;
 pub mod config;
 pub mod error;
+pub(crate) mod failed_tries;
 pub mod fault_injection;
 pub(crate) mod format;
 pub mod founding;

@@ -212,8 +212,16 @@ impl Bench {
 
     /// Commits a grant of units of an offer's first cap, and returns the ledger's message.
     pub(super) fn grant(&mut self, offer: OfferKey, granted: u64) -> EscrowMessage {
+        let message = self.grant_message(offer, granted);
+        self.write(vec![ShardOp::Escrow { generation: 0, messages: vec![message] }]);
+        self.run_until_idle();
+        message
+    }
+
+    /// Returns the ledger's message for the offer's first cap.
+    pub(super) fn grant_message(&self, offer: OfferKey, granted: u64) -> EscrowMessage {
         let view = self.views.tenant(&tenant()).unwrap();
-        let message = EscrowMessage {
+        EscrowMessage {
             account: AccountId { tenant: view.number, cap: view.catalog.caps(offer)[0].cap, ordinal: 0 },
             granted,
             span: Span::ALWAYS,
@@ -224,10 +232,9 @@ impl Bench {
             version: 0,
             soft: None,
             quote: None,
-        };
-        self.write(vec![ShardOp::Escrow { generation: 0, messages: vec![message] }]);
-        self.run_until_idle();
-        message
+            kind: Default::default(),
+            is_sold_out: false,
+        }
     }
 }
 

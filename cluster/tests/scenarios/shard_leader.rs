@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proffer_engine::budget::message::{EscrowMessage, UnitKind};
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::profile::apply::{Outcome, Refusal};
 use proffer_engine::profile::command::decision::EmptyReason;
@@ -17,7 +18,9 @@ use crate::ports::propose::{Committed, Proposed};
 use crate::requests::{Call, CallKey, Degraded};
 use crate::shard::plan::PANICKING_SEED;
 use crate::types::error::Error;
-use crate::types::limits::{ENTRY_BYTES_MAX, OWN_RETRY_MS, PROPOSE_TRIES, TICK_DUE_MAX, WAITERS_SWEEP_MS};
+use crate::types::limits::{
+    CODE_WAIT_MS, ENTRY_BYTES_MAX, OWN_RETRY_MS, PROPOSE_TRIES, TICK_DUE_MAX, WAITERS_SWEEP_MS,
+};
 use crate::types::timing::Timing;
 
 /// Returns a shard with many units of a global cap. Only the reservations of such a cap need a tick.
@@ -427,6 +430,32 @@ async fn a_decision_waits_twenty_milliseconds_for_units_and_no_time_where_there_
     let third = bench.decide(3, Call::until(soon()));
     bench.run_until_idle();
     assert_eq!(proposes(third), (false, true), "there is nothing to wait for");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_decision_waits_for_a_personal_code_for_as_long_as_grants_arrive() {
+    let body =
+        object([("name", Value::text("p")), ("offerId", Value::text("gift")), ("kind", Value::text("generated"))]);
+    let pool = command(Op::Create { kind: EntityKind::CodePool, id: "p".to_owned(), body });
+    let mut bench = Bench::new(vec![offer("gift", 90, vec![]), pool]);
+    let nothing = bench.grant_message(bench.offer("gift"), 0);
+    let grant = |bench: &mut Bench, granted: u64| {
+        let message = EscrowMessage { granted, kind: UnitKind::Numbered(granted.saturating_sub(1)), ..nothing };
+        bench.send(ShardRequest::Notice(Notice { messages: vec![message], ..Notice::default() }));
+        bench.run_until_idle();
+    };
+    grant(&mut bench, 0);
+    let callers = [1, 2, 3, 4].map(|number| bench.decide(number, Call::until(soon())));
+    let mailed = bench.decide(5, keyed(5));
+    bench.run_until_idle();
+    for step in 1..=5 {
+        advance(Duration::from_millis(CODE_WAIT_MS - 1)).await;
+        bench.wake();
+        grant(&mut bench, step.min(3));
+    }
+    let got = callers.map(|caller| caller.decided().decision.propositions.len());
+    assert_eq!(got, [1, 1, 1, 0]);
+    assert!(mailed.error().to_string().contains("personal code"), "a kept answer must not lack a free code");
 }
 
 #[tokio::test(start_paused = true)]

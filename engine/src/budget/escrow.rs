@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bincode::{Decode, Encode};
 
 use crate::budget::ledger::Totals;
-use crate::budget::message::{AccountId, EscrowMessage, Recall, SoftTerms};
+use crate::budget::message::{AccountId, EscrowMessage, Recall, SoftTerms, UnitKind};
 use crate::budget::worth::{PacingReport, Quote, Scored, Worth};
 use crate::limits::COOLING_BUCKETS;
 use crate::time::{SECOND_MS, Span, Timestamp};
@@ -45,6 +45,9 @@ pub struct EscrowAccount {
     scored: Scored,
     /// See [`EscrowReport::net_loans`].
     net_loans: i128,
+    kind: UnitKind,
+    /// See [`EscrowMessage::is_sold_out`].
+    is_sold_out: bool,
 }
 
 /// A shard's report to the ledger about an account. It holds only totals, so it may be lost, duplicated or reordered.
@@ -123,6 +126,8 @@ impl EscrowAccount {
             quote: message.quote,
             scored: Scored::default(),
             net_loans: 0,
+            kind: message.kind,
+            is_sold_out: message.is_sold_out,
         };
         account.receive(message, now);
         account
@@ -158,6 +163,7 @@ impl EscrowAccount {
         if message.granted > self.granted_seen {
             self.last_grant = message.granted - self.granted_seen;
             self.granted_seen = message.granted;
+            self.kind = message.kind;
         }
         self.span.until = self.span.until.min(message.span.until);
         if self.is_newer_quote(message) {
@@ -167,6 +173,7 @@ impl EscrowAccount {
             self.version = message.version;
             self.unit = message.unit.max(1);
             self.soft = message.soft;
+            self.is_sold_out = message.is_sold_out;
         } else if message.version == self.version
             && let (Some(known), Some(received)) = (&mut self.soft, message.soft)
         {
@@ -203,6 +210,25 @@ impl EscrowAccount {
         let soft = self.soft?;
         let elsewhere = i128::from(soft.taken_elsewhere) - i128::from(soft.returned_elsewhere);
         Some(soft.limit.saturating_sub(units(self.out() + elsewhere)))
+    }
+
+    /// Returns the kind of the account's units.
+    pub fn kind(&self) -> UnitKind {
+        self.kind
+    }
+
+    /// Returns true if neither this shard nor, as far as it knows, any other has a free unit. Always false for plain units.
+    pub fn is_sold_out(&self) -> bool {
+        self.is_sold_out && self.free() < self.unit
+    }
+
+    /// Spends one numbered unit, and returns its number; `None` if the shard has no such unit.
+    pub(crate) fn spend_numbered(&mut self, now: Timestamp) -> Option<u64> {
+        let UnitKind::Numbered(number) = self.kind else { return None };
+        self.spend(1, now).then(|| {
+            self.kind = UnitKind::Numbered(number + 1);
+            number
+        })
     }
 
     /// Returns the total units counted against a soft cap without a grant.
@@ -477,10 +503,15 @@ impl EscrowAccount {
     /// Returns the number of units to request: 0 for a soft or ended account, or while over half of the last grant is
     /// free.
     pub fn wish(&self, now: Timestamp) -> u64 {
-        if self.soft.is_some() || now >= self.span.until || self.free() > self.last_grant / 2 {
+        if self.soft.is_some() || now >= self.span.until || self.free() > self.last_grant / 2 || !self.may_ask() {
             return 0;
         }
         self.last_grant.saturating_sub(self.free()).max(self.unit)
+    }
+
+    /// Returns false while the shard must first use up its units. See [`UnitKind`].
+    pub fn may_ask(&self) -> bool {
+        self.kind == UnitKind::Plain || self.free() < self.unit
     }
 
     /// Returns true if the account's totals are consistent. Used to validate decoded bytes.

@@ -131,7 +131,7 @@ mod tests {
 
     fn opened(ledger: &mut Ledger, cap: u32, limit: u64, unit: u64) -> AccountId {
         let id = AccountId { tenant: 1, cap: CapKey(cap), ordinal: 0 };
-        let terms = Terms { limit, span: Span::ALWAYS, unit, cooling_ms: 0, soft: false };
+        let terms = Terms { limit, span: Span::ALWAYS, unit, cooling_ms: 0, soft: false, kind: Default::default() };
         ledger.open(id, terms, 1).unwrap();
         id
     }

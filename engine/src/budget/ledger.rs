@@ -1,6 +1,7 @@
 //! The ledger's side of the global accounts: the pool, and what each shard was given and gave back.
 
 mod audit;
+mod codes;
 mod pacing;
 mod shards;
 
@@ -10,7 +11,7 @@ use std::num::NonZeroU64;
 use bincode::{Decode, Encode};
 
 use crate::budget::escrow::{EscrowAccount, EscrowReport, units};
-use crate::budget::message::{AccountId, EscrowMessage, Recall, SoftTerms};
+use crate::budget::message::{AccountId, EscrowMessage, Recall, SoftTerms, UnitKind};
 use crate::budget::pacing::Pacer;
 use crate::keys::{CapKey, ShardId};
 use crate::limits::STARVING_MS;
@@ -48,6 +49,12 @@ pub struct Account {
     /// pacing, and whenever a contradictory report makes the ledger recheck all shards' totals ([`Ledger::audit`]).
     version: u32,
     pacer: Option<Box<Pacer>>,
+    /// The kind of the units. A number is the lowest that was never granted.
+    kind: UnitKind,
+    /// The numbers that shards have returned, as ranges from the first number to the one after the last.
+    returned_numbers: Vec<(u64, u64)>,
+    /// See [`EscrowMessage::is_sold_out`]. Each change raises `version`.
+    is_sold_out: bool,
 }
 
 /// The parameters with which an account is opened.
@@ -63,6 +70,8 @@ pub struct Terms {
     pub cooling_ms: i64,
     /// True if the cap is soft: shards need no grants, and the limit may be exceeded.
     pub soft: bool,
+    /// The kind of the units. Numbered units count from 0.
+    pub kind: UnitKind,
 }
 
 /// The lifecycle state of an account.
@@ -89,6 +98,8 @@ struct Given {
     /// being rechecked after a contradictory report. Cleared when the shard reports, under the current terms, that it
     /// spends only granted units.
     loose: bool,
+    /// For numbered units, the range of the latest grant, without the numbers that the shard has returned.
+    numbers: (u64, u64),
 }
 
 /// The reason why the ledger refused an operation.
@@ -152,6 +163,9 @@ impl Account {
             soft: terms.soft,
             version: 0,
             pacer: None,
+            kind: terms.kind,
+            returned_numbers: Vec::new(),
+            is_sold_out: terms.kind != UnitKind::Plain && terms.limit < unit_of(terms).get(),
         }
     }
 
@@ -364,7 +378,7 @@ impl Ledger {
             return Err(Discrepancy::NeverGranted.into());
         }
         if granted_seen == granted && !account.ends_by(now) {
-            let amount = account.grant_size(active_shards, now);
+            let amount = account.grant_numbers(shard, account.grant_size(active_shards, now));
             match granted.checked_add(amount) {
                 Some(total) if amount > 0 => {
                     account.shards.entry(shard).or_default().granted = total;
@@ -396,11 +410,13 @@ impl Ledger {
             given.loose = false;
         }
         given.minted_seen = given.minted_seen.max(report.minted);
+        account.returned_numbers.extend(given.take_numbers_back(report.returned));
         given.returned_seen = given.returned_seen.max(report.returned);
         if fresh {
             let before = given.last.replace(report);
             account.tell_pacer(before, &report, now);
         }
+        account.mark_sold_out();
         if account.ends_by(now) && account.state == AccountState::Open {
             account.state = AccountState::Closing;
         }
@@ -422,6 +438,7 @@ impl Ledger {
         (account.limit, account.unit, account.soft) = (terms.limit, unit_of(terms), terms.soft);
         account.version = account.version.saturating_add(1);
         account.loosen(shards);
+        account.mark_sold_out();
         Ok(())
     }
 
@@ -458,7 +475,7 @@ impl Ledger {
         let recall = if account.ends_by(now) || account.pool() < 0 && !account.soft {
             Recall::All
         } else if is_received && (others_starve && account.is_used_up() || account.has_too_many(shard, now)) {
-            Recall::Spare
+            if account.kind == UnitKind::Plain { Recall::Spare } else { Recall::All }
         } else {
             Recall::Nothing
         };
@@ -473,6 +490,8 @@ impl Ledger {
             version: account.version,
             soft: account.soft_terms(shard),
             quote: account.pacer().map(Pacer::quote),
+            kind: account.kind_for(shard),
+            is_sold_out: account.is_sold_out,
         })
     }
 

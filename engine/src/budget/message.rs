@@ -30,6 +30,25 @@ pub struct EscrowMessage {
     pub soft: Option<SoftTerms>,
     /// The pacing price of a unit, if the account is paced. Within one version, the quote with the higher number wins.
     pub quote: Option<Quote>,
+    /// The kind of the account's units. A number is that of the first unit in the latest grant.
+    pub kind: UnitKind,
+    /// True if the ledger knows of no free unit anywhere. Always false for [`UnitKind::Plain`].
+    pub is_sold_out: bool,
+}
+
+/// The kind of an account's units (docs/adr/0068).
+///
+/// A caller waits for a unit that is not plain, as long as one exists. So a shard asks for such units only once it has none,
+/// and returns all of them on a recall.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub enum UnitKind {
+    /// Decisions and outcomes take the units.
+    #[default]
+    Plain,
+    /// Only holds and redemptions take the units.
+    Redemption,
+    /// Each unit is a personal code. The value is the number of the next unit to give out.
+    Numbered(u64),
 }
 
 impl EscrowMessage {

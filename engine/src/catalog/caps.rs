@@ -3,7 +3,8 @@
 use bincode::{Decode, Encode};
 
 use crate::catalog::tables::table::Table;
-use crate::keys::{CapKey, PlacementKey};
+use crate::catalog::tenant::TenantCatalog;
+use crate::keys::{CapKey, OfferKey, PlacementKey};
 use crate::model::offer::{Budget, Cap, CapPer, CapScope, CapWindow, CountOn, Enforcement, Offer, Pacing};
 use crate::model::placement::Placement;
 
@@ -22,6 +23,8 @@ pub enum CapOrigin {
     FrequencyWeekly,
     /// The offer's `frequencyCaps.perCustomer.monthly`.
     FrequencyMonthly,
+    /// The offer's pool of personal codes. A customer's first proposition takes one numbered unit (docs/adr/0068).
+    Codes,
 }
 
 /// One cap of one offer, with every default filled in.
@@ -74,6 +77,7 @@ impl CapDefinition {
     /// Returns true if both caps count the same events in the same way, so that an edit can keep the `capId`.
     fn counts_like(&self, other: &CapDefinition) -> bool {
         self.key == other.key
+            && (self.origin == CapOrigin::Codes) == (other.origin == CapOrigin::Codes)
             && self.scope == other.scope
             && self.per == other.per
             && self.window == other.window
@@ -111,28 +115,35 @@ pub fn effective_key(cap: &Cap) -> String {
     })
 }
 
-/// Returns the normalized caps of `offer`. `before` holds its previous caps, or is `None` for a new offer.
-/// A cap that matches a previous cap keeps that cap's id. Other caps get new ids from the counter `next`.
-pub(crate) fn define(
-    placements: &Table<PlacementKey, Placement>,
-    offer: &Offer,
-    before: Option<&[CapDefinition]>,
-    next: &mut u32,
-) -> Vec<CapDefinition> {
-    let mut defined = authored(placements, offer);
-    defined.extend(from_budget(offer));
-    defined.extend(from_frequency(offer));
-    for cap in &mut defined {
-        (cap.cap, cap.is_backfilled) = match before.into_iter().flatten().find(|old| cap.counts_like(old)) {
-            Some(old) => (old.cap, old.is_backfilled),
-            None => {
-                let fresh = CapKey(*next);
-                *next += 1;
-                (fresh, before.is_some() && cap.scope == CapScope::Profile)
-            }
-        };
+impl TenantCatalog {
+    /// Normalizes the caps of a stored offer. A cap that matches a previous cap keeps that cap's id, and others get new ids.
+    pub(crate) fn define_caps(&mut self, key: OfferKey, is_new_offer: bool) {
+        let Some(offer) = self.offers.get(key).map(|row| &row.body) else { return };
+        let mut defined = authored(&self.placements, offer);
+        defined.extend(from_budget(offer));
+        defined.extend(from_frequency(offer));
+        defined.extend(self.personal_codes(key).map(|count| CapDefinition {
+            scope: CapScope::Global,
+            count_on: CountOn::Decision,
+            ..shorthand(CapOrigin::Codes, "codePool.codes", count, CapPer::Lifetime)
+        }));
+        let mut next = self.state.next_cap;
+        for cap in &mut defined {
+            (cap.cap, cap.is_backfilled) = match self.caps(key).iter().find(|old| cap.counts_like(old)) {
+                Some(old) => (old.cap, old.is_backfilled),
+                None => {
+                    next += 1;
+                    (CapKey(next - 1), !is_new_offer && cap.scope == CapScope::Profile)
+                }
+            };
+        }
+        self.state.next_cap = next;
+        if defined.is_empty() {
+            self.caps.remove(key);
+        } else {
+            self.caps.insert(key, defined.into());
+        }
     }
-    defined
 }
 
 fn authored(placements: &Table<PlacementKey, Placement>, offer: &Offer) -> Vec<CapDefinition> {

@@ -5,6 +5,7 @@ use bincode::{Decode, Encode};
 use crate::catalog::change_sets::SetAction;
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::tables::reference::ReferenceRow;
+use crate::catalog::write::codes::CodePiece;
 use crate::catalog::write::model_files::FilePiece;
 use crate::fields::record::choice;
 use crate::keys::{Revision, TenantId};
@@ -180,6 +181,13 @@ pub enum Op {
         hash: String,
         /// The piece.
         piece: FilePiece,
+    },
+    /// Stores one piece of an import of promotion codes. The last piece adds all of them to their pool.
+    PutCodes {
+        /// The id of the code pool.
+        pool: String,
+        /// The piece.
+        piece: CodePiece,
     },
 }
 

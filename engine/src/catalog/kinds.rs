@@ -119,6 +119,8 @@ entity_kinds! {
     Model(algorithm::AlgorithmModel, ModelKey) in models: "algorithm-models", "algorithm model", "mdl_";
     /// A website that calls without an API key.
     Site(site::Site, SiteRowKey) in sites: "sites", "site", "site_";
+    /// The promotion codes of an offer.
+    CodePool(code_pool::CodePool, PoolKey) in code_pools: "code-pools", "code pool", "pool_";
 }
 pub(crate) use {for_kind, with_tables};
 
@@ -133,6 +135,7 @@ impl EntityKind {
         EntityKind::Model,
         EntityKind::Schema,
         EntityKind::Offer,
+        EntityKind::CodePool,
         EntityKind::Creative,
         EntityKind::Collection,
         EntityKind::Rule,

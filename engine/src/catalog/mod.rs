@@ -64,6 +64,7 @@ pub use tables::trail::{Trail, TrailEntry};
 pub use tenant::TenantCatalog;
 pub(crate) use validate::common::formula::is_of_offer;
 pub(crate) use validate::rule::names_read;
+pub use write::codes::CodePiece;
 pub use write::model_files::FilePiece;
 
 use crate::keys::TenantId;

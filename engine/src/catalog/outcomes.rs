@@ -1,4 +1,4 @@
-//! Outcome types: the ten built-in ones and a tenant's own.
+//! Outcome types: the built-in ones and a tenant's own.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::keys::OutcomeKey;
 use crate::model::settings::{CustomOutcome, Sentiment};
 
 /// The built-in outcome types. An outcome's index in this array is its [`OutcomeKey`].
-pub const BUILT_IN: [(&str, Sentiment); 10] = [
+pub const BUILT_IN: [(&str, Sentiment); 11] = [
     ("impression", Sentiment::Neutral),
     ("click", Sentiment::Positive),
     ("conversion", Sentiment::Positive),
@@ -20,6 +20,7 @@ pub const BUILT_IN: [(&str, Sentiment); 10] = [
     ("share", Sentiment::Positive),
     ("save", Sentiment::Positive),
     ("complaint", Sentiment::Negative),
+    ("redemption", Sentiment::Positive),
 ];
 
 /// The key of `impression`.
@@ -32,6 +33,8 @@ pub const CONVERSION: OutcomeKey = OutcomeKey(2);
 pub const OPT_OUT: OutcomeKey = OutcomeKey(4);
 /// The key of `dismiss`.
 pub const DISMISS: OutcomeKey = OutcomeKey(6);
+/// The key of `redemption`, which only the redemption of a promotion code records.
+pub const REDEMPTION: OutcomeKey = OutcomeKey(10);
 
 /// The properties of an outcome type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]

@@ -2,9 +2,10 @@
 //! computes them once and commits them as instants.
 
 use crate::budget::ledger::Terms;
+use crate::budget::message::UnitKind;
 use crate::budget::pacing::{Pacer, Timetable};
 use crate::calendar::Calendar;
-use crate::catalog::caps::CapDefinition;
+use crate::catalog::caps::{CapDefinition, CapOrigin};
 use crate::keys::OfferKey;
 use crate::limits::{OPEN_AHEAD_MS, PLAN_SLICES_MAX};
 use crate::model::offer::{CapPer, CapWindow, Enforcement, Offer, Pacing};
@@ -34,7 +35,12 @@ pub fn terms_of(cap: &CapDefinition, span: Span) -> Terms {
         (CapWindow::Calendar | CapWindow::Rolling, CapPer::Hours(hours)) => i64::from(hours) * HOUR_MS,
     };
     let soft = cap.enforcement == Enforcement::Soft;
-    Terms { limit: cap.limit, span, unit: cap.cost, cooling_ms, soft }
+    let kind = match cap.origin == CapOrigin::Codes {
+        true => UnitKind::Numbered(0),
+        false if cap.count_on.is_redemption() => UnitKind::Redemption,
+        false => UnitKind::Plain,
+    };
+    Terms { limit: cap.limit, span, unit: cap.cost, cooling_ms, soft, kind }
 }
 
 /// Number of times that an offer's schedule is sampled in each time slice of a pacing timetable.

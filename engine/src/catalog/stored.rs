@@ -16,9 +16,10 @@ use crate::catalog::tables::reference::{ReferenceRow, ReferenceTable};
 use crate::catalog::tables::table::Table;
 use crate::catalog::tables::trail::{Trail, TrailEntry};
 use crate::catalog::tenant::{Stored, TenantCatalog, TenantState};
+use crate::catalog::write::codes::CodeRun;
 use crate::catalog::write::model_files::{FilePiece, restore};
 use crate::codec::{self, DecodeError};
-use crate::keys::{FlowKey, OfferKey, SchemaKey, TenantId};
+use crate::keys::{FlowKey, OfferKey, PoolKey, SchemaKey, TenantId};
 use crate::limits::{IDS_PER_RECORD, PIECE_BYTES};
 use crate::model::flow::FlowVersion;
 use crate::time::Timestamp;
@@ -43,6 +44,8 @@ enum Record {
     ChangeSet(Arc<ChangeSet>),
     /// A piece of a model file, after the file's hash and the time of its last use.
     ModelFile(String, Timestamp, FilePiece),
+    /// A run of a pool's imported codes. A run of an unfinished import comes with the import's hash.
+    Codes(PoolKey, Option<u64>, CodeRun),
     /// The number of audit entries ever written, and the hash of the last one.
     Trail(u64, [u8; 32]),
     /// A retained audit entry. Entries come oldest first.
@@ -105,6 +108,8 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> impl Iterator<Ite
         .model_files
         .iter()
         .flat_map(|(hash, file)| file.pieces().map(move |piece| Record::ModelFile(hash.clone(), file.used_at, piece)));
+    let lists = tenant.code_lists.iter();
+    let codes = lists.flat_map(|(pool, list)| list.stored().map(|(import, run)| Record::Codes(*pool, import, run)));
     let history = tenant.history.steps().flat_map(|step| {
         once(Record::Step(step.before.clone())).chain(step.replaced.iter().cloned().map(Record::Replaced))
     });
@@ -116,6 +121,7 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> impl Iterator<Ite
         .chain(tenant.reference.iter().flat_map(|(schema, table)| rows_of(*schema, table)))
         .chain(tenant.change_sets().cloned().map(Record::ChangeSet))
         .chain(files)
+        .chain(codes)
         .chain(once(Record::Trail(tenant.trail.count, tenant.trail.head)))
         .chain(tenant.trail.after(0).map(Record::TrailEntry))
         .chain(history)
@@ -193,6 +199,9 @@ impl Builder {
             Record::Rows(schema, rows) => self.pending()?.reference.entry(schema).or_default().extend(rows),
             Record::ChangeSet(set) => drop(self.tenant()?.change_sets.insert_cow(set.id.clone(), set)),
             Record::ModelFile(hash, at, piece) => restore(&mut self.tenant()?.model_files, &hash, &piece, at)?,
+            Record::Codes(pool, import, run) => {
+                Arc::make_mut(self.tenant()?.code_lists.entry(pool).or_default()).push(import, run);
+            }
             Record::Trail(count, head) => self.tenant()?.trail = Trail::resumed(count, head),
             Record::TrailEntry(entry) => self.tenant()?.trail.restore(entry),
             Record::Step(before) => self.tenant()?.history.begin(before),

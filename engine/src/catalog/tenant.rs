@@ -17,10 +17,11 @@ use crate::catalog::tables::index::Index;
 use crate::catalog::tables::reference::ReferenceTable;
 use crate::catalog::tables::table::{Table, TableKey};
 use crate::catalog::tables::trail::Trail;
+use crate::catalog::write::codes::CodeList;
 use crate::catalog::write::model_files::ModelFiles;
 use crate::keys::{
-    ActivityKey, ChannelKey, CreativeKey, FlowKey, ModelKey, OfferKey, PlacementKey, PolicyKey, Revision, RuleKey,
-    SchemaKey, SiteRowKey,
+    ActivityKey, ChannelKey, CreativeKey, FlowKey, ModelKey, OfferKey, PlacementKey, PolicyKey, PoolKey, Revision,
+    RuleKey, SchemaKey, SiteRowKey,
 };
 use crate::model::activity::Activity;
 use crate::model::algorithm::AlgorithmModel;
@@ -86,6 +87,7 @@ macro_rules! tenant_catalog {
             /// The rows of each reference schema that has rows.
             pub(crate) reference: BTreeMap<SchemaKey, ReferenceTable>,
             pub(crate) model_files: ModelFiles,
+            pub(crate) code_lists: BTreeMap<PoolKey, Arc<CodeList>>,
             pub(crate) state: TenantState,
             pub(crate) index: Index,
             pub(crate) history: History,
@@ -191,8 +193,8 @@ impl TenantCatalog {
         self.policy_configs.get(&key)
     }
 
-    /// Returns all caps of an offer in one common form: first the entries of `caps` in order, then the budget, then the
-    /// frequency caps.
+    /// Returns all caps of an offer in one common form: first the entries of `caps` in order, then the budget, the
+    /// frequency caps and the cap of its personal codes.
     pub fn caps(&self, offer: OfferKey) -> &[CapDefinition] {
         self.caps.get(offer).map_or(&[], |caps| caps)
     }

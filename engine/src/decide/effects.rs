@@ -9,7 +9,7 @@ use crate::decide::qualify::{self, FlowEvaluation};
 use crate::decide::rank::pacing::score_before;
 use crate::decide::request::Request;
 use crate::decide::slots;
-use crate::decide::suppress::{backfill, cap_expiry, expiry, next_period};
+use crate::decide::suppress::{backfill, cap_expiry, expiry, has_code, next_period};
 use crate::keys::ChannelKey;
 use crate::learn::NOTHING;
 use crate::model::offer::CapScope;
@@ -33,7 +33,7 @@ use crate::snapshot::{Binding, CapPlan, Snapshot};
 /// Returns the cap units that proposing an offer reserves: one for each of the offer's strict caps that applies to the
 /// slot's placement.
 pub(crate) fn takes(ctx: &DecisionContext<'_>, offer_index: u32, slot_scope: SlotScope) -> Vec<CapTake> {
-    units(ctx, offer_index, slot_scope, |cap| cap.strict)
+    units(ctx, offer_index, slot_scope, |cap| cap.strict && !has_code(ctx, cap))
 }
 
 /// Returns one unit of each of the offer's caps that `wanted` selects and that applies to the placement of

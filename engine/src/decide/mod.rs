@@ -19,6 +19,7 @@ mod logging;
 mod pools;
 mod qualify;
 mod rank;
+pub mod redemption;
 pub mod request;
 mod retry;
 mod screen;

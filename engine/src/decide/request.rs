@@ -53,6 +53,8 @@ pub struct Request {
     /// The global caps that count as exhausted for this request, because the caller has used up its share of them.
     /// Sorted by key.
     pub spared_caps: Vec<CapKey>,
+    /// True if the caller may not see personal codes, so that the offers with such codes are left out.
+    pub withholds_codes: bool,
     /// The only parts of the profile that rules, flows, policies and models may read; `None`: all.
     pub readable: Option<Box<Readable>>,
 }
@@ -109,6 +111,7 @@ impl Request {
             hides_profile: false,
             earlier: Vec::new(),
             spared_caps: Vec::new(),
+            withholds_codes: false,
             readable: None,
         }
     }

@@ -169,7 +169,7 @@ pub(crate) fn exhausted(
 pub(crate) fn units(ctx: &DecisionContext<'_>, caps: &[CapPlan], slot_scope: SlotScope) -> Option<(Stocked, bool)> {
     let (mut sum, mut dearest, mut lasts) = (Worth::ZERO, None::<(CapKey, Worth)>, true);
     for cap in caps.iter().filter(|cap| cap.scope == CapScope::Global) {
-        lasts &= cap.strict && cap.placement.is_none();
+        lasts &= cap.strict && cap.placement.is_none() && !cap.gives_codes;
         if !cap.counts_in(slot_scope.placement) {
             continue;
         }
@@ -195,10 +195,13 @@ pub(crate) fn units(ctx: &DecisionContext<'_>, caps: &[CapPlan], slot_scope: Slo
 /// units in the shard's account, possibly in the next period too. A soft cap is short only if known to be used up.
 #[inline]
 fn is_short(ctx: &DecisionContext<'_>, cap: &CapPlan, free: Option<&Free>, slot_scope: SlotScope, taken: u64) -> bool {
+    if cap.gives_codes && (ctx.request.withholds_codes || has_code(ctx, cap)) {
+        return ctx.request.withholds_codes;
+    }
     if ctx.request.spared_caps.binary_search(&cap.cap).is_ok() {
         return true;
     }
-    let wanted = cap.cost.saturating_mul(taken + 1);
+    let wanted = cap.cost.saturating_mul(if cap.gives_codes { 1 } else { taken + 1 });
     match free {
         Some(free) => {
             let next = next_period(ctx, cap, slot_scope, free);
@@ -207,6 +210,11 @@ fn is_short(ctx: &DecisionContext<'_>, cap: &CapPlan, free: Option<&Free>, slot_
         // A soft cap promises nothing: without an account it bars nothing.
         None => cap.strict,
     }
+}
+
+/// Returns true if the customer has one of the personal codes that `cap` counts.
+pub(crate) fn has_code(ctx: &DecisionContext<'_>, cap: &CapPlan) -> bool {
+    cap.gives_codes && ctx.profile.is_some_and(|profile| profile.code_of(cap.cap).is_some())
 }
 
 /// Returns the units of `cap` that the answer's earlier choices take. Soft caps on outcomes are not counted.

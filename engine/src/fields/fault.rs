@@ -65,7 +65,7 @@ impl Faults {
     }
 
     /// Adds a fault at member `name`, and builds its costly message only if the fault is kept.
-    pub(crate) fn add_at_with(&mut self, name: &str, message: impl FnOnce() -> String) {
+    pub fn add_at_with(&mut self, name: &str, message: impl FnOnce() -> String) {
         if !self.is_full() {
             self.add_at(name, message());
         }

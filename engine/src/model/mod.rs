@@ -15,6 +15,7 @@ pub mod activity;
 pub mod algorithm;
 pub mod category;
 pub mod channel;
+pub mod code_pool;
 pub mod collection;
 pub mod creative;
 pub mod filter;

@@ -294,8 +294,14 @@ impl CountOn {
     pub fn default_enforcement(&self) -> Enforcement {
         match self {
             CountOn::Decision | CountOn::Impression => Enforcement::Strict,
+            CountOn::Outcome(_) if self.is_redemption() => Enforcement::Strict,
             CountOn::Outcome(_) => Enforcement::Soft,
         }
+    }
+
+    /// Returns true for the outcome `redemption`, whose caps reserve at a hold and not at a decision.
+    pub fn is_redemption(&self) -> bool {
+        matches!(self, CountOn::Outcome(word) if word == "redemption")
     }
 }
 

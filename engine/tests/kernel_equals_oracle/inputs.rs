@@ -75,6 +75,8 @@ impl Escrow {
                 version: 0,
                 quote: Some(Quote { number: 0, worth: free.worth, morning: free.morning }),
                 soft: free.left.map(|limit| SoftTerms { limit, taken_elsewhere: 0, returned_elsewhere: 0 }),
+                kind: Default::default(),
+                is_sold_out: false,
             };
             state.put_account(free.account, EscrowAccount::open(&message, now));
             if let Some((account, granted)) = free.next {

@@ -58,6 +58,7 @@ pub fn request(catalog: &TenantCatalog, tenant: &TenantId, seed: u64) -> Request
         explain: Explain::Full { limit: dice.pick(&[100, 100, 100, 3, 0]) },
         counters: true,
         hides_profile: dice.below(4) == 0,
+        withholds_codes: dice.chance(20),
         earlier: if dice.chance(15) { earlier(catalog, &channels, &mut dice) } else { Vec::new() },
         spared_caps: if dice.chance(15) { spared_caps(catalog, &mut dice) } else { Vec::new() },
         readable: dice.chance(10).then(|| {

@@ -13,12 +13,13 @@ use crate::client::{Client, Target, UNEXPECTED_ANSWER, query_escaped};
 
 /// The columns that a report can group by, in the order in which a table shows them.
 const GROUPS: [&str; 6] = ["day", "offer", "category", "creative", "channel", "placement"];
-const SUMS: [&str; 10] = [
+const SUMS: [&str; 11] = [
     "proposed",
     "impressions",
     "clicks",
     "click rate",
     "conversions",
+    "redemptions",
     "refunds",
     "revenue",
     "spend",
@@ -110,7 +111,7 @@ fn names(row: &Row<'_>) -> [String; 6] {
 }
 
 /// Returns a row's value for each of [`SUMS`].
-fn sums(row: &Row<'_>) -> [String; 10] {
+fn sums(row: &Row<'_>) -> [String; 11] {
     let percent = |rate: Option<Number>| cell(rate.map(|Number(rate)| format!("{:.1} %", 100.0 * rate)));
     let NotCounted { repeat, over_cap, holdout, expired, bot, ignored } = row.not_counted;
     [
@@ -119,6 +120,7 @@ fn sums(row: &Row<'_>) -> [String; 10] {
         row.clicks.to_string(),
         percent(row.click_rate),
         row.conversions.to_string(),
+        row.redemptions.to_string(),
         row.refunds.to_string(),
         json!(row.revenue).to_string(),
         json!(row.spend).to_string(),

@@ -1,11 +1,13 @@
 //! `proffer backup`: a cluster is lost, and begins again out of one file.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
 use proffer_node::client::Problem;
-use reqwest::StatusCode;
+use reqwest::{Method, StatusCode};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -111,4 +113,35 @@ async fn a_cluster_that_is_lost_begins_again_out_of_a_backup_that_was_taken_unde
         retry(async || client.post("/respond", &shown).await).await.expect_err("it was given in a time that is lost");
     let status = refused.downcast_ref::<Problem>().map(|problem| problem.status);
     assert_eq!(status, Some(StatusCode::GONE), "{refused:#}");
+}
+
+#[tokio::test]
+async fn after_a_restore_every_personal_code_has_one_owner_and_those_of_the_lost_time_come_last() {
+    let root = tempfile::tempdir().unwrap();
+    let node = Node::start(Some(&root.path().join("live")));
+    let client = node.client();
+    client.post("/offers", &json!({"name": "Gift", "status": "active"})).await.unwrap();
+    client.post("/code-pools", &json!({"name": "Gifts", "offerId": "Gift", "kind": "imported"})).await.unwrap();
+    let list: String = (0..60).map(|number| format!("GIFT-{number}\n")).collect();
+    client.send(Method::POST, "/api/v1/code-pools/Gifts/codes", "text/plain", list.into(), &[]).await.unwrap();
+    let codes_of = async |node: &Node, customers: Range<u32>| {
+        let (client, mut codes) = (node.client(), Vec::new());
+        for customer in customers {
+            let call = json!({"customerId": format!("c{customer}")});
+            let answer = insist(async || client.post("/recommend", &call).await).await;
+            codes.extend(answer["decisions"][0]["promotion"]["code"].as_str().map(str::to_owned));
+        }
+        codes
+    };
+    let kept = codes_of(&node, 0..10).await;
+    run_in(root.path(), &node, "create backup");
+    let lost = codes_of(&node, 10..13).await;
+    run_in(root.path(), &node, "restore backup --data new --shards 3");
+    node.kill();
+
+    let node = Node::start(Some(&root.path().join("new")));
+    assert_eq!(codes_of(&node, 0..10).await, kept);
+    let new = codes_of(&node, 100..170).await;
+    assert_eq!((new.len(), kept.iter().chain(&new).collect::<BTreeSet<_>>().len()), (50, 60));
+    assert!(lost.len() == 3 && !lost.iter().any(|code| new[..10].contains(code)), "{lost:?} {new:?}");
 }

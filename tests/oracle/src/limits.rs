@@ -5,8 +5,9 @@ use super::choice::{Choice, Choices};
 use super::slots::Slot;
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::budget::worth::Worth;
-use proffer_engine::catalog::CapDefinition;
+use proffer_engine::catalog::{CapDefinition, CapOrigin};
 use proffer_engine::keys::{CapKey, OfferKey, PlacementKey};
+use proffer_engine::model::Status;
 use proffer_engine::model::channel::ImpressionMode;
 use proffer_engine::model::offer::{CapScope, CountOn, Enforcement, Pacing};
 use proffer_engine::primitives::counting::cap_window;
@@ -19,7 +20,7 @@ use proffer_engine::time::{SECOND_MS, Timestamp};
 impl Case<'_> {
     /// The first profile cap of the offer that has no unit left, else the first global one.
     pub(super) fn cap_reached(&self, offer: &OfferRow, slot: &Slot, chosen: &Choices) -> Option<RemovalReason> {
-        let caps = || self.catalog.caps(offer.key).iter().filter(|cap| counts_in(cap, slot.placement));
+        let caps = || self.caps(offer).filter(|cap| counts_in(cap, slot.placement));
         let profile = caps().find(|cap| cap.scope == CapScope::Profile && self.is_used_up(cap, offer.key, chosen));
         let is_short_later = |cap| {
             self.next_period(cap, slot)
@@ -35,6 +36,13 @@ impl Case<'_> {
             .or_else(|| global().map(|cap| RemovalReason::GlobalCap(cap.cap)))
     }
 
+    /// Returns the caps that limit this decision. Personal codes do not if their pool is off, or if the customer may see the one they have.
+    fn caps(&self, offer: &OfferRow) -> impl Iterator<Item = &CapDefinition> {
+        let is_active = self.catalog.pool_of(offer.key).is_some_and(|pool| pool.body.status == Status::Active);
+        let needs_code = move |cap| is_active && (self.request.withholds_codes || self.profile.code_of(cap).is_none());
+        self.catalog.caps(offer.key).iter().filter(move |cap| cap.origin != CapOrigin::Codes || needs_code(cap.cap))
+    }
+
     /// Returns true if a profile cap has no unit left for one more proposition.
     fn is_used_up(&self, cap: &CapDefinition, offer: OfferKey, chosen: &Choices) -> bool {
         let window = cap_window(cap.per, cap.window, &self.at.frame);
@@ -47,8 +55,9 @@ impl Case<'_> {
     /// account nothing.
     pub(super) fn is_exhausted(&self, cap: &CapDefinition, offer: OfferKey, chosen: &Choices) -> bool {
         let wanted = (taken_by(cap, offer, chosen) + 1).saturating_mul(cap.cost);
-        match (self.escrow.free(cap.cap, self.now()), cap.enforcement) {
+        match (self.escrow.free(cap.cap, self.now()), at_decision(cap)) {
             _ if self.request.spared_caps.contains(&cap.cap) => true,
+            _ if cap.origin == CapOrigin::Codes && self.request.withholds_codes => true,
             (None, Enforcement::Strict) => true,
             (None, Enforcement::Soft) => false,
             (Some(free), Enforcement::Strict) => wanted > free.amount,
@@ -69,8 +78,8 @@ impl Case<'_> {
 
     /// Returns the units that a proposition of the offer in the slot takes: a unit of each strict cap.
     pub(super) fn takes(&self, offer: &OfferRow, slot: &Slot) -> Vec<CapTake> {
-        let caps = self.catalog.caps(offer.key).iter();
-        let strict = caps.filter(|cap| cap.enforcement == Enforcement::Strict && counts_in(cap, slot.placement));
+        let strict =
+            self.caps(offer).filter(|cap| at_decision(cap) == Enforcement::Strict && counts_in(cap, slot.placement));
         strict.filter_map(|cap| self.take(cap, offer.key, slot)).flatten().collect()
     }
 
@@ -114,7 +123,7 @@ impl Case<'_> {
         let counts_at_once = cap.count_on == CountOn::Decision
             || cap.count_on == CountOn::Impression && mode == Some(ImpressionMode::Implicit);
         free.next.filter(|_| {
-            cap.enforcement == Enforcement::Strict && !counts_at_once && self.expiry(cap, slot) > free.until
+            at_decision(cap) == Enforcement::Strict && !counts_at_once && self.expiry(cap, slot) > free.until
         })
     }
 
@@ -128,6 +137,11 @@ impl Case<'_> {
     }
 }
 
+/// Returns the enforcement of a cap in a decision, which reserves nothing for a redemption.
+fn at_decision(cap: &CapDefinition) -> Enforcement {
+    if cap.count_on.is_redemption() { Enforcement::Soft } else { cap.enforcement }
+}
+
 /// Returns true if the cap counts propositions in this placement.
 fn counts_in(cap: &CapDefinition, placement: PlacementKey) -> bool {
     cap.placement.is_none_or(|only| only == placement)
@@ -135,7 +149,8 @@ fn counts_in(cap: &CapDefinition, placement: PlacementKey) -> bool {
 
 /// Units that earlier choices of the same answer use of a cap. A soft cap on outcomes is used by none: they may never come.
 fn taken_by(cap: &CapDefinition, offer: OfferKey, chosen: &Choices) -> u64 {
-    let counts = match (&cap.count_on, cap.enforcement) {
+    let counts = match (&cap.count_on, at_decision(cap)) {
+        _ if cap.origin == CapOrigin::Codes => false,
         (CountOn::Outcome(_), Enforcement::Soft) => false,
         (CountOn::Decision | CountOn::Impression, _) | (CountOn::Outcome(_), Enforcement::Strict) => true,
     };

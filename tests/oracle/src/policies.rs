@@ -196,6 +196,7 @@ impl Case<'_> {
                 CapOrigin::BudgetImpressions => config.check_impressions,
                 CapOrigin::BudgetDaily => config.check_daily_budget,
                 CapOrigin::Caps(_)
+                | CapOrigin::Codes
                 | CapOrigin::FrequencyDaily
                 | CapOrigin::FrequencyWeekly
                 | CapOrigin::FrequencyMonthly => false,

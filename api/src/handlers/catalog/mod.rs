@@ -2,6 +2,7 @@
 
 mod activation;
 pub(crate) mod change_sets;
+mod codes;
 mod entities;
 mod flow_diff;
 mod flows;
@@ -44,7 +45,7 @@ pub(crate) fn entity_routes(routes: Routes) -> Routes {
 /// Adds the routes for schema rows, flow versions, settings, and the tags and history of offers.
 pub(crate) fn content_routes(routes: Routes) -> Routes {
     let flow = EntityKind::Flow;
-    models::routes(routes)
+    codes::routes(models::routes(routes))
         .tag(tags::entities(EntityKind::Schema))
         .on(
             bulk("POST", "/api/v1/schemas/{id}/rows", LOAD)

@@ -6,6 +6,7 @@ mod batch_run;
 mod events;
 mod orders;
 mod recommend;
+pub(crate) mod redemptions;
 mod respond;
 pub(crate) mod traces;
 pub(crate) mod what_if;

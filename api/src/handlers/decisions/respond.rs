@@ -5,7 +5,7 @@ use std::sync::Arc;
 use proffer_cluster::requests::{Call, RespondRequest};
 use proffer_cluster::types::error::Error;
 use proffer_cluster::types::limits::REVISION_WAIT;
-use proffer_engine::catalog::outcomes::{IMPRESSION, OPT_OUT};
+use proffer_engine::catalog::outcomes::{IMPRESSION, OPT_OUT, REDEMPTION};
 use proffer_engine::catalog::tables::table::TableKey;
 use proffer_engine::catalog::{Table, TenantCatalog};
 use proffer_engine::fields::fault::Faults;
@@ -123,6 +123,9 @@ fn outcome(
         faults.add_at("outcome", "an impression cannot be refunded; name the outcome that reported the order");
     }
     let outcome = kind.map(|kind| kind.key);
+    if outcome == Some(REDEMPTION) {
+        faults.add_at("outcome", "redemption is recorded only by POST /api/v1/redemptions/redeem");
+    }
     let opt_out = match (outcome, &shown) {
         (Some(OPT_OUT), Some(shown)) => opt_out(catalog, body, shown, &mut faults),
         _ => None,

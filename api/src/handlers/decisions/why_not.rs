@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use proffer_cluster::requests::{Call, Decided};
 use proffer_engine::catalog::tables::table::Resolved;
-use proffer_engine::catalog::{CapDefinition, TenantCatalog};
+use proffer_engine::catalog::{CapDefinition, CapOrigin, TenantCatalog};
 use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::keys::OfferKey;
 use proffer_engine::model::offer::{CapPer, Offer, OfferKind, Schedule};
@@ -209,7 +209,8 @@ fn summary(decided: &Decided, customer: &str, offer: OfferKey, removed: Option<&
 /// Returns a sentence that explains why an offer was removed, or `None` if `detail` is explanation enough.
 fn because(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReason, detail: &str) -> Option<String> {
     let offer = &catalog.offers().get(key)?.body;
-    let cap = |cap| catalog.caps(key).iter().find(|known| known.cap == cap).map(describe_cap);
+    let cap_of = |cap| catalog.caps(key).iter().find(|known| known.cap == cap);
+    let cap = |cap| cap_of(cap).map(describe_cap);
     Some(match reason {
         RemovalReason::Status if offer.status == Status::Active => {
             "Its category or sub-category is not active.".to_owned()
@@ -228,6 +229,12 @@ fn because(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReason, detail
         }
         RemovalReason::Paced(key) => {
             format!("Its budget of {} is scarce, and is kept for those who score higher or come later.", cap(key)?)
+        }
+        RemovalReason::GlobalCap(key) if cap_of(key)?.origin == CapOrigin::Codes => {
+            "The customer has no personal code, and none is left in the pool or on this customer's shard.".to_owned()
+        }
+        RemovalReason::GlobalCap(key) if cap_of(key)?.count_on.is_redemption() => {
+            format!("It is sold out: holds and orders have used its limit of {}.", cap(key)?)
         }
         RemovalReason::GlobalCap(key) => format!(
             "Its budget of {} has no free unit on this customer's shard. Unless the whole budget is used up, a real call may still get one.",

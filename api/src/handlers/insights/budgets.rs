@@ -257,7 +257,10 @@ fn entries<'a>(view: &'a TenantView, accounts: &[Spending], now: Timestamp) -> V
                 None if account.pacer.is_none() && account.used.saturating_add(cap.cost) > account.limit => (
                     BudgetState::Exhausted,
                     0.0,
-                    "It is used up. It is not paced, so it went to whoever came first.".to_owned(),
+                    match cap.origin == CapOrigin::Codes {
+                        true => "No code is left. Import more codes into the offer's pool.".to_owned(),
+                        false => "It is used up. It is not paced, so it went to whoever came first.".to_owned(),
+                    },
                 ),
                 None => continue,
             };

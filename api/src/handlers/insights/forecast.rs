@@ -6,6 +6,7 @@ use proffer_engine::budget::pacing::Verdict;
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::{CapDefinition, CapOrigin};
 use proffer_engine::keys::OfferKey;
+use proffer_engine::limits::GENERATED_CODES_MAX;
 use proffer_engine::model::Entity;
 use proffer_engine::model::offer::{CapPer, CapWindow, Offer};
 use proffer_engine::time::{DAY_MS, Span, Timestamp};
@@ -107,7 +108,8 @@ pub(super) fn forecasts(
             pace,
         })
     };
-    view.catalog.caps(offer.key).iter().filter_map(forecast).collect()
+    let can_run_out = |cap: &&CapDefinition| (cap.origin, cap.limit) != (CapOrigin::Codes, GENERATED_CODES_MAX);
+    view.catalog.caps(offer.key).iter().filter(can_run_out).filter_map(forecast).collect()
 }
 
 /// The spending progress of a budget. Amounts are counts, or micro-units of money.

@@ -85,6 +85,8 @@ pub struct Row<'a> {
     pub clicks: u64,
     /// The number of counted conversions. Refunds do not lower it.
     pub conversions: u64,
+    /// The number of redemptions of promotion codes, minus their refunds.
+    pub redemptions: i64,
     /// The number of refunds, full or partial.
     pub refunds: u64,
     /// The value of outcomes in the reporting currency, net of refunds.
@@ -123,7 +125,7 @@ pub struct NotCounted {
 const USUAL_ROW_BYTES: usize = 384;
 /// The CSV columns after the groups, up to the reasons.
 const SUM_COLUMNS: &str =
-    "proposed,impressions,clicks,conversions,refunds,revenue,spend,clickRate,fallbackRate,incomplete";
+    "proposed,impressions,clicks,conversions,redemptions,refunds,revenue,spend,clickRate,fallbackRate,incomplete";
 
 /// `GET /api/v1/reports?from&to&groupBy&offerId&format`: returns the sums of a period. O(stored rows of the period).
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
@@ -230,6 +232,7 @@ impl Table {
             impressions: sums.impressions,
             clicks: sums.clicks,
             conversions: sums.conversions,
+            redemptions: sums.redemptions,
             refunds: sums.refunds,
             revenue: money(Micros(sums.revenue)),
             spend: money(Micros(sums.spend)),

@@ -51,6 +51,7 @@ async fn no_writing_route_changes_the_catalog_without_approval() {
         "behavioral-metrics": with(json!({"events": ["visit"]})),
         "algorithm-models": with(json!({"modelType": "thompson_bandit", "config": {}})),
         "sites": with(json!({"kind": "proffer", "siteKey": "x"})),
+        "code-pools": with(json!({"offerId": "x", "kind": "imported"})),
     }))
     .await;
     shop.post("decision-flows/x/publish", json!({})).await;
@@ -80,9 +81,11 @@ async fn no_writing_route_changes_the_catalog_without_approval() {
             others.push(format!("{} {path}: {}", route.method, reply.status));
         }
     }
-    // A model file changes no decision until a model names it.
+    // A model file changes no decision until a model names it. Imported codes are data, like rows.
     others.retain(|other| {
-        !["change-sets", "api-keys", "model-files", "schemas/x/rows"].iter().any(|exempt| other.contains(exempt))
+        !["change-sets", "api-keys", "model-files", "schemas/x/rows", "code-pools/x/codes"]
+            .iter()
+            .any(|exempt| other.contains(exempt))
     });
     assert_eq!(others, [""; 0]);
     assert_eq!(shop.authored().await, before);

@@ -1,6 +1,7 @@
 //! The routes that browsers call without a key. `clients/sdks` runs the real SDKs against them.
 
 mod bots;
+mod codes;
 mod consent;
 mod editors;
 mod entity;

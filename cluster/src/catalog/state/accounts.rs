@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use proffer_engine::budget::ledger::{Account, AccountState, Terms};
-use proffer_engine::budget::message::{AccountId, EscrowMessage};
+use proffer_engine::budget::message::{AccountId, EscrowMessage, UnitKind};
 use proffer_engine::catalog::CapDefinition;
 use proffer_engine::catalog::periods::terms_of;
 use proffer_engine::keys::{CapKey, OfferKey, ShardId, TenantId};
@@ -55,7 +55,7 @@ impl MetaState {
                     self.feed(id, notices);
                 }
                 // After a new price, each holder's rest may no longer pay for one action; a soft cap's limit is seen to by each.
-                if is_over || old_unit != terms.unit || was_soft || terms.soft {
+                if is_over || old_unit != terms.unit || was_soft || terms.soft || terms.kind != UnitKind::Plain {
                     self.tell_holders(id, notices);
                 }
             }

@@ -3,6 +3,7 @@
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::ledger::{AccountState, Discrepancy, LedgerError};
 use proffer_engine::budget::message::EscrowMessage;
+use proffer_engine::budget::pacing::Pacer;
 use proffer_engine::keys::ShardId;
 
 use super::MetaState;
@@ -64,11 +65,11 @@ impl MetaState {
         let was_closed = is_closed(self);
         let is_used_up = |state: &Self| state.ledger.account(id).is_some_and(|of| of.is_soft() && of.is_used_up());
         let was_used_up = is_used_up(self);
-        let quote = |state: &Self| Some(state.ledger.account(id)?.pacer()?.quote());
+        let quote = |state: &Self| state.ledger.account(id).map(|of| (of.version(), of.pacer().map(Pacer::quote)));
         let was_quoted = quote(self);
         self.ledger.see(shard, *report, now)?;
         if quote(self) != was_quoted {
-            // A paced account has reached its lead, or left it. That cannot wait for the next round.
+            // The account has sold out or has a unit again, or a paced account has reached its lead or left it. That cannot wait for the next round.
             self.tell_holders(id, notices);
         }
         if is_closed(self) && !was_closed {
@@ -132,7 +133,8 @@ mod tests {
     fn opened() -> (MetaState, EscrowReport) {
         let (mut state, text) = (MetaState::new(), || "n:1".to_owned());
         let info = NodeInfo { disk: 1, boots: 1, peer_address: text(), http_address: text(), zone: String::new() };
-        let terms = Terms { limit: 800, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false };
+        let terms =
+            Terms { limit: 800, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false, kind: Default::default() };
         for op in
             [MetaOp::Found(Founding::new([1; 16], 2)), MetaOp::Enroll(info), MetaOp::Open(vec![(ID, terms, None)])]
         {

@@ -103,7 +103,7 @@ fn state() -> MetaState {
 
 fn ops() -> Vec<MetaOp> {
     let account = AccountId { tenant: 0, cap: CapKey(0), ordinal: 0 };
-    let terms = Terms { limit: 100, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false };
+    let terms = Terms { limit: 100, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false, kind: Default::default() };
     let node = |disk| {
         let (peer_address, http_address) = (format!("n{disk}:1"), format!("n{disk}:2"));
         MetaOp::Enroll(NodeInfo { disk, boots: 1, peer_address, http_address, zone: String::new() })

@@ -145,7 +145,14 @@ impl Fixture {
     }
 
     fn open(&mut self, account: usize) {
-        let terms = Terms { limit: self.limits[account], span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false };
+        let terms = Terms {
+            limit: self.limits[account],
+            span: Span::ALWAYS,
+            unit: 1,
+            cooling_ms: 0,
+            soft: false,
+            kind: Default::default(),
+        };
         self.meta(MetaOp::Open(vec![(ACCOUNTS[account], terms, None)]));
     }
 
@@ -465,7 +472,8 @@ fn what_the_lost_may_have_spent_is_spent_and_what_a_survivor_holds_weighs_nothin
 fn a_rolling_caps_units_are_free_again_a_window_after_the_last_instant_they_can_have_been_spent() {
     let mut fixture = Fixture::new([12, 0]);
     let rolling = AccountId { tenant: 0, cap: CapKey(5), ordinal: 0 };
-    let terms = Terms { limit: 120, span: Span::ALWAYS, unit: 1, cooling_ms: 6_400, soft: false };
+    let terms =
+        Terms { limit: 120, span: Span::ALWAYS, unit: 1, cooling_ms: 6_400, soft: false, kind: Default::default() };
     fixture.meta(MetaOp::Open(vec![(rolling, terms, None)]));
     fixture.recover(1);
     let shard = ShardId(1);

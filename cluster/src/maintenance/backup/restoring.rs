@@ -103,12 +103,13 @@ pub async fn restore(
         return Err(StartError::Config("the list of erasures is of another cluster than the backup".to_owned()));
     }
     let read = offload::call(&*ports.offload, Pool::Bulk, move || read_states(reader)).await;
-    let (contents, catalog, mut states) = read.map_err(unread)?.map_err(unsound)?;
+    let (contents, mut catalog, mut states) = read.map_err(unread)?.map_err(unsound)?;
 
     let lost = Span { from: taken_at, until: ports.clock.wall().max(taken_at) };
     let restored = Some(Restored { number: ports.entropy.u64(), lost });
     let founding = Founding { restored, shards: shards.unwrap_or(catalog.shards()), ..founding };
     let map = ShardMap::even(founding.shards);
+    catalog.take_numbers_back(&mut states);
     regroup(&mut states, &map.all().map(|shard| map.slots_of(shard)).collect::<Vec<_>>(), 0);
 
     let (mut last, mut replayed) = (LastErasures::new(key), Replayed::default());

@@ -295,11 +295,12 @@ impl ShardLeader {
             // Another call with the same key came first. From the start, this one is a retry.
             (.., Outcome::Took(Took { first_answer: Some(_), .. })) => return self.ready.push_back(pending),
             (_, CallStage::Proposed(Some(mut draft)), outcome) => {
-                if let Outcome::Took(Took { decision, at, .. }) = outcome {
-                    (draft.decided.id, draft.decided.at) = (decision, at);
+                if let Outcome::Took(Took { decision, at, codes, .. }) = outcome {
+                    (draft.decided.id, draft.decided.at, draft.decided.codes) = (decision, at, codes);
                 }
                 Ok(Served::Decision(draft))
             }
+            (_, CallStage::Accepted(accepted), _) => Ok(Served::Answer(ShardAnswer::Code(Box::new(Ok(*accepted))))),
             (.., Outcome::Responded(responded)) => Ok(Served::Answer(ShardAnswer::Recorded(Responded {
                 recorded: true,
                 duplicate: responded.duplicate,

@@ -19,6 +19,7 @@ use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::keys::{Revision, ShardId};
 use proffer_engine::profile::apply::{Outcome, apply_logged};
 use proffer_engine::profile::command::handover::HandoverStep;
+use proffer_engine::profile::command::redemption::Accepted;
 use proffer_engine::profile::command::{Leader, Position, ShardOp};
 use proffer_engine::profile::records::LogRecord;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
@@ -38,6 +39,7 @@ use crate::shard::escrow_client::EscrowClient;
 use crate::shard::plan::{Caches, PlanJob};
 use crate::shard::reading::look_up;
 use crate::types::error::Error;
+use crate::types::failed_tries::FailedTries;
 use crate::types::fault_injection::{InjectedFault, free_lent_units, is};
 use crate::types::group::Group;
 use crate::types::invariants::{Invariant, Violation};
@@ -94,6 +96,8 @@ pub(super) enum Step {
     Offload(Box<PlanJob>),
     /// Propose the operation that records an event under this revision of the catalog.
     Record(ShardOp, Revision),
+    /// Propose the operation that holds, redeems or refunds a code under this revision of the catalog, and then answer.
+    Code(ShardOp, Revision, Box<Accepted>),
     /// Propose the operation that makes a decision's reservations.
     Take {
         op: ShardOp,
@@ -137,6 +141,7 @@ pub(crate) struct ShardLeader {
     records: Vec<LogRecord>,
     pub(super) caches: Caches,
     pub(super) escrow_client: EscrowClient,
+    pub(super) failed_tries: FailedTries,
     tick_pending: bool,
     /// The earliest time for the next tick, the command that expires data. Set after a tick or a failed upkeep command.
     quiet_until: Instant,
@@ -171,6 +176,7 @@ impl ShardLeader {
             records: Vec::new(),
             caches: Caches::default(),
             escrow_client: EscrowClient::new(now.instant),
+            failed_tries: FailedTries::default(),
             tick_pending: false,
             quiet_until: now.instant,
             evidence_trimmed: None,
@@ -243,10 +249,11 @@ impl ShardLeader {
             ShardRequest::Decide(decide) if decide.call.dry_run => self.copy_inputs(&decide.request, seed),
             ShardRequest::Decide(decide) => self.decide(decide, &pending.attempts, stage, seed, leader),
             ShardRequest::Record(record) => self.record(record, &pending.attempts, leader),
+            ShardRequest::Code(code) => self.judge_code(code, stage),
             ShardRequest::Profile { tenant, customer } => self.read_profile(tenant, customer),
             ShardRequest::Write { ops, .. } => return self.write(std::mem::take(ops), pending, leader),
             ShardRequest::Notice(notice) => Ok(self.receive(std::mem::take(notice), leader)),
-            ShardRequest::Lookup(tenant, lookup) => look_up(&self.state, tenant, lookup).map(Step::from),
+            ShardRequest::Lookup(tenant, lookup) => look_up(&self.state, tenant, lookup, self.now.wall).map(Step::from),
             ShardRequest::Handover(offset) => Ok(self.read_handover(*offset)),
             ShardRequest::LogHead { generation, erased_from, ticks } => {
                 if *ticks {
@@ -264,6 +271,10 @@ impl ShardLeader {
             Ok(Step::Wait(stage)) => self.wait(pending, stage),
             Ok(Step::Offload(job)) => self.effects.push(Effect::Offload(pending, job)),
             Ok(Step::Record(op, revision)) => self.apply_and_queue(pending, op, revision, false, leader),
+            Ok(Step::Code(op, revision, accepted)) => {
+                pending.stage = CallStage::Accepted(accepted);
+                self.apply_and_queue(pending, op, revision, false, leader);
+            }
             Ok(Step::Take { op, revision, id, draft, supersedes }) => {
                 let view = Arc::clone(&draft.decided.view);
                 pending.stage = CallStage::Proposed(Some(draft));
@@ -312,6 +323,7 @@ impl ShardLeader {
     fn receive(&mut self, notice: Notice, leader: Leader) -> Step {
         if notice.generation == self.state.generation() {
             let news = self.escrow_client.receive(&self.overlay.view(&self.state), notice);
+            self.escrow_client.note_codes(&self.overlay.view(&self.state), &news, self.now.instant);
             if !news.is_empty() {
                 self.propose_own(ShardOp::Escrow { generation: self.state.generation(), messages: news }, leader);
             }

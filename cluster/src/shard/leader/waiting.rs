@@ -57,7 +57,11 @@ impl ShardLeader {
         let review_at = |stage: &CallStage| match stage {
             CallStage::AwaitsUnits(until) => *until,
             CallStage::AwaitsCatalog(_) => soon,
-            CallStage::Ready | CallStage::Planned(_) | CallStage::AwaitsCommit(..) | CallStage::Proposed(_) => later,
+            CallStage::Ready
+            | CallStage::Planned(_)
+            | CallStage::AwaitsCommit(..)
+            | CallStage::Proposed(_)
+            | CallStage::Accepted(_) => later,
         };
         self.waiting.iter().map(|pending| review_at(&pending.stage)).min()
     }

@@ -82,7 +82,13 @@ mod tests {
     /// Returns a ledger with 80 units, and the report of shard 0, which holds 10 of them.
     fn granted() -> (Ledger, EscrowReport) {
         let mut ledger = Ledger::default();
-        ledger.open(ID, Terms { limit: 80, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false }, 2).unwrap();
+        ledger
+            .open(
+                ID,
+                Terms { limit: 80, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false, kind: Default::default() },
+                2,
+            )
+            .unwrap();
         let message = ledger.grant(ID, SHARDS[0], 0, 2, NOW).unwrap();
         (ledger, EscrowAccount::open(&message, NOW).report(ID, NOW))
     }

@@ -73,7 +73,13 @@ struct Fixture {
 impl Fixture {
     fn new(limit: u64, unit: u64, cooling_ms: i64, span: Span) -> Self {
         let mut ledger = Ledger::default();
-        ledger.open(ACCOUNT, Terms { limit, span, unit, cooling_ms, soft: false }, SHARDS as u16).unwrap();
+        ledger
+            .open(
+                ACCOUNT,
+                Terms { limit, span, unit, cooling_ms, soft: false, kind: Default::default() },
+                SHARDS as u16,
+            )
+            .unwrap();
         Fixture {
             ledger,
             shards: vec![None; SHARDS],
@@ -88,7 +94,7 @@ impl Fixture {
     }
 
     fn relimit(&mut self, limit: u64, unit: u64, soft: bool) {
-        let terms = Terms { limit, span: Span::ALWAYS, unit, cooling_ms: 0, soft };
+        let terms = Terms { limit, span: Span::ALWAYS, unit, cooling_ms: 0, soft, kind: Default::default() };
         self.ledger.set_terms(ACCOUNT, terms, SHARDS as u16).unwrap();
         self.soft = soft;
     }
@@ -378,6 +384,7 @@ fn accounts_of_a_cap_follow_each_other() {
         unit: 1,
         cooling_ms: 0,
         soft: false,
+        kind: Default::default(),
     };
     let mut ledger = Ledger::default();
     ledger.open(ACCOUNT, terms(0, 10), 4).unwrap();
@@ -391,7 +398,8 @@ fn accounts_of_a_cap_follow_each_other() {
 #[test]
 fn a_grant_is_a_quarter_of_an_equal_share_and_at_least_one_action() {
     let mut ledger = Ledger::default();
-    let terms = Terms { limit: 1_000, span: Span::ALWAYS, unit: 30, cooling_ms: 0, soft: false };
+    let terms =
+        Terms { limit: 1_000, span: Span::ALWAYS, unit: 30, cooling_ms: 0, soft: false, kind: Default::default() };
     ledger.open(ACCOUNT, terms, 4).unwrap();
     let size = |ledger: &Ledger, shards| ledger.account(ACCOUNT).unwrap().grant_size(shards, Timestamp(0));
     assert_eq!((size(&ledger, 1), size(&ledger, 4), size(&ledger, 100)), (240, 60, 30));
@@ -403,7 +411,7 @@ fn a_grant_is_a_quarter_of_an_equal_share_and_at_least_one_action() {
 fn a_unit_that_many_starve_for_can_be_taken_where_it_comes_to() {
     let now = Timestamp(0);
     let mut ledger = Ledger::default();
-    let terms = Terms { limit: 1, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false };
+    let terms = Terms { limit: 1, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false, kind: Default::default() };
     ledger.open(ACCOUNT, terms, SHARDS as u16).unwrap();
     for shard in (0..SHARDS as u16).map(ShardId) {
         ledger.grant(ACCOUNT, shard, 0, SHARDS as u64, now).unwrap();
@@ -422,7 +430,7 @@ fn a_unit_that_many_starve_for_can_be_taken_where_it_comes_to() {
 fn the_last_action_is_still_sold_after_its_price_was_raised() {
     let now = Timestamp(0);
     let mut ledger = Ledger::default();
-    let terms = Terms { limit: 30, span: Span::ALWAYS, unit: 10, cooling_ms: 0, soft: false };
+    let terms = Terms { limit: 30, span: Span::ALWAYS, unit: 10, cooling_ms: 0, soft: false, kind: Default::default() };
     ledger.open(ACCOUNT, terms, 3).unwrap();
     let mut shards: Vec<(ShardId, EscrowAccount)> = (0..3)
         .map(|shard| {

@@ -19,7 +19,13 @@ const AFTER_THE_WINDOW: Timestamp = Timestamp(3 * DAY_MS);
 /// Returns a ledger, a donor that was granted 10 units, and a recipient of 3 reserved and 2 spent ones.
 fn after_handover() -> (Ledger, [EscrowAccount; 2]) {
     let mut ledger = Ledger::default();
-    ledger.open(ACCOUNT, Terms { limit: 40, span: Span::ALWAYS, unit: 1, cooling_ms: DAY_MS, soft: false }, 2).unwrap();
+    ledger
+        .open(
+            ACCOUNT,
+            Terms { limit: 40, span: Span::ALWAYS, unit: 1, cooling_ms: DAY_MS, soft: false, kind: Default::default() },
+            2,
+        )
+        .unwrap();
     let mut donor = EscrowAccount::open(&ledger.grant(ACCOUNT, SHARDS[0], 0, 1, NOW).unwrap(), NOW);
     assert!(donor.reserve(3, NOW) && donor.spend(2, NOW));
     let mut recipient = donor.for_another_shard();

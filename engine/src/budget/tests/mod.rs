@@ -2,3 +2,4 @@
 
 mod conservation;
 mod loans;
+mod numbers;

@@ -55,6 +55,7 @@ impl TenantCatalog {
             | Op::RevokeAdminKeys
             | Op::UpdateQuotas { .. }
             | Op::PutModelFile { .. }
+            | Op::PutCodes { .. }
             | Op::PutRows { .. }
             | Op::DeleteRows { .. } => return Ok(Cow::Borrowed(op)),
         };

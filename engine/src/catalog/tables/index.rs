@@ -7,7 +7,7 @@ use crate::catalog::tables::table::{SharedMap, SharedSet, TableKey};
 use crate::catalog::value_kind::Kind;
 use crate::expr::{Name, Namespace};
 use crate::keys::{
-    ActivityKey, CategoryKey, ChannelKey, CreativeKey, FlowKey, ModelKey, OfferKey, PlacementKey, RuleKey,
+    ActivityKey, CategoryKey, ChannelKey, CreativeKey, FlowKey, ModelKey, OfferKey, PlacementKey, PoolKey, RuleKey,
     SubCategoryKey,
 };
 use crate::primitives::score::LargestValues;
@@ -109,6 +109,9 @@ pub(crate) struct Index {
     pub(crate) activity_keys: BTreeMap<String, ActivityKey>,
     pub(crate) flow_keys: BTreeMap<String, FlowKey>,
     pub(crate) model_keys: BTreeMap<String, ModelKey>,
+    pub(crate) pools: SharedMap<OfferKey, PoolKey>,
+    /// The pool of each shared code, by the code in capitals.
+    pub(crate) shared_codes: SharedMap<String, PoolKey>,
     pub(crate) sub_category_names: SharedMap<(CategoryKey, String), SubCategoryKey>,
     /// For each name and value type of a custom field, the number of categories that have such a field.
     field_kinds: SharedMap<(String, Kind), usize>,

@@ -163,7 +163,7 @@ fn what_was_replaced_is_written_as_it_always_was() {
     assert_eq!([before_publish, versions, before_edit, settings], GOLDEN);
     let unpublished = fixture.tenant().at(Revision(fixture.revision - 2)).unwrap();
     // The same entity, tagged as a row of its table instead of as a replaced value.
-    let flow = flow.replacen("0d00", "04", 1);
+    let flow = flow.replacen("0e00", "04", 1);
     assert!(records(&unpublished).iter().any(|record| hex(record) == flow), "the flow as it was");
     let restored = Catalog::from_records(&stored).unwrap();
     assert!(restored.records().eq(stored.iter().cloned()));
@@ -172,8 +172,8 @@ fn what_was_replaced_is_written_as_it_always_was() {
 }
 
 const GOLDEN: [&str; 4] = [
-    "0c1414001002010402020201010101010100000000",
-    "0d030000",
-    "0c1515001002010402020201010101010100000000",
-    "0d040355544300000005fb84035a00001e640000000000005240333333333333d33f000000fb900100000000000000000000000001fd02d0ca9f1703000000",
+    "0d141400110201040202020101010101010000000000",
+    "0e030000",
+    "0d151500110201040202020101010101010000000000",
+    "0e040355544300000005fb84035a00001e640000000000005240333333333333d33f000000fb900100000000000000000000000001fd02d0ca9f1703000000",
 ];

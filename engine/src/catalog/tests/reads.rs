@@ -112,9 +112,9 @@ fn settings_are_checked_and_outcomes_keep_their_keys() {
     assert_eq!(outcomes.get("applause"), None);
     assert_eq!(
         outcomes.get("boo").map(|outcome| (outcome.key, outcome.sentiment)),
-        Some((OutcomeKey(11), Sentiment::Negative))
+        Some((OutcomeKey(12), Sentiment::Negative))
     );
-    assert_eq!(outcomes.get("yawn").map(|outcome| outcome.key), Some(OutcomeKey(12)));
+    assert_eq!(outcomes.get("yawn").map(|outcome| outcome.key), Some(OutcomeKey(13)));
     assert_eq!(outcomes.get("complaint").map(|outcome| outcome.key), Some(OutcomeKey(9)));
     fixture.update(EntityKind::Offer, "o1", r#"{"caps":[{"scope":"profile","limit":1,"countOn":"yawn"}]}"#).unwrap();
     let refusal =

@@ -113,7 +113,9 @@ fn check_template(lookups: &Lookups<'_>, content: &Value, fields: &BTreeSet<&str
             Err(why) => faults.add(why),
             Ok(pieces) => {
                 for piece in pieces {
-                    if let Piece::Slot { name, .. } = piece {
+                    if let Piece::Slot { name, .. } = piece
+                        && name != template::PROMOTION_CODE
+                    {
                         formula::check_placeholder(lookups, name, fields, faults);
                     }
                 }
@@ -147,7 +149,9 @@ impl Creative {
 
     /// Returns the names that the creative's placeholders read.
     pub(crate) fn names_read(&self) -> BTreeSet<String> {
-        template::placeholders(&self.content).into_iter().flat_map(formula::names_read).collect()
+        let expressions =
+            template::placeholders(&self.content).into_iter().filter(|name| *name != template::PROMOTION_CODE);
+        expressions.flat_map(formula::names_read).collect()
     }
 
     /// Checks that each name in `personalization` is a custom field of the offer's category.

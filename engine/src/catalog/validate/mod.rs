@@ -4,6 +4,7 @@ mod activity;
 pub(crate) mod algorithm;
 mod category;
 mod channel;
+mod code_pool;
 mod collection;
 pub(crate) mod common;
 mod creative;

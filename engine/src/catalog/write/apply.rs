@@ -106,6 +106,13 @@ impl Catalog {
                 tenant.state.revision = revision;
                 return Ok(Changed::plain(hash, Vec::new()));
             }
+            Op::PutCodes { pool, piece } => {
+                let Some(changed) = tenant.put_codes(pool, piece)? else {
+                    tenant.state.revision = revision;
+                    return Ok(Changed::plain(pool, Vec::new()));
+                };
+                changed
+            }
             Op::ChangeSet { id, action } => return self.act_on_change_set(tenant_id, (op, id, action), stamp),
         };
         (tenant.state.revision, tenant.state.content_revision) = (revision, revision);

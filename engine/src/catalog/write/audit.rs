@@ -30,6 +30,7 @@ pub(crate) fn current_value(tenant: &TenantCatalog, op: &Op) -> Value {
         }
         Op::UpdateSettings { .. } | Op::UpdateQuotas { .. } | Op::RevokeAdminKeys => audited(tenant, op, ""),
         Op::PutRows { schema, .. } | Op::DeleteRows { schema, .. } => audited(tenant, op, schema),
+        Op::PutCodes { pool, .. } => audited(tenant, op, pool),
     }
 }
 
@@ -37,6 +38,7 @@ fn audited(tenant: &TenantCatalog, op: &Op, id: &str) -> Value {
     let found = match op {
         Op::Create { kind, .. } | Op::Update { kind, .. } | Op::Delete { kind, .. } => tenant.get(*kind, id),
         Op::PublishFlow { .. } | Op::RollbackFlow { .. } => tenant.get(EntityKind::Flow, id),
+        Op::PutCodes { .. } => tenant.get(EntityKind::CodePool, id),
         Op::UpdateSettings { .. } => Some(tenant.settings_value()),
         Op::CreateApiKey(_) | Op::RotateApiKey { .. } | Op::RevokeApiKey { .. } => tenant.api_key(id).map(key_audited),
         Op::RevokeAdminKeys => {
@@ -86,6 +88,7 @@ impl TenantCatalog {
             Op::RollbackFlow { .. } => (Action::Rollback, EntityKind::Flow.as_str()),
             Op::UpdateSettings { .. } => (Action::Update, "settings"),
             Op::UpdateQuotas { .. } => (Action::Update, "quotas"),
+            Op::PutCodes { .. } => (Action::Update, EntityKind::CodePool.as_str()),
             Op::PutRows { .. } => (Action::Update, "rows"),
             Op::DeleteRows { .. } => (Action::Delete, "rows"),
             Op::CreateApiKey(_) => (Action::Create, "api-keys"),

@@ -13,6 +13,7 @@ use crate::fields::record::Field;
 use crate::keys::OfferKey;
 use crate::model::activity::Activity;
 use crate::model::channel::Channel;
+use crate::model::code_pool::CodePool;
 use crate::model::collection::Collection;
 use crate::model::creative::Creative;
 use crate::model::flow::{DecisionFlow, Node};
@@ -165,6 +166,9 @@ impl<'a> Reach<'a> {
         match kind {
             EntityKind::Creative => {
                 self.offers.extend(read::<Creative>(bodies).into_iter().flatten().map(|creative| creative.offer_id.0));
+            }
+            EntityKind::CodePool => {
+                self.offers.extend(read::<CodePool>(bodies).into_iter().flatten().map(|pool| pool.offer_id.0));
             }
             EntityKind::Category => _ = self.categories.insert(id.to_owned()),
             EntityKind::SubCategory => _ = self.sub_categories.insert(id.to_owned()),

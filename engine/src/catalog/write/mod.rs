@@ -2,6 +2,7 @@
 
 pub(super) mod apply;
 pub(super) mod audit;
+pub(super) mod codes;
 pub(super) mod compile_cost;
 pub(super) mod delete;
 pub(super) mod mandatory;

@@ -45,6 +45,14 @@ impl TenantCatalog {
                 "the creative {name:?} is NOT SHOWN on the site {site:?}, which lacks allowActiveHtml: it has {active}"
             ));
         }
+        if let Some(pool) = self.code_pools().by_id(id).filter(|_| kind == EntityKind::CodePool)
+            && let Some(offer) = self.offers().key_of(&pool.body.offer_id.0)
+            && !self.caps(offer).iter().any(|cap| cap.count_on.is_redemption())
+        {
+            warnings.push(format!(
+                "the codes of {name:?} can be redeemed WITHOUT LIMIT: their offer has no cap with countOn redemption"
+            ));
+        }
         let Some(sent) = sent.as_map() else { return warnings };
         for Kept { member, reason } in self.kept(kind, id, sent) {
             warnings.push(format!("{member} was not changed: the {noun} {name:?} {reason}"));

@@ -54,9 +54,10 @@ impl Totals {
     }
 }
 
-/// Returns true if a proposition in `placement` uses a unit of `cap`. Soft caps on outcomes are not counted.
+/// Returns true if a proposition in `placement` uses a unit of `cap`. Caps on redemptions and soft caps on outcomes are not counted.
 pub(crate) fn is_taken(cap: &CapDefinition, placement: PlacementKey) -> bool {
     let comes = match (&cap.count_on, cap.enforcement) {
+        (CountOn::Outcome(_), _) if cap.count_on.is_redemption() => false,
         (CountOn::Outcome(_), Enforcement::Soft) => false,
         (CountOn::Decision | CountOn::Impression, _) | (CountOn::Outcome(_), Enforcement::Strict) => true,
     };

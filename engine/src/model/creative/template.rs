@@ -81,9 +81,13 @@ pub fn has_placeholders(content: &Value) -> bool {
     }
 }
 
-/// Returns true if a placeholder is just the name of a custom field. Its value is looked up, and needs no program.
+/// The placeholder for the offer's promotion code. It is no expression, so no rule or trace can read a code.
+pub const PROMOTION_CODE: &str = "promotion.code";
+
+/// Returns true if a placeholder is just the name of a custom field, or [`PROMOTION_CODE`]. Its value is looked up, and
+/// needs no program.
 pub fn is_field(source: &str) -> bool {
-    source.chars().all(unicode_ident::is_xid_continue)
+    source == PROMOTION_CODE || source.chars().all(unicode_ident::is_xid_continue)
 }
 
 /// Returns true if `text` has only white space and invisible characters.

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::ledger::Ledger;
+use crate::budget::message::{EscrowMessage, Recall, UnitKind};
 use crate::keys::{Revision, ShardId};
+use crate::profile::store::access::StateReader;
 use crate::profile::store::escrow::Escrow;
 use crate::profile::store::shard::ShardState;
 use crate::time::Timestamp;
@@ -16,6 +18,21 @@ impl ShardState {
     pub fn forget_generations(&mut self) {
         self.generation = 0;
         self.log.forget_nodes();
+    }
+
+    /// Returns the free numbered units of a stopped `shard` to the `ledger`. Shards can then be joined, although each may have
+    /// only one range of numbers.
+    pub fn return_numbers(&mut self, shard: ShardId, ledger: &mut Ledger) {
+        let now = self.log_time();
+        let messages = ledger.accounts().filter_map(|(id, _)| ledger.message(id, shard, now));
+        let numbered = messages.filter(|message| matches!(message.kind, UnitKind::Numbered(_)) && !message.closed);
+        for message in numbered.map(|message| EscrowMessage { recall: Recall::All, ..message }).collect::<Vec<_>>() {
+            let mut held = self.account(message.account).cloned().unwrap_or_else(|| EscrowAccount::open(&message, now));
+            held.receive(&message, now);
+            // The ledger audits a contradiction when the restored shard reports it again.
+            let _ = ledger.see(shard, held.report(message.account, now), now);
+            self.put_account(message.account, held);
+        }
     }
 
     /// Turns a survivor's state, with all of its log applied, into the first state of a new `generation` of `shard`.

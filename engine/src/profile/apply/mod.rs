@@ -8,6 +8,7 @@ pub(super) mod generation;
 pub mod merging;
 pub mod opt_outs;
 mod patch;
+mod redemptions;
 pub mod refunds;
 pub mod respond;
 pub(super) mod retries;
@@ -22,6 +23,7 @@ use bincode::{Decode, Encode};
 
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::EscrowMessage;
+use crate::catalog::outcomes::REDEMPTION;
 use crate::codec::encoded_len;
 use crate::expr::compare::fold_case;
 use crate::keys::{CapKey, CustomerId, OfferKey, Revision, Symbol, TenantId};
@@ -35,6 +37,7 @@ use crate::profile::apply::merging::Unmergeable;
 use crate::profile::apply::refunds::OrderError;
 use crate::profile::command::{DecisionId, FirstAnswer, Position, PutProfile, PutRow, ShardCommand, ShardOp};
 use crate::profile::records::LogRecord;
+use crate::profile::state::codes::PersonalCode;
 use crate::profile::state::combining::fill;
 use crate::profile::state::{Named, Profile};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
@@ -70,6 +73,8 @@ pub struct Took {
     pub at: Timestamp,
     /// The answer to the original call if this is a retry; `None` if this command recorded a new decision.
     pub first_answer: Option<Arc<FirstAnswer>>,
+    /// The customer's personal codes for the proposed offers. Empty for a retry.
+    pub codes: Vec<PersonalCode>,
 }
 
 /// The result of recording an outcome or event. The API returns these flags under the same names.
@@ -239,7 +244,9 @@ fn run<L: StateReader>(
         }
         ShardOp::KeepUpEvidence { tenant, upkeep } => draft.tally(tenant, [TallyUpdate::Upkeep(upkeep.clone())]),
         ShardOp::Take(take) => return draft.take(take),
+        ShardOp::Respond(respond) if respond.outcome == REDEMPTION => return draft.redeem(respond),
         ShardOp::Respond(respond) => return draft.respond(respond),
+        ShardOp::Hold(hold) => draft.hold(hold)?,
         ShardOp::Event(event) => return draft.record_event(event),
         ShardOp::Release(release) => {
             let id = ProfileId { tenant: release.tenant.clone(), customer: release.customer.clone() };
@@ -286,6 +293,7 @@ fn was_decided(op: &ShardOp) -> bool {
         | ShardOp::Respond(_)
         | ShardOp::Release(_)
         | ShardOp::PatchProfile { .. }
+        | ShardOp::Hold(_)
         | ShardOp::Event(_) => true,
     }
 }

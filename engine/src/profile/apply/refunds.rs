@@ -116,7 +116,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let source = record.entries.iter().find_map(|entry| entry.source);
-        let is_full = record.is_refunded();
+        let (is_full, is_redemption) = (record.is_refunded(), record.is_redemption());
         let units: Vec<Entry> = record.entries.extract_if(.., |entry| is_full && is_unit(entry)).collect();
         for unit in units {
             // A later order may have been a repeat or past the cap. If it stands, the unit now pays for that order.
@@ -126,7 +126,8 @@ impl<L: StateReader> Draft<'_, L> {
             }
         }
         let is_logged = !reversals.0.is_empty();
-        for reversal in reversals.outcomes(self.day, OutcomeKind::Refund) {
+        let kind = if is_redemption { OutcomeKind::RedemptionRefund } else { OutcomeKind::Refund };
+        for reversal in reversals.outcomes(self.day, kind) {
             let (value, order) = (Some(refunded), Some(Arc::clone(&order.id)));
             self.log(
                 id,
@@ -150,6 +151,13 @@ impl<L: StateReader> Draft<'_, L> {
                 history.orders.0.push(other);
                 continue;
             };
+            // Each profile was granted the discount, so both keep their units. The record of an order that stands is kept.
+            if kept.is_redemption() {
+                if kept.is_refunded() {
+                    *kept = other;
+                }
+                continue;
+            }
             // The record with more refunds, or else with the larger amount, knows more about the order.
             if (other.refunds.len(), other.amount.map(|sum| sum.value))
                 > (kept.refunds.len(), kept.amount.map(|sum| sum.value))

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::budget::message::AccountId;
-use crate::catalog::outcomes::IMPRESSION;
+use crate::catalog::outcomes::{IMPRESSION, REDEMPTION};
 use crate::keys::{CapKey, Micros, OfferKey, OutcomeKey};
 use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
@@ -73,7 +73,12 @@ impl<L: StateReader> Draft<'_, L> {
     ///
     /// # Errors
     /// Another offer has reported the same order with another value.
-    fn record(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond) -> Result<Responded, OrderError> {
+    pub(super) fn record(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        respond: &Respond,
+    ) -> Result<Responded, OrderError> {
         let now = self.now();
         let mut is_answered = is_repeat(profile, respond);
         let mut is_known_order = false;
@@ -158,7 +163,8 @@ impl<L: StateReader> Draft<'_, L> {
             let seen = Observation { offer, category, feature_bins, source, day, shown, positive };
             draft.tally(&id.tenant, [TallyUpdate::Observation(seen)]);
         };
-        if is_impression || !was_shown(profile, respond) {
+        // A code may come from a flyer or a friend, so its redemption implies no impression.
+        if is_impression || respond.outcome != REDEMPTION && !was_shown(profile, respond) {
             let charge = self.use_cap_units(profile, respond, CountEvent::Impression, responded);
             if is_impression {
                 own = charge;

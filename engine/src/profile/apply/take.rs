@@ -16,6 +16,7 @@ use crate::profile::apply::{Outcome, Refusal, Took};
 use crate::profile::command::decision::PropositionKind;
 use crate::profile::command::{CapTake, CountEvent, Counted, Idempotency, Take, TakeAccount, TakenProposition};
 use crate::profile::records::{Dimensions, LoggedDecision, LoggedOutcome, LoggedProposition, OutcomeKind, RecordBody};
+use crate::profile::state::codes::PersonalCode;
 use crate::profile::state::keyed::Keyed;
 use crate::profile::state::metrics::Trigger;
 use crate::profile::state::pages::PageOffer;
@@ -156,7 +157,7 @@ impl<L: StateReader> Draft<'_, L> {
         if let Some(key) = &take.idempotency
             && let Some(Keyed { decision, at, answer, .. }) = profile.answered(key)?
         {
-            let took = Took { decision: *decision, at: *at, first_answer: Some(Arc::clone(answer)) };
+            let took = Took { decision: *decision, at: *at, first_answer: Some(Arc::clone(answer)), codes: Vec::new() };
             self.store_profile(id, profile);
             return Ok(Outcome::Took(took));
         }
@@ -203,8 +204,10 @@ impl<L: StateReader> Draft<'_, L> {
             interactions.keyed.push(keyed);
         }
         self.enroll(&id, &mut profile, take);
+        let is_proposed = |code: &&PersonalCode| take.propositions.iter().any(|shown| shown.offer == code.offer);
+        let codes = profile.codes().iter().filter(is_proposed).copied().collect();
         self.store_profile(id, profile);
-        Ok(Outcome::Took(Took { decision: take.decision, at: self.now(), first_answer: None }))
+        Ok(Outcome::Took(Took { decision: take.decision, at: self.now(), first_answer: None, codes }))
     }
 
     /// Enrolls the customer in the decision's experiments. If the decision may not count, only the arms are recorded.
@@ -317,10 +320,28 @@ impl<L: StateReader> Draft<'_, L> {
         proposition: &TakenProposition,
         unit: &CapTake,
     ) -> bool {
-        let now = self.now();
-        if proposition.uses_at_once(unit) {
-            return self.use_unit(profile, unit);
+        let CapTake { cap, account, count_on, expires_at } = *unit;
+        let TakenProposition { offer, placement, .. } = *proposition;
+        match account {
+            TakeAccount::Global { account, .. } if count_on == CountEvent::Decision && self.is_numbered(account) => {
+                self.give_code(profile, offer, account)
+            }
+            TakeAccount::Global { .. } | TakeAccount::Profile { .. } if proposition.uses_at_once(unit) => {
+                self.use_unit(profile, unit)
+            }
+            TakeAccount::Global { .. } | TakeAccount::Profile { .. } => {
+                let decision = take.decision;
+                self.reserve_unit(
+                    profile,
+                    Reservation { decision, rank, cap, offer, placement, account, count_on, expires_at },
+                )
+            }
         }
+    }
+
+    /// Reserves a unit. Returns false if the cap has none left, or if the profile has no room for the reservation.
+    pub(super) fn reserve_unit(&mut self, profile: &mut Profile, unit: Reservation) -> bool {
+        let now = self.now();
         if profile.interactions.as_ref().is_some_and(|interactions| !interactions.can_hold()) {
             return false;
         }
@@ -331,16 +352,7 @@ impl<L: StateReader> Draft<'_, L> {
             }
         };
         if can {
-            profile.interactions.get_or_insert_default().reservations.insert(Reservation {
-                decision: take.decision,
-                rank,
-                cap: unit.cap,
-                offer: proposition.offer,
-                placement: proposition.placement,
-                account: unit.account,
-                count_on: unit.count_on,
-                expires_at: unit.expires_at,
-            });
+            profile.interactions.get_or_insert_default().reservations.insert(unit);
         }
         can
     }

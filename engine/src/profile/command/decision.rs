@@ -120,6 +120,9 @@ pub const PROPERTIES: u16 = u16::MAX;
 /// The field index of the creative's placeholder values in [`Proposition::computed`]: one map, keyed by expression.
 pub const PLACEHOLDERS: u16 = u16::MAX - 1;
 
+/// The field index of the promotion code in [`Proposition::computed`]. Only the node that answers the client adds it.
+pub const CODE: u16 = u16::MAX - 2;
+
 /// The reason why a proposition is in the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum PropositionKind {

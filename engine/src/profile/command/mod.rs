@@ -6,6 +6,7 @@ pub mod handover;
 pub mod measuring;
 pub mod patch;
 pub mod planning;
+pub mod redemption;
 pub mod trust;
 
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use crate::primitives::counting::Window;
 use crate::profile::command::decision::{Decision, Ghost};
 use crate::profile::command::handover::HandoverStep;
 use crate::profile::command::patch::ProfilePatch;
+use crate::profile::command::redemption::Hold;
 use crate::profile::command::trust::Caller;
 use crate::profile::records::state::LogUpdate;
 use crate::profile::records::{DecisionFacts, LoggedSelection};
@@ -156,6 +158,8 @@ pub enum ShardOp {
     Handover(Box<HandoverStep>),
     /// Count a part of a spool in the reports, or write an alert.
     Log(Box<LogUpdate>),
+    /// Replace the units that a customer holds for the redemption of an offer's code.
+    Hold(Box<Hold>),
 }
 
 impl ShardOp {
@@ -174,6 +178,7 @@ impl ShardOp {
             ShardOp::Release(release) => (&release.tenant, &release.customer),
             ShardOp::Event(event) => (&event.tenant, &event.customer),
             ShardOp::Merge(merge) => (&merge.tenant, &merge.customer),
+            ShardOp::Hold(hold) => (&hold.tenant, &hold.customer),
             ShardOp::DeleteProfile { tenant, customer, .. }
             | ShardOp::PatchProfile { tenant, customer, .. }
             | ShardOp::TrimHistory { tenant, customer, .. } => (tenant, customer),

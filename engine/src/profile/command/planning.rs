@@ -1,10 +1,10 @@
 //! Determines which of the catalog's caps an outcome counts on. The leader plans this; `apply` checks it again.
 
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::budget::message::AccountId;
 use crate::catalog::caps::CapDefinition;
-use crate::catalog::outcomes::IMPRESSION;
+use crate::catalog::outcomes::{IMPRESSION, REDEMPTION};
 use crate::catalog::tenant::TenantCatalog;
 use crate::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, OutcomeKey, PlacementKey, TenantId};
 use crate::model::offer::{CapScope, CountOn, OfferKind};
@@ -81,7 +81,7 @@ pub struct Proposed {
 pub fn plan_respond(
     catalog: &TenantCatalog,
     profile: Option<&Profile>,
-    escrow: &impl EscrowView,
+    escrow: &dyn EscrowView,
     request: RespondRequest,
     at: &Instant,
 ) -> Respond {
@@ -192,7 +192,7 @@ pub fn counted_event(catalog: &TenantCatalog, cap: &CapDefinition) -> Option<Cou
 }
 
 /// Returns the account that a unit of the cap comes from at this instant.
-pub fn take_account(escrow: &impl EscrowView, cap: &CapDefinition, at: &Instant) -> TakeAccount {
+pub fn take_account(escrow: &dyn EscrowView, cap: &CapDefinition, at: &Instant) -> TakeAccount {
     match cap.scope {
         CapScope::Profile => {
             TakeAccount::Profile { limit: cap.limit, window: cap_window(cap.per, cap.window, &at.frame) }
@@ -213,7 +213,9 @@ impl Order {
         (event_type, offer, amount): (&str, Option<OfferKey>, Option<Amount>),
         now: Timestamp,
     ) -> Box<Self> {
-        let hash = xxh3_64(report.id.as_bytes());
+        // Each code of an order is a record of its own, apart from the shop's other reports of the order.
+        let of_code = offer.filter(|_| catalog.outcomes().word(REDEMPTION) == Some(event_type));
+        let hash = xxh3_64_with_seed(report.id.as_bytes(), of_code.map_or(0, |offer| u64::from(offer.0) + 1));
         let refund = report.refund.as_ref().map(|refund| {
             let (RefundId::Given(id) | RefundId::Key(id)) = refund;
             let record = profile.and_then(|profile| profile.interactions.as_ref()?.orders.get(hash));

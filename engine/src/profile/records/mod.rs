@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
-use crate::catalog::outcomes::{CLICK, CONVERSION, IMPRESSION};
+use crate::catalog::outcomes::{CLICK, CONVERSION, IMPRESSION, REDEMPTION};
 use crate::fields::record::choice;
 use crate::keys::{
     CategoryKey, ChannelKey, CreativeKey, CustomerId, FlowKey, Micros, ModelKey, OfferKey, OutcomeKey, PlacementKey,
@@ -265,6 +265,8 @@ pub enum OutcomeKind {
     Refund,
     /// Revenue or spend was taken back, because a merge showed that two profiles had reported the same order.
     Correction,
+    /// A refund of the redemption of a promotion code.
+    RedemptionRefund,
 }
 
 choice! {
@@ -342,6 +344,8 @@ impl LogRecord {
                 (None, OutcomeKind::Reported(IMPRESSION)) => sums.impressions = 1,
                 (None, OutcomeKind::Reported(CLICK)) => sums.clicks = 1,
                 (None, OutcomeKind::Reported(CONVERSION)) => sums.conversions = 1,
+                (None, OutcomeKind::Reported(REDEMPTION)) => sums.redemptions = 1,
+                (None, OutcomeKind::RedemptionRefund) => sums.redemptions = -1,
                 (None, OutcomeKind::Refund) => sums.refunds = 1,
                 (None, OutcomeKind::Reported(_) | OutcomeKind::Correction) => {}
             }

@@ -38,6 +38,8 @@ pub struct ReportSums {
     pub clicks: u64,
     /// The number of counted conversions.
     pub conversions: u64,
+    /// The number of redemptions of promotion codes, net of refunds.
+    pub redemptions: i64,
     /// The number of refunds, full or partial.
     pub refunds: u64,
     /// The value of outcomes, net of refunds.
@@ -55,6 +57,7 @@ impl AddAssign for ReportSums {
         self.impressions += other.impressions;
         self.clicks += other.clicks;
         self.conversions += other.conversions;
+        self.redemptions += other.redemptions;
         self.refunds += other.refunds;
         self.revenue = self.revenue.saturating_add(other.revenue);
         self.spend = self.spend.saturating_add(other.spend);
@@ -310,6 +313,7 @@ mod tests {
         impressions: 0,
         clicks: 0,
         conversions: 0,
+        redemptions: 0,
         refunds: 0,
         revenue: -7,
         spend: 0,

@@ -107,6 +107,7 @@ impl InteractionHistory {
         for keyed in other.keyed.iter().filter(|keyed| !known.contains(&(keyed.key ^ scope))) {
             self.keyed.push(Keyed { key: keyed.key ^ scope, ..keyed.clone() });
         }
+        self.codes.append(&mut other.codes);
         self.metrics.take_in(other.metrics);
         self.experiments.take_in(other.experiments);
         if self.is_within_limits() { Ok(()) } else { Err(Refusal::ProfileTooLarge) }

@@ -254,6 +254,7 @@ impl InteractionHistory {
         self.keyed.shrink_to_fit();
         self.pages.shrink_to_fit();
         self.orders.shrink_to_fit();
+        self.codes.shrink_to_fit();
         self.metrics.shrink_to_fit();
         self.experiments.shrink_to_fit();
     }

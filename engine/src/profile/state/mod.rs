@@ -8,6 +8,7 @@ pub mod backfill;
 mod bucketing;
 pub mod by_cap;
 pub(super) mod caps;
+pub mod codes;
 pub(super) mod combining;
 pub mod keyed;
 pub(super) mod lapse;
@@ -25,6 +26,7 @@ use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
+use crate::catalog::outcomes::REDEMPTION;
 use crate::keys::{
     CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OutcomeKey, PlacementKey, SchemaKey, Symbol,
 };
@@ -32,6 +34,7 @@ use crate::model::settings::currency::Amount;
 use crate::profile::command::decision::Ghost;
 use crate::profile::command::{CountEvent, Counted, DecisionId, OptOut, TakeAccount};
 use crate::profile::state::by_cap::{ByCap, OfCap};
+use crate::profile::state::codes::PersonalCode;
 use crate::profile::state::keyed::KeyedCalls;
 use crate::profile::state::merges::Merges;
 use crate::profile::state::metrics::Metrics;
@@ -198,6 +201,8 @@ pub struct InteractionHistory {
     pub experiments: Experiments,
     /// The merges that this profile is the source or target of.
     pub merges: Merges,
+    /// The customer's personal promotion codes, oldest first.
+    pub codes: Vec<PersonalCode>,
     /// The earliest expiry time in this history, as of the last command.
     pub(crate) due: Due,
 }
@@ -289,6 +294,13 @@ pub struct Reservation {
     pub count_on: CountEvent,
     /// Time when the reservation expires.
     pub expires_at: Timestamp,
+}
+
+impl Reservation {
+    /// Returns true if a cart holds the unit for a redemption. `decision` is then a hash of the cart's id, and `rank` is 0.
+    pub fn is_hold(&self) -> bool {
+        self.count_on == CountEvent::Outcome(REDEMPTION)
+    }
 }
 
 impl OfCap for CapUse {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use crate::budget::message::AccountId;
+use crate::catalog::outcomes::REDEMPTION;
 use crate::keys::{CapKey, MetricKey, Micros, OfferKey, OutcomeKey};
 use crate::limits::INTERACTIONS_PER_PROFILE;
 use crate::model::settings::currency::Amount;
@@ -213,6 +214,11 @@ impl OrderRecord {
         !self.refunds.is_empty() && self.left().0 == 0
     }
 
+    /// Returns true if this is the record of a promotion code's redemption. Other reports of the order have a separate record.
+    pub(crate) fn is_redemption(&self) -> bool {
+        self.entries.iter().any(|entry| entry.source.is_some_and(|source| source.outcome == REDEMPTION))
+    }
+
     /// Returns `value`, scaled by the share of the order that was not refunded.
     pub(crate) fn net(&self, value: Micros) -> Micros {
         if self.refunds.is_empty() {
@@ -329,12 +335,20 @@ impl Orders {
     }
 
     /// Drops the oldest orders until orders, entries and refunds together fit [`INTERACTIONS_PER_PROFILE`]. O(orders).
+    /// The newest redemptions are spared, up to half of that room.
     pub(crate) fn make_room(&mut self) {
         let mut items: usize = self.0.iter().map(OrderRecord::items).sum();
+        if items <= INTERACTIONS_PER_PROFILE {
+            return;
+        }
+        let redemption_items = |record: &OrderRecord| if record.is_redemption() { record.items() } else { 0 };
+        let mut redeemed: usize = self.0.iter().map(redemption_items).sum();
         self.0.retain(|record| {
-            let fits = items <= INTERACTIONS_PER_PROFILE;
-            items -= record.items();
-            fits
+            let is_spared = record.is_redemption() && redeemed <= INTERACTIONS_PER_PROFILE / 2;
+            let stays = is_spared || items <= INTERACTIONS_PER_PROFILE;
+            redeemed -= redemption_items(record);
+            items -= if stays { 0 } else { record.items() };
+            stays
         });
     }
 
@@ -350,5 +364,26 @@ impl Orders {
     pub(crate) fn weight(&self) -> usize {
         let lists = |record: &OrderRecord| size_of_val(&*record.refunds) + size_of_val(&*record.entries);
         size_of_val(&*self.0) + self.0.iter().map(lists).sum::<usize>()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::outcomes::CONVERSION;
+
+    #[test]
+    fn other_orders_do_not_push_redemptions_out_of_their_half() {
+        let record = |hash, outcome| {
+            let source = Source { shown: Dimensions::default(), withheld: false, outcome, proposition: None };
+            let entry = Entry { counter: Counter::Offer, source: Some(source), at: Timestamp(0), value: Micros(0) };
+            OrderRecord { hash, until: Timestamp(1), amount: None, refunds: Vec::new(), entries: vec![entry] }
+        };
+        let room = INTERACTIONS_PER_PROFILE as u64 / 2;
+        let outcome = |hash| if hash < room { REDEMPTION } else { CONVERSION };
+        let mut orders = Orders((0..2 * room).map(|hash| record(hash, outcome(hash))).collect());
+        orders.make_room();
+        let newest = (room / 2..room).chain(3 * room / 2..2 * room);
+        assert!(orders.records().iter().map(|record| record.hash).eq(newest));
     }
 }

@@ -104,6 +104,8 @@ impl Profile {
             .of(cap)
             .iter()
             .filter(|held| now < held.expires_at && matches!(held.account, TakeAccount::Profile { .. }));
+        // A customer's own hold never blocks the customer.
+        let reserved = reserved.filter(|held| !held.is_hold());
         self.cap_confirmed(cap, window, now) + reserved.count() as u64
     }
 

@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::keys::CapKey;
 use crate::limits::{
-    ANSWERS_PER_PROFILE, EXPOSURES_PER_PROFILE, INTERACTIONS_PER_PROFILE, OLDER_PER_PROFILE, ROLLING_TIMES_PER_PROFILE,
+    ANSWERS_PER_PROFILE, CODES_PER_PROFILE, EXPOSURES_PER_PROFILE, INTERACTIONS_PER_PROFILE, OLDER_PER_PROFILE,
+    ROLLING_TIMES_PER_PROFILE,
 };
 use crate::primitives::counting::Window;
 use crate::profile::command::{Counted, DecisionId, OptOut};
@@ -59,6 +60,7 @@ impl Profile {
         }
         drop_oldest(&mut interactions.ghosts, INTERACTIONS_PER_PROFILE);
         drop_oldest(&mut interactions.pages, INTERACTIONS_PER_PROFILE);
+        drop_oldest(&mut interactions.codes, CODES_PER_PROFILE);
         interactions.orders.make_room();
         if interactions.answered.len() > INTERACTIONS_PER_PROFILE {
             self.prune_answered();

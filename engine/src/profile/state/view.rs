@@ -32,7 +32,7 @@ pub struct Free {
     /// The amount that one action takes: 1, or its cost in micro-units.
     pub unit: u64,
     /// The amount left of a soft cap, as far as the shard knows. The value is `None` for a strict cap, which spends
-    /// only the units in `amount`.
+    /// only the units in `amount`. For a cap on redemptions, it is 0 once the cap is sold out, and unlimited before.
     pub left: Option<u64>,
     /// The end of the account's period.
     pub until: Timestamp,

@@ -6,7 +6,7 @@
 use crate::codec::MAX_ENCODED_BYTES;
 use crate::keys::{OfferKey, Symbol};
 use crate::limits::{
-    ANSWERS_PER_PROFILE, ATTRIBUTES_PER_PROFILE, EXPERIMENTS_PER_PROFILE, EXPOSURES_PER_PROFILE,
+    ANSWERS_PER_PROFILE, ATTRIBUTES_PER_PROFILE, CODES_PER_PROFILE, EXPERIMENTS_PER_PROFILE, EXPOSURES_PER_PROFILE,
     INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, MERGES_PER_PROFILE,
     METRIC_BUCKETS_PER_SERIES, METRIC_GROUP_BYTES, METRIC_SERIES_PER_PROFILE, MODELS_MAX, OLDER_PER_PROFILE,
     OUTCOMES_PER_EXPERIMENT, REACTIONS_PER_EXPERIMENT, ROLLING_TIMES_PER_PROFILE, ROWS_PER_PROFILE,
@@ -14,6 +14,7 @@ use crate::limits::{
 };
 use crate::profile::command::decision::Ghost;
 use crate::profile::command::{Counted, OptOut};
+use crate::profile::state::codes::PersonalCode;
 use crate::profile::state::merges::Arrival;
 use crate::profile::state::metrics::{Series, Tally};
 use crate::profile::state::orders::{Entry, OrderRecord};
@@ -47,6 +48,7 @@ const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
     + MANDATORY_PER_PROFILE as usize * size_of::<OfferKey>()
     + ANSWERS_PER_PROFILE * (size_of::<Answer>() + size_of::<Lapsed>())
     + (EXPERIMENTS_PER_PROFILE + 1) * (size_of::<BucketingId>() + ID_BYTES)
+    + CODES_PER_PROFILE * size_of::<PersonalCode>()
     + KEYED_BYTES_PER_PROFILE as usize
     + METRIC_BYTES_MAX
     + EXPERIMENT_BYTES_MAX
@@ -108,6 +110,7 @@ impl InteractionHistory {
         let mandatory = self.mandatory.as_ref().map_or(0, |(_, offers)| size_of_val(offers.as_slice()));
         size_of::<InteractionHistory>()
             + size_of_val(self.crowds.as_slice())
+            + size_of_val(self.codes.as_slice())
             + size_of_val(self.older.as_slice())
             + size_of_val(self.outcomes.as_slice())
             + size_of_val(&*self.cap_uses)

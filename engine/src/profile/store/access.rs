@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::budget::escrow::EscrowAccount;
-use crate::budget::message::AccountId;
+use crate::budget::message::{AccountId, UnitKind};
 use crate::budget::worth::Quote;
 use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
@@ -115,13 +115,15 @@ impl<L: StateReader + ?Sized> EscrowView for TenantEscrow<'_, L> {
             None
         };
         let Quote { worth, morning, .. } = held.quote().unwrap_or_default();
+        // A decision takes no unit for a redemption. It asks only whether any shard may have one.
+        let unsold = || if held.is_sold_out() { 0 } else { u64::MAX };
         Some(Free {
             worth,
             morning,
             account,
             amount: held.free(),
             unit: held.unit(),
-            left: held.left(),
+            left: held.left().or((held.kind() == UnitKind::Redemption).then(unsold)),
             until,
             next: next.map(|(account, held)| (account, held.free())),
         })

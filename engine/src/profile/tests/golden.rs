@@ -119,6 +119,8 @@ pub(crate) fn commands() -> Vec<(&'static str, ShardOp)> {
         version: 0,
         soft: None,
         quote: None,
+        kind: Default::default(),
+        is_sold_out: false,
     };
     let rolling = AccountId { cap: CapKey(10), ..account };
     let other = EscrowMessage { account: rolling, cooling_ms: 64_000, recall: Recall::Spare, ..escrow };
@@ -263,6 +265,19 @@ fn a_level_keeps_its_bytes_and_outlives_a_start() {
     assert_eq!(state.level(), Level(3), "never lowered");
     let restored = ShardState::decode_chunks(state.encode_chunks()).unwrap();
     assert_eq!((restored.level(), restored.hash()), (Level(3), state.hash()));
+}
+
+#[test]
+fn a_hold_keeps_its_bytes() {
+    let (tenant, customer) = (TenantId::new("t"), CustomerId::new("c"));
+    let hold = crate::profile::command::redemption::Hold {
+        tenant,
+        customer,
+        offer: OfferKey(3),
+        cart: DecisionId(4),
+        units: Vec::new(),
+    };
+    assert_eq!(encode(&ShardOp::Hold(Box::new(hold))), [19, 1, b't', 1, b'c', 3, 4, 0]);
 }
 
 #[test]

@@ -115,7 +115,11 @@ impl Fixture {
     fn new(limit: u64) -> Self {
         let mut ledger = Ledger::default();
         ledger
-            .open(ACCOUNT, Terms { limit, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false }, SHARDS as u16)
+            .open(
+                ACCOUNT,
+                Terms { limit, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false, kind: Default::default() },
+                SHARDS as u16,
+            )
             .unwrap();
         Fixture {
             shards: (0..SHARDS).map(|_| Shard::default()).collect(),
@@ -326,7 +330,8 @@ impl Fixture {
                 }
             }
             Step::SetLimit(limit) => {
-                let terms = Terms { limit, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false };
+                let terms =
+                    Terms { limit, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false, kind: Default::default() };
                 self.ledger.set_terms(ACCOUNT, terms, SHARDS as u16).unwrap();
                 self.largest_limit = self.largest_limit.max(limit);
             }

@@ -216,6 +216,8 @@ pub struct CapPlan {
     pub backfill: Option<OfferKey>,
     /// True if fully refunded orders do not count when the customer's earlier history is counted toward the cap.
     pub return_on_refund: bool,
+    /// True if the cap's units are the offer's personal codes. A customer needs only one.
+    pub gives_codes: bool,
 }
 
 impl CapPlan {

@@ -12,7 +12,7 @@ use super::block::{
 use super::columns::FULL_WEIGHT;
 use super::schedule::Schedules;
 use crate::catalog::tenant::OfferUser;
-use crate::catalog::{CapDefinition, TenantCatalog};
+use crate::catalog::{CapDefinition, CapOrigin, TenantCatalog};
 use crate::keys::{CategoryKey, ChannelKey, CreativeKey, OfferKey, PlacementKey, RuleKey, SubCategoryKey};
 use crate::model::creative::Creative;
 use crate::model::creative::template;
@@ -315,7 +315,9 @@ fn rules_of_contents(
 fn caps(catalog: &TenantCatalog, offers: &[OfferKey]) -> Collected<CapPlan> {
     let mut caps = Collected::new();
     for (row, offer) in offers.iter().enumerate() {
-        catalog.caps(*offer).iter().for_each(|cap| caps.push(row, plan_cap(catalog, *offer, cap)));
+        let has_codes = || catalog.pool_of(*offer).is_some_and(|pool| pool.body.status == Status::Active);
+        let in_force = catalog.caps(*offer).iter().filter(|cap| cap.origin != CapOrigin::Codes || has_codes());
+        in_force.for_each(|cap| caps.push(row, plan_cap(catalog, *offer, cap)));
     }
     caps
 }
@@ -334,11 +336,12 @@ fn plan_cap(catalog: &TenantCatalog, offer: OfferKey, cap: &CapDefinition) -> Ca
             CountOn::Outcome(word) => catalog.outcomes().get(word).map(|outcome| CountEvent::Outcome(outcome.key)),
         },
         placement: cap.placement,
-        strict: cap.enforcement == Enforcement::Strict,
+        strict: cap.enforcement == Enforcement::Strict && !cap.count_on.is_redemption(),
         paced: cap.pacing != Pacing::Asap,
         reservation_seconds: cap.reservation_seconds,
         backfill: cap.is_backfilled.then_some(offer),
         return_on_refund: cap.return_on_refund,
+        gives_codes: cap.origin == CapOrigin::Codes,
     }
 }
 

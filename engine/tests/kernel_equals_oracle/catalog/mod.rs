@@ -14,7 +14,7 @@ use models::{
     LEARNERS, MODELS, UPLIFTS, create_learner, create_model, create_uplift, create_value_model, edit_learning,
     edit_model,
 };
-use offers::{create_creative, create_offer, create_slot_part, edit_offer};
+use offers::{create_creative, create_offer, create_slot_part, edit_offer, write_pool};
 use rules::{METRICS, create_guardrail, create_metric, create_policy, create_rule, edit_metric};
 
 mod filters;
@@ -152,7 +152,7 @@ impl Made {
     pub fn change(&mut self, seed: u64) -> Vec<Touched> {
         let mut dice = Dice(seed);
         let known = self.known();
-        let op = match dice.below(32) {
+        let op = match dice.below(35) {
             0..=4 => edit_offer(&known, &mut dice),
             5 => create_offer(self.offer_ids, &mut dice),
             6 => create_creative(&known, &mut dice),
@@ -177,6 +177,7 @@ impl Made {
             24 => create_guardrail(&mut dice),
             25 => edit(&mut dice, EntityKind::Guardrail, &known.guardrails, &["status", "priority"]),
             23 => Op::RollbackFlow { id: format!("flow_{}", dice.pick(&FLOWS)), version: 1 + dice.below(3) as u32 },
+            32..=34 => write_pool(&known, &mut dice),
             26 => edit_learning(&mut dice),
             27 => edit_model(&mut dice),
             28 | 29 => edit_reference_rows(&mut dice),

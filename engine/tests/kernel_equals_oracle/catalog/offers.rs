@@ -50,7 +50,7 @@ fn time_window(dice: &mut Dice) -> Value {
 }
 
 fn count_on(dice: &mut Dice) -> Value {
-    text(dice.pick(&["impression", "impression", "decision", "click", "installed"]))
+    text(dice.pick(&["impression", "impression", "decision", "click", "installed", "redemption"]))
 }
 
 fn cap(dice: &mut Dice) -> Value {
@@ -262,4 +262,18 @@ pub(super) fn create_slot_part(known: &Known, dice: &mut Dice) -> Op {
         members.push(("decisionFlowKey", text(&one_of(dice, &known.flows))));
     }
     Op::Create { kind: EntityKind::Activity, id, body: Value::map(members) }
+}
+
+/// Gives an offer personal codes, or pauses its pool.
+pub(super) fn write_pool(known: &Known, dice: &mut Dice) -> Op {
+    let offer = known.offers.get(dice.below(known.offers.len().clamp(1, 4))).cloned().unwrap_or_default();
+    let (kind, id) = (EntityKind::CodePool, format!("pool_{offer}"));
+    if dice.chance(25) {
+        return Op::Update { kind, id, patch: Value::map([("status", text("paused"))]), expected: None };
+    }
+    Op::Create {
+        kind,
+        body: Value::map([("name", text(&id)), ("offerId", text(&offer)), ("kind", text("generated"))]),
+        id,
+    }
 }

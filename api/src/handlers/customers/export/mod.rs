@@ -395,6 +395,7 @@ fn describe<'a>(
             .iter()
             .map(|given| mark(given.page.0, names.offer(given.offer), given.until))
             .collect(),
+        promotion_codes: interactions.codes.iter().filter_map(|code| names.offer(code.offer)).collect(),
         orders: interactions.orders.records().iter().map(order).collect(),
         bucketing_ids: interactions.bucketing_ids.iter().map(|known| &*known.id.0).collect(),
         merged: interactions

@@ -534,7 +534,7 @@ impl<'a> Renderer<'a> {
             place: OfferPlace::new(self.view, outcome.dimensions),
             outcome: match outcome.kind {
                 OutcomeKind::Reported(key) => self.view.catalog.outcomes().word(key),
-                OutcomeKind::Refund => Some("refund"),
+                OutcomeKind::Refund | OutcomeKind::RedemptionRefund => Some("refund"),
                 OutcomeKind::Correction => Some("correction"),
             },
             not_counted_reason: outcome.uncounted.map(|reason| reason.as_str()),

@@ -1,6 +1,7 @@
 //! Bytes of all that nodes say to each other. A change here needs a higher `format::FORMAT`.
 
 mod bytes;
+mod codes;
 mod decision_log;
 mod insights;
 mod learning;
@@ -134,6 +135,8 @@ pub(crate) fn messages() -> Vec<Message> {
         version: 5,
         soft: None,
         quote: None,
+        kind: Default::default(),
+        is_sold_out: false,
     };
     let call = Call { idempotency: Some(CallKey { key: 1, body: 2 }), trace: true, ..Call::until(Instant::now()) };
     let request = Request { limit: Some(1), ..Request::new(tenant(), customer("c")) };
@@ -271,6 +274,7 @@ pub(crate) fn messages() -> Vec<Message> {
     .into_iter()
     .chain(insights::messages())
     .chain(decision_log::messages())
+    .chain([shard(codes::request())])
     .collect()
 }
 
@@ -335,6 +339,8 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
                 ShardAnswer::Report(_) => "report",
                 ShardAnswer::Audience(_) => "audience",
                 ShardAnswer::Values(_) => "values",
+                ShardAnswer::Code(_) => "code",
+                ShardAnswer::Short(_) => "short",
             },
         },
         Err(error) => match error {
@@ -491,6 +497,7 @@ pub(crate) fn answers() -> Vec<Result<Answer, Error>> {
     .into_iter()
     .chain(insights::answers().map(Ok))
     .chain(decision_log::answers().map(Ok))
+    .chain(codes::answers().map(|answer| Ok(Answer::Shard(answer))))
     .collect()
 }
 
@@ -526,6 +533,7 @@ fn decided() -> Decided<Revision> {
         degraded: Some(Degraded::Contention),
         view: Revision(8),
         uncommitted: None,
+        codes: vec![codes::CODE],
         expires: vec![Some(Timestamp(4))],
         trace: Some(vec![1, 2]),
     }

@@ -8,6 +8,7 @@ pub(super) fn name(message: &Message) -> &'static str {
         Message::Leading(_) => "leading",
         Message::Shard(_, request) => match request {
             ShardRequest::Decide(_) => "decide",
+            ShardRequest::Code(_) => "code",
             ShardRequest::Record(record) => match record.event {
                 CustomerEvent::Outcome(_) => "outcome",
                 CustomerEvent::Event(_) => "event",

@@ -22,7 +22,8 @@ use crate::keys::OfferKey;
 use crate::limits;
 use crate::model::category::{Category, SubCategory};
 use crate::model::offer::{
-    Budget, Cap, CapScope, CapWindow, CountOn, Eligibility, FrequencyCaps, Offer, OfferKind, Schedule,
+    Budget, Cap, CapScope, CapWindow, CountOn, Eligibility, Enforcement, FrequencyCaps, Offer, OfferKind, Pacing,
+    Schedule,
 };
 use crate::model::placement::Placement;
 use crate::model::{Entity, Ref, Status};
@@ -101,17 +102,9 @@ impl Authored for Offer {
     }
 
     fn update_dependents(tenant: &mut TenantCatalog, key: OfferKey, before: Option<&Self>, after: Option<&Self>) {
-        let Some(offer) = after else {
-            tenant.caps.remove(key);
-            return;
-        };
-        let mut next = tenant.state.next_cap;
-        let defined = caps::define(tenant.placements(), offer, before.map(|_| tenant.caps(key)), &mut next);
-        tenant.state.next_cap = next;
-        if defined.is_empty() {
-            tenant.caps.remove(key);
-        } else {
-            tenant.caps.insert(key, defined.into());
+        match after {
+            Some(_) => tenant.define_caps(key, before.is_none()),
+            None => drop(tenant.caps.remove(key)),
         }
     }
 
@@ -241,6 +234,9 @@ impl Offer {
             }
         }
         let Some(before) = context.before else { return };
+        if self.kind == OfferKind::Fallback && context.tenant.pool_of(before.key).is_some() {
+            findings.conflicts.add_at("kind", "an offer with a code pool cannot be a fallback offer");
+        }
         if self.kind == OfferKind::Fallback && self.status == Status::Active {
             return;
         }
@@ -351,6 +347,7 @@ fn check_budget(budget: &Budget, tenant: &TenantCatalog, faults: &mut Faults) {
             faults.add_at("costPerAction", "must be at least 0.000002");
         }
         check_counted(&budget.count_on, tenant, faults);
+        check_unpaced(&budget.count_on, budget.pacing, faults);
     });
 }
 
@@ -378,6 +375,21 @@ fn check_cap(cap: &mut Cap, tenant: &TenantCatalog, faults: &mut Faults) {
     text::check_window(cap.per, cap.window, faults);
     text::check_reservation_seconds(cap.reservation_seconds, faults);
     check_counted(&cap.count_on, tenant, faults);
+    if cap.count_on.is_redemption() {
+        if cap.enforcement == Some(Enforcement::Soft) {
+            faults.add_at("enforcement", "must be strict for a cap on redemptions");
+        }
+        if cap.placement_id.is_some() {
+            faults.add_at("placementId", "cannot be set for a cap on redemptions, which have no placement");
+        }
+    }
+    check_unpaced(&cap.count_on, cap.pacing, faults);
+}
+
+fn check_unpaced(count_on: &CountOn, pacing: Pacing, faults: &mut Faults) {
+    if count_on.is_redemption() && pacing != Pacing::Asap {
+        faults.add_at("pacing", "must be asap for redemptions; to spread them, add a cap for each day");
+    }
 }
 
 fn check_counted(count_on: &CountOn, tenant: &TenantCatalog, faults: &mut Faults) {

@@ -182,6 +182,8 @@ fn grant(state: &mut ShardState, now: Timestamp, granted: u64) {
         version: 0,
         soft: None,
         quote: None,
+        kind: Default::default(),
+        is_sold_out: false,
     };
     run(state, now, ShardOp::Escrow { generation: 0, messages: vec![message] });
 }

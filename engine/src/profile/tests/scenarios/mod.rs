@@ -162,6 +162,8 @@ impl Fixture {
             version: 0,
             soft: None,
             quote: None,
+            kind: Default::default(),
+            is_sold_out: false,
         };
         assert_eq!(self.run(ShardOp::Escrow { generation: 0, messages: vec![message] }), Outcome::Done);
     }

@@ -45,6 +45,8 @@ fn a_tick_releases_pending_and_committed_reservations_in_the_followers_order() {
         version: 0,
         soft: None,
         quote: None,
+        kind: Default::default(),
+        is_sold_out: false,
     };
     follower.run(ShardOp::Escrow { generation: 0, messages: vec![message] });
     took(follower.run(follower.reserving("bob", 1, 5)));

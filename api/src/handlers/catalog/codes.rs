@@ -1,0 +1,125 @@
+//! `POST /code-pools/{id}/codes`: imports a list of personal promotion codes.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::Arc;
+
+use proffer_engine::catalog::{CodePiece, EntityKind, Op, TenantCatalog};
+use proffer_engine::fields::fault::Faults;
+use proffer_engine::limits::IMPORTED_CODES_MAX;
+use proffer_engine::model::code_pool::{PoolKind, check_code};
+
+use crate::auth::access::{Route, Takes, WRITE, bulk};
+use crate::auth::tags;
+use crate::context::request::{HandlerResult, RequestContext};
+use crate::gate::Routes;
+use crate::handlers::pausing::run_with_pauses;
+use crate::problem::Problem;
+use crate::response::{at_revision, json_ok};
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes.tag(tags::entities(EntityKind::CodePool)).on(
+        Route { writes_catalog: true, ..bulk("POST", "/api/v1/code-pools/{id}/codes", WRITE) }
+            .summary("Import codes")
+            .description(
+                "Adds codes to a pool of the kind `imported`, one for each line. If a code is invalid or is a duplicate, the \
+                 error names its line, and nothing is stored. You cannot read the codes back.",
+            )
+            .request(Takes::Text)
+            .response::<ImportedCodes>(),
+        import,
+    )
+}
+
+/// The result of an import of codes.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+struct ImportedCodes {
+    /// The number of codes that this call has added.
+    added: usize,
+    /// The number of codes that the pool now has, including those that customers were given.
+    total: u64,
+}
+
+async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
+    let id = ctx.param("id").to_owned();
+    let pool = ctx.view.catalog.code_pools().by_id(&id).ok_or_else(|| Problem::not_found(format!("code pool {id}")))?;
+    if pool.body.kind != PoolKind::Imported {
+        return Err(Problem::invalid(
+            "/id",
+            format!("is a {} pool: only an imported pool takes codes", pool.body.kind.as_str()),
+        ));
+    }
+    let stored = ctx.view.catalog.imported_count(pool.key);
+    let (added, pieces) = run_with_pauses(&ctx, move |ctx, pause| {
+        let text = std::str::from_utf8(&ctx.body).map_err(|_| Problem::invalid("", "must be UTF-8 text"))?;
+        let codes = read(text, IMPORTED_CODES_MAX - stored, &ctx.view.catalog, pause)?;
+        Ok((codes.len(), CodePiece::all_of(&codes, &ctx.view.catalog)))
+    })
+    .await?;
+    let mut revision = ctx.view.revision;
+    // One piece at a time, so that an emergency exclusion waits for at most one.
+    for piece in pieces {
+        revision =
+            ctx.handle().change(ctx.command(Op::PutCodes { pool: id.clone(), piece }), ctx.deadline).await?.revision;
+    }
+    Ok(at_revision(json_ok(&ImportedCodes { added, total: stored + added as u64 }), revision))
+}
+
+/// Returns at most `room` codes from the lines of `text`. Skips blank lines, and usual headers such as `code`.
+///
+/// # Errors
+/// Names each line whose code is invalid, or equals another line's or one of the tenant's in any case. Never names a code.
+fn read<'t>(text: &'t str, room: u64, catalog: &TenantCatalog, pause: &dyn Fn()) -> Result<Vec<&'t str>, Problem> {
+    let is_header = |code: &str| ["code", "codes", "column1"].iter().any(|header| code.eq_ignore_ascii_case(header));
+    let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).zip(1_usize..);
+    let (mut codes, mut line_of, mut faults) = (Vec::new(), HashMap::new(), Faults::new());
+    let mut fault = |line: usize, message: &dyn Fn() -> String| {
+        faults.within("lines", |faults| faults.add_at_with(&line.to_string(), message))
+    };
+    for (code, line) in lines.filter(|(code, _)| !(code.is_empty() || is_header(code))) {
+        pause();
+        if codes.len() as u64 == room {
+            return Err(Problem::invalid("", format!("has too many codes: a pool has at most {IMPORTED_CODES_MAX}")));
+        }
+        codes.push(code);
+        match (check_code(code).and(check_spreadsheet_cell(code)), line_of.entry(code.to_ascii_uppercase())) {
+            (Err(reason), _) => fault(line, &|| format!("the code on line {line} {reason}")),
+            (Ok(()), Entry::Occupied(first)) => {
+                fault(line, &|| format!("line {line} repeats the code on line {}", first.get()))
+            }
+            (Ok(()), Entry::Vacant(entry)) => drop(entry.insert(line)),
+        }
+    }
+    let has_digit = |code: &&str| code.contains(|letter: char| letter.is_ascii_digit());
+    if let [first, others @ ..] = &codes[..]
+        && (!has_digit(first) && !others.is_empty() && others.iter().all(has_digit))
+    {
+        let line = line_of[&first.to_ascii_uppercase()];
+        fault(line, &|| format!("line {line} looks like a header: remove it, or move it down if it is a code"));
+    }
+    let shared = catalog.code_pools().iter().filter_map(|pool| Some((pool.key, pool.body.code.as_deref()?)));
+    for (pool, code) in shared.chain(catalog.imported_codes()) {
+        pause();
+        if let Some((line, pool)) = line_of.get(&code.to_ascii_uppercase()).zip(catalog.code_pools().get(pool)) {
+            fault(*line, &|| format!("the code on line {line} is in the pool {:?} already", pool.body.name));
+        }
+    }
+    if codes.is_empty() {
+        faults.add("has no code: send one code on each line");
+    }
+    Problem::check(faults).map(|()| codes)
+}
+
+/// Refuses what a spreadsheet leaves of a code: an error such as `#N/A`, or a rounded number such as `4.00638E+12`.
+fn check_spreadsheet_cell(code: &str) -> Result<(), String> {
+    let code = code.to_ascii_uppercase();
+    let is_error = ["#N/A", "#NV", "N/A", "NULL"].contains(&&*code)
+        || code.starts_with('#') && code.ends_with(['!', '?', '#'])
+        || code.starts_with("ERR:");
+    let is_rounded = code.contains(['.', '+']) && code.parse::<f64>().is_ok();
+    if is_error || is_rounded {
+        Err("was damaged by a spreadsheet: format its column as text".to_owned())
+    } else {
+        Ok(())
+    }
+}

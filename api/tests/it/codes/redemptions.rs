@@ -1,0 +1,195 @@
+//! The five calls of a checkout.
+
+use proffer_engine::catalog::Role;
+use proffer_engine::keys::ShardId;
+
+use super::*;
+
+#[tokio::test]
+async fn viewers_take_no_unit_and_a_sold_out_offer_is_not_proposed() {
+    let shop = shop("shared", json!([cap("global", 1)])).await;
+    shop.creative("banner", "Use {{promotion.code}}").await;
+    for customer in ["a", "b", "c", "d", "e", "f"] {
+        let entry = &shop.recommend(customer).await["decisions"][0];
+        assert_eq!((&entry["creative"]["content"], &entry["expiresAt"]), (&json!("Use SPRING"), &Value::Null));
+        assert_eq!(entry["promotion"], json!({"code": "SPRING", "terms": {"percent": 20}}));
+    }
+    assert_eq!(shop.try_to("hold", "ann", "a").await, VALID);
+    shop.await_proposed(false).await;
+    assert_eq!(shop.try_to("release", "ann", "a").await, VALID);
+    shop.await_proposed(true).await;
+    assert_eq!(shop.try_to("redeem", "ann", "a").await, VALID);
+    shop.await_proposed(false).await;
+    shop.put("offers/A", json!({"caps": [cap("global", 2)]})).await;
+    shop.await_proposed(true).await;
+}
+
+#[tokio::test]
+async fn a_unit_that_one_shard_has_freed_is_found_by_the_other_at_once() {
+    let shop = shop("shared", json!([cap("global", 1)])).await;
+    let [ann, bob] = [0, 1].map(|shard| shop.node.customer_in(ShardId(shard)));
+    for (buyer, other) in [(&ann, &bob), (&bob, &ann), (&ann, &bob)] {
+        assert_eq!([shop.try_to("hold", buyer, "1").await, shop.try_to("check", other, "2").await], [VALID, LIMIT]);
+        assert_eq!([shop.try_to("release", buyer, "1").await, shop.try_to("check", other, "2").await], [VALID; 2]);
+    }
+}
+
+#[tokio::test]
+async fn a_hold_takes_a_unit_of_every_limit_or_of_none() {
+    let daily = json!({"scope": "global", "limit": 1, "per": "day", "countOn": "redemption"});
+    let shop = shop("shared", json!([cap("global", 2), daily])).await;
+    assert_eq!([shop.try_to("redeem", "ann", "a").await, shop.try_to("hold", "bob", "b").await], [VALID, LIMIT]);
+    shop.travel_to("2026-06-02T23:55:00Z");
+    assert_eq!(shop.code("hold", "cat", "c", Value::Null).await["expiresAt"], "2026-06-03T00:00:00Z");
+}
+
+#[tokio::test]
+async fn the_release_of_an_old_cart_leaves_the_new_carts_hold() {
+    let shop = shop("shared", json!([cap("global", 1)])).await;
+    for (step, cart) in [("hold", "old"), ("hold", "new"), ("release", "old")] {
+        assert_eq!(shop.try_to(step, "ann", cart).await, VALID);
+    }
+    assert_eq!(shop.try_to("hold", "bob", "b").await, LIMIT);
+}
+
+#[tokio::test]
+async fn a_refund_returns_the_units_once_and_only_those_of_its_code() {
+    let mut once = cap("profile", 1);
+    once["returnOnRefund"] = false.into();
+    let shop = shop("shared", json!([cap("global", 1), once])).await;
+    shop.post("offers", json!({"name": "B", "status": "active", "caps": [cap("global", 1)]})).await;
+    shop.post("code-pools", json!({"name": "Q", "offerId": "B", "kind": "shared", "code": "OTHER"})).await;
+    assert_eq!(shop.try_to("refund", "ann", "a").await, "invalid");
+    assert_eq!(shop.try_to("redeem", "ann", "a").await, VALID);
+    assert_eq!(verdict(&shop.code("redeem", "ann", "a", json!({"code": "OTHER"})).await), VALID);
+
+    assert_eq!([shop.try_to("refund", "ann", "a").await, shop.try_to("refund", "ann", "a").await], [VALID; 2]);
+    assert_eq!(
+        [shop.try_to("redeem", "ann", "a").await, shop.try_to("redeem", "ann", "b").await],
+        ["already_applied", LIMIT]
+    );
+    assert_eq!([shop.try_to("redeem", "bob", "b").await, shop.try_to("redeem", "cat", "c").await], [VALID, LIMIT]);
+    assert_eq!(shop.check("bob", "OTHER").await, LIMIT);
+}
+
+#[tokio::test]
+async fn a_merge_of_profiles_with_one_order_id_frees_no_unit() {
+    let shop = shop("shared", json!([cap("global", 3)])).await;
+    for (step, customer) in [("redeem", "ann"), ("redeem", "bob"), ("redeem", "cy"), ("refund", "cy")] {
+        assert_eq!(shop.try_to(step, customer, "order-1").await, VALID);
+    }
+    for source in ["ann", "bob"] {
+        shop.post("profiles/cy/merge", json!({"from": source})).await;
+    }
+    assert_eq!(shop.code("redeem", "cy", "order-1", Value::Null).await["repeat"], true);
+    assert_eq!([shop.try_to("redeem", "dan", "d").await, shop.try_to("redeem", "eve", "e").await], [VALID, LIMIT]);
+}
+
+#[tokio::test]
+async fn eligibility_schedule_and_exclusion_apply_but_limits_on_showing_do_not() {
+    let shop = shop("shared", json!([cap("global", 9), {"scope": "profile", "limit": 1}])).await;
+    shop.post("qualification-rules", json!({"name": "Fresh", "ruleType": "recency_check", "config": {"minDays": 7}}))
+        .await;
+    shop.show(&shop.recommend("ann").await).await;
+    assert_eq!((shop.shown("ann").await, shop.try_to("hold", "ann", "a").await.as_str()), (None, VALID));
+
+    shop.rule(json!({"expression": "context.country == \"DE\""})).await;
+    assert_eq!(shop.try_to("redeem", "ann", "a").await, "user_ineligible");
+    let in_germany = async |step| verdict(&shop.code(step, "ann", "a", json!({"context": {"country": "DE"}})).await);
+    for (path, change, expected) in [
+        ("offers/A", json!({"eligibility": {"requiredSegments": ["vip"]}}), "user_ineligible"),
+        ("offers/A", json!({"eligibility": null, "schedule": {"startDate": "2026-07-01"}}), "invalid"),
+        ("offers/A", json!({"schedule": {"startDate": null, "endDate": "2026-05-01"}}), "expired"),
+        ("offers/A", json!({"schedule": null, "status": "paused"}), "expired"),
+        ("offers/A", json!({"status": "active"}), VALID),
+        ("code-pools/P", json!({"status": "paused"}), "expired"),
+        ("code-pools/P", json!({"status": "active"}), VALID),
+        ("offers/A", json!({"emergencyExcluded": true}), "expired"),
+    ] {
+        shop.put(path, change.clone()).await;
+        assert_eq!([in_germany("check").await, in_germany("hold").await], [expected; 2], "{change}");
+    }
+    assert_eq!([in_germany("redeem").await, in_germany("release").await], ["expired", VALID]);
+}
+
+#[tokio::test]
+async fn a_simulation_counts_no_redemption_for_a_viewer() {
+    let shop = shop("shared", json!([])).await;
+    shop.put("profiles/ann", json!({"attributes": {"age": 30}})).await;
+    let caps = json!([cap("global", 9), {"scope": "global", "limit": 9}]);
+    let changes = json!([{"kind": "offers", "id": "A", "set": {"caps": caps}}]);
+    let body = json!({"changes": changes, "profiles": {"request": {"channel": "web"}}});
+    let lines = shop.node.call("POST", "/api/v1/what-if", &body.to_string()).await;
+    let lines = String::from_utf8_lossy(&lines.bytes);
+    assert!(lines.contains("global-lifetime-impression") && !lines.contains("global-lifetime-redemption"), "{lines}");
+}
+
+#[tokio::test]
+async fn a_subtotal_is_checked_against_the_minimum() {
+    let shop = shop("shared", json!([])).await;
+    let terms = json!({"amount": 9.99, "minimum": 50, "currency": "EUR"});
+    shop.put("code-pools/P", json!({"terms": {"percent": null, "amount": 9.99}})).await;
+    shop.put("code-pools/P", json!({"terms": {"minimum": 50, "currency": "EUR"}})).await;
+    assert_eq!(verdict(&shop.code("hold", "ann", "a", json!({"subtotal": 49.99})).await), "minimum_not_met");
+    assert_eq!(
+        shop.code("hold", "ann", "a", json!({"subtotal": 50})).await,
+        json!({"valid": true, "offerId": "a", "terms": terms})
+    );
+}
+
+#[tokio::test]
+async fn wrong_codes_block_their_customer_and_their_cart_but_no_hold_and_nobody_else() {
+    let shop = shop("shared", json!([cap("global", 9)])).await;
+    assert_eq!(shop.try_to("hold", "ann", "a").await, VALID);
+    for (number, code) in ["", " ", "ß", "SPRING2", &"x".repeat(9_000)].repeat(2).into_iter().enumerate() {
+        for (customer, cart) in
+            [("ann", &*number.to_string()), ("eve", &*format!("e{number}")), (&*format!("v{number}"), "shared")]
+        {
+            assert_eq!(verdict(&shop.code("check", customer, cart, json!({"code": code})).await), "invalid");
+        }
+    }
+    for (step, customer, cart) in [("check", "eve", "new"), ("release", "eve", "new"), ("hold", "new", "shared")] {
+        let answer = shop.code(step, customer, cart, Value::Null).await;
+        assert_eq!((verdict(&answer).as_str(), &answer["retryAfterSeconds"]), ("user_ineligible", &json!(600)));
+    }
+    assert_eq!([shop.try_to("redeem", "ann", "a").await, shop.check("bob", " Spring ").await], [VALID; 2]);
+    shop.travel_to("2026-06-01T12:10:01Z");
+    assert_eq!(shop.try_to("check", "eve", "shared").await, VALID);
+}
+
+#[tokio::test]
+async fn a_malformed_call_is_a_400_and_only_these_routes_record_a_redemption() {
+    let shop = shop("shared", json!([cap("global", 1)])).await;
+    let call = json!({"customerId": "ann", "code": "SPRING", "cartId": "a"});
+    assert!(shop.refused("POST", "redemptions/redeem", call.clone()).await.contains("/orderId"));
+    assert!(
+        shop.refused("POST", "redemptions/hold", json!({"customerId": "ann", "code": 1})).await.contains("/cartId")
+    );
+    assert_eq!(
+        shop.node.call_as(Role::Editor, "POST", "/api/v1/redemptions/hold", &call.to_string()).await.status,
+        403
+    );
+    let outcome = json!({"customerId": "ann", "offerId": "A", "outcome": "redemption", "idempotencyKey": "k"});
+    assert!(shop.refused("POST", "respond", outcome).await.contains("redemptions/redeem"));
+    for (member, value) in [("enforcement", "soft"), ("pacing", "even")] {
+        let caps = json!([{"scope": "global", "limit": 1, "per": "day", "countOn": "redemption", member: value}]);
+        assert!(shop.refused("PUT", "offers/A", json!({"caps": caps})).await.contains(member));
+    }
+}
+
+#[tokio::test]
+async fn a_redemption_is_logged_and_reported_once_without_an_impression() {
+    let shop = shop("shared", json!([cap("global", 9)])).await;
+    for step in ["hold", "redeem", "redeem", "refund", "refund"] {
+        assert_eq!(shop.try_to(step, "ann", "order-1").await, VALID);
+    }
+    let log = shop.get("decision-log").await;
+    let logged = log["items"].as_array().unwrap().iter().filter(|item| item["type"] == "outcome");
+    let logged = logged.map(|item| json!([item["outcome"], item["orderId"]]));
+    assert_eq!(logged.collect::<Vec<_>>(), [json!(["redemption", "order-1"]), json!(["refund", "order-1"])]);
+    for customer in ["bob", "cy"] {
+        shop.try_to("redeem", customer, customer).await;
+    }
+    let row = &shop.get("reports?groupBy=offer").await["items"][0];
+    assert_eq!(["redemptions", "refunds", "impressions", "conversions"].map(|sum| &row[sum]), [2, 0, 0, 0]);
+}

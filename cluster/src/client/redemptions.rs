@@ -1,0 +1,156 @@
+//! Promotion codes on the node that a client calls: it writes out codes, and confirms that a cap is sold out (docs/adr/0068).
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use proffer_engine::budget::message::AccountId;
+use proffer_engine::decide::request::Request;
+use proffer_engine::keys::{CustomerId, OfferKey, TenantId};
+use proffer_engine::model::Status;
+use proffer_engine::profile::command::decision::CODE;
+use proffer_engine::profile::command::redemption::{CodeCall, CodeStep, Rejection, Shortage, Verdict};
+use proffer_engine::value::Value;
+use tokio::time::{Instant, timeout_at};
+
+use crate::catalog::view::{InForce, TenantView};
+use crate::client::handle::Handle;
+use crate::inbox::shard_request::{CodeRequest, ShardAnswer, ShardRequest};
+use crate::requests::{AccountReport, BudgetReport, Call, Decided};
+use crate::routing::{CallResult, Retry};
+use crate::types::error::Error;
+use crate::types::failed_tries::FailedTries;
+use crate::types::limits::CODE_WAIT_MS;
+
+/// One node's state for calls about codes.
+#[derive(Default)]
+pub(crate) struct Checkouts {
+    carts: Mutex<FailedTries>,
+    /// The reads of each offer's accounts that calls are waiting for.
+    reads: Mutex<BTreeMap<(TenantId, OfferKey), Arc<SharedRead>>>,
+}
+
+/// Successive reads of one offer's accounts. All calls that wait at the same time share the next one.
+#[derive(Default)]
+struct SharedRead {
+    /// The number of reads that have begun.
+    begun: AtomicU64,
+    /// The last complete read, with its number from 1.
+    last: tokio::sync::Mutex<Option<(u64, Arc<BudgetReport>)>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Handle {
+    /// Checks, holds, redeems, releases or refunds a promotion code. `request` names the customer, and has the facts that the
+    /// offer's rules read. Every step is safe to repeat.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if a unit is free but does not reach the customer's shard in time; and see [`Error`].
+    pub async fn use_code(&self, request: Request, mut call: CodeCall, deadline: Instant) -> Result<Verdict, Error> {
+        self.leased_for(&request.tenant, deadline).await?;
+        let (view, now) = (self.known(&request.tenant)?, self.local().time().unwrap_or_default());
+        let (carts, cart) = (&self.inner.checkouts.carts, self.local().slot_key.digest(&request.tenant, &call.cart));
+        call.blocked_until = lock(carts).blocked_until(cart, now);
+        let verdict = self.find_verdict(&view, CodeRequest { request, call, expects_unit: false }, deadline).await?;
+        if verdict == Err(Rejection::UnknownCode) {
+            lock(carts).count(cart, now);
+        }
+        Ok(verdict)
+    }
+
+    async fn find_verdict(&self, view: &TenantView, code: CodeRequest, deadline: Instant) -> Result<Verdict, Error> {
+        let (mut code, mut sold_out) = (Arc::new(code), Vec::new());
+        loop {
+            let request = |customer: &CustomerId| {
+                let mut code = Arc::clone(&code);
+                if code.request.customer != *customer {
+                    Arc::make_mut(&mut code).request.customer = customer.clone();
+                }
+                ShardRequest::Code(code)
+            };
+            let called =
+                self.call_following_merges(view, &code.request.customer, Retry::Idempotent, &request, deadline);
+            let Shortage { offer, accounts, accepted } = match called.await?.1 {
+                CallResult::Answered(ShardAnswer::Code(verdict), _) => return Ok(*verdict),
+                CallResult::Answered(ShardAnswer::Short(shortage), _) => *shortage,
+                _ => return Err(Error::Unknown),
+            };
+            // The shard was asked again after the read, because a twin of this call may have taken the last unit.
+            if accounts.iter().any(|account| sold_out.contains(account)) {
+                return Ok(Err(Rejection::SoldOut));
+            }
+            let report = self.read_accounts(&view.tenant, offer, deadline).await?;
+            let is_sold_out = |&(id, amount): &(AccountId, u64)| {
+                let mut read =
+                    report.accounts.iter().filter(|account| (account.cap, account.ordinal) == (id.cap, id.ordinal));
+                read.any(|account| free_units(account) < amount.into())
+            };
+            sold_out = accounts.into_iter().filter(is_sold_out).collect();
+            if code.call.step == CodeStep::Check && sold_out.is_empty() {
+                return Ok(Ok(accepted));
+            }
+            if sold_out.is_empty() && Instant::now() + Duration::from_millis(2 * CODE_WAIT_MS) >= deadline {
+                return Err(Error::unavailable("the offer has free units, but none could be fetched in time"));
+            }
+            Arc::make_mut(&mut code).expects_unit = sold_out.is_empty();
+        }
+    }
+
+    /// Reads an offer's accounts from the ledger and from every shard's leader. The read begins after this call does.
+    async fn read_accounts(
+        &self,
+        tenant: &TenantId,
+        offer: OfferKey,
+        deadline: Instant,
+    ) -> Result<Arc<BudgetReport>, Error> {
+        let shared = {
+            let mut reads = lock(&self.inner.checkouts.reads);
+            reads.retain(|_, read| Arc::strong_count(read) > 1);
+            Arc::clone(reads.entry((tenant.clone(), offer)).or_default())
+        };
+        let too_early = shared.begun.load(Ordering::SeqCst);
+        let late = |_| Error::unavailable("the offer's free units could not be counted in time");
+        let mut last = timeout_at(deadline, shared.last.lock()).await.map_err(late)?;
+        if let Some((_, report)) = last.as_ref().filter(|(number, _)| *number > too_early) {
+            return Ok(Arc::clone(report));
+        }
+        let number = shared.begun.fetch_add(1, Ordering::SeqCst) + 1;
+        let report = Arc::new(self.budget(tenant, offer, true, deadline).await?);
+        *last = Some((number, Arc::clone(&report)));
+        Ok(report)
+    }
+
+    /// Adds the text of its promotion code to each proposition that has one.
+    pub(super) async fn add_codes(&self, decided: &mut Decided, call: &Call) -> Result<(), Error> {
+        let (local, tenant) = (self.local(), &decided.view.tenant);
+        let codes = if call.trust.is_anonymous() { &[][..] } else { &decided.codes };
+        // A shard can get the numbers of an import before this node has the list.
+        let has_codes = |views: &InForce| {
+            views.tenants.get(tenant).is_some_and(|view| !codes.iter().any(|code| code.is_newer_than(&view.catalog)))
+        };
+        let late = |_| Error::unavailable("this node lags behind the catalog");
+        timeout_at(call.deadline, local.views.wait_until(has_codes)).await.map_err(late)?;
+        let catalog = &self.known(tenant)?.catalog;
+        for proposition in &mut decided.decision.propositions {
+            let Some(pool) = catalog.pool_of(proposition.offer).filter(|pool| pool.body.status == Status::Active)
+            else {
+                continue;
+            };
+            let mut own = codes.iter().filter(|code| code.offer == proposition.offer);
+            let text =
+                pool.body.code.clone().or_else(|| own.find_map(|code| code.text(catalog, tenant, &local.slot_key)));
+            proposition.computed.extend(text.map(|text| (CODE, Value::text(text))));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the units of an account that are neither reserved nor spent. Negative after its limit was lowered.
+fn free_units(account: &AccountReport) -> i128 {
+    let on_shards: i128 = account.shards.iter().map(|shard| i128::from(shard.free)).sum();
+    i128::from(account.pool) + i128::from(account.in_flight) + on_shards
+}

@@ -1,0 +1,72 @@
+//! The ledger's part in promotion codes: it numbers units, and marks accounts as sold out (docs/adr/0068).
+
+use super::{Account, Given, Ledger};
+use crate::budget::message::UnitKind;
+use crate::keys::ShardId;
+
+/// The number of ranges into which [`Ledger::reverse_numbers`] splits the numbers that were never granted.
+const REVERSED_RANGES: u64 = 256;
+
+impl Ledger {
+    /// Makes every account grant its free numbers in reverse order, after the ledger has gone back in time. The numbers that
+    /// were given out in the lost time then come last.
+    pub fn reverse_numbers(&mut self) {
+        for account in self.accounts.values_mut() {
+            let UnitKind::Numbered(unused) = &mut account.kind else { continue };
+            let (first, limit) = (std::mem::replace(unused, account.limit), account.limit);
+            let length = limit.saturating_sub(first).div_ceil(REVERSED_RANGES).max(1);
+            account.returned_numbers.reverse();
+            let ranges = (first..limit).step_by(length as usize).map(|first| (first, limit.min(first + length)));
+            account.returned_numbers.extend(ranges);
+        }
+    }
+}
+
+impl Account {
+    /// Returns the kind of the units, as a message to `shard` states it.
+    pub(super) fn kind_for(&self, shard: ShardId) -> UnitKind {
+        match self.kind {
+            UnitKind::Numbered(_) => UnitKind::Numbered(self.shards.get(&shard).map_or(0, |given| given.numbers.0)),
+            UnitKind::Plain | UnitKind::Redemption => self.kind,
+        }
+    }
+
+    /// Gives `shard` a range of at most `amount` numbers, and returns its length. Returns `amount` if units have no numbers.
+    ///
+    /// A shard gets a range only after its last one is spent or returned. So every later return is the end of the new range.
+    pub(super) fn grant_numbers(&mut self, shard: ShardId, amount: u64) -> u64 {
+        let UnitKind::Numbered(unused) = &mut self.kind else { return amount };
+        let given = self.shards.entry(shard).or_default();
+        if amount == 0 || given.granted > 0 && !given.is_drained() {
+            return 0;
+        }
+        let (first, end) = self.returned_numbers.last_mut().map_or((unused, self.limit), |(first, end)| (first, *end));
+        let amount = amount.min(end.saturating_sub(*first));
+        given.numbers = (*first, *first + amount);
+        *first += amount;
+        self.returned_numbers.pop_if(|(first, end)| first == end);
+        amount
+    }
+
+    /// Updates the mark that says that no unit is free. A change raises the version, so that every shard must confirm it.
+    pub(super) fn mark_sold_out(&mut self) {
+        if self.kind == UnitKind::Plain {
+            return;
+        }
+        let is_taken = |given: &Given| given.last.map_or(0, |last| last.spent + i128::from(last.reserved));
+        let taken: i128 = self.shards.values().map(is_taken).sum();
+        let is_sold_out = i128::from(self.limit) - taken < i128::from(self.unit.get());
+        if std::mem::replace(&mut self.is_sold_out, is_sold_out) != is_sold_out {
+            self.version = self.version.saturating_add(1);
+        }
+    }
+}
+
+impl Given {
+    /// Returns the numbers that came back, now that the shard's total of returned units is `returned`.
+    pub(super) fn take_numbers_back(&mut self, returned: u64) -> Option<(u64, u64)> {
+        let (first, end) = self.numbers;
+        self.numbers.1 -= returned.saturating_sub(self.returned_seen).min(end - first);
+        (self.numbers.1 < end).then_some((self.numbers.1, end))
+    }
+}

@@ -1,0 +1,262 @@
+//! Judges a call about a promotion code, and plans its command (docs/adr/0068).
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::catalog::TenantCatalog;
+use crate::catalog::outcomes::REDEMPTION;
+use crate::decide::Situation;
+use crate::decide::context::SlotScope;
+use crate::decide::suppress::expiry;
+use crate::expr::Spender;
+use crate::keys::{ChannelKey, CreativeKey, OfferKey, PlacementKey};
+use crate::model::Status;
+use crate::model::code_pool::CodePool;
+use crate::model::settings::Sentiment;
+use crate::profile::command::measuring::measure_respond;
+use crate::profile::command::planning::{RespondRequest, plan_respond};
+use crate::profile::command::redemption::{Accepted, CodeCall, CodeStep, Hold, Rejection, Shortage};
+use crate::profile::command::{CapTake, CountEvent, DecisionId, Idempotency, Respond, ShardOp, TakeAccount};
+use crate::profile::slots::SlotKey;
+use crate::profile::state::orders::{OrderRecord, OrderReport, RefundId};
+use crate::profile::state::view::Instant;
+use crate::profile::state::{Profile, Reservation};
+use crate::snapshot::Binding;
+use crate::snapshot::logic::predicate::Predicate;
+use crate::snapshot::logic::rules::Effect;
+
+/// The reason why a call about a code has no command.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Obstacle {
+    /// The code is refused.
+    Rejected(Rejection),
+    /// The shard lacks units of a global cap.
+    Short(Box<Shortage>),
+    /// The catalog is older than one of the customer's codes.
+    CatalogBehind,
+    /// The offer's rules exceed the work budget, mostly for this spender.
+    OverBudget(Spender),
+}
+
+impl From<Rejection> for Obstacle {
+    fn from(rejection: Rejection) -> Self {
+        Obstacle::Rejected(rejection)
+    }
+}
+
+impl Situation<'_> {
+    /// Returns the answer to a call about a code, and the command that must commit before it. `catalog` is the source of the
+    /// snapshot, and `secret` the cluster's. O(the customer's codes and history + the offer's rules).
+    ///
+    /// # Errors
+    /// See [`Obstacle`].
+    pub fn plan_code(
+        &self,
+        call: &CodeCall,
+        (catalog, secret): (&TenantCatalog, &SlotKey),
+        binding: &mut Binding,
+    ) -> Result<(Accepted, Option<ShardOp>), Obstacle> {
+        let blocked = call.blocked_until.map(Rejection::TooManyTries);
+        let (offer, pool) =
+            self.find_code(&call.code, catalog, secret)?.ok_or(blocked.unwrap_or(Rejection::UnknownCode))?;
+        let at = self.snapshot.customer_instant(self.subject, self.at.now).unwrap_or(*self.at);
+        let respond = self.redemption(catalog, offer, &call.step, &at);
+        let (order, cart) = (self.known_order(&respond), DecisionId(xxh3_64(call.cart.as_bytes())));
+        if let Some(blocked) = blocked.filter(|_| order.is_none() && self.held(offer).next().is_none()) {
+            return Err(blocked.into());
+        }
+
+        let mut accepted = Accepted {
+            offer_id: pool.offer_id.0.clone(),
+            terms: pool.terms.clone(),
+            expires_at: None,
+            is_repeat: false,
+        };
+        let hold = |units| {
+            let (tenant, customer) = (self.request.tenant.clone(), self.request.customer.clone());
+            Some(ShardOp::Hold(Box::new(Hold { tenant, customer, offer, cart, units })))
+        };
+        let record = |respond| Some(measure_respond(catalog, self.subject.profile, respond, &at));
+        match (&call.step, order.map(OrderRecord::is_refunded)) {
+            (CodeStep::Redeem(_), Some(true)) => return Err(Rejection::Refunded.into()),
+            (CodeStep::Redeem(_), Some(false)) | (CodeStep::Refund(_), Some(true)) => {
+                return Ok((Accepted { is_repeat: true, ..accepted }, None));
+            }
+            (CodeStep::Refund(_), Some(false)) => return Ok((accepted, record(respond))),
+            (CodeStep::Release, _) if self.held(offer).any(|held| held.decision == cart) => {
+                return Ok((accepted, hold(Vec::new())));
+            }
+            (CodeStep::Check | CodeStep::Hold | CodeStep::Release, _)
+            | (CodeStep::Redeem(_) | CodeStep::Refund(_), None) => {}
+        }
+
+        // No step may reveal a code before its promotion begins.
+        let availability = self.availability(catalog, offer, pool);
+        match (&call.step, availability) {
+            (_, Err(Rejection::UnknownCode)) => return Err(Rejection::UnknownCode.into()),
+            (CodeStep::Release, _) => return Ok((accepted, None)),
+            (CodeStep::Refund(_), _) => return Err(Rejection::UnknownOrder.into()),
+            (CodeStep::Check | CodeStep::Hold | CodeStep::Redeem(_), availability) => availability?,
+        }
+        self.check_rules(offer, binding)?;
+        if call.subtotal.zip(pool.terms.minimum).is_some_and(|(subtotal, minimum)| subtotal < minimum.0) {
+            return Err(Rejection::BelowMinimum.into());
+        }
+        self.check_units(offer, &respond.counts, &accepted)?;
+        let op = match call.step {
+            CodeStep::Redeem(_) => record(respond),
+            CodeStep::Hold if !respond.counts.is_empty() => {
+                let units = self.until_hold_ends(catalog, offer, respond.counts);
+                accepted.expires_at = units.first().map(|unit| unit.expires_at);
+                hold(units)
+            }
+            CodeStep::Check | CodeStep::Hold | CodeStep::Release | CodeStep::Refund(_) => None,
+        };
+        Ok((accepted, op))
+    }
+
+    /// Returns the offer and the pool of a code: one of the customer's own, or else a shared one.
+    fn find_code<'c>(
+        &self,
+        code: &str,
+        catalog: &'c TenantCatalog,
+        secret: &SlotKey,
+    ) -> Result<Option<(OfferKey, &'c CodePool)>, Obstacle> {
+        let mut is_behind = false;
+        for own in self.subject.profile.map_or(&[][..], Profile::codes) {
+            match own.text(catalog, &self.request.tenant, secret) {
+                Some(text) if text.eq_ignore_ascii_case(code) => {
+                    return Ok(catalog.pool_of(own.offer).map(|pool| (own.offer, &pool.body)));
+                }
+                Some(_) => {}
+                None => is_behind |= own.is_newer_than(catalog),
+            }
+        }
+        match catalog.shared_pool(code) {
+            None if is_behind => Err(Obstacle::CatalogBehind),
+            shared => Ok(shared.and_then(|pool| Some((catalog.offers().key_of(&pool.body.offer_id.0)?, &pool.body)))),
+        }
+    }
+
+    /// Returns the outcome that would redeem or refund the offer's code, with one unit of each cap on redemptions.
+    fn redemption(&self, catalog: &TenantCatalog, offer: OfferKey, step: &CodeStep, at: &Instant) -> Respond {
+        let order = match step {
+            CodeStep::Redeem(id) => Some(OrderReport { id: id.clone(), refund: None }),
+            CodeStep::Refund(id) => Some(OrderReport { id: id.clone(), refund: Some(RefundId::Given(String::new())) }),
+            CodeStep::Check | CodeStep::Hold | CodeStep::Release => None,
+        };
+        let request = RespondRequest {
+            tenant: self.request.tenant.clone(),
+            customer: self.request.customer.clone(),
+            idempotency: Idempotency { key: 0, body: 0, until: at.now },
+            proposition: None,
+            provenance: Default::default(),
+            feature_bins: Vec::new(),
+            offer,
+            creative: CreativeKey::NONE,
+            channel: self.request.channel.unwrap_or(ChannelKey::NONE),
+            placement: PlacementKey::NONE,
+            outcome: REDEMPTION,
+            sentiment: Sentiment::Positive,
+            value: None,
+            order,
+            client_time: None,
+            opt_out: None,
+            withheld: false,
+        };
+        let mut respond = plan_respond(catalog, self.subject.profile, self.escrow, request, at);
+        respond.counts.retain(|unit| unit.count_on == CountEvent::Outcome(REDEMPTION));
+        // A held-out customer who has the code uses a unit like anybody else.
+        Respond { withheld: false, ..respond }
+    }
+
+    fn known_order(&self, respond: &Respond) -> Option<&OrderRecord> {
+        let orders = &self.subject.profile?.interactions.as_ref()?.orders;
+        orders.get(respond.order.as_ref()?.hash).filter(|order| self.at.now < order.until)
+    }
+
+    /// Returns the units that the customer holds for the offer. The next command frees those that have expired.
+    fn held(&self, offer: OfferKey) -> impl Iterator<Item = &Reservation> {
+        let history = self.subject.profile.and_then(|profile| profile.interactions.as_ref());
+        let all = history.into_iter().flat_map(|history| history.reservations.iter());
+        all.filter(move |held| held.offer == offer && held.is_hold())
+    }
+
+    /// Checks the status of offer and pool, the schedule and the emergency exclusion.
+    fn availability(&self, catalog: &TenantCatalog, offer: OfferKey, pool: &CodePool) -> Result<(), Rejection> {
+        let is_draft = catalog.offers().get(offer).is_none_or(|row| row.body.status == Status::Draft);
+        if is_draft || pool.status == Status::Draft {
+            return Err(Rejection::UnknownCode);
+        }
+        let place = self.snapshot.place(offer).ok_or(Rejection::Unavailable)?;
+        let (part, position) = (&self.snapshot.parts[place.part], place.position);
+        let hours = &part.block.hours[position as usize];
+        if self.at.now < hours.from {
+            return Err(Rejection::UnknownCode);
+        }
+        let is_live = pool.status == Status::Active && part.live.has(position) && !part.excluded.has(position);
+        if is_live && hours.are_open(self.at.now, &self.at.frame) { Ok(()) } else { Err(Rejection::Unavailable) }
+    }
+
+    /// Checks the offer's `eligibility` and hard rules, except those that only say when to show it.
+    fn check_rules(&self, offer: OfferKey, binding: &mut Binding) -> Result<(), Obstacle> {
+        let offer_index = self.snapshot.offer_index(offer).ok_or(Rejection::Unavailable)?;
+        let scope =
+            SlotScope { channel: self.request.channel.unwrap_or(ChannelKey::NONE), placement: PlacementKey::NONE };
+        let applies: fn(&Predicate) -> bool =
+            |predicate| !matches!(predicate, Predicate::Recency { .. } | Predicate::Propensity { .. });
+        self.examine(binding, None, |ctx, evaluation, _| {
+            let (part, position) = ctx.locate(offer_index);
+            let wide =
+                ctx.shared.wide_rules.iter().filter(|(_, scopes)| evaluation.binds(ctx, scopes, offer_index, scope));
+            let rules = part.block.own_rules(position).chain(wide.map(|(rule, _)| rule));
+            let mut rules = rules.filter(|rule| {
+                rule.effect == Effect::Hard && applies(&rule.predicate) && evaluation.selects(ctx, rule.key)
+            });
+            let is_eligible = evaluation.is_eligible(ctx, offer_index, applies)
+                && rules.all(|rule| evaluation.passes(ctx, rule, offer_index));
+            match evaluation.over_budget() {
+                Some(spender) => Err(Obstacle::OverBudget(spender)),
+                None if is_eligible => Ok(()),
+                None => Err(Rejection::Ineligible.into()),
+            }
+        })
+    }
+
+    /// Checks that each cap has a unit for the customer. The customer's own hold counts as free.
+    fn check_units(&self, offer: OfferKey, units: &[CapTake], accepted: &Accepted) -> Result<(), Obstacle> {
+        let (now, stranger, mut accounts) = (self.at.now, Profile::default(), Vec::new());
+        for unit in units {
+            match unit.account {
+                TakeAccount::Profile { limit, window } => {
+                    if !self.subject.profile.unwrap_or(&stranger).has_unit(unit.cap, limit, window, now) {
+                        return Err(Rejection::CustomerLimit.into());
+                    }
+                }
+                TakeAccount::Global { account, amount } => {
+                    let own = self.held(offer).map(|held| match held.account {
+                        TakeAccount::Global { account: of, amount } if of == account => amount,
+                        TakeAccount::Global { .. } | TakeAccount::Profile { .. } => 0,
+                    });
+                    if self.escrow.free(unit.cap, now).map_or(0, |free| free.amount) + own.sum::<u64>() < amount {
+                        accounts.push((account, amount));
+                    }
+                }
+            }
+        }
+        if accounts.is_empty() {
+            return Ok(());
+        }
+        Err(Obstacle::Short(Box::new(Shortage { offer, accounts, accepted: accepted.clone() })))
+    }
+
+    /// Gives all units one expiry time: after the shortest `reservationSeconds` of their caps, or when a global cap's period ends.
+    fn until_hold_ends(&self, catalog: &TenantCatalog, offer: OfferKey, units: Vec<CapTake>) -> Vec<CapTake> {
+        let caps = catalog.caps(offer).iter().filter(|cap| cap.count_on.is_redemption());
+        let seconds = caps.filter_map(|cap| cap.reservation_seconds).min();
+        let seconds = seconds
+            .unwrap_or_else(|| self.snapshot.reservation_seconds(self.request.channel.unwrap_or(ChannelKey::NONE)));
+        let period_ends = units.iter().filter_map(|unit| Some(self.escrow.free(unit.cap, self.at.now)?.until));
+        let expires_at = period_ends.fold(expiry(self.at.now, seconds), Ord::min);
+        units.into_iter().map(|unit| CapTake { expires_at, ..unit }).collect()
+    }
+}

@@ -1,0 +1,77 @@
+//! Applies holds and redemptions of promotion codes, and gives out personal codes (docs/adr/0068).
+
+use crate::budget::message::{AccountId, UnitKind};
+use crate::keys::{OfferKey, PlacementKey};
+use crate::profile::apply::draft::Draft;
+use crate::profile::apply::{Outcome, Refusal};
+use crate::profile::command::redemption::Hold;
+use crate::profile::command::{CapTake, Respond};
+use crate::profile::state::codes::PersonalCode;
+use crate::profile::state::{Profile, Reservation};
+use crate::profile::store::access::{ProfileId, StateReader};
+
+impl<L: StateReader> Draft<'_, L> {
+    pub(crate) fn hold(&mut self, Hold { tenant, customer, offer, cart, units }: &Hold) -> Result<(), Refusal> {
+        let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
+        let mut profile = self.open_active(&id)?;
+        self.end_hold(&mut profile, *offer);
+        for &CapTake { cap, account, count_on, expires_at } in units {
+            let (decision, offer, placement) = (*cart, *offer, PlacementKey::NONE);
+            let unit = Reservation { decision, rank: 0, cap, offer, placement, account, count_on, expires_at };
+            if !self.reserve_unit(&mut profile, unit) {
+                return Err(Refusal::CapRefused { offers: vec![offer], caps: vec![cap] });
+            }
+        }
+        self.store_profile(id, profile);
+        Ok(())
+    }
+
+    /// Records a redemption or its refund. The order makes it count once, so it needs no idempotency key.
+    pub(crate) fn redeem(&mut self, respond: &Respond) -> Result<Outcome, Refusal> {
+        let order =
+            respond.order.as_deref().ok_or_else(|| Refusal::Malformed("a redemption needs an order".to_owned()))?;
+        let id = ProfileId { tenant: respond.tenant.clone(), customer: respond.customer.clone() };
+        let mut profile = self.open_active(&id)?;
+        let responded = match &order.refund {
+            Some(refund) => {
+                let history = profile.interactions.get_or_insert_default();
+                self.refund(&id, history, (order, refund), &respond.metrics.feeds, None)?.answer
+            }
+            None => {
+                self.end_hold(&mut profile, respond.offer);
+                self.record(&id, &mut profile, respond)?
+            }
+        };
+        if responded.over_cap {
+            return Err(Refusal::CapRefused { offers: vec![respond.offer], caps: Vec::new() });
+        }
+        self.store_profile(id, profile);
+        Ok(Outcome::Responded(responded))
+    }
+
+    /// Frees the units that the customer holds for the offer, in any cart.
+    fn end_hold(&mut self, profile: &mut Profile, offer: OfferKey) {
+        if let Some(history) = &mut profile.interactions {
+            history.give_back(self, |held| held.offer == offer && held.is_hold());
+        }
+    }
+
+    pub(super) fn is_numbered(&self, account: AccountId) -> bool {
+        self.reader().account(account).is_some_and(|held| matches!(held.kind(), UnitKind::Numbered(_)))
+    }
+
+    /// Gives the customer a code from `account`, unless the customer has one. Returns false if the shard has no number left.
+    pub(super) fn give_code(&mut self, profile: &mut Profile, offer: OfferKey, account: AccountId) -> bool {
+        if profile.code_of(account.cap).is_some() {
+            return true;
+        }
+        let now = self.now();
+        let number = self.account(account).and_then(|held| held.spend_numbered(now)?.try_into().ok());
+        let Some(number) = number else { return false };
+        let codes = &mut profile.interactions.get_or_insert_default().codes;
+        // Those belong to a deleted pool.
+        codes.retain(|code| code.offer != offer);
+        codes.push(PersonalCode { offer, cap: account.cap, number });
+        true
+    }
+}

@@ -1,0 +1,104 @@
+//! Calls about a promotion code, their verdicts, and the command that holds units for a cart (docs/adr/0068).
+
+use bincode::{Decode, Encode};
+
+use crate::budget::message::AccountId;
+use crate::keys::{CustomerId, Micros, OfferKey, TenantId};
+use crate::model::code_pool::CodeTerms;
+use crate::profile::command::{CapTake, DecisionId};
+use crate::time::Timestamp;
+
+/// A shop's call about one code of one customer.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct CodeCall {
+    /// The action to take.
+    pub step: CodeStep,
+    /// The code as the customer entered it.
+    pub code: String,
+    /// The shop's id of the cart.
+    pub cart: String,
+    /// The cart's value before the discount, if the shop sent it.
+    pub subtotal: Option<Micros>,
+    /// The end of the block, if the customer or the cart has had too many wrong codes.
+    pub blocked_until: Option<Timestamp>,
+}
+
+/// The action of a [`CodeCall`].
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum CodeStep {
+    /// Test the code, and take nothing.
+    Check,
+    /// Reserve a unit of every limit for the cart.
+    Hold,
+    /// Use the code for the order with this id.
+    Redeem(String),
+    /// End the cart's hold.
+    Release,
+    /// Undo the redemption of the order with this id.
+    Refund(String),
+}
+
+/// The answer to a [`CodeCall`].
+pub type Verdict = Result<Accepted, Rejection>;
+
+/// A valid code.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Accepted {
+    /// The id of the code's offer.
+    pub offer_id: String,
+    /// The discount.
+    pub terms: CodeTerms,
+    /// The end of a hold; `None` for other steps, and for an offer without limits.
+    pub expires_at: Option<Timestamp>,
+    /// True if the order was already redeemed, or refunded, so that the call changed nothing.
+    pub is_repeat: bool,
+}
+
+/// The reason why a code is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Rejection {
+    /// The code does not exist, belongs to another customer, or its promotion has not begun.
+    UnknownCode,
+    /// The customer has no redemption of the code for this order.
+    UnknownOrder,
+    /// The customer or the cart has had too many wrong codes, and is blocked until this time.
+    TooManyTries(Timestamp),
+    /// The pool or the offer is no longer active, is outside its schedule, or is excluded.
+    Unavailable,
+    /// The customer fails the offer's eligibility or one of its rules.
+    Ineligible,
+    /// The cart's subtotal is below the minimum.
+    BelowMinimum,
+    /// The customer has reached a profile cap.
+    CustomerLimit,
+    /// Every unit of a global cap is held or redeemed.
+    SoldOut,
+    /// The order's redemption was refunded, so the order cannot use the code again.
+    Refunded,
+}
+
+/// A valid code for which the customer's shard lacks units. Other shards or the ledger may have them.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Shortage {
+    /// The code's offer.
+    pub offer: OfferKey,
+    /// The accounts that lack units, each with the amount that one redemption takes.
+    pub accounts: Vec<(AccountId, u64)>,
+    /// The answer if the units exist.
+    pub accepted: Accepted,
+}
+
+/// A command that replaces a customer's hold on an offer. It takes all of its units, or changes nothing.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Hold {
+    /// The id of the tenant.
+    pub tenant: TenantId,
+    /// The id of the customer.
+    pub customer: CustomerId,
+    /// The offer whose code is held.
+    pub offer: OfferKey,
+    /// XXH3-64 of the cart's id.
+    pub cart: DecisionId,
+    /// One unit of each cap on redemptions. An empty list only ends the current hold.
+    pub units: Vec<CapTake>,
+}
