@@ -20,6 +20,9 @@ const CALLS = [
   ["count_audience", { rules: [adults] }, (got) => got.count === 1],
   ["draft_change_set", { name: "Launch", changes }, (got) => got.status === "draft"],
   ["simulate_change_set", { changes, profiles: { request: { channel: "web", limit: 1 } } }, (got) => got.changed === 1],
+  ["check_code", { customerId: "ann", code: "spring", cartId: "1" }, (got) => got.terms.percent === 20],
+  ["hold_code", { customerId: "ann", code: "SPRING", cartId: "1" }, (got) => got.valid],
+  ["check_code", { customerId: "ann", code: "WINTER", cartId: "1" }, /The code is refused: invalid/],
   ["explain", { customerId: "ann", offerId: "Nothing" }, /offerId: no offer has this id or name/],
 ];
 const calls = CALLS.map(([name, given]) => ({ name, arguments: given }));

@@ -1,4 +1,4 @@
-// Starts a node with one channel, one offer and one customer.
+// Starts a node with one channel, one offer with a code, and one customer.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -30,7 +30,8 @@ export async function start() {
     await setTimeout(100);
   }
   await call("POST", "channels", { name: "web" });
-  await call("POST", "offers", { name: "Card", status: "active" });
+  const offer = await call("POST", "offers", { name: "Card", status: "active" });
+  await call("POST", "code-pools", { name: "Spring", offerId: offer.id, kind: "shared", code: "SPRING", terms: { percent: 20 } });
   await call("PUT", "profiles/ann", { attributes: { age: 30 } });
   return (await call("POST", "api-keys", { name: "agent", roles: ["drafter", "customer-reader", "channel"] })).key;
 }

@@ -87,6 +87,11 @@ async fn result_of(response: Response) -> Result<CallToolResult, Problem> {
     };
     let last = bytes.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
     let Opaque(mut answer) = serde_json::from_slice(last).map_err(|_| Problem::Internal)?;
+    // The routes of codes refuse with status 200.
+    if answer["valid"] == false {
+        let [reason, message] = ["reason", "message"].map(|name| answer[name].as_str().unwrap_or_default());
+        return Ok(error(format!("The code is refused: {reason}\n{message}")));
+    }
     let problem = match (is_success, answer["type"] == "brokenOff") {
         (true, false) => return Ok(CallToolResult::structured(answer)),
         (true, true) => answer["problem"].take(),

@@ -89,11 +89,14 @@ pub(super) const TOOLS: &[Tool] = &[
         name: "draft_change_set",
         description: r#"Save changes to offers, rules or other entities as a draft, and get their effects and warnings.
 Customers see nothing until a person publishes the change set. No tool can do that, so give the person its name and id.
-A change's own `publish` also waits for that person. Common kinds: offers, creatives, qualification-rules, contact-policies.
+A change's own `publish` also waits for that person. Common kinds: offers, creatives, qualification-rules, contact-policies, code-pools.
 Example changes, which update an offer, create one, and restrict the new one:
 {"kind": "offers", "id": "Gold card", "set": {"priority": 80}}
 {"kind": "offers", "set": {"name": "Lounge pass", "status": "active"}}
-{"kind": "qualification-rules", "set": {"name": "Adults", "scope": "offer", "scopeId": "Lounge pass", "ruleType": "expression", "config": {"expression": "customer.age >= 18"}}}"#,
+{"kind": "qualification-rules", "set": {"name": "Adults", "scope": "offer", "scopeId": "Lounge pass", "ruleType": "expression", "config": {"expression": "customer.age >= 18"}}}
+A promotion code is a code pool. Only its offer's caps with countOn redemption limit it, here to 100 orders and one a customer:
+{"kind": "offers", "set": {"name": "Sale", "status": "active", "caps": [{"scope": "global", "limit": 100, "countOn": "redemption"}, {"scope": "profile", "limit": 1, "countOn": "redemption"}]}}
+{"kind": "code-pools", "set": {"name": "Sale", "offerId": "Sale", "kind": "shared", "code": "SALE", "terms": {"percent": 10}}}"#,
         route: ("POST", "/api/v1/change-sets"),
         arguments: &["name", "changes", "dryRun"],
         effect: Effect::Creates,
@@ -107,6 +110,23 @@ Without it, the tool repeats recently traced decisions, of which there may be no
         route: ("POST", "/api/v1/what-if"),
         arguments: &["changes", "profiles", "decisionFlowKey"],
         effect: Effect::Reads,
+    },
+    Tool {
+        name: "check_code",
+        description: "Check whether a customer can use a promotion code in a cart now. Returns the code's `terms`, or \
+            the reason for a refusal. It holds nothing, so a limited code can still sell out. The shop computes prices.",
+        route: ("POST", "/api/v1/redemptions/check"),
+        arguments: &["customerId", "code", "cartId", "subtotal", "channel", "attributes", "context"],
+        effect: Effect::Reads,
+    },
+    Tool {
+        name: "hold_code",
+        description: "Hold one use of a promotion code for a cart until `expiresAt`, and get the code's `terms`. A repeat \
+            with the same `cartId` renews the hold and takes no second use. The customer's new cart replaces their \
+            earlier hold. The shop's checkout redeems the code.",
+        route: ("POST", "/api/v1/redemptions/hold"),
+        arguments: &["customerId", "code", "cartId", "subtotal", "channel", "attributes", "context"],
+        effect: Effect::Reserves,
     },
 ];
 

@@ -116,7 +116,7 @@ async fn a_key_sees_and_calls_only_the_tools_of_its_roles() {
         tools(&node, &reader).await,
         "explain search_offers report count_audience draft_change_set simulate_change_set"
     );
-    assert_eq!(tools(&node, &key_of(Role::Channel)).await, "recommend");
+    assert_eq!(tools(&node, &key_of(Role::Channel)).await, "recommend check_code hold_code");
     assert_eq!(tools(&node, &key_of(Role::Monitor)).await, "");
 
     let refused = call(&node, &drafter, "recommend", json!({"customerId": "ann", "idempotencyKey": "1"})).await;
@@ -156,6 +156,24 @@ async fn a_repeated_recommend_takes_one_unit_and_one_without_a_key_takes_none() 
     assert_eq!(first["decisions"][0]["offerName"], "A");
     assert_eq!(recommend(json!("1")).await.unwrap(), first);
     assert_eq!(recommend(json!("2")).await.unwrap()["decisions"], json!([]));
+}
+
+#[tokio::test]
+async fn a_repeated_hold_takes_one_unit_and_a_refused_code_is_a_refusal() {
+    let shop = Shop::with_cap(json!({"scope": "global", "limit": 2, "countOn": "redemption"})).await;
+    let pool = json!({"name": "Spring", "offerId": "a", "kind": "shared", "code": "SPRING", "terms": {"percent": 20}});
+    shop.post("code-pools", pool).await;
+    let key = key_of(Role::Channel);
+    let tool = async |name: &str, customer: &str, code: &str| {
+        call(&shop.node, &key, name, json!({"customerId": customer, "code": code, "cartId": customer})).await
+    };
+    for (name, customer) in [("check_code", "cy"), ("hold_code", "ann"), ("hold_code", "ann"), ("hold_code", "bob")] {
+        assert_eq!(tool(name, customer, "spring").await.unwrap()["terms"]["percent"], 20, "{name} {customer}");
+    }
+    assert!(tool("hold_code", "cy", "SPRING").await.unwrap_err().contains("usage_limit_reached"));
+    assert!(tool("check_code", "cy", "WINTER").await.unwrap_err().starts_with("The code is refused: invalid"));
+    let without_cart = call(&shop.node, &key, "hold_code", json!({"customerId": "cy", "code": "SPRING"})).await;
+    assert!(without_cart.unwrap_err().contains("cartId"));
 }
 
 #[tokio::test]
