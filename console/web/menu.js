@@ -38,6 +38,7 @@ const MENU = [
       entry("tag", offers, entityScreen("collections", "Collections")),
       { ...entry("tree", categories), pages: [subCategories] },
       entry("picture", entityScreen("creatives", "Creatives")),
+      entry("gift", entityScreen("code-pools", "Code pools")),
       entry("filter", entityScreen("qualification-rules", "Rules"), entityScreen("guardrails", "Guardrails")),
       entry("shield", entityScreen("contact-policies", "Contact policies")),
       entry("send", entityScreen("channels", "Channels"), entityScreen("placements", "Placements"), entityScreen("activities", "Activities")),

@@ -461,14 +461,14 @@ test("a kind that the console has never heard of gets a screen", async () => {
   await page.route("**/openapi.json", async (route) => {
     const document = await (await route.fetch()).json();
     const { get, post } = document.paths["/api/v1/channels"];
-    document.paths["/api/v1/code-pools"] = { get: { ...get, "x-entity": { kind: "code-pools", noun: "code pool", merged: [] } }, post };
+    document.paths["/api/v1/gift-cards"] = { get: { ...get, "x-entity": { kind: "gift-cards", noun: "gift card", merged: [] } }, post };
     await route.fulfill({ json: document });
   });
-  await page.goto(`${node.url}/console#/code-pools?new`);
+  await page.goto(`${node.url}/console#/gift-cards?new`);
   await signIn(page);
-  await page.getByRole("heading", { name: "New code pool" }).waitFor();
+  await page.getByRole("heading", { name: "New gift card" }).waitFor();
   await page.getByLabel("Coupling mode").waitFor();
-  await page.getByRole("navigation", { name: "Menu" }).getByRole("link", { name: "Code pools" }).waitFor();
+  await page.getByRole("navigation", { name: "Menu" }).getByRole("link", { name: "Gift cards" }).waitFor();
 });
 
 test("a generated form edits only what the user has changed, and archives", async () => {

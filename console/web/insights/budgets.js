@@ -4,7 +4,7 @@ import { READ, call } from "../lib/api.js";
 import { PAGE_MAX } from "../lib/catalog.js";
 import { shareBar } from "../lib/charts.js";
 import { badge, empty, h, hint, link } from "../lib/dom.js";
-import { capitalized, number, time, wholePercent } from "../lib/format.js";
+import { capitalized, number, time, unitOf, wholePercent } from "../lib/format.js";
 import { filteredList, sortableTable } from "../lib/list.js";
 import { offerLink } from "../lib/widgets.js";
 
@@ -27,7 +27,7 @@ const when = (at) => (at ? h("time", {}, time(at)) : "–");
 const COLUMNS = [
   { title: "Offer", sort: ({ offerName }) => offerName, cell: offerLink },
   { title: "Status", sort: ({ budget }) => budget.pace, cell: ({ budget }) => badge(...PACES[budget.pace]) },
-  { title: "Counts", cell: ({ budget: { unit } }) => (unit === "money" ? "Money" : `${capitalized(unit)}s`) },
+  { title: "Counts", cell: ({ budget }) => capitalized(unitOf(budget)) },
   { title: "#Used", sort: ({ budget }) => budget.spent, cell: ({ budget }) => number(budget.spent) },
   { title: "#Limit", sort: ({ budget }) => budget.limit, cell: ({ budget }) => number(budget.limit) },
   { title: "#Share", sort: shareSpent, cell: (entry) => [wholePercent(shareSpent(entry)), " ", shareBar(shareSpent(entry), "", 64)] },

@@ -3,7 +3,7 @@
 import { call } from "../lib/api.js";
 import { budgetChart, shareBar } from "../lib/charts.js";
 import { card, field, h, hint, named, notice, p, row, select, show, table } from "../lib/dom.js";
-import { capitalized, count, factor, forecastSentence, number, stageName, time, wholePercent } from "../lib/format.js";
+import { capitalized, count, factor, forecastSentence, number, stageName, time, unitOf, wholePercent } from "../lib/format.js";
 import { missingNodes, region } from "../lib/widgets.js";
 import { PACES } from "./budgets.js";
 
@@ -26,16 +26,17 @@ function shares({ sample, decisions, proposed, reasons, since }) {
 function budgetPanel(budget, accounts) {
   const own = accounts.filter(({ key }) => key === budget.key);
   const [reserved, pacing] = [own.reduce((sum, account) => sum + account.reserved, 0), own.find((account) => account.pacing)?.pacing];
-  const unit = budget.unit === "money" ? "Money" : `${capitalized(budget.unit)}s`;
+  const unit = unitOf(budget);
   return [
-    h("h3", {}, `Budget of ${unit.toLowerCase()}`),
+    h("h3", {}, `Budget of ${unit}`),
     notice(
       PACES[budget.pace][0],
       p(forecastSentence(budget)),
       pacing && p(`It is paced. The plan allows ${number(pacing.planned)} by now, and a unit is worth ${factor(pacing.unitWorth)} of score.`),
-      reserved > 0 && p(`${number(reserved)} more are reserved for customers who have not seen the offer yet.`),
+      reserved > 0 &&
+        p(`${number(reserved)} more are reserved for ${unit === "redemptions" ? "carts" : "customers who have not seen the offer yet"}.`),
     ),
-    budgetChart(budget, unit, pacing),
+    budgetChart(budget, capitalized(unit), pacing),
   ];
 }
 

@@ -10,7 +10,7 @@ import { offerField, output, perform, region } from "../lib/widgets.js";
 
 /** @typedef {{from: string, to: string, offerId?: string}} Period */
 /** @typedef {Partial<Api["ReportRow"]>} Row */
-/** @typedef {"proposed" | "impressions" | "clicks" | "conversions" | "revenue" | "spend" | "clickRate"} Measure */
+/** @typedef {"proposed" | "impressions" | "clicks" | "conversions" | "redemptions" | "revenue" | "spend" | "clickRate"} Measure */
 
 /** @type {Record<Measure, string>} */
 const MEASURES = {
@@ -19,11 +19,12 @@ const MEASURES = {
   clicks: "Clicks",
   clickRate: "Click rate",
   conversions: "Conversions",
+  redemptions: "Redemptions",
   revenue: "Revenue",
   spend: "Spend",
 };
 /** @type {Measure[]} */
-const HEADLINE = ["impressions", "clicks", "clickRate", "conversions", "revenue"];
+const HEADLINE = ["impressions", "clicks", "clickRate", "conversions", "redemptions", "revenue"];
 /** The title of each group, and the members of a row that have its name and its id. @type {Record<string, [string, keyof Row, keyof Row]>} */
 const GROUPS = {
   day: ["Day", "day", "day"],
@@ -64,6 +65,9 @@ function total(rows, measure) {
   if (measure === "clickRate") return total(rows, "clicks") / (total(rows, "impressions") || 1);
   return rows.reduce((sum, row) => sum + (row[measure] ?? 0), 0);
 }
+
+/** Leaves out the measures that these rows do not use. @type {(measures: Measure[], rows: Row[]) => Measure[]} */
+const inUse = (measures, rows) => measures.filter((measure) => !["spend", "redemptions"].includes(measure) || total(rows, measure));
 
 /** @type {(measure: Measure, value: number) => string} */
 const formatted = (measure, value) => (measure === "clickRate" ? percent(value) : number(value));
@@ -129,7 +133,7 @@ export async function overview(view, period) {
       ]);
     return show(
       element,
-      h("div", { class: "tiles" }, HEADLINE.map(tile)),
+      h("div", { class: "tiles" }, inUse(HEADLINE, now.items).map(tile)),
       chart(
         `${titleOf(chosen)} by day`,
         chosen === "clickRate" ? "Click rate in %" : `${titleOf(chosen)} per day`,
@@ -176,9 +180,7 @@ export async function breakdown(view, period, groups, limit = ROWS_SHOWN) {
           : named(text(row));
     return { title, sort: text, cell };
   };
-  const measures = /** @type {Measure[]} */ (Object.keys(MEASURES)).filter((measure) =>
-    limit === ROWS_SHOWN ? measure !== "spend" || total(items, "spend") : HEADLINE.includes(measure),
-  );
+  const measures = inUse(limit === ROWS_SHOWN ? /** @type {Measure[]} */ (Object.keys(MEASURES)) : HEADLINE, items);
   /** @type {import("../lib/list.js").Column<Row>[]} */
   const columns = measures.flatMap((measure) => [
     { title: `#${MEASURES[measure]}`, sort: (row) => row[measure], cell: (row) => (row[measure] == null ? "–" : formatted(measure, row[measure])) },

@@ -155,9 +155,16 @@ export function parseValue(text) {
   }
 }
 
+/** The key of the cap that counts the personal codes given out. */
+export const CODES = "codePool.codes";
+
+/** @param {Api["Forecast"]} budget */
+export const unitOf = ({ key, unit }) => (key === CODES ? "codes" : unit === "money" ? unit : `${unit}s`);
+
 /** Says in a sentence how a budget will end. @param {Api["Forecast"]} budget */
-export function forecastSentence({ pace, unit, spent, limit, until, runsOutAt }) {
-  const used = `${number(spent)} of ${number(limit)} ${unit === "money" ? "spent today" : `${unit}s used`}.`;
+export function forecastSentence(budget) {
+  const { pace, unit, spent, limit, until, runsOutAt } = budget;
+  const used = `${number(spent)} of ${number(limit)} ${unit === "money" ? "spent today" : `${unitOf(budget)} used`}.`;
   const end = until ? time(until) : "";
   if (pace === "spent") return `${used} Nothing is left${end && ` in this period, which ends on ${end}`}.`;
   if (pace === "late") return `${used} At its pace, much is left over on ${end}.`;

@@ -18,7 +18,7 @@ const pointerLabel = (pointer) =>
 export function failure(error) {
   if (!(error instanceof Problem)) return notice("bad", p(error instanceof Error ? error.message : String(error)));
   const { detail, errors = [] } = error.document;
-  const faults = errors.map((fault) => [fault.pointer && `${pointerLabel(fault.pointer)}: `, fault.detail]);
+  const faults = errors.map((fault) => [/^\/(?!lines\/)/.test(fault.pointer) && `${pointerLabel(fault.pointer)}: `, fault.detail]);
   return notice(
     "bad",
     faults.length && !hasStatus(error, 409) ? bullets(faults) : p(capitalized(detail)),

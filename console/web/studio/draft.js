@@ -16,6 +16,7 @@ export const SYSTEM_MEMBERS = [
   "publishedAt",
   "decisionFlowVersion",
   "generation",
+  "importedCodes",
 ];
 
 /** An update that sends one of these members resets the others, unless it sends them too. */

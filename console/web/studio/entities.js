@@ -3,12 +3,13 @@
 import { DRAFT, READ, may } from "../lib/api.js";
 import { PAGE_MAX, entityLink, kindOf, listPage, referenceOf, tagOf, variantsOf } from "../lib/catalog.js";
 
-import { empty, h, hint, link, linkButton, named } from "../lib/dom.js";
+import { empty, h, hint, link, linkButton, named, show } from "../lib/dom.js";
 import { capitalized, label, time } from "../lib/format.js";
 import { filteredList, sortableTable } from "../lib/list.js";
 import { blankOf, objectFields, titleOf } from "../lib/schema-form.js";
 import { output, region } from "../lib/widgets.js";
 import { unpublishedNote } from "./changes.js";
+import { POOLS, poolControls, poolUse } from "./codes.js";
 import { blankContent, contentFields } from "./content.js";
 import { editor, proposeButton } from "./editor.js";
 import { MODELS, blankTrees, importButton, modelConfig } from "./models.js";
@@ -83,6 +84,7 @@ export function columnsOf(view, kind) {
     { title: "Status", sort: ({ status }) => status, cell: statusBadge },
     kind === "qualification-rules" ? plain("Test", ruleSentence) : tag && plain("Type", (entity) => label(entity[tag])),
     "key" in properties && plain("Key", ({ key }) => key ?? ""),
+    kind === POOLS && plain("Code", ({ code }) => code ?? "Personal"),
     "scope" in properties && { title: "Applies to", cell: (entity) => scopeText(view, entity) },
     ...required.flatMap(linked),
     { title: "Last change", sort: ({ updatedAt }) => updatedAt, cell: ({ updatedAt }) => h("time", {}, time(updatedAt)) },
@@ -121,14 +123,21 @@ export function saveButtons({ main }, { saveButton }) {
 
 /** @type {(view: View, kind: string) => Child} */
 function entityPage(view, kind) {
-  const [{ schema }, out] = [kindOf(kind), output()];
+  const [{ schema }, out, above] = [kindOf(kind), output(), h("div")];
   const isCreative = kind === "creatives";
   /** @type {import("./editor.js").Form["draw"]} */
   const draw = ({ main }) => {
     showHeading(view, main, out);
     const { cursor } = main;
     /** @type {import("../lib/schema-form.js").FormContext["custom"]} */
-    const custom = isCreative ? { content: () => contentFields(cursor) } : kind === MODELS ? { config: modelConfig(view, main) } : {};
+    const custom = isCreative
+      ? { content: () => contentFields(cursor) }
+      : kind === MODELS
+        ? { config: modelConfig(view, main) }
+        : kind === POOLS
+          ? poolControls(view, main)
+          : {};
+    if (kind === POOLS && main.base && !above.firstChild) show(above, poolUse(view, main.base));
     return h(
       "div",
       { class: "card" },
@@ -137,7 +146,7 @@ function entityPage(view, kind) {
   };
   const preset = () => (isCreative ? { status: "active", ...blankContent() } : kind === MODELS && view.params.has("import") && blankTrees());
   const blank = () => /** @type {[Json]} */ ([{ ...blankOf(schema), ...preset() }]);
-  return [out, region(view, () => editor(view, { kind, blank, draw, buttons: saveButtons }))];
+  return [out, above, region(view, () => editor(view, { kind, blank, draw, buttons: saveButtons }))];
 }
 
 /** Returns the screen of a kind of entity. @type {(kind: string, title: string) => ConsoleScreen} */

@@ -155,10 +155,15 @@ function limitsCard(view, offer) {
   const rest = (variantsOf(schemaOf("budget"))[0]["x-order"] ?? []).filter(
     (name) => !["maxImpressions", "maxDailyBudget", "costPerAction"].includes(name),
   );
+  const countOn = (/** @type {Cursor} */ value) => {
+    const input = textInput(value, { placeholder: "impression" });
+    suggestions(input)(["decision", "impression", "click", "conversion", "redemption"]);
+    return labeled(value, "Count on", input, "Choose redemption to limit promotion codes.");
+  };
   const more = details(
     `Pacing and other caps${offer.at("caps").get()?.length ? ` (${offer.at("caps").get().length})` : ""}`,
     objectFields({ view }, schemaOf("budget"), budget, { only: rest }),
-    fields(memberField({ view, summaries: { caps: capSentence } }, "caps", schemaOf("caps"), offer.at("caps"))),
+    fields(memberField({ view, custom: { countOn }, summaries: { caps: capSentence } }, "caps", schemaOf("caps"), offer.at("caps"))),
   );
 
   return card(
