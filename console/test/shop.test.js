@@ -110,6 +110,38 @@ test("the shop fits a phone, works as localhost, and reports a click", async () 
   assert.match(JSON.stringify(await api(origin, `/api/v1/profiles/visitor:demo-shop:${visitor}/export`)), /"click"/);
 });
 
+test("the checkout holds, releases, redeems and refunds a code, and shows each refusal", async () => {
+  const page = await newPage();
+  await page.goto(shopUrl);
+  const checkout = page.getByRole("dialog");
+  const step = async (name, message, total) => {
+    await checkout.getByRole("button", { name, exact: true }).click();
+    await checkout.getByText(message).waitFor();
+    assert.equal(await checkout.locator(".total").textContent(), total);
+  };
+  const buy = async (code) => {
+    await page.keyboard.press("Escape");
+    await page.getByRole("button", { name: "Buy" }).first().click();
+    await checkout.getByLabel("Promotion code").fill(code);
+  };
+  await buy("winter");
+  await checkout.getByText("with the code WELCOME").waitFor();
+  await step("Check code", "This code is not valid.", "3.80");
+  await buy("welcome");
+  await step("Go to payment", "is held", "3.04");
+  await inspect(page, "shop-checkout");
+  await step("Cancel", "is canceled", "3.80");
+  const pay = () => step("Go to payment", "is held", "3.04").then(() => step("Pay", "Thank you", "3.04"));
+  await pay();
+  await step("Refund", "is refunded", "3.04");
+  await buy("welcome");
+  await pay();
+  await buy("welcome");
+  await step("Check code", "has reached the limit", "3.80");
+  const { spent, reserved } = await api(origin, "/api/v1/offers/Welcome discount/budget");
+  assert.deepEqual({ spent, reserved }, { spent: 1, reserved: 0 });
+});
+
 test("the shop shows its own content if the node does not answer", async () => {
   const page = await newPage();
   await page.route("**/decide", (route) => route.abort());

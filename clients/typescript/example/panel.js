@@ -69,7 +69,7 @@ function showCaps() {
 }
 
 /** @param {string} kind @param {string} text */
-function logCall(kind, text) {
+export function logCall(kind, text) {
   const calls = find("#calls");
   calls.prepend(copyOf("#call", { code: kind, span: text }));
   calls.children[CALLS_SHOWN]?.remove();

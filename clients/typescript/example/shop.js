@@ -1,7 +1,8 @@
-// A shop with two slots. Only this file calls Proffer; panel.js explains what happens.
+// A shop with three slots. This file asks Proffer for offers, checkout.js redeems a code, and panel.js explains what happens.
 
 import { connect } from "/web/v1/proffer.js";
 
+import { openCheckout } from "./checkout.js";
 import { copyOf, find } from "./dom.js";
 import * as panel from "./panel.js";
 
@@ -26,8 +27,9 @@ const PAGES = {
 
 const proffer = connect({ site: "demo-shop", render, onOutcome: panel.showOutcome });
 
-/** Makes a card of an offer's content. @param {import("/web/v1/proffer.js").Offer} offer */
-function render({ content, fallback }) {
+/** Makes a card of an offer's content. @param {import("/web/v1/proffer.js").Offer} offer @param {string} slot */
+function render({ content, fallback }, slot) {
+  if (slot === "checkout") return fallback ? null : new Text(content.text);
   const card = copyOf("#offer", { small: fallback ? "Fallback offer" : "Offer", h2: content.title, p: content.text, button: content.action });
   card.dataset.picture = content.picture;
   find("img", card).setAttribute("src", `/demo/shop/${content.picture}.svg`);
@@ -46,6 +48,10 @@ async function showPage() {
   const products = PAGES[page].map(([name, price, picture]) => {
     const product = copyOf("#product", { strong: name, span: price });
     find("img", product).setAttribute("src", `/demo/shop/${picture}.svg`);
+    find("button", product).onclick = () => {
+      openCheckout(name, price, `visitor:demo-shop:${proffer.visitor}`);
+      proffer.decide(["checkout"]);
+    };
     return product;
   });
   find("#products").replaceChildren(...products);
