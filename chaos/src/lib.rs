@@ -7,6 +7,7 @@
 //! Map: [`history`] is what clients saw, [`checker`] what must hold of it; [`supervisor`] runs processes, [`proxy`] stands between them,
 //! [`client`] calls them, [`load`] is what is called, [`nemesis`] what is done to them, [`run`] the order of it all; [`report`] and [`plot`] tell.
 //! [`exports`] follows the decision log meanwhile.
+//! [`sale`] has carts compete for the units of a promotion code.
 //! [`endurance`] loads one node without faults: for a long time, or beside a hostile tenant.
 
 pub mod checker;
@@ -21,4 +22,5 @@ pub mod plot;
 pub mod proxy;
 pub mod report;
 pub mod run;
+pub mod sale;
 pub mod supervisor;

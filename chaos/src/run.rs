@@ -58,22 +58,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// # Errors
 /// When the cluster cannot be started or loaded at all, or nothing can be written: what goes wrong under faults is in the report.
 pub async fn run(settings: &Settings) -> anyhow::Result<Report> {
-    std::fs::create_dir_all(&settings.out).with_context(|| format!("cannot make {}", settings.out.display()))?;
-    let nodes = settings.out.join("nodes");
-    if nodes.exists() {
-        std::fs::remove_dir_all(&nodes)?;
-    }
-    let mut cluster = Cluster::new(&settings.binary, &nodes, settings.shards).await?;
-    let operator = Operator::new(cluster.urls())?;
-    // The first founds the cluster that the others join.
-    for number in 0..settings.nodes {
-        cluster.start(number)?;
-        if let Started::Refused(words) = cluster.started(number).await? {
-            anyhow::bail!("node {number} did not start: {words}");
-        }
-    }
-    operator.whole(&cluster).await?;
-
+    let (cluster, operator) = found(settings).await?;
     let history_path = settings.out.join("history.jsonl");
     let recorder = Arc::new(Recorder::start(&history_path)?);
     let (open, members) = watch::channel(cluster.members());
@@ -123,12 +108,32 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Report> {
     report.write(&settings.out)?;
     if report.passed {
         // Only what went wrong needs its disks to be understood.
-        std::fs::remove_dir_all(&nodes)?;
+        std::fs::remove_dir_all(settings.out.join("nodes"))?;
     }
     Ok(report)
 }
 
-async fn suffer(nemesis: &mut Nemesis, settings: &Settings) -> (Vec<Fault>, anyhow::Result<()>) {
+/// Starts a cluster with empty disks, and waits until it is whole.
+pub(crate) async fn found(settings: &Settings) -> anyhow::Result<(Cluster, Operator)> {
+    std::fs::create_dir_all(&settings.out).with_context(|| format!("cannot make {}", settings.out.display()))?;
+    let nodes = settings.out.join("nodes");
+    if nodes.exists() {
+        std::fs::remove_dir_all(&nodes)?;
+    }
+    let mut cluster = Cluster::new(&settings.binary, &nodes, settings.shards).await?;
+    let operator = Operator::new(cluster.urls())?;
+    // The first founds the cluster that the others join.
+    for number in 0..settings.nodes {
+        cluster.start(number)?;
+        if let Started::Refused(words) = cluster.started(number).await? {
+            anyhow::bail!("node {number} did not start: {words}");
+        }
+    }
+    operator.whole(&cluster).await?;
+    Ok((cluster, operator))
+}
+
+pub(crate) async fn suffer(nemesis: &mut Nemesis, settings: &Settings) -> (Vec<Fault>, anyhow::Result<()>) {
     sleep(CALM).await;
     let (faults, raged) = nemesis.rage(&settings.kinds, Instant::now() + settings.faults).await;
     let healed = match raged {
@@ -158,7 +163,7 @@ async fn examine(shop: &Arc<Shop>, exports: Exports) -> anyhow::Result<Exported>
 }
 
 /// Nodes serve again once they are healed, and none ends or panics by itself.
-fn stood(
+pub(crate) fn stood(
     cluster: &Cluster,
     faults: &[Fault],
     recovery: anyhow::Result<()>,

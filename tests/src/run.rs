@@ -2,6 +2,7 @@
 
 mod log_reader;
 mod rest;
+mod sale;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -50,6 +51,8 @@ pub struct Plan {
     pub faults_ms: u64,
     /// Nodes at the beginning; `None`: drawn.
     pub nodes: Option<usize>,
+    /// True for a flash sale on three nodes, in place of the usual clients.
+    pub is_sale: bool,
     /// One violation is enough: the run ends with it.
     pub ends_at_first: bool,
 }
@@ -157,14 +160,14 @@ struct Run {
 pub fn run(plan: Plan, trace: Trace) -> Report {
     let draws = Draws::new(plan.seed, "run", 0);
     let drawn_nodes = [3, 3, 3, 3, 3, 3, 5, 4, 1, 2, 3, 7][usize::try_from(draws.below(12)).unwrap_or(0)];
-    let nodes = plan.nodes.unwrap_or(drawn_nodes);
+    let nodes = plan.nodes.unwrap_or(if plan.is_sale { 3 } else { drawn_nodes });
     let shards = if draws.below(20) == 0 { 16 } else { u16::try_from(draws.between(1, 4)).unwrap_or(1) };
     let timing = if draws.below(3) == 0 { Timing::Slow } else { Timing::Fast };
     let mut sim = Simulation::new(plan.seed, timing, trace.clone());
     for _ in 0..nodes {
         sim.add(shards);
     }
-    let faults = Faults::new(plan.seed, nodes);
+    let faults = if plan.is_sale { Faults::of_sale(plan.seed, nodes) } else { Faults::new(plan.seed, nodes) };
     tell!(sim, "{nodes} nodes, {shards} shards, {timing} elections; what may go wrong: {:?}", faults.kinds());
     let mut run = Run {
         sim,
@@ -189,7 +192,9 @@ pub fn run(plan: Plan, trace: Trace) -> Report {
         initial_hosts: nodes,
         listed_max: if plan.ends_at_first { 1 } else { LISTED_MAX },
     };
-    if run.found() && run.go_wrong(plan.faults_ms) {
+    if plan.is_sale {
+        run.hold_sale(plan.faults_ms);
+    } else if run.found() && run.go_wrong(plan.faults_ms) {
         run.come_to_rest();
         run.judge();
     }
@@ -277,16 +282,24 @@ impl Run {
         None
     }
 
-    /// The cluster comes up, and the catalog is written.
-    fn found(&mut self) -> bool {
+    /// Waits for the cluster to come up, without clients. Returns false if it does not.
+    fn start(&mut self) -> bool {
         self.workload.is_over = true;
-        let until = FOUNDED_MS_MAX;
         while !self.is_whole() {
             self.step();
-            if self.sim.now_ms > until {
+            if self.sim.now_ms > FOUNDED_MS_MAX {
                 self.violated("the cluster was not founded within a minute".to_owned());
                 return false;
             }
+        }
+        true
+    }
+
+    /// The cluster comes up, and the catalog is written.
+    fn found(&mut self) -> bool {
+        let until = FOUNDED_MS_MAX;
+        if !self.start() {
+            return false;
         }
         let quotas = json!({"visitors": VISITORS, "visitorIdleSeconds": IDLE_SECONDS});
         if self.insist("PUT", "/cluster/tenants/default/quotas?wait=all", &quotas, until).is_none() {

@@ -10,6 +10,7 @@ use clap::Parser;
 use proffer_chaos::endurance::{Verdict, soak, tenants};
 use proffer_chaos::nemesis::Kind;
 use proffer_chaos::run::{Settings, run};
+use proffer_chaos::sale;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Starts a cluster of `proffer` processes with a proxy on every link, loads it, injects faults, heals it, and checks what its clients saw.
@@ -28,6 +29,9 @@ struct Args {
     /// Measure how much a hostile tenant slows another tenant on one node, without faults [default: all but unlimited-flood].
     #[arg(long, value_enum, value_delimiter = ',', num_args = 0.., conflicts_with_all = ["nemesis", "nodes", "seed"])]
     tenants: Option<Vec<tenants::Abuse>>,
+    /// Have 10,000 carts compete for 1,000 units of a promotion code, while nodes are killed and shards split.
+    #[arg(long, conflicts_with_all = ["soak", "tenants", "nemesis", "clients"])]
+    sale: bool,
     /// Minutes of fault injection or measurement.
     #[arg(long, default_value_t = 3.0)]
     minutes: f64,
@@ -69,6 +73,9 @@ impl Args {
             return tenants::run(&settings, abuses).await;
         }
         eprintln!("seed {}", settings.seed);
+        if self.sale {
+            return sale::live::run(&settings).await;
+        }
         let report = run(&settings).await?;
         Ok(Verdict {
             text: format!("{}\n{}", report.markdown(), settings.out.join("report.md").display()),

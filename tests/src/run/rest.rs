@@ -74,7 +74,7 @@ impl Run {
         self.compare_all();
     }
 
-    fn is_scaling(&self) -> bool {
+    pub(super) fn is_scaling(&self) -> bool {
         let mut there = self.sim.hosts.iter().filter(|host| !self.faults.harmed.contains(&host.number));
         there.any(|host| host.inspect(slots_to_move).is_some_and(|slots| slots > 0))
     }

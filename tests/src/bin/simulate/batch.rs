@@ -29,6 +29,8 @@ pub struct Runs {
     pub nodes: Option<usize>,
     /// Processes at a time.
     pub jobs: usize,
+    /// True for flash sales, which have no coverage goals.
+    pub is_sale: bool,
 }
 
 /// One seed in a process of its own: its report, or why there is none. Ended from outside it tells nothing of the seed: so does this program
@@ -147,6 +149,7 @@ impl Runs {
         if let Some(nodes) = self.nodes {
             arguments.extend(["--nodes".to_owned(), nodes.to_string()]);
         }
+        arguments.extend(self.is_sale.then(|| "--sale".to_owned()));
         arguments
     }
 
@@ -190,7 +193,9 @@ impl Runs {
         println!("\n| reached | in runs |\n|---|---|");
         let mut missed = BTreeSet::new();
         let seldom = std::iter::once((SELDOM, SEEDS_TO_REACH_SELDOM));
-        for (reached, within) in SOMETIMES.map(|reached| (reached, SEEDS_TO_REACH_ALL)).into_iter().chain(seldom) {
+        for (reached, within) in
+            SOMETIMES.map(|reached| (reached, SEEDS_TO_REACH_ALL)).into_iter().chain(seldom).filter(|_| !self.is_sale)
+        {
             let times = sum.sometimes.get(reached).copied().unwrap_or(0);
             println!("| {reached} | {times} |");
             if times == 0 && sum.runs >= within {

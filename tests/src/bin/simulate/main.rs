@@ -40,6 +40,9 @@ struct Arguments {
     /// Nodes at the beginning, in place of a drawn number.
     #[arg(long)]
     nodes: Option<usize>,
+    /// Runs a flash sale in place of the usual clients: 10,000 carts compete for 1,000 units of a promotion code.
+    #[arg(long)]
+    sale: bool,
     /// File for the trace of one seed: leaders, network cuts, requests and responses. The trace goes to standard output if this is omitted or is -.
     #[arg(long)]
     trace: Option<PathBuf>,
@@ -85,6 +88,7 @@ fn main() -> anyhow::Result<ExitCode> {
         steps: arguments.steps.unwrap_or(arguments.seconds * 1_000),
         nodes: arguments.nodes,
         jobs: arguments.jobs,
+        is_sale: arguments.sale,
     };
     if let Some(seeds) = arguments.planted {
         // Each run would end at once, and that looks as if it had found something.
@@ -106,8 +110,13 @@ fn main() -> anyhow::Result<ExitCode> {
         true => Keep::Bytes,
     };
     let trace = Trace::new(keep);
-    let plan =
-        Plan { seed: arguments.seed, faults_ms: runs.steps, nodes: arguments.nodes, ends_at_first: arguments.first };
+    let plan = Plan {
+        seed: arguments.seed,
+        faults_ms: runs.steps,
+        nodes: arguments.nodes,
+        is_sale: arguments.sale,
+        ends_at_first: arguments.first,
+    };
     let report = run(plan, trace.clone());
     let mut output = std::io::stdout().lock();
     // Who reads only the beginning has read enough.

@@ -120,6 +120,15 @@ impl Faults {
         }
     }
 
+    /// Draws the faults of a flash sale: crashes and scaling always, and some others that harm no disk and no clock.
+    pub fn of_sale(seed: u64, hosts: usize) -> Self {
+        use Kind::{Crash, Isolate, Loss, Pause, PowerCut, Reset, Slow, Transfer};
+        let mut faults = Faults { scaling: Some(Draws::new(seed, "scaling", 0)), ..Faults::new(seed, hosts) };
+        faults.kinds.retain(|kind| [Isolate, Loss, Pause, PowerCut, Reset, Slow, Transfer].contains(kind));
+        faults.kinds.push(Crash);
+        Faults { pause_ms: faults.pause_ms + 2_000, ..faults }
+    }
+
     /// Returns the kinds of fault that may be injected.
     pub fn kinds(&self) -> &[Kind] {
         &self.kinds
