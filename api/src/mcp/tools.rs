@@ -21,7 +21,7 @@ pub(super) struct Tool {
     effect: Effect,
 }
 
-/// What a tool changes. Clients use it to decide whether to ask their user first.
+/// The effect of a tool. Clients use it to decide whether to ask their user first.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Effect {
     /// The tool changes nothing.
