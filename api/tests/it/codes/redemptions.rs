@@ -125,6 +125,22 @@ async fn a_simulation_counts_no_redemption_for_a_viewer() {
 }
 
 #[tokio::test]
+async fn a_simulation_counts_no_second_personal_code_for_a_customer() {
+    let shop = shop("generated", json!([])).await;
+    shop.put("profiles/ann", json!({"attributes": {"age": 30}})).await;
+    let body = json!({"changes": [{"kind": "offers", "id": "A", "set": {"priority": 9}}], "profiles": {"request": {"channel": "web"}}});
+    let takes_code = async || {
+        let lines = shop.node.call("POST", "/api/v1/what-if", &body.to_string()).await;
+        String::from_utf8_lossy(&lines.bytes).contains("codePool.codes")
+    };
+    assert!(takes_code().await);
+    while shop.shown("ann").await.is_none() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    assert!(!takes_code().await);
+}
+
+#[tokio::test]
 async fn a_subtotal_is_checked_against_the_minimum() {
     let shop = shop("shared", json!([])).await;
     let terms = json!({"amount": 9.99, "minimum": 50, "currency": "EUR"});

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::catalog::{CapDefinition, TenantCatalog};
+use crate::catalog::{CapDefinition, CapOrigin, TenantCatalog};
 use crate::decide::trace::Trace;
-use crate::keys::{CapKey, FlowKey, OfferKey, PlacementKey};
+use crate::keys::{CapKey, FlowKey, OfferKey};
 use crate::model::offer::{CapScope, CountOn, Enforcement};
-use crate::profile::command::decision::{Decision, Funnel, PropositionKind};
+use crate::profile::command::decision::{Decision, Funnel, Proposition, PropositionKind};
 use crate::snapshot::Snapshot;
 
 /// Totals over a set of decisions.
@@ -47,21 +47,23 @@ impl Totals {
             self.revenue += catalog.offers().get(proposition.offer).map_or(0.0, |offer| offer.body.revenue_value);
             *self.offers.entry(proposition.offer).or_default() += 1;
             let caps = catalog.caps(proposition.offer).iter();
-            for cap in caps.filter(|cap| cap.scope == CapScope::Global && is_taken(cap, proposition.placement)) {
+            for cap in caps.filter(|cap| cap.scope == CapScope::Global && is_taken(cap, proposition)) {
                 *self.units.entry(cap.cap).or_default() += cap.cost;
             }
         }
     }
 }
 
-/// Returns true if a proposition in `placement` uses a unit of `cap`. Caps on redemptions and soft caps on outcomes are not counted.
-pub(crate) fn is_taken(cap: &CapDefinition, placement: PlacementKey) -> bool {
+/// Returns true if `proposition` uses a unit of `cap`. Caps on redemptions and soft caps on outcomes are not counted.
+pub(crate) fn is_taken(cap: &CapDefinition, proposition: &Proposition) -> bool {
     let comes = match (&cap.count_on, cap.enforcement) {
+        // A customer who has a personal code takes no other.
+        _ if cap.origin == CapOrigin::Codes => proposition.takes.iter().any(|take| take.cap == cap.cap),
         (CountOn::Outcome(_), _) if cap.count_on.is_redemption() => false,
         (CountOn::Outcome(_), Enforcement::Soft) => false,
         (CountOn::Decision | CountOn::Impression, _) | (CountOn::Outcome(_), Enforcement::Strict) => true,
     };
-    comes && cap.placement.is_none_or(|only| only == placement)
+    comes && cap.placement.is_none_or(|only| only == proposition.placement)
 }
 
 /// A summary of how a catalog change would alter a set of recorded decisions.

@@ -112,7 +112,7 @@ impl Pools {
 
     fn caps_of<'c>(under: Under<'c>, chosen: &Proposition) -> impl Iterator<Item = &'c CapDefinition> {
         let all = under.catalog.caps(chosen.offer).iter();
-        all.filter(|cap| cap.scope == CapScope::Global && is_taken(cap, chosen.placement))
+        all.filter(|cap| cap.scope == CapScope::Global && is_taken(cap, chosen))
     }
 
     /// Returns how many times the caps can pay for a proposition. With `pays`, the pacers' allowances apply too.
