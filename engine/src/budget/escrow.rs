@@ -78,8 +78,8 @@ pub struct EscrowReport {
     pub as_of: Timestamp,
     /// The pacing figures, if the shard knows that the account is paced.
     pub pacing: Option<PacingReport>,
-    /// Units that the shard has lent in handovers, minus those that it has borrowed. The sum over all shards is 0 unless
-    /// a handover lies between their reports.
+    /// Units that the shard has lent in handovers and merges, minus those that it has borrowed. The sum over all shards
+    /// is 0 unless one of those lies between their reports.
     pub net_loans: i128,
 }
 
@@ -379,6 +379,19 @@ impl EscrowAccount {
         borrower.reserved += amount;
         self.book_loan(amount, borrower);
         amount
+    }
+
+    /// Returns true if a reservation follows its profile into a merge, as a loan: a hold on a promotion code does. The
+    /// ledger must know the loans of a rolling cap, and does not learn of merges.
+    pub(crate) fn lends_to_merges(&self) -> bool {
+        self.kind == UnitKind::Redemption && self.cooling_ms == 0
+    }
+
+    /// Takes over a reservation of `amount` that its lender has already booked as lent.
+    pub(crate) fn borrow_reserved(&mut self, amount: u64) {
+        self.reserved += amount;
+        self.spent -= i128::from(amount);
+        self.net_loans -= i128::from(amount);
     }
 
     /// Like [`EscrowAccount::lend`], for the units that an order spent at `spent_at` and that are still inside a rolling

@@ -86,6 +86,24 @@ async fn a_merge_of_profiles_with_one_order_id_frees_no_unit() {
 }
 
 #[tokio::test]
+async fn a_guest_who_signs_in_keeps_the_last_unit() {
+    for target in [0, 1].map(proffer_engine::keys::ShardId) {
+        let shop = shop("shared", json!([cap("global", 2), cap("profile", 1)])).await;
+        let customer = shop.node.customer_in(target);
+        for (guest, cart) in [("guest-1", "a"), ("guest-2", "b")] {
+            assert_eq!(shop.try_to("hold", guest, cart).await, VALID);
+        }
+        shop.post(&format!("profiles/{customer}/merge"), json!({"from": "guest-1"})).await;
+        shop.post("profiles/lee/merge", json!({"from": "guest-2"})).await;
+        assert_eq!(shop.try_to("hold", "rival", "r").await, LIMIT);
+        assert_eq!(shop.try_to("redeem", &customer, "a").await, VALID);
+
+        assert_eq!(shop.try_to("release", "lee", "b").await, VALID);
+        assert_eq!([shop.try_to("redeem", "rival", "r").await, shop.try_to("hold", "lee", "b").await], [VALID, LIMIT]);
+    }
+}
+
+#[tokio::test]
 async fn eligibility_schedule_and_exclusion_apply_but_limits_on_showing_do_not() {
     let shop = shop("shared", json!([cap("global", 9), {"scope": "profile", "limit": 1}])).await;
     shop.post("qualification-rules", json!({"name": "Fresh", "ruleType": "recency_check", "config": {"minDays": 7}}))

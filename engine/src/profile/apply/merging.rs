@@ -95,6 +95,7 @@ impl ProfileTransfer {
             exposures: profile.exposures.clone(),
             interactions,
             held: profile.sealed_reservations().to_vec(),
+            accounts: Vec::new(),
             former_ids: profile.merges().map_or(&[][..], Merges::former_ids).to_vec(),
             merged_before: profile.away().map_or(Timestamp(0), |away| away.merged_before),
         }
@@ -120,7 +121,11 @@ impl ShardState {
     /// Returns the contents of the source profile of `merge`; `None` unless the profile is sealed for that merge.
     pub fn transfer(&self, id: &ProfileId, merge: MergeId) -> Option<ProfileTransfer> {
         let profile = self.profile(id).filter(|profile| is_sealed(profile, merge))?;
-        Some(ProfileTransfer::of(profile, self.subject(id).symbols))
+        let lenders = profile.sealed_reservations().iter().filter_map(|unit| {
+            let TakeAccount::Global { account: id, .. } = unit.account else { return None };
+            Some((id, self.account(id).filter(|account| account.lends_to_merges())?.for_another_shard()))
+        });
+        Some(ProfileTransfer { accounts: lenders.collect(), ..ProfileTransfer::of(profile, self.subject(id).symbols) })
     }
 
     /// Returns the reservations of global caps that a sealed profile held.
@@ -232,11 +237,15 @@ impl<L: StateReader> Draft<'_, L> {
         if !interactions.merges.arrivals().is_empty() {
             return Err(Refusal::Unmergeable(Unmergeable::Chained));
         }
-        // A unit stays where it was granted: there it is free for others now.
         let is_global = |held: &Reservation| matches!(held.account, TakeAccount::Global { .. });
         let held = interactions.reservations.take(is_global);
         for unit in &held {
-            self.give_back(unit.account);
+            let TakeAccount::Global { account, amount } = unit.account else { continue };
+            match self.account(account).filter(|account| account.lends_to_merges()) {
+                // Either `Receive` or `Reopen` follows, and books the borrower's side.
+                Some(lender) => drop(lender.lend(amount, &mut lender.for_another_shard())),
+                None => self.give_back(unit.account),
+            }
         }
         let earlier_alias_end = interactions.merges.away().and_then(|away| away.leaving.until());
         let merged_before = earlier_alias_end.map_or(Timestamp(0), |end| end.plus_ms(-MERGED_MS));
@@ -280,6 +289,11 @@ impl<L: StateReader> Draft<'_, L> {
             self.unite_orders(&id, history);
         }
 
+        for (id, terms) in &transfer.accounts {
+            if self.account(*id).is_none() && id.ordinal >= self.reader().closed_below(id.tenant, id.cap) {
+                self.open_account(*id, terms.for_another_shard());
+            }
+        }
         self.take_anew(profile, &transfer.held);
         let hash = self.reader().share().key.digest(&merge.tenant, &from.0);
         let own = LoggedId { hash, after: transfer.merged_before, through: self.now() };
@@ -321,16 +335,24 @@ impl<L: StateReader> Draft<'_, L> {
         });
     }
 
-    /// Reserves again the units of global caps (`held`) that a profile gave up when its merge began. A reservation for
-    /// which this shard has no unit counts as expired.
+    /// Reserves again the units of global caps (`held`) that a profile gave up when its merge began. A lent unit comes
+    /// with its reservation. Any other reservation counts as expired if this shard has no free unit.
     fn take_anew(&mut self, profile: &mut Profile, held: &[Reservation]) {
         for unit in held {
             let TakeAccount::Global { account, amount } = unit.account else { continue };
             let now = self.now();
             let can_hold = profile.interactions.as_ref().is_none_or(|interactions| interactions.can_hold());
-            let is_taken = now < unit.expires_at
-                && can_hold
-                && self.account(account).is_some_and(|account| account.reserve(amount, now));
+            let is_wanted = now < unit.expires_at && can_hold;
+            let is_taken = self.account(account).is_some_and(|account| {
+                if !account.lends_to_merges() {
+                    return is_wanted && account.reserve(amount, now);
+                }
+                account.borrow_reserved(amount);
+                if !is_wanted {
+                    account.release(amount, now);
+                }
+                is_wanted
+            });
             let interactions = profile.interactions.get_or_insert_default();
             if is_taken {
                 interactions.reservations.insert(*unit);

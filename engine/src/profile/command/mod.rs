@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
+use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::{AccountId, EscrowMessage};
 use crate::codec::decoded_size;
 use crate::keys::{
@@ -582,6 +583,8 @@ pub struct ProfileTransfer {
     pub interactions: Option<Box<InteractionHistory>>,
     /// The reservations of global caps that the profile held when the merge began.
     pub held: Vec<Reservation>,
+    /// The terms of the accounts that have lent units for `held`, in case the target's shard does not know them.
+    pub accounts: Vec<(AccountId, EscrowAccount)>,
     /// The profile's [former ids](crate::profile::state::merges::Merges::former_ids).
     pub former_ids: Vec<LoggedId>,
     /// The time at which an earlier merge moved this id's profile away; 0 if there was none.
