@@ -42,7 +42,7 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Verdict> {
         while !sale.is_over() && calm_since.get().is_none_or(|since: Instant| since.elapsed() < WHOLE_MAX) {
             while let Some(ask) = sale.next_call(now_ms(), calm_since.get().is_some()) {
                 turn += 1;
-                let sent = post(turn, ask.path).json(&ask.body).timeout(TRY_MAX).send();
+                let sent = post(turn, &ask.path).json(&ask.body).timeout(TRY_MAX).send();
                 calls.spawn(async move { (ask, read(sent.await).await) });
             }
             match timeout(Duration::from_millis(5), calls.join_next()).await {

@@ -1,5 +1,5 @@
 //! A flash sale: 10,000 carts compete for 1,000 units of a shared code, and a third of the carts are abandoned.
-//! Every eighth shopper also asks for one of 1,000 personal codes.
+//! Every eighth shopper also asks for one of 1,000 personal codes. Some shoppers sign in while they hold a unit.
 //!
 //! [`Sale`] does no I/O. The simulator drives it on its own clock, and [`live`] against real processes.
 
@@ -50,13 +50,14 @@ enum Step {
     Hold,
     Redeem,
     Release,
+    SignIn,
 }
 
 /// A call that the driver must make, and then pass to [`Sale::answer`].
 #[derive(Debug)]
 pub struct Ask {
     /// The path below `/api/v1`.
-    pub path: &'static str,
+    pub path: String,
     /// The body of the `POST`.
     pub body: Value,
     shopper: usize,
@@ -99,10 +100,12 @@ impl Sale {
         let (mut draws, mut sale) =
             (Rng::with_seed(seed), Sale { leftovers: vec![Step::Recommend, Step::Redeem], ..Sale::default() });
         for cart in 0..CARTS {
-            let mut steps = match draws.u8(..6) {
+            let mut steps = match draws.u8(..12) {
                 0 => vec![Step::Hold],
-                1 => vec![Step::Release, Step::Hold],
-                2 => vec![Step::Redeem, Step::Hold, Step::Hold],
+                1 => vec![Step::SignIn, Step::Hold],
+                2 | 3 => vec![Step::Release, Step::Hold],
+                4 | 5 => vec![Step::Redeem, Step::Hold, Step::Hold],
+                6 => vec![Step::Redeem, Step::SignIn, Step::Hold],
                 _ => vec![Step::Redeem, Step::Hold],
             };
             steps.extend([Step::Recommend; 2].into_iter().filter(|_| cart.is_multiple_of(8)));
@@ -137,13 +140,15 @@ impl Sale {
         self.under_way += 1;
         let id = format!("shopper-{shopper}");
         let code = json!({"customerId": id, "code": "sale", "cartId": id, "orderId": id});
+        let merge = format!("/profiles/member-{shopper}/merge");
         let (path, body) = match self.shoppers[shopper].steps.last()? {
             Step::Recommend => ("/recommend", json!({"customerId": id, "channel": "web"})),
             Step::Hold => ("/redemptions/hold", code),
             Step::Redeem => ("/redemptions/redeem", code),
             Step::Release => ("/redemptions/release", code),
+            Step::SignIn => (&*merge, json!({"from": id})),
         };
-        Some(Ask { path, body, shopper, sent_ms: now_ms })
+        Some(Ask { path: path.to_owned(), body, shopper, sent_ms: now_ms })
     }
 
     /// Takes the status and the body of a call's answer; `None` if no answer came.
@@ -173,6 +178,11 @@ impl Sale {
         };
         let is_served = match step {
             Step::Recommend => self.note_gift(number, &body),
+            // A unit cannot expire while its profile is being merged.
+            Step::SignIn => {
+                may_have_unit(now_ms);
+                true
+            }
             _ if body["message"] == "This promotion is sold out." => {
                 self.refusals.push((sent_ms, now_ms));
                 shopper.steps.clear();
@@ -266,13 +276,14 @@ mod tests {
             taken.retain(|_, until_ms| now_ms < *until_ms);
             while let Some(ask) = sale.next_call(now_ms, true) {
                 let (count, shopper) = (gifts.len(), ask.shopper);
-                let had_unit = ask.path != "/recommend" && taken.remove(&shopper).is_some();
-                let body = match ask.path {
+                let had_unit = ask.path.starts_with("/redemptions") && taken.remove(&shopper).is_some();
+                let body = match &*ask.path {
                     "/recommend" if count == UNITS && !gifts.contains_key(&shopper) => json!({}),
                     "/recommend" => {
                         let code = format!("GIFT-{}", gifts.entry(shopper).or_insert(count));
                         json!({"decisions": [{"offerName": "Gift", "promotion": {"code": code}}]})
                     }
+                    path if path.ends_with("merge") => json!({}),
                     "/redemptions/release" => json!({"valid": true}),
                     _ if !had_unit && taken.len() >= limit => json!({"message": "This promotion is sold out."}),
                     path => {

@@ -73,7 +73,7 @@ impl Run {
         }
         while let Some(call) = sale.next_call(now_ms, is_calm) {
             let host = self.draws.pick(&self.sim.serving()).copied();
-            match host.and_then(|host| ask(&self.sim, host, "POST", call.path, &call.body)) {
+            match host.and_then(|host| ask(&self.sim, host, "POST", &call.path, &call.body)) {
                 Some(slot) => calls.push((call, slot, now_ms)),
                 None => sale.answer(call, now_ms, Some((503, Value::Null))),
             }
