@@ -214,6 +214,16 @@ pub const MCP_RESULT_BYTES_MAX: usize = 256 * 1024;
 
 /// Maximum body size of a call to a site. A browser's beacon has at most 64 KiB.
 pub const SITE_BODY_BYTES_MAX: usize = 128 * 1024;
+/// Maximum size of a server's batch from a tracking SDK, also without compression. RudderStack's Python SDK fills 4 MB.
+pub const TRACKING_BODY_BYTES_MAX: usize = 5 * 1024 * 1024;
+/// Maximum number of messages in a batch from a tracking SDK.
+pub const TRACKING_MESSAGES_MAX: usize = 2_500;
+/// Number of persons whose messages in one batch are applied side by side.
+pub const TRACKING_PERSONS_AT_ONCE: usize = 32;
+/// Time limit for a batch from a tracking SDK. It outlasts a failover, and ends before the SDKs stop waiting.
+pub const TRACKING_TIMEOUT: Duration = Duration::from_secs(8);
+/// Time for which a refund from a tracking SDK waits for its unknown order.
+pub const OVERTAKEN_ORDER_WAIT: Duration = Duration::from_millis(500);
 /// Maximum number of events in one call of Adobe's Web SDK (alloy), which itself sends one.
 pub const SITE_EVENTS_MAX: usize = 10;
 /// Maximum number of identities that are read from one alloy event.

@@ -11,6 +11,10 @@ pub const EXPOSURES_PER_PROFILE: usize = 4_096;
 /// Maximum number of entries in each of a profile's other lists: outcomes, reservations, holds, decisions, opt-outs,
 /// ghosts, cap uses and idempotency keys. profile/state/room.rs handles a full list.
 pub const INTERACTIONS_PER_PROFILE: usize = 4_096;
+/// Maximum number of records of history that can be imported into one profile.
+pub const PAST_RECORDS_PER_PROFILE: usize = 16_384;
+/// Maximum number of attributes, including removed ones, for which a profile keeps the time of the last write.
+pub const WRITE_TIMES_PER_PROFILE: usize = 2 * ATTRIBUTES_PER_PROFILE;
 /// Maximum number of outcomes that a profile keeps to detect repeats. Also limits its expired reservations.
 pub const ANSWERS_PER_PROFILE: usize = 16_384;
 /// Maximum number of lifetime counters that a profile keeps for impressions that have left its history.

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use proffer_cluster::Handle;
-use proffer_cluster::types::metrics::Counter;
 use proffer_engine::keys::TenantId;
 use proffer_engine::model::settings::quotas::TableUse;
 
@@ -45,7 +44,8 @@ impl App {
     pub(crate) fn new(handle: Handle, config: Config, routes: &'static [Route]) -> Self {
         let pepper = Pepper::of_cluster(&handle.secret());
         let fairness = Fairness::new(config.offload.processors());
-        let meters = Meters { requests: Requests::new(routes), panics: Counter::default(), backup_time: 0.into() };
+        let (panics, accepted_events, rejected_events, backup_time) = Default::default();
+        let meters = Meters { requests: Requests::new(routes), panics, accepted_events, rejected_events, backup_time };
         let throttle = Throttle::new(config.rates, &config.clock, config.issuer.clone());
         let (load, site_rates, shares, evidence_quota, site_meters) = Default::default();
         App {

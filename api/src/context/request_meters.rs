@@ -84,6 +84,10 @@ pub struct Meters {
 
     /// Number of handler panics. `/readyz?verbose` also shows it.
     pub panics: Counter,
+    /// Number of messages from tracking SDKs that were stored, or that had nothing to store.
+    pub accepted_events: Counter,
+    /// Number of messages from tracking SDKs that were rejected, in whole or in part.
+    pub rejected_events: Counter,
     /// Unix time in seconds at which the node last finished sending a backup; 0 if it has sent none.
     pub backup_time: AtomicU64,
 }

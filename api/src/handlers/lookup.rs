@@ -9,7 +9,7 @@ use crate::context::request::RequestContext;
 use crate::problem::Problem;
 
 /// Returns the key of the entity that has this id, or else of the only entity that has this name.
-pub(super) fn key_named<K: TableKey, T>(table: &Table<K, T>, name: &str) -> Option<K> {
+pub(crate) fn key_named<K: TableKey, T>(table: &Table<K, T>, name: &str) -> Option<K> {
     table.key_of(name).or_else(|| Some(table.by_name(name)?.key))
 }
 

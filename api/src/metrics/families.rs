@@ -209,6 +209,9 @@ fn queues(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Resul
     encoder.counter("proffer_http_connections_refused", "Connections refused at the connection limit.", refused)?;
     let rows = app.throttle.refused().map(|(by, count)| ([("by", by)], count));
     encoder.counters("proffer_http_throttled", "Calls refused by a client's rate limit.", rows)?;
+    let rows = [("accepted", &app.meters.accepted_events), ("rejected", &app.meters.rejected_events)];
+    let rows = rows.into_iter().map(|(result, counter)| ([("result", result)], counter.get()));
+    encoder.counters("proffer_tracking_events", "Messages from Segment's and RudderStack's SDKs.", rows)?;
     sites(encoder, &app.site_meters)
 }
 

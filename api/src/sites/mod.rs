@@ -2,6 +2,7 @@
 //!
 //! This file is their gate: it finds the site, checks the origin, admits the call for its tenant and adds the CORS headers.
 //! `alloy`, `kevel` and `web` translate one protocol each. `visit`, `offers`, `outcomes`, `shares` and `consent` do the work for all three.
+//! `tracking` takes the events of Segment's and RudderStack's SDKs, also from servers.
 
 mod alloy;
 mod bots;
@@ -11,13 +12,14 @@ mod kevel;
 mod offers;
 mod outcomes;
 mod shares;
+mod tracking;
 mod visit;
 mod web;
 
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 
-use axum::body::{Body, HttpBody};
+use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::uri::Authority;
@@ -52,13 +54,16 @@ const DEGRADED: HeaderName = HeaderName::from_static("proffer-degraded");
 
 /// Returns true if [`answer`] serves `path`.
 pub(crate) fn is_public(path: &str) -> bool {
-    path == "/api/v2" || ["/ee/", "/kevel/", "/udb/", "/web/"].iter().any(|prefix| path.starts_with(prefix))
+    path == "/api/v2"
+        || ["/ee/", "/kevel/", "/udb/", "/web/"].iter().any(|prefix| path.starts_with(prefix))
+        || tracking::has_path(path)
 }
 
 /// A public endpoint of a site, by protocol.
 enum Endpoint {
     Alloy(alloy::Action),
     Kevel(kevel::Action),
+    Tracking(tracking::Action),
     Web(web::Action),
 }
 
@@ -66,6 +71,9 @@ impl Endpoint {
     /// Returns the endpoint that a URL names, and the `siteKey` if the URL contains one.
     fn of<'a>(path: &'a str, query: &'a QueryParams) -> Option<(Self, Option<&'a str>)> {
         match path.split('/').skip(1).collect::<Vec<_>>()[..] {
+            ref all @ ["v1" | "sourceConfig", ..] => {
+                tracking::Action::of(all).map(|(action, key)| (Endpoint::Tracking(action), key))
+            }
             ["ee", ref rest @ ..] => Some((Endpoint::Alloy(alloy::Action::of(rest)?), query.get("configId"))),
             ["web", "v1", site_key, action] => Some((Endpoint::Web(web::Action::parse(action)?), Some(site_key))),
             ["kevel", site_key, ref rest @ ..] => Some((Endpoint::Kevel(kevel::Action::of(rest)?), Some(site_key))),
@@ -78,12 +86,16 @@ impl Endpoint {
         match self {
             Endpoint::Alloy(_) => SiteKind::Alloy,
             Endpoint::Kevel(_) => SiteKind::Kevel,
-            Endpoint::Web(_) => SiteKind::Proffer,
+            Endpoint::Tracking(_) | Endpoint::Web(_) => SiteKind::Proffer,
         }
     }
 
     fn method(&self) -> Method {
-        if let Endpoint::Kevel(action) = self { action.method() } else { Method::POST }
+        match self {
+            Endpoint::Kevel(action) => action.method(),
+            Endpoint::Tracking(action) => action.method(),
+            Endpoint::Alloy(_) | Endpoint::Web(_) => Method::POST,
+        }
     }
 
     /// Returns true if the request is a browser's prefetch or a link preview, rather than a user's action.
@@ -100,12 +112,15 @@ impl Endpoint {
     async fn serve(self, visit: Arc<Visit>, parsed: Option<Value>) -> HandlerResult {
         let body = match parsed {
             Some(body) => body,
-            None if self.method() == Method::POST => value::read(&visit.ctx.body)?,
+            None if self.method() == Method::POST && !matches!(self, Endpoint::Tracking(_)) => {
+                value::read(&visit.ctx.body)?
+            }
             None => Value::Null,
         };
         match self {
             Endpoint::Alloy(action) => alloy::serve(&visit, action, &body).await,
             Endpoint::Kevel(action) => Box::pin(kevel::serve(&visit, action, &body)).await,
+            Endpoint::Tracking(action) => Box::pin(tracking::serve(&visit, action)).await,
             Endpoint::Web(action) => Box::pin(web::serve(&visit, action, &body)).await,
         }
     }
@@ -116,15 +131,15 @@ pub(crate) async fn answer(app: &Arc<App>, request: Request) -> Response {
     let over_rate = app.throttle.count(&request).refused;
     let (parts, mut body) = request.into_parts();
     let (expects, mut origin) = (waits_to_be_asked(&parts), parts.headers.get(header::ORIGIN).cloned());
+    let refusal = if tracking::has_path(parts.uri.path()) { tracking::refusal } else { Problem::into_response };
     let answered = match over_rate {
         _ if parts.method == Method::OPTIONS => Ok(preflight(&parts.headers)),
         Some(problem) => Err(problem),
         None => pass(app, parts, &mut body, &mut origin).await,
     };
     discard(app, expects, &mut body).await;
-    let mut response = answered
-        .inspect_err(|_| app.site_meters.faults[Fault::Error as usize].add(1))
-        .unwrap_or_else(Problem::into_response);
+    let mut response =
+        answered.inspect_err(|_| app.site_meters.faults[Fault::Error as usize].add(1)).unwrap_or_else(refusal);
     if response.status() == StatusCode::TOO_MANY_REQUESTS {
         response.extensions_mut().insert(Pause(BUSY_PAUSE));
     }
@@ -166,24 +181,65 @@ async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option
     if parts.method != endpoint.method() && !is_head {
         return Err(Problem::MethodNotAllowed);
     }
+    if let Endpoint::Tracking(action) = endpoint {
+        let named = (action, site_key.map(str::to_owned));
+        return Box::pin(tracking::pass(app, named, (parts, query), body, origin)).await;
+    }
     let reading = timeout_at(deadline, read_body(&parts.headers, body, SITE_BODY_BYTES_MAX));
     let body = reading.await.map_err(|_late| Problem::Timeout)??;
     // Kevel's decision request names its site, and says whether to filter bots.
     let parsed = matches!(endpoint, Endpoint::Kevel(kevel::Action::Decide)).then(|| value::read(&body)).transpose()?;
     let asked = parsed.as_ref().unwrap_or(&NULL);
-    let (view, site) = match (site_key, endpoint.kind()) {
+    let found = match (site_key, endpoint.kind()) {
         (Some(site_key), kind) => find_site(app, site_key, kind, deadline).await?,
         (None, SiteKind::Kevel) => find_site(app, &kevel::network(asked)?, SiteKind::Kevel, deadline).await?,
         (None, SiteKind::Alloy | SiteKind::Proffer) => return Err(Problem::invalid("/query/configId", "is required")),
     };
+    enter(app, endpoint, found, Received { parts, query, body, parsed, deadline }, origin).await
+}
+
+/// A request whose body has been read.
+struct Received {
+    parts: Parts,
+    query: QueryParams,
+    body: Bytes,
+    /// The body as JSON, if it has already been parsed.
+    parsed: Option<Value>,
+    deadline: Instant,
+}
+
+impl Received {
+    /// Returns the request's context, and its parsed body.
+    fn into_context(
+        self,
+        app: &Arc<App>,
+        identity: Arc<Identity>,
+        view: Arc<TenantView>,
+    ) -> (RequestContext, Option<Value>) {
+        let Received { parts: Parts { headers, .. }, query, body, parsed, deadline } = self;
+        let (app, path, customer) = (Arc::clone(app), Vec::new(), OnceLock::new());
+        (RequestContext { app, identity, view, deadline, path, query, headers, body, ticket: None, customer }, parsed)
+    }
+}
+
+/// Checks a call against its site's hosts, origins and limits, and runs its endpoint.
+async fn enter(
+    app: &Arc<App>,
+    endpoint: Endpoint,
+    (view, site): (Arc<TenantView>, Arc<SiteRow>),
+    received: Received,
+    origin: &mut Option<HeaderValue>,
+) -> HandlerResult {
+    let (parts, deadline, asked) = (&received.parts, received.deadline, received.parsed.as_ref().unwrap_or(&NULL));
     check_host(app, &view, &site, &parts.headers)?;
     // A pixel needs no origin: its token is the proof, and mail programs fire it from anywhere.
     let is_pixel = matches!(endpoint, Endpoint::Kevel(kevel::Action::Pixel(_)));
     let foreign =
         origin.take_if(|origin| !origin.to_str().is_ok_and(|text| site.body.allows_origin(text))).filter(|_| !is_pixel);
-    let key = (site.body.kind == SiteKind::Kevel).then(|| kevel::api_key(&parts.headers)).flatten();
+    let key = (endpoint.kind() == SiteKind::Kevel).then(|| kevel::api_key(&parts.headers)).flatten();
     let filters_bots = site.body.filter_bots && kevel::bot_filtering(asked).unwrap_or(key.is_none() || is_pixel);
-    let is_bot = is_head || filters_bots && (bots::is_bot(&parts.headers) || endpoint.is_prefetched(&parts.headers));
+    let is_bot = parts.method == Method::HEAD
+        || filters_bots && (bots::is_bot(&parts.headers) || endpoint.is_prefetched(&parts.headers));
     let holder = match key {
         // A pixel counts without a key too, so a bad key is no error there.
         Some(key) if is_pixel => Box::pin(key_holder(app, &view, key, deadline)).await.ok(),
@@ -194,19 +250,7 @@ async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option
     let peer = parts.extensions.get::<Client>();
     let (address, proxy_fault) =
         peer.map(|peer| visitor_address(&app.config.trusted_proxies, peer.0, &parts.headers)).unzip();
-    let (app, headers, customer) = (Arc::clone(app), parts.headers, OnceLock::new());
-    let ctx = RequestContext {
-        app,
-        identity,
-        view,
-        deadline,
-        path: Vec::new(),
-        query,
-        headers,
-        body,
-        ticket: None,
-        customer,
-    };
+    let (ctx, parsed) = received.into_context(app, identity, view);
     let mut visit = Visit { ctx, site, address, is_bot, admitted: Ok(()), degraded: OnceLock::new() };
     if let Some(foreign) = foreign {
         let shown = foreign.to_str().ok().filter(|text| text.len() <= NAME_BYTES_MAX).unwrap_or("(unreadable)");
@@ -226,7 +270,12 @@ async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option
         Some(_) => take_share(&mut visit.ctx).await,
         None => Err(too_many_calls()),
     };
-    run(endpoint, visit, parsed).await
+    let visit = Arc::new(visit);
+    let mut response = run(&visit.ctx, endpoint.serve(Arc::clone(&visit), parsed)).await?;
+    if let Some(reason) = visit.degraded.get() {
+        response.headers_mut().insert(DEGRADED, HeaderValue::from_static(reason.as_str()));
+    }
+    Ok(response)
 }
 
 async fn find_site(
@@ -287,11 +336,9 @@ async fn take_share(ctx: &mut RequestContext) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Runs the endpoint at its tenant's priority, and charges the processor time to the tenant.
-async fn run(endpoint: Endpoint, visit: Visit, parsed: Option<Value>) -> HandlerResult {
-    let visit = Arc::new(visit);
-    let (app, ticket) = (&visit.ctx.app, visit.ctx.ticket.as_ref());
-    let work = endpoint.serve(Arc::clone(&visit), parsed);
+/// Runs an endpoint's work at its tenant's priority, and charges the processor time to the tenant.
+async fn run(ctx: &RequestContext, work: impl Future<Output = HandlerResult> + Send + 'static) -> HandlerResult {
+    let (app, ticket) = (&ctx.app, ctx.ticket.as_ref());
     let background = app.config.background.as_ref().filter(|_| ticket.is_none_or(|ticket| ticket.is_background));
     let mut response = match (background, ticket.and_then(|ticket| ticket.meter(app))) {
         (Some(runtime), _) => Box::pin(fairness::run_on(runtime, work)).await?,
@@ -299,10 +346,7 @@ async fn run(endpoint: Endpoint, visit: Visit, parsed: Option<Value>) -> Handler
         (None, None) => work.await?,
     };
     if response.size_hint().exact().is_some_and(|bytes| bytes > SMALL_ANSWER_BYTES as u64) {
-        response = Box::pin(app.fairness.count_unread(&visit.ctx.identity, response)).await;
-    }
-    if let Some(reason) = visit.degraded.get() {
-        response.headers_mut().insert(DEGRADED, HeaderValue::from_static(reason.as_str()));
+        response = Box::pin(app.fairness.count_unread(&ctx.identity, response)).await;
     }
     Ok(response)
 }

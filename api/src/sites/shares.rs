@@ -2,6 +2,7 @@
 
 use proffer_cluster::Error;
 use proffer_cluster::requests::{Call, CallKey, Decided, RespondRequest};
+use proffer_engine::catalog::outcomes::IMPRESSION;
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::offer::CapScope;
@@ -65,7 +66,10 @@ impl Visit {
 
     /// Counts an outcome against the caller's shares of the caps that count it. Returns false if one of those shares is used up.
     pub(super) fn is_within_shares(&self, request: &RespondRequest, key: CallKey, trust: Trust) -> bool {
-        let (ctx, event) = (&self.ctx, Some(CountEvent::Outcome(request.outcome)));
+        // A proposition's impression was counted with its decision.
+        let is_unproposed = request.outcome == IMPRESSION && request.proposition.is_none();
+        let event = if is_unproposed { CountEvent::Impression } else { CountEvent::Outcome(request.outcome) };
+        let (ctx, event) = (&self.ctx, Some(event));
         let caps = ctx.view.snapshot.caps(request.offer).iter();
         let counting = caps
             .filter(|cap| cap.scope == CapScope::Global && cap.count_on == event && cap.counts_in(request.placement));

@@ -5,6 +5,9 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use axum::http::header;
+use axum::http::uri::Authority;
+use proffer_cluster::Error;
 use proffer_cluster::requests::{Call, Found};
 use proffer_engine::keys::{CustomerId, SiteRowKey};
 use proffer_engine::limits::SITE_KEY_BYTES_MAX;
@@ -20,8 +23,8 @@ use crate::admission::sites::{Degraded, Fault, Rate};
 use crate::context::request::RequestContext;
 use crate::ids::random_bits;
 use crate::limits::{
-    CONSENTS_PER_HOUR, CONSENTS_PER_HOUR_PER_ADDRESS, CUSTOMER_ID_BYTES_MAX, NAME_BYTES_MAX, OUTCOMES_PER_DECISION,
-    SIGN_INS_PER_HOUR,
+    CONSENTS_PER_HOUR, CONSENTS_PER_HOUR_PER_ADDRESS, CUSTOMER_ID_BYTES_MAX, HOST_BYTES_MAX, NAME_BYTES_MAX,
+    OUTCOMES_PER_DECISION, SIGN_INS_PER_HOUR,
 };
 use crate::problem::Problem;
 use crate::tokens::site::{CustomerToken, Sealed, SiteCipher};
@@ -97,6 +100,19 @@ pub(super) enum Limited {
 impl Visit {
     pub(super) fn cipher(&self) -> SiteCipher<'_> {
         self.ctx.site_cipher(&self.site.id)
+    }
+
+    /// Returns the origin under which the caller reaches this site. Forged headers affect only the forging caller.
+    pub(super) fn own_origin(&self) -> String {
+        self.site.body.public_url.clone().unwrap_or_else(|| {
+            let headers = &self.ctx.headers;
+            let is_secure =
+                self.ctx.app.config.has_tls || headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
+            let host = headers.get(header::HOST).filter(|host| host.len() <= HOST_BYTES_MAX);
+            let host = host.and_then(|host| Authority::try_from(host.as_bytes()).ok());
+            let scheme = if is_secure { "https" } else { "http" };
+            format!("{scheme}://{}", host.as_ref().map_or("localhost", Authority::as_str))
+        })
     }
 
     /// Returns true if the caller is a server with an API key.
@@ -177,28 +193,32 @@ impl Visit {
         self.ctx.app.pepper.digest(self.ctx.tenant(), &CustomerId::new(&self.site.id), xxh3_128(text.as_bytes()))
     }
 
-    /// Merges a visitor into the signed-in customer if the site has `mergeOnSignIn`. A failed merge changes nothing.
-    pub(super) async fn sign_in(&self, visitor: &str, person: &Person) {
+    /// Merges a visitor into the signed-in customer if the site has `mergeOnSignIn`. Returns the error of a
+    /// failed merge, which changes nothing.
+    pub(super) async fn sign_in(&self, visitor: &str, person: &Person) -> Option<Error> {
         let may_store = !self.is_bot && !self.has_gpc() && self.admitted.is_ok();
         if !self.site.body.merge_on_sign_in || person.proof.is_anonymous() || !may_store {
-            return;
+            return None;
         }
         let (ctx, from) = (&self.ctx, self.visitor(visitor).customer);
         // A page shows both ids in every call. This node tries a pair once an hour.
         let pair = (ctx.view.number, &from.0, &person.customer.0);
-        let Some(attempt) = ctx.app.site_rates.take(pair, Rate::new(1, HOUR), false) else { return };
+        let attempt = ctx.app.site_rates.take(pair, Rate::new(1, HOUR), false)?;
         if ctx
             .app
             .site_rates
             .take((ctx.view.number, "sign-ins", &person.customer.0), Rate::new(SIGN_INS_PER_HOUR, HOUR), false)
             .is_none()
         {
-            return ctx.app.site_rates.give_back(attempt);
+            ctx.app.site_rates.give_back(attempt);
+            return None;
         }
         let merging = ctx.handle().merge_profiles(ctx.tenant(), &person.customer, &from, self.call(person));
-        if Box::pin(merging).await.is_err_and(|error| error.retryable()) {
+        let error = Box::pin(merging).await.err()?;
+        if error.retryable() {
             ctx.app.site_rates.give_back(attempt);
         }
+        Some(error)
     }
 
     /// Returns the person's profile. A visitor who was merged into a customer is first unlinked from that customer.

@@ -32,7 +32,7 @@ record! {
         pub refund_id: Option<Name> => "refundId" = None,
         /// The currency of the value, such as `JPY`. The default is the tenant's reporting currency, or for a refund the order's currency.
         pub currency: Option<Currency> => "currency" = None,
-        /// Time of the event. It is validated and then discarded.
+        /// The time at which metrics count the event, in ISO 8601 with an offset. The default is now.
         pub timestamp: Option<String> => "timestamp" = None,
     }
 }

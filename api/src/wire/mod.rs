@@ -9,6 +9,7 @@ pub mod erasures;
 pub mod event;
 pub mod field;
 pub mod flat_profile;
+pub mod history;
 pub mod lines;
 pub mod model_file;
 pub mod node;

@@ -8,6 +8,7 @@ use bincode::Encode;
 use proffer_engine::catalog::{Command, Op, ReferenceRow};
 use proffer_engine::codec;
 use proffer_engine::keys::{CustomerId, Revision, ShardId, TenantId};
+use proffer_engine::profile::command::past::PastRecord;
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::{PutRow, ShardOp};
 use proffer_engine::profile::slots::Slot;
@@ -49,6 +50,20 @@ impl Handle {
     /// [`Error::Partial`] says how many were applied and which were refused.
     pub async fn put_rows(&self, tenant: &TenantId, rows: Vec<PutRow>, deadline: Instant) -> Result<usize, Error> {
         let ops = rows.into_iter().map(|row| (row.customer.clone(), ShardOp::PutRow(row)));
+        self.write_bulk(tenant, ops.collect(), deadline).await
+    }
+
+    /// Adds records of another system's history to their profiles, each at most once. Returns the number applied.
+    ///
+    /// # Errors
+    /// [`Error::Partial`] says how many were applied and which were refused.
+    pub async fn import_history(
+        &self,
+        tenant: &TenantId,
+        records: Vec<PastRecord>,
+        deadline: Instant,
+    ) -> Result<usize, Error> {
+        let ops = records.into_iter().map(|record| (record.customer.clone(), ShardOp::Past(Box::new(record))));
         self.write_bulk(tenant, ops.collect(), deadline).await
     }
 

@@ -5,13 +5,14 @@ use std::time::Duration;
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::catalog::outcomes::REDEMPTION;
 use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, was_erased_since};
-use proffer_engine::profile::command::measuring::{measure_event, measure_respond};
+use proffer_engine::profile::command::measuring::{EventRequest, measure_event, measure_respond};
 use proffer_engine::profile::command::planning::{self, plan_respond};
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{CountEvent, Leader, ShardOp, TakeAccount};
 use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::tallies::evidence_rules::Provenance;
+use proffer_engine::time::Timestamp;
 
 use crate::catalog::view::TenantView;
 use crate::inbox::pending::{Attempts, CallStage};
@@ -47,6 +48,11 @@ impl ShardLeader {
                     CustomerEvent::Outcome(RespondRequest { proposition: None, withheld: true, ..request.clone() });
                 &opt_out
             }
+            CustomerEvent::Event(EventRequest { at: Some(at), .. })
+                if self.was_erased_after(&id, *erasure_digest, *at, call.trust) =>
+            {
+                return Err(Error::NotFound("the customer of this event, who was erased after it,".to_owned()));
+            }
             CustomerEvent::Outcome(_) | CustomerEvent::Event(_) => event,
         };
         self.trim(id, view, leader);
@@ -65,17 +71,50 @@ impl ShardLeader {
         Ok(Step::Record(op, in_force.revision))
     }
 
-    /// Returns true if the customer was erased after the outcome's decision. Recording it would recreate the profile.
+    /// Completes a write that has a time of its own, with the customer's time zone. If the customer was erased
+    /// after that time, the write becomes an empty patch.
+    pub(super) fn complete_dated(&mut self, op: &mut ShardOp, trust: Trust) {
+        let (tenant, customer, at) = if let ShardOp::Past(record) = op {
+            (&record.tenant, &record.customer, record.at)
+        } else if let ShardOp::PatchProfile { tenant, customer, patch } = op
+            && let Some(at) = patch.as_of
+        {
+            (&*tenant, &*customer, at)
+        } else {
+            return;
+        };
+        let (id, now) = (ProfileId { tenant: tenant.clone(), customer: customer.clone() }, self.log_time());
+        if self.was_erased_after(&id, self.state.share().key.digest(tenant, &customer.0), at, trust) {
+            *op = ShardOp::PatchProfile { tenant: id.tenant, customer: id.customer, patch: Box::default() };
+        } else if let ShardOp::Past(record) = op {
+            let in_force = self.context.views.load();
+            let Some(view) = in_force.tenants.get(&id.tenant) else { return };
+            let own = view.snapshot.customer_instant(self.overlay.view(&self.state).subject(&id), now);
+            record.move_to(&own.map_or_else(|| self.caches.of(view, now).2, |own| own.frame));
+        }
+    }
+
+    /// Returns true if the customer was erased after the outcome's decision, or else after the outcome's own time.
+    /// Recording the outcome would recreate the profile.
     fn predates_erasure(&self, id: &ProfileId, digest: u64, request: &RespondRequest, trust: Trust) -> bool {
-        let Some(((decision, _), decided_at)) = request.proposition.zip(request.decided_at) else { return false };
-        let reader = self.overlay.view(&self.state);
+        let decided = request.proposition.zip(request.decided_at);
+        let Some(at) = decided.map(|(_, at)| at).or(request.client_time) else { return false };
+        // A decision that the profile knows came after the erasure.
+        let is_known = |((decision, _), _)| {
+            let reader = self.overlay.view(&self.state);
+            let history = reader.profile(id).and_then(|profile| profile.interactions.as_ref());
+            history.is_some_and(|history| history.decisions.iter().any(|known| known.decision == decision))
+        };
+        self.was_erased_after(id, digest, at, trust) && !decided.is_some_and(is_known)
+    }
+
+    /// Returns true if the customer, whose id has the keyed hash `digest`, was erased after `at`.
+    fn was_erased_after(&self, id: &ProfileId, digest: u64, at: Timestamp, trust: Trust) -> bool {
         // The log's erasures have exact times, but do not move with their slots. The list rounds its times up.
-        // In doubt, a call with a key passes. A decision that the profile knows came after the erasure.
-        let since = decided_at.plus_ms(if trust == Trust::Key { ERASURE_TICK_MS } else { 0 });
-        let history = || reader.profile(id).and_then(|profile| profile.interactions.as_ref());
-        (self.state.log().erased.hides(digest, decided_at.plus_ms(1))
-            || was_erased_since(&reader, &id.tenant, digest, since))
-            && !history().is_some_and(|history| history.decisions.iter().any(|known| known.decision == decision))
+        // In doubt, a call with a key passes.
+        let since = at.plus_ms(if trust == Trust::Key { ERASURE_TICK_MS } else { 0 });
+        self.state.log().erased.hides(digest, at.plus_ms(1))
+            || was_erased_since(&self.overlay.view(&self.state), &id.tenant, digest, since)
     }
 
     /// Returns the operation that records an event and updates metrics, and the accounts of hard caps that lack units.

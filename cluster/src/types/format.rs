@@ -2,7 +2,7 @@
 
 /// The version number of the binary format that this build stores and sends. Raise it when the encoding changes, or
 /// when a log entry changes its meaning.
-pub(crate) const FORMAT: u8 = 33;
+pub(crate) const FORMAT: u8 = 34;
 
 /// The migration instructions that an error message gives when a data directory, a backup or a peer has a different
 /// [`FORMAT`] number than this build.

@@ -64,7 +64,7 @@ impl Contention {
 }
 
 /// The first byte of an encoded trace. Users keep traces, so raise this number whenever the encoding changes.
-const VERSION: u8 = 4;
+const VERSION: u8 = 5;
 
 /// The inputs and the result of one decision, from which it can be replayed.
 #[derive(Clone, Debug, PartialEq)]
@@ -463,7 +463,7 @@ mod tests {
         for version in [0, VERSION - 1, VERSION + 1] {
             unknown[0] = version;
             let refusal = Trace::decode(&unknown).unwrap_err().to_string();
-            assert_eq!(refusal, "cannot decode a trace: this build reads only version 4");
+            assert_eq!(refusal, "cannot decode a trace: this build reads only version 5");
         }
         assert!(Trace::decode(&[]).is_err());
     }

@@ -30,6 +30,10 @@ record! {
         pub slots: Vec<SiteSlot> => "slots" = Vec::new(),
         /// The outcomes that Kevel's event ids stand for.
         pub events: Vec<SiteEvent> => "events" = Vec::new(),
+        /// The events that Segment's and RudderStack's SDKs may send from pages. Anybody can forge them.
+        pub tracked_events: Vec<TrackedEvent> => "trackedEvents" = Vec::new(),
+        /// The attributes that `identify` may write from pages. Anybody can forge them.
+        pub traits: Vec<String> => "traits" = Vec::new(),
         /// Accepts a customer id that a page sends without a token, for decisions, impressions and clicks.
         pub trust_claimed_ids: bool => "trustClaimedIds" = false,
         /// The attributes and columns that rules may read for an unverified customer id. Treat their values as public.
@@ -108,6 +112,16 @@ record! {
         /// The key of the outcome that the event records.
         pub outcome: String => "outcome",
         /// The largest value that a browser may report. A larger or negative value is dropped; the outcome counts.
+        pub max_value: f64 => "maxValue" = 10_000.0,
+    }
+}
+
+record! {
+    /// An event that pages may send with a tracking SDK.
+    pub struct TrackedEvent {
+        /// The event's name, such as `Product Viewed`. `page` stands for all page views.
+        pub event: String => "event",
+        /// The largest value that a browser may report, in the reporting currency. An event with a larger value is rejected.
         pub max_value: f64 => "maxValue" = 10_000.0,
     }
 }

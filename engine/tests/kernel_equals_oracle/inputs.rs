@@ -357,6 +357,7 @@ fn measured(catalog: &TenantCatalog, at: &Instant, dice: &mut Dice) -> Metrics {
             channel: dice.pick(&[Some(ChannelKey(0)), Some(ChannelKey(1)), None]),
             properties: [("brand".into(), Value::text(brand))].into(),
             order: None,
+            at: None,
         };
         let idempotency = Idempotency { key, body: 1, until: now.plus_ms(DAY_MS) };
         let moment = Instant { now, frame: calendar.frame(now) };

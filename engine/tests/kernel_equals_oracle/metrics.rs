@@ -38,6 +38,7 @@ fn did(scene: &mut Scene, actions: &[Action<'_>]) {
             channel: Some(ChannelKey(0)),
             properties: [("brand".into(), text(brand))].into(),
             order: None,
+            at: None,
         };
         let at = proffer_engine::profile::state::view::Instant {
             now,

@@ -235,3 +235,24 @@ async fn lines_beyond_a_quota_keep_no_later_line_out() {
     assert!(shop.read("bad.csv") == format!("customerId,age\n{strangers}"));
     assert_eq!(shop.profile("ann").await["attributes"]["age"], 2);
 }
+
+#[tokio::test]
+async fn each_line_of_a_history_counts_once_although_lines_are_equal_and_the_file_comes_twice() {
+    let shop = Shop::start();
+    let caps = json!([{"scope": "profile", "limit": 3}]);
+    let catalog = json!({
+        "channels": [{"name": "web"}],
+        "offers": [{"name": "A", "status": "active", "caps": caps}],
+        "behavioral-metrics": [{"name": "items", "aggregation": "sum", "field": "properties.items", "events": ["order"]}],
+    });
+    shop.node.client().post("/import?wait=all", &catalog).await.expect("the catalog is valid");
+    let [ann, bob] = ["ann", "bob"].map(|customer| format!("{customer};24.12.2025;impression;A;;\n"));
+    let text = format!(
+        "Customer ID;timestamp;outcome;offerId;type;properties.items\n{ann}{bob}{ann}{bob}{ann}bob;2025-12-25;;;order;4\n"
+    );
+    for _ in 0..2 {
+        assert!(shop.import("history.csv", &text).unwrap().contains("history written: 6"));
+    }
+    assert_eq!([shop.offers_to("ann").await, shop.offers_to("bob").await], [false, true]);
+    assert_eq!(shop.profile("bob").await["metrics"]["items"], 4);
+}

@@ -175,8 +175,8 @@ pub(crate) fn import_routes(routes: Routes) -> Routes {
             Route { writes_catalog: true, ..bulk("POST", "/api/v1/import/{kind}", LOAD) }
                 .summary("Import one kind of data")
                 .description(
-                    "Creates or updates entities of one kind, profiles or opt-outs from NDJSON. All lines are \
-                     validated before the first write.",
+                    "Creates or updates entities of one kind, profiles or opt-outs from NDJSON, or adds history. All \
+                     lines are validated before the first write.",
                 )
                 .query(&["dryRun", "replace"])
                 .request(Takes::Lines)

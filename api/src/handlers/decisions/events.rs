@@ -54,7 +54,8 @@ pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(json_ok(&EventAnswer { recorded: true, duplicate, repeat, exceeds_order, warnings }))
 }
 
-fn read(ctx: &RequestContext, body: Event, key: &str) -> Result<EventRequest, Problem> {
+/// Resolves the names in an event, and checks its order. `key` is the default id of a refund.
+pub(crate) fn read(ctx: &RequestContext, body: Event, key: &str) -> Result<EventRequest, Problem> {
     let catalog = &*ctx.view.catalog;
     let mut faults = Faults::new();
     let offer = body.offer_id.as_ref();
@@ -70,8 +71,7 @@ fn read(ctx: &RequestContext, body: Event, key: &str) -> Result<EventRequest, Pr
         is_money: false,
     };
     let (value, order) = reported.read(catalog.settings(), key, &mut faults);
-    // Events are not kept one by one: there is nothing that it could be kept with.
-    timestamp(body.timestamp.as_deref(), None, ctx.now(), &mut faults);
+    let at = timestamp(body.timestamp.as_deref(), None, ctx.now(), &mut faults);
     Problem::check(faults)?;
     Ok(EventRequest {
         tenant: ctx.tenant().clone(),
@@ -82,5 +82,6 @@ fn read(ctx: &RequestContext, body: Event, key: &str) -> Result<EventRequest, Pr
         channel,
         order,
         properties,
+        at,
     })
 }

@@ -3,11 +3,11 @@
 mod adobe;
 mod batch;
 mod batch_run;
-mod events;
-mod orders;
+pub(crate) mod events;
+pub(super) mod orders;
 mod recommend;
 pub(crate) mod redemptions;
-mod respond;
+pub(crate) mod respond;
 pub(crate) mod traces;
 pub(crate) mod what_if;
 pub(crate) mod why_not;

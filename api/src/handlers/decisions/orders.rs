@@ -13,16 +13,16 @@ use crate::problem::Problem;
 use crate::wire::field::Name;
 
 /// The amount, currency, order id and refund id in the body of an outcome or event.
-pub(super) struct Reported<'a> {
+pub(crate) struct Reported<'a> {
     /// The JSON member name of the amount, the amount, and its maximum absolute value.
-    pub(super) value: (&'static str, Option<f64>, f64),
-    pub(super) currency: Option<Currency>,
-    pub(super) order_id: Option<&'a Name>,
-    pub(super) refund_id: Option<&'a Name>,
+    pub(crate) value: (&'static str, Option<f64>, f64),
+    pub(crate) currency: Option<Currency>,
+    pub(crate) order_id: Option<&'a Name>,
+    pub(crate) refund_id: Option<&'a Name>,
     /// The name and members of the body's free-form object, which may also hold `orderId`, `refundId` and `currency`.
-    pub(super) details: (&'static str, Option<&'a Members>),
+    pub(crate) details: (&'static str, Option<&'a Members>),
     /// True if a negative value is a refund even without an order or a currency.
-    pub(super) is_money: bool,
+    pub(crate) is_money: bool,
 }
 
 /// Refuses a refund with a `null` amount. An empty cell must not refund the whole order, as an omitted amount does.
@@ -39,7 +39,7 @@ pub(super) fn refuse_null_refund(body: &Value, member: &str, order: Option<&Orde
 
 impl Reported<'_> {
     /// Returns the amount in the reporting currency, and the order. `idempotency_key` is the default id of a refund.
-    pub(super) fn read(
+    pub(crate) fn read(
         &self,
         settings: &Settings,
         idempotency_key: &str,
@@ -69,7 +69,8 @@ impl Reported<'_> {
         self.details.1?.get(name).filter(|value| !value.is_missing())
     }
 
-    fn amount(&self, settings: &Settings, faults: &mut Faults) -> Option<Amount> {
+    /// Returns the amount in the reporting currency.
+    pub(crate) fn amount(&self, settings: &Settings, faults: &mut Faults) -> Option<Amount> {
         let (member, value, limit) = self.value;
         let value = value?;
         // A tenant without a reporting currency converts nothing, so a currency among the details is only a detail.

@@ -45,19 +45,9 @@ pub(super) struct RespondAnswer {
 pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
     let value = ctx.json()?;
     let body: Respond = typed(&value)?;
-    let customer = CustomerId(body.customer_id.0.clone());
-    ctx.note_customer(&customer);
+    ctx.note_customer(&CustomerId(body.customer_id.0.clone()));
     let key = idempotency::required(&ctx.headers, body.idempotency_key.as_ref())?;
-    let token = match &body.recommendation_id {
-        Some(id) => Some(open(&ctx, "/recommendationId", id, (&customer, &customer)).await?),
-        None => None,
-    };
-    // Another node may have decided under a revision that this one lacks. After a forced recovery, it may never come.
-    let revision = token.as_ref().map_or(ctx.view.revision, |token| token.revision);
-    let newer = ctx.handle().view_since(&ctx.view, revision, Instant::now() + REVISION_WAIT).await;
-    let request = outcome(&ctx, &newer.as_ref().unwrap_or(&ctx.view).catalog, &body, &key, token.as_ref(), customer);
-    // A node that lags may not know a name yet. The client has to try again, and must not drop the outcome.
-    let request = request.map_err(|problem| newer.err().map_or(problem, Problem::from))?;
+    let request = read(&ctx, &body, &key).await?;
     refuse_null_refund(&value, "conversionValue", request.order.as_ref())?;
     let key = ctx.table_key_of(&request.customer, idempotency::call_key("respond", &key, &value));
     let call = Call { idempotency: Some(key), ..Call::until(ctx.deadline) };
@@ -71,6 +61,21 @@ pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
         exceeds_order: responded.exceeds_order,
     };
     Ok(json_ok(&answer))
+}
+
+/// Verifies an outcome's `recommendationId`, and resolves its names. `key` is the default id of a refund.
+pub(crate) async fn read(ctx: &RequestContext, body: &Respond, key: &str) -> Result<RespondRequest, Problem> {
+    let customer = CustomerId(body.customer_id.0.clone());
+    let token = match &body.recommendation_id {
+        Some(id) => Some(open(ctx, "/recommendationId", id, (&customer, &customer)).await?),
+        None => None,
+    };
+    // Another node may have decided under a revision that this one lacks. After a forced recovery, it may never come.
+    let revision = token.as_ref().map_or(ctx.view.revision, |token| token.revision);
+    let newer = ctx.handle().view_since(&ctx.view, revision, Instant::now() + REVISION_WAIT).await;
+    let request = outcome(ctx, &newer.as_ref().unwrap_or(&ctx.view).catalog, body, key, token.as_ref(), customer);
+    // A node that lags may not know a name yet. The client has to try again, and must not drop the outcome.
+    request.map_err(|problem| newer.err().map_or(problem, Problem::from))
 }
 
 /// The offer, creative, channel and placement that an outcome refers to.

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::http::uri::Authority;
 use axum::http::{StatusCode, header};
 use proffer_engine::decide::request::Explain;
 use proffer_engine::keys::{ActivityKey, CreativeKey};
@@ -13,7 +12,7 @@ use proffer_engine::value::Value;
 use serde_json::json;
 
 use crate::context::request::HandlerResult;
-use crate::limits::{CLICK_TARGET_BYTES_MAX, HOST_BYTES_MAX};
+use crate::limits::CLICK_TARGET_BYTES_MAX;
 use crate::problem::Problem;
 use crate::response::json;
 use crate::sites::json::{Lenient, context, members, without_markup};
@@ -136,22 +135,9 @@ fn activity_of(visit: &Visit, placement: &Value) -> Option<ActivityKey> {
     best.map(|(_, activity)| activity.key)
 }
 
-/// Returns the base URL of the site's tracking pixels. Forged headers affect only the forging caller's own URLs.
+/// Returns the base URL of the site's tracking pixels.
 fn pixel_base(visit: &Visit) -> String {
-    let (site, headers) = (&visit.site.body, &visit.ctx.headers);
-    let origin = site.public_url.clone().unwrap_or_else(|| {
-        let is_secure =
-            visit.ctx.app.config.has_tls || headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
-        let host = headers
-            .get(header::HOST)
-            .filter(|host| host.len() <= HOST_BYTES_MAX)
-            .and_then(|host| Authority::try_from(host.as_bytes()).ok());
-        format!(
-            "{}://{}",
-            if is_secure { "https" } else { "http" },
-            host.as_ref().map_or("localhost", Authority::as_str)
-        )
-    });
+    let (site, origin) = (&visit.site.body, visit.own_origin());
     format!("{origin}/kevel/{}", site.site_key)
 }
 

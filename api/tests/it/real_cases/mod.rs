@@ -3,6 +3,7 @@
 mod authoring;
 mod counting;
 mod explaining;
+mod history;
 mod importing;
 mod phases;
 mod profiles;

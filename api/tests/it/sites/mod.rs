@@ -17,6 +17,7 @@ mod revocations;
 mod shares;
 mod sign_out;
 mod strangers;
+mod tracking;
 mod visitors;
 
 use axum::body::Body;

@@ -296,6 +296,7 @@ impl ShardLeader {
         let revision = self.context.views.revision();
         match <[ShardOp; 1]>::try_from(ops) {
             Ok([mut op]) => {
+                self.complete_dated(&mut op, pending.request.trust());
                 if let ShardOp::Handover(step) = &mut op
                     && let HandoverStep::Pack { slots, .. } = &mut **step
                 {
@@ -307,10 +308,11 @@ impl ShardLeader {
             Err(ops) => {
                 let until = pending.request.is_bulk().then(|| Instant::now() + BULK_TURN);
                 let mut is_turn_over = false;
-                for (part, op) in pending.split(ops.len()).zip(ops) {
+                for (part, mut op) in pending.split(ops.len()).zip(ops) {
                     if is_turn_over {
                         self.answer(part, Err(Error::Overloaded { retry_after_ms: BULK_WAIT_MS }));
                     } else {
+                        self.complete_dated(&mut op, part.request.trust());
                         self.apply_and_queue(part, op, revision, false, leader);
                         is_turn_over = until.is_some_and(|until| until <= Instant::now());
                     }

@@ -50,6 +50,12 @@ impl Authored for Site {
         check_hosts(self, context, faults);
         text::check_words("claimedAttributes", &self.claimed_attributes, SITE_ITEMS_MAX, faults);
         text::check_words("claimedSegments", &self.claimed_segments, SITE_ITEMS_MAX, faults);
+        text::check_words("traits", &self.traits, SITE_ITEMS_MAX, faults);
+        text::check_count("trackedEvents", &self.tracked_events, SITE_ITEMS_MAX, faults);
+        faults.each_in("trackedEvents", &self.tracked_events, |tracked, faults| {
+            text::check_name("event", &tracked.event, faults);
+            text::check_range("maxValue", tracked.max_value, 0.0, 1e9, faults);
+        });
         text::check_range("capPercentPerAddress", self.cap_percent_per_address, 0.01, 100.0, faults);
         text::check_range("capPercentAnonymous", self.cap_percent_anonymous, 0.01, 100.0, faults);
         let hundredths = self.evidence_weight * 100.0;

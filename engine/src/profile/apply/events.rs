@@ -17,7 +17,7 @@ impl<L: StateReader> Draft<'_, L> {
             return Ok(Outcome::Responded(first));
         }
         let mut profile = self.open_active(&id)?;
-        let mut answer = Responded::default();
+        let (mut answer, at) = (Responded::default(), event.at.map_or(self.now(), |at| at.min(self.now())));
         match event.order.as_deref() {
             Some(order @ Order { refund: Some(refund), .. }) => {
                 let history = profile.interactions.get_or_insert_default();
@@ -25,9 +25,9 @@ impl<L: StateReader> Draft<'_, L> {
             }
             Some(order) => {
                 profile.interactions.get_or_insert_default().orders.open(order, self.now());
-                profile.update_metrics(&event.metrics, Trigger::Itself, Some(order), self.now());
+                profile.update_metrics(&event.metrics, Trigger::Itself, Some(order), at);
             }
-            None => profile.update_metrics(&event.metrics, Trigger::Itself, None, self.now()),
+            None => profile.update_metrics(&event.metrics, Trigger::Itself, None, at),
         }
         self.keep_answer(KeyKind::Event, &id, &event.idempotency, answer);
         self.store_profile(id, profile);

@@ -90,6 +90,7 @@ impl ProfileTransfer {
         }
         ProfileTransfer {
             attributes: named(&profile.attributes),
+            written_at: profile.written_at,
             segments: profile.segments.iter().map(name).collect(),
             rows: profile.rows.iter().map(|(schema, row)| (*schema, named(row))).collect(),
             exposures: profile.exposures.clone(),
@@ -113,7 +114,8 @@ impl ProfileTransfer {
         let rows = rows.collect::<Result<Vec<_>, Refusal>>()?;
         let attributes = names.sort(&self.attributes)?;
         let (exposures, interactions) = (self.exposures.clone(), self.interactions.clone());
-        Ok(Profile { attributes, segments: segments.into(), rows, exposures, interactions, visitor: None })
+        let (segments, written_at) = (segments.into(), self.written_at);
+        Ok(Profile { attributes, segments, rows, exposures, interactions, visitor: None, written_at })
     }
 }
 
@@ -279,6 +281,8 @@ impl<L: StateReader> Draft<'_, L> {
         let mut other = transfer.unpack(profile, &mut names)?;
         other.lapse(self);
         profile.inherit_buckets(&other, &from);
+        let stored: Vec<&str> = profile.attributes.iter().map(|(symbol, _)| names.name(*symbol)).collect();
+        profile.inherit_write_times(&other, &stored);
         profile.take_in(other, key_scope(&from))?;
         names.check_bytes(profile)?;
         let fresh = names.fresh();

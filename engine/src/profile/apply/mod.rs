@@ -7,6 +7,7 @@ mod events;
 pub(super) mod generation;
 pub mod merging;
 pub mod opt_outs;
+mod past;
 mod patch;
 mod redemptions;
 pub mod refunds;
@@ -158,6 +159,9 @@ pub enum Refusal {
         /// The epoch of the shard's last handover.
         epoch: u64,
     },
+    /// The profile has no room for another imported record.
+    #[error("the profile has no room for more history: it takes at most 16,384 imported records")]
+    HistoryFull,
 }
 
 /// Applies the command at log `position`. A refusal changes nothing, not even log time. The cost depends on the
@@ -247,6 +251,7 @@ fn run<L: StateReader>(
         ShardOp::Respond(respond) if respond.outcome == REDEMPTION => return draft.redeem(respond),
         ShardOp::Respond(respond) => return draft.respond(respond),
         ShardOp::Hold(hold) => draft.hold(hold)?,
+        ShardOp::Past(record) => draft.import_past(record)?,
         ShardOp::Event(event) => return draft.record_event(event),
         ShardOp::Release(release) => {
             let id = ProfileId { tenant: release.tenant.clone(), customer: release.customer.clone() };
@@ -294,6 +299,7 @@ fn was_decided(op: &ShardOp) -> bool {
         | ShardOp::Release(_)
         | ShardOp::PatchProfile { .. }
         | ShardOp::Hold(_)
+        | ShardOp::Past(_)
         | ShardOp::Event(_) => true,
     }
 }
@@ -366,6 +372,7 @@ fn put_profile<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutProfile) -> Re
     let mut profile = draft.open_active(&id)?;
     if let Some(attributes) = attributes {
         profile.attributes = attributes;
+        profile.note_replacement(draft.now());
     }
     if let Some(segments) = segments.transpose()? {
         profile.segments = segments;

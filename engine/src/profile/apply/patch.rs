@@ -8,6 +8,8 @@ use crate::limits::INTERACTIONS_PER_PROFILE;
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Names, Refusal, Responded};
 use crate::profile::command::patch::{ProfilePatch, SetPatch};
+use crate::profile::command::trust::Trust;
+use crate::profile::state::write_times::WriteTime;
 use crate::profile::state::{Named, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::key_table::KeyKind;
@@ -29,7 +31,18 @@ impl<L: StateReader> Draft<'_, L> {
         }
         let mut profile = self.open_active(&id)?;
         let mut names = Names::of(self.reader(), tenant);
-        let values = patch.attributes.unpack().map_err(|error| Refusal::Malformed(error.to_string()))?;
+        let mut values = patch.attributes.unpack().map_err(|error| Refusal::Malformed(error.to_string()))?;
+        if let Some(at) = patch.as_of {
+            values.retain(|(name, _)| {
+                let has = |symbol| profile.attributes.binary_search_by_key(&symbol, |(known, _)| *known).is_ok();
+                let is_stored = names.find(name).is_some_and(has);
+                profile.admit_write(WriteTime::new(name, at, self.trust != Trust::Key), is_stored)
+            });
+        } else if patch.clear_attributes {
+            profile.note_replacement(self.now());
+        } else {
+            profile.note_writes(values.iter().map(|(name, _)| *name), self.now());
+        }
         let has_grown = !values.is_empty() || !patch.segments.add.is_empty();
         let before = if patch.clear_attributes { Named::default() } else { std::mem::take(&mut profile.attributes) };
         profile.attributes = merged(before, values, patch.clear_attributes, &mut names)?;

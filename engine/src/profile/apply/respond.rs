@@ -211,12 +211,7 @@ impl<L: StateReader> Draft<'_, L> {
             profile.update_metrics(&respond.metrics, Trigger::Itself, respond.order.as_deref(), self.now());
         }
         if respond.sentiment == Sentiment::Positive {
-            let now = self.now();
-            let answered = &mut profile.interactions.get_or_insert_default().answered;
-            match answered.binary_search_by_key(&respond.offer, |(offer, _)| *offer) {
-                Ok(index) => answered[index].1 = now,
-                Err(index) => answered.insert(index, (respond.offer, now)),
-            }
+            profile.interactions.get_or_insert_default().note_positive(respond.offer, self.now());
         }
         own
     }

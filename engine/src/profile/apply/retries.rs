@@ -60,7 +60,8 @@ impl<L: StateReader> Draft<'_, L> {
         let digest = self.digest(id, call);
         let find = |kind| self.reader().key(&id.tenant, kind, digest, self.now());
         // A page and a server may report the same outcome.
-        let of_site = || (kind == KeyKind::Outcome).then_some(KeyKind::SiteOutcome).and_then(find);
+        let of_site =
+            || (kind == KeyKind::Outcome || self.trust != Trust::Key).then_some(KeyKind::SiteOutcome).and_then(find);
         let Some(tag) = find(kind).or_else(of_site) else { return Ok(None) };
         if tag >> FLAG_BITS != body_bits(call) >> FLAG_BITS {
             return Err(Refusal::IdempotencyConflict);
@@ -85,7 +86,7 @@ impl<L: StateReader> Draft<'_, L> {
             tag: body_bits(call) | flags,
             until: bucket_end(call.until, self.now()),
         };
-        let kind = if kind == KeyKind::Outcome && self.trust != Trust::Key { KeyKind::SiteOutcome } else { kind };
+        let kind = if self.trust == Trust::Key { kind } else { KeyKind::SiteOutcome };
         self.writes.keys.push((id.tenant.clone(), kind, entry));
     }
 

@@ -44,7 +44,7 @@ fn lengths(profile: &Profile, priority: Priority, names: &Names<'_>) -> [(usize,
 /// The priority of a write when quotas or memory run short, lowest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Priority {
-    /// A write of attributes, segments or rows, or the start of a merge.
+    /// A write of attributes, segments, rows or history, or the start of a merge.
     Data,
     /// A decision, an outcome or an event.
     Traffic,
@@ -85,6 +85,7 @@ impl ShardOp {
         match self {
             ShardOp::PutProfile(put) => Some((&put.tenant, Priority::Data)),
             ShardOp::PutRow(put) => Some((&put.tenant, Priority::Data)),
+            ShardOp::Past(record) => Some((&record.tenant, Priority::Data)),
             ShardOp::PatchProfile { tenant, patch, .. } => {
                 Some((tenant, or_opt_out(Priority::Data, !patch.opt_outs.add.is_empty())))
             }

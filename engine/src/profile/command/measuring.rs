@@ -45,22 +45,27 @@ pub struct EventRequest {
     pub properties: Members,
     /// The order or refund that the call reports, if any.
     pub order: Option<OrderReport>,
+    /// The time of the event by the caller's clock; `None` for now.
+    pub at: Option<Timestamp>,
 }
 
 /// An event or outcome, with the fields that metrics filter and group by.
-struct MetricEvent<'a> {
-    what: EventKind<'a>,
-    value: Option<Micros>,
-    offer: Option<OfferKey>,
-    category: Option<CategoryKey>,
-    channel: Option<ChannelKey>,
-    placement: Option<PlacementKey>,
-    properties: Option<&'a Members>,
+pub(super) struct MetricEvent<'a> {
+    pub(super) what: EventKind<'a>,
+    pub(super) value: Option<Micros>,
+    pub(super) offer: Option<OfferKey>,
+    pub(super) category: Option<CategoryKey>,
+    pub(super) channel: Option<ChannelKey>,
+    pub(super) placement: Option<PlacementKey>,
+    pub(super) properties: Option<&'a Members>,
 }
 
-#[derive(Clone, Copy)]
-enum EventKind<'a> {
+/// The name under which metrics count an occurrence.
+#[derive(Clone, Copy, Debug)]
+pub enum EventKind<'a> {
+    /// An outcome with this name.
     Outcome(&'a str),
+    /// An event of this type.
     Event(&'a str),
 }
 
@@ -173,9 +178,12 @@ pub fn measure_event(
     };
     let mut feeds = Vec::new();
     feeds_of(catalog, &happening, Trigger::Itself, at, &mut feeds);
+    let is_refund = order.as_ref().is_some_and(|order| order.refund.is_some());
+    let past = request.at.filter(|past| *past < at.now && !is_refund);
+    feeds.retain(|feed| past.is_none_or(|past| feed.window.contains(past, at.now)));
     let (tenant, customer) = (request.tenant.clone(), request.customer.clone());
     let metrics = MetricUpdates { feeds, deleted: gone(catalog, profile) };
-    ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order, metrics }))
+    ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order, metrics, at: past }))
 }
 
 /// Returns each active metric with its value at `now`: one value, or one for each group that has counts.
@@ -212,7 +220,7 @@ pub(crate) fn gone(catalog: &TenantCatalog, profile: Option<&Profile>) -> Vec<Me
     gone
 }
 
-fn feeds_of(
+pub(super) fn feeds_of(
     catalog: &TenantCatalog,
     happening: &MetricEvent<'_>,
     trigger: Trigger,

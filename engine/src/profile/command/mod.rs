@@ -4,6 +4,8 @@
 pub mod decision;
 pub mod handover;
 pub mod measuring;
+mod merge;
+pub mod past;
 pub mod patch;
 pub mod planning;
 pub mod redemption;
@@ -13,7 +15,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
-use crate::budget::escrow::EscrowAccount;
+pub use self::merge::{Merge, MergeStep, ProfileTransfer};
 use crate::budget::message::{AccountId, EscrowMessage};
 use crate::codec::decoded_size;
 use crate::keys::{
@@ -27,17 +29,17 @@ use crate::model::settings::currency::Amount;
 use crate::primitives::counting::Window;
 use crate::profile::command::decision::{Decision, Ghost};
 use crate::profile::command::handover::HandoverStep;
+use crate::profile::command::past::PastRecord;
 use crate::profile::command::patch::ProfilePatch;
 use crate::profile::command::redemption::Hold;
 use crate::profile::command::trust::Caller;
 use crate::profile::records::state::LogUpdate;
 use crate::profile::records::{DecisionFacts, LoggedSelection};
 use crate::profile::slots::{Slot, SlotKey};
-use crate::profile::state::merges::{LoggedId, MergeId};
+use crate::profile::state::merges::MergeId;
 use crate::profile::state::metrics::{MetricUpdates, Series};
 use crate::profile::state::orders::Order;
 use crate::profile::state::pages::PageKey;
-use crate::profile::state::{Exposure, InteractionHistory, Reservation};
 use crate::profile::tallies::evidence::Upkeep;
 use crate::profile::tallies::evidence_rules::Provenance;
 use crate::profile::tallies::experiments::Enrollment;
@@ -161,6 +163,8 @@ pub enum ShardOp {
     Log(Box<LogUpdate>),
     /// Replace the units that a customer holds for the redemption of an offer's code.
     Hold(Box<Hold>),
+    /// Add an impression, outcome or event from another system's history.
+    Past(Box<PastRecord>),
 }
 
 impl ShardOp {
@@ -180,6 +184,7 @@ impl ShardOp {
             ShardOp::Event(event) => (&event.tenant, &event.customer),
             ShardOp::Merge(merge) => (&merge.tenant, &merge.customer),
             ShardOp::Hold(hold) => (&hold.tenant, &hold.customer),
+            ShardOp::Past(record) => (&record.tenant, &record.customer),
             ShardOp::DeleteProfile { tenant, customer, .. }
             | ShardOp::PatchProfile { tenant, customer, .. }
             | ShardOp::TrimHistory { tenant, customer, .. } => (tenant, customer),
@@ -497,6 +502,8 @@ pub struct Event {
     pub order: Option<Box<Order>>,
     /// The changes to behavioral metrics.
     pub metrics: MetricUpdates,
+    /// The time at which metrics count the event; `None` for log time. A refund always counts at log time.
+    pub at: Option<Timestamp>,
 }
 
 /// The scope that an opt-out blocks.
@@ -523,70 +530,4 @@ pub struct Release {
     pub decision: DecisionId,
     /// The ranks (from 1) of the propositions to release. An empty list releases all of them.
     pub ranks: Vec<u16>,
-}
-
-/// One step of a merge, at one of the two profiles.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub struct Merge {
-    /// The id of the tenant.
-    pub tenant: TenantId,
-    /// The customer whose profile the step changes.
-    pub customer: CustomerId,
-    /// The id of the merge.
-    pub merge: MergeId,
-    /// The step to take.
-    pub step: MergeStep,
-}
-
-/// The steps that merge a source profile into a target profile (docs/adr/0023).
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub enum MergeStep {
-    /// At the target: announce that a source will be merged in.
-    Expect {
-        /// The customer id of the source.
-        from: CustomerId,
-    },
-    /// At the source: refuse all further calls until the merge ends.
-    Seal {
-        /// The customer id of the target.
-        into: CustomerId,
-    },
-    /// At the target: add the contents of the source.
-    Receive(Box<ProfileTransfer>),
-    /// At the source: drop the contents that the target has received, and become an alias of the target.
-    Leave,
-    /// At the target: complete the merge, because the source has become an alias.
-    Settle,
-    /// At the target: cancel a merge whose contents have not arrived.
-    Abandon,
-    /// At the source: accept calls again, because the target no longer expects the merge.
-    Reopen,
-    /// At either profile: drop the record of a completed merge. The source's id then no longer leads to the target.
-    Forget,
-    /// At the source: end the alias. The customer id becomes an empty profile again, with its earlier opt-outs.
-    /// `MergeId::default()` matches any merge.
-    Unlink,
-}
-
-/// The contents of a profile, in a form that another shard can read.
-#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
-pub struct ProfileTransfer {
-    /// The profile's attributes, by name.
-    pub attributes: Vec<(String, Value)>,
-    /// The names of the profile's segments.
-    pub segments: Vec<String>,
-    /// The profile's rows by schema, with their columns by name.
-    pub rows: Vec<(SchemaKey, Vec<(String, Value)>)>,
-    /// Impressions, oldest first.
-    pub exposures: Box<[Exposure]>,
-    /// The interaction history, without the merge state.
-    pub interactions: Option<Box<InteractionHistory>>,
-    /// The reservations of global caps that the profile held when the merge began.
-    pub held: Vec<Reservation>,
-    /// The terms of the accounts that have lent units for `held`, in case the target's shard does not know them.
-    pub accounts: Vec<(AccountId, EscrowAccount)>,
-    /// The profile's [former ids](crate::profile::state::merges::Merges::former_ids).
-    pub former_ids: Vec<LoggedId>,
-    /// The time at which an earlier merge moved this id's profile away; 0 if there was none.
-    pub merged_before: Timestamp,
 }

@@ -7,6 +7,7 @@ use bincode::{Decode, Encode};
 use crate::codec::{self, DecodeError};
 use crate::limits::ATTRIBUTE_BYTES;
 use crate::profile::command::{Idempotency, OptOut};
+use crate::time::Timestamp;
 use crate::value::{Members, Scalar, Value};
 
 /// A partial update of one profile. Applying a patch twice has the same effect as applying it once.
@@ -22,6 +23,8 @@ pub struct ProfilePatch {
     pub opt_outs: SetPatch<OptOut>,
     /// An optional idempotency key, so that a late retry does not undo later writes.
     pub idempotency: Option<Idempotency>,
+    /// The time at which the attributes had these values. If given, attributes that were written later stay as they are.
+    pub as_of: Option<Timestamp>,
 }
 
 /// Named values in their binary encoding. A patch is copied, measured and sent several times, and read once on each replica.

@@ -99,6 +99,19 @@ pub enum RecordBody {
         /// The encoded trace.
         bytes: Arc<[u8]>,
     },
+    /// A message from a tracking SDK was rejected.
+    Rejected(Box<RejectedEvent>),
+}
+
+/// A message from a tracking SDK that was rejected, in whole or in part (docs/adr/0070).
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct RejectedEvent {
+    /// The message's `messageId`, or a random id if it has none.
+    pub message_id: String,
+    /// The name of a `track` message's event, or else the type of the message.
+    pub event: Option<String>,
+    /// The reason, as a sentence.
+    pub reason: String,
 }
 
 /// A decision, as the log keeps it.

@@ -33,7 +33,8 @@ impl InteractionHistory {
         }
     }
 
-    /// Counts one confirmed use of `cap` in `window`. A use in a calendar period that has ended is ignored.
+    /// Counts one confirmed use of `cap` in `window`, at the time `now`, which can be before other uses.
+    /// A use in a calendar period that has ended is ignored.
     pub(crate) fn count_use(&mut self, cap: CapKey, window: Window, now: Timestamp) {
         let first = || match window {
             Window::Lifetime => Used::Lifetime(1),
@@ -60,7 +61,7 @@ impl InteractionHistory {
                 if times.len() as u64 >= ROLLING_TIMES {
                     times.remove(0);
                 }
-                times.push(now);
+                times.insert(times.partition_point(|at| *at <= now), now);
                 times.shrink_to_fit();
             }
             (Used::Lifetime(_) | Used::Calendar(..) | Used::Rolling(_), _) => *used = first(),

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::keys::{CategoryKey, OfferKey};
 use crate::limits::{
-    INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, ROLLING_TIMES, ROLLING_TIMES_PER_PROFILE,
+    INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, PAST_RECORDS_PER_PROFILE, ROLLING_TIMES,
+    ROLLING_TIMES_PER_PROFILE,
 };
 use crate::profile::apply::Refusal;
 use crate::profile::command::Counted;
@@ -87,12 +88,10 @@ impl InteractionHistory {
             }
             (known, more) => known.into_iter().chain(more).max_by_key(|(day, _)| day.from),
         };
-        let mut answered: BTreeMap<OfferKey, Timestamp> = self.answered.drain(..).collect();
-        for (offer, at) in other.answered {
-            let known = answered.entry(offer).or_insert(at);
-            *known = at.max(*known);
-        }
-        self.answered = answered.into_iter().collect();
+        other.answered.into_iter().for_each(|(offer, at)| self.note_positive(offer, at));
+        self.past_records.append(&mut other.past_records);
+        self.past_records.sort_unstable();
+        self.past_records.dedup();
         let mut withheld = BTreeSet::new();
         self.ghosts = in_order(self.ghosts.drain(..).chain(other.ghosts), |(_, at)| *at);
         self.ghosts.retain(|(ghost, _)| withheld.insert(ghost.offer));
@@ -119,6 +118,7 @@ impl InteractionHistory {
         self.cap_uses.len() + held <= INTERACTIONS_PER_PROFILE
             && self.rolling_times() + held <= ROLLING_TIMES_PER_PROFILE
             && self.policy_holds.len() <= INTERACTIONS_PER_PROFILE
+            && self.past_records.len() <= PAST_RECORDS_PER_PROFILE
             && self.keyed.len() <= INTERACTIONS_PER_PROFILE
             && self.keyed.bytes() <= KEYED_BYTES_PER_PROFILE
     }

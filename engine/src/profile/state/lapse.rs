@@ -82,6 +82,9 @@ impl Profile {
     /// Frees unused memory, including an empty interaction history, and computes the profile's next due time.
     pub(crate) fn tidy(&mut self) {
         self.rows.shrink_to_fit();
+        if self.attributes.is_empty() {
+            self.written_at = Timestamp::default();
+        }
         if let Some(interactions) = self.interactions.as_mut() {
             if **interactions == InteractionHistory::default() {
                 self.interactions = None;
@@ -255,6 +258,8 @@ impl InteractionHistory {
         self.pages.shrink_to_fit();
         self.orders.shrink_to_fit();
         self.codes.shrink_to_fit();
+        self.past_records.shrink_to_fit();
+        self.write_times.shrink_to_fit();
         self.metrics.shrink_to_fit();
         self.experiments.shrink_to_fit();
     }

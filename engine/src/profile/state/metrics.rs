@@ -176,10 +176,9 @@ impl Kept {
                 }
             }
             (Kept::Rolling(length, buckets), Window::Rolling { ms }) if *length == ms => {
-                match buckets.last_mut() {
-                    // Later, if it was counted by the clock of another shard.
-                    Some((at, all)) if *at >= now => *all = all.with(tally),
-                    Some(_) | None => buckets.push((now, tally)),
+                match buckets.binary_search_by_key(&now, |(at, _)| *at) {
+                    Ok(place) => buckets[place].1 = buckets[place].1.with(tally),
+                    Err(place) => buckets.insert(place, (now, tally)),
                 }
                 if buckets.len() > METRIC_BUCKETS_PER_SERIES {
                     coarsen(buckets, (ms / GRAINS).max(1));
@@ -291,7 +290,7 @@ impl Metrics {
     }
 
     /// Adds one event or outcome to the stored values (series) of the metric and group that `feed` names. Ignores an
-    /// update for an outdated version of the metric. O(series + tallies).
+    /// update for an outdated version of the metric. `now` can be any time in the metric's window. O(series + tallies).
     pub(crate) fn feed(&mut self, feed: &Feed, now: Timestamp) {
         if !self.adopt_generation(feed.metric, feed.generation) {
             return;
@@ -299,7 +298,7 @@ impl Metrics {
         match self.0.binary_search_by(|series| key(series).cmp(&(feed.metric, &feed.group))) {
             Ok(place) => {
                 let series = &mut self.0[place];
-                series.fed_at = now;
+                series.fed_at = series.fed_at.max(now);
                 if !series.kept.add(feed.window, feed.number, now) {
                     series.kept = Kept::of(feed.window, feed.number, now);
                 }

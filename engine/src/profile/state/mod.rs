@@ -20,6 +20,7 @@ mod queries;
 pub(super) mod room;
 pub mod view;
 pub(super) mod weight;
+pub mod write_times;
 
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
@@ -40,6 +41,7 @@ use crate::profile::state::merges::Merges;
 use crate::profile::state::metrics::Metrics;
 use crate::profile::state::orders::Orders;
 use crate::profile::state::pages::PageOffer;
+use crate::profile::state::write_times::WriteTime;
 use crate::profile::tallies::experiments::{ExperimentId, Experiments};
 use crate::time::{Day, Span, Timestamp};
 use crate::value::Value;
@@ -62,6 +64,8 @@ pub struct Profile {
     pub interactions: Option<Box<InteractionHistory>>,
     /// The last visit and expiry of a visitor; `None` for a customer.
     pub visitor: Option<Box<Visitor>>,
+    /// The latest time at which an attribute was written that has no entry in [`InteractionHistory::write_times`].
+    pub written_at: Timestamp,
 }
 
 /// The part of a profile that only a visitor has.
@@ -114,6 +118,11 @@ impl Exposure {
     pub fn in_category(self, category: Option<CategoryKey>) -> Self {
         let category = category.map_or(CATEGORY_NONE, |category| u128::from(category.0).min(CATEGORY_NONE));
         self.pack(self.unpack() & !CATEGORY_NONE | category)
+    }
+
+    /// Returns this impression at another time.
+    pub(crate) fn moved_to(self, at: Timestamp) -> Self {
+        Exposure::new(at, self.offer, self.creative, self.channel, self.placement()).in_category(self.category())
     }
 
     /// Returns the time of the exposure.
@@ -203,6 +212,10 @@ pub struct InteractionHistory {
     pub merges: Merges,
     /// The customer's personal promotion codes, oldest first.
     pub codes: Vec<PersonalCode>,
+    /// The hashes of the records that were imported from another system's history, sorted.
+    pub past_records: Vec<u64>,
+    /// The last writes of single attributes, sorted by name. Empty until the profile's first dated write.
+    pub write_times: Vec<WriteTime>,
     /// The earliest expiry time in this history, as of the last command.
     pub(crate) due: Due,
 }

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::keys::CapKey;
+use crate::keys::{CapKey, OfferKey};
 use crate::limits::{
     ANSWERS_PER_PROFILE, CODES_PER_PROFILE, EXPOSURES_PER_PROFILE, INTERACTIONS_PER_PROFILE, OLDER_PER_PROFILE,
     ROLLING_TIMES_PER_PROFILE,
@@ -40,6 +40,7 @@ impl Profile {
         if self.exposures.len() > EXPOSURES_PER_PROFILE {
             self.compact_impressions(now);
         }
+        self.prune_write_times();
         let Some(interactions) = self.interactions.as_mut() else { return };
         if interactions.older.len() > OLDER_PER_PROFILE {
             interactions.round_older();
@@ -134,6 +135,14 @@ impl InteractionHistory {
         let earlier = self.outcomes.iter().position(same).filter(|_| outcome.repeat);
         let outcome = earlier.map_or(outcome, |index| outcome.after(&self.outcomes.remove(index)));
         self.outcomes.push(outcome);
+    }
+
+    /// Records the time of a positive outcome, unless the offer has a later one.
+    pub(crate) fn note_positive(&mut self, offer: OfferKey, at: Timestamp) {
+        match self.answered.binary_search_by_key(&offer, |(known, _)| *known) {
+            Ok(index) => self.answered[index].1 = at.max(self.answered[index].1),
+            Err(index) => self.answered.insert(index, (offer, at)),
+        }
     }
 
     /// Drops old decisions: first those with neither outcomes nor reservations, then those without outcomes, then the

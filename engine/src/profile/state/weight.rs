@@ -9,8 +9,8 @@ use crate::limits::{
     ANSWERS_PER_PROFILE, ATTRIBUTES_PER_PROFILE, CODES_PER_PROFILE, EXPERIMENTS_PER_PROFILE, EXPOSURES_PER_PROFILE,
     INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, MERGES_PER_PROFILE,
     METRIC_BUCKETS_PER_SERIES, METRIC_GROUP_BYTES, METRIC_SERIES_PER_PROFILE, MODELS_MAX, OLDER_PER_PROFILE,
-    OUTCOMES_PER_EXPERIMENT, REACTIONS_PER_EXPERIMENT, ROLLING_TIMES_PER_PROFILE, ROWS_PER_PROFILE,
-    SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE,
+    OUTCOMES_PER_EXPERIMENT, PAST_RECORDS_PER_PROFILE, REACTIONS_PER_EXPERIMENT, ROLLING_TIMES_PER_PROFILE,
+    ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE, WRITE_TIMES_PER_PROFILE,
 };
 use crate::profile::command::decision::Ghost;
 use crate::profile::command::{Counted, OptOut};
@@ -19,6 +19,7 @@ use crate::profile::state::merges::Arrival;
 use crate::profile::state::metrics::{Series, Tally};
 use crate::profile::state::orders::{Entry, OrderRecord};
 use crate::profile::state::pages::PageOffer;
+use crate::profile::state::write_times::WriteTime;
 use crate::profile::state::{
     Answer, BucketingId, CapUse, DecisionRecord, Exposure, InteractionHistory, Lapsed, Named, OutcomeRecord,
     PolicyHold, Profile, Reservation,
@@ -49,6 +50,8 @@ const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
     + ANSWERS_PER_PROFILE * (size_of::<Answer>() + size_of::<Lapsed>())
     + (EXPERIMENTS_PER_PROFILE + 1) * (size_of::<BucketingId>() + ID_BYTES)
     + CODES_PER_PROFILE * size_of::<PersonalCode>()
+    + PAST_RECORDS_PER_PROFILE * size_of::<u64>()
+    + WRITE_TIMES_PER_PROFILE * size_of::<WriteTime>()
     + KEYED_BYTES_PER_PROFILE as usize
     + METRIC_BYTES_MAX
     + EXPERIMENT_BYTES_MAX
@@ -111,6 +114,8 @@ impl InteractionHistory {
         size_of::<InteractionHistory>()
             + size_of_val(self.crowds.as_slice())
             + size_of_val(self.codes.as_slice())
+            + size_of_val(self.past_records.as_slice())
+            + size_of_val(self.write_times.as_slice())
             + size_of_val(self.older.as_slice())
             + size_of_val(self.outcomes.as_slice())
             + size_of_val(&*self.cap_uses)

@@ -350,7 +350,14 @@ pub(super) fn metrics() -> MetricUpdates {
 
 pub(super) fn event() -> ShardOp {
     let (tenant, customer) = (TenantId::new("acme"), CustomerId::new("ann"));
-    ShardOp::Event(Box::new(Event { tenant, customer, idempotency: idempotency(3), order: None, metrics: metrics() }))
+    ShardOp::Event(Box::new(Event {
+        tenant,
+        customer,
+        idempotency: idempotency(3),
+        order: None,
+        metrics: metrics(),
+        at: None,
+    }))
 }
 
 #[test]
@@ -444,7 +451,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
     let steps: [(MergeStep, &[u8]); 9] = [
         (expect.clone(), b"\0\x03bob"),
         (seal.clone(), b"\x01\x03bob"),
-        (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0\0"),
+        (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0\0\0"),
         (MergeStep::Leave, b"\x03"),
         (MergeStep::Settle, b"\x04"),
         (MergeStep::Abandon, b"\x05"),

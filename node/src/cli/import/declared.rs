@@ -4,6 +4,7 @@ use anyhow::bail;
 use clap::ValueEnum;
 use hyper::StatusCode;
 use proffer_api::answers::{Attribute, Opaque};
+use proffer_api::wire::history::PastLine;
 use proffer_engine::catalog::EntityKind;
 use proffer_engine::fields::moment::Moment;
 use proffer_engine::fields::record::Field;
@@ -72,7 +73,7 @@ impl Tenant {
     pub async fn fetch(client: &Client, kind: &Kind, earlier: &Earlier) -> anyhow::Result<Tenant> {
         let mut tenant = Tenant::default();
         match kind {
-            Kind::Entity(_) | Kind::OptOuts => {}
+            Kind::Entity(_) | Kind::OptOuts | Kind::History => {}
             Kind::Profiles => {
                 for schema in fetch_schemas(client, earlier).await?.unwrap_or_default() {
                     tenant.schemas.push(record(schema)?);
@@ -102,7 +103,7 @@ impl Tenant {
     pub fn declare(&self, kind: &Kind, column: &str) -> Result<Declared, String> {
         let plain = plain(column);
         Ok(match (kind, plain.as_str()) {
-            (Kind::Profiles | Kind::OptOuts, "customerid") => {
+            (Kind::Profiles | Kind::OptOuts | Kind::History, "customerid") => {
                 Declared { is_key: true, is_required: true, ..Declared::fixed(&["customerId"], Type::Text) }
             }
             (Kind::Profiles, "segments") => Declared::fixed(&["segments"], Type::List),
@@ -116,6 +117,10 @@ impl Tenant {
             (Kind::OptOuts, "exportedat") => Declared::fixed(&["exportedAt"], Type::Text),
             (Kind::OptOuts, "exportedfrom") => Declared::fixed(&["exportedFrom"], Type::Text),
             (Kind::OptOuts, _) => return Err(unknown("customerId, scope, id, optedOut")),
+            (Kind::History, "timestamp") => {
+                Declared { is_required: true, ..Declared::fixed(&["timestamp"], Type::Date) }
+            }
+            (Kind::History, _) => member_of(PastLine::shape(), column)?,
             (Kind::Rows(_), _) => self.row_column(column)?,
             (Kind::Entity(kind), _) => entity_member(*kind, column)?,
         })
@@ -184,7 +189,7 @@ fn schema_claim(schema: &Schema, column: &str) -> Option<(Type, String)> {
 
 /// Resolves a column name such as `schedule.endDate` to a field of an entity kind, or returns a hint for the user.
 fn entity_member(kind: EntityKind, column: &str) -> Result<Declared, String> {
-    let mut path: Vec<&str> = column.split('.').collect();
+    let path: Vec<&str> = column.split('.').collect();
     match column {
         "id" | "createdAt" | "updatedAt" => return Ok(Declared::fixed(&path, Type::Text)),
         "revision" => return Ok(Declared::fixed(&path, Type::Number)),
@@ -200,7 +205,12 @@ fn entity_member(kind: EntityKind, column: &str) -> Result<Declared, String> {
         }
         _ => {}
     }
-    let mut shape = kind.shape();
+    member_of(kind.shape(), column)
+}
+
+/// Resolves a column name to a member of `shape`, or returns a hint for the user.
+fn member_of(mut shape: Shape, column: &str) -> Result<Declared, String> {
+    let mut path: Vec<&str> = column.split('.').collect();
     for (depth, step) in column.split('.').enumerate() {
         shape = match without_null(shape) {
             Shape::Object(declaration) => {

@@ -12,6 +12,7 @@ pub(super) enum Kind {
     Entity(EntityKind),
     Profiles,
     OptOuts,
+    History,
     /// Rows of the schema with this id or name.
     Rows(String),
 }
@@ -22,10 +23,11 @@ impl Kind {
             (_, Some(schema)) if !schema.is_empty() => Ok(Kind::Rows(schema.to_owned())),
             ("profiles", _) => Ok(Kind::Profiles),
             ("opt-outs", _) => Ok(Kind::OptOuts),
+            ("history", _) => Ok(Kind::History),
             _ => EntityKind::parse(word).map(Kind::Entity).with_context(|| {
                 let kinds: Vec<_> = EntityKind::ALL.iter().map(|kind| kind.as_str()).collect();
                 format!(
-                    "{word:?} is an unknown kind; the kinds are profiles, opt-outs, rows:SCHEMA, {}",
+                    "{word:?} is an unknown kind; the kinds are profiles, opt-outs, history, rows:SCHEMA, {}",
                     kinds.join(", ")
                 )
             }),
@@ -39,6 +41,7 @@ impl Kind {
             Kind::Profiles => EntityKind::ALL.len(),
             Kind::OptOuts => EntityKind::ALL.len() + 1,
             Kind::Rows(_) => EntityKind::ALL.len() + 2,
+            Kind::History => EntityKind::ALL.len() + 3,
         }
     }
 
@@ -51,7 +54,7 @@ impl Kind {
     pub fn path(&self) -> String {
         match self {
             Kind::Rows(schema) => format!("/schemas/{}/rows", segment(schema)),
-            Kind::Entity(_) | Kind::Profiles | Kind::OptOuts => format!("/import/{self}"),
+            Kind::Entity(_) | Kind::Profiles | Kind::OptOuts | Kind::History => format!("/import/{self}"),
         }
     }
 }
@@ -62,6 +65,7 @@ impl fmt::Display for Kind {
             Kind::Entity(kind) => out.write_str(kind.as_str()),
             Kind::Profiles => out.write_str("profiles"),
             Kind::OptOuts => out.write_str("opt-outs"),
+            Kind::History => out.write_str("history"),
             Kind::Rows(schema) => write!(out, "rows:{schema}"),
         }
     }

@@ -1,4 +1,4 @@
-//! `proffer import FILE…`: entities, profiles, opt-outs and rows from CSV, NDJSON or JSON. `docs/guide/import.md` is the guide.
+//! `proffer import FILE…`: entities, profiles, opt-outs, history and rows from CSV, NDJSON or JSON. `docs/guide/import.md` is the guide.
 //!
 //! A table is read three times, so memory stays bounded: to choose the types of its columns, to let the node check every line,
 //! and to write. All files are checked before the first is written. A line that names an existing thing updates it, so a rerun is harmless.

@@ -17,7 +17,7 @@ use crate::cli::import::cell::number::Decimal;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Options {
-    /// Kind of the lines: profiles, opt-outs, rows:SCHEMA, offers, creatives, channels or another kind of the catalog.
+    /// Kind of the lines: profiles, opt-outs, history, rows:SCHEMA, offers, creatives, channels or another kind of the catalog.
     /// Default: the file's name up to its first dot.
     #[arg(long)]
     pub kind: Option<String>,

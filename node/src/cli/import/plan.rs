@@ -154,7 +154,7 @@ impl Table<'_> {
         let giving =
             |field: &str| columns.iter().find(|(_, declared)| declared.path == [field]).map(|(column, _)| column);
         let (field, guess) = match self.kind {
-            Kind::Profiles | Kind::OptOuts if giving("customerId").is_none() => {
+            Kind::Profiles | Kind::OptOuts | Kind::History if giving("customerId").is_none() => {
                 ("customerId", ID_NAMES.iter().find_map(|known| names.iter().find(|name| plain(name) == *known)))
             }
             Kind::Entity(_) if ["name", "id", "key"].into_iter().all(|field| giving(field).is_none()) => {
@@ -168,7 +168,7 @@ impl Table<'_> {
                 return (first.runs == named && named < first.filled())
                     .then(|| Question { message, answer: vec![answer] });
             }
-            Kind::Profiles | Kind::OptOuts | Kind::Entity(_) | Kind::Rows(_) => return None,
+            Kind::Profiles | Kind::OptOuts | Kind::History | Kind::Entity(_) | Kind::Rows(_) => return None,
         };
         // With one column, the separator may be the fault.
         let first = names.first().filter(|name| !name.is_empty() && (names.len() > 1 || !name.contains(':')));

@@ -1,12 +1,13 @@
 //! Sends the files to the node twice: as a dry run, then to be written.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use anyhow::{Context, bail, ensure};
 use proffer_api::answers::{BadLine, Imported, ImportedCatalog};
 use proffer_api::limits::{BAD_LINES_MAX, BULK_LINES_MAX};
 use proffer_api::wire::value;
 use proffer_engine::catalog::EntityKind;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::call::post;
 use super::cell::{close, write_text};
@@ -137,7 +138,7 @@ impl<'a> Upload<'a> {
         self.record(answer.and_then(|answer| Ok(typed::<ImportedCatalog>(&answer)?.kinds)), &sent)
     }
 
-    /// Writes the valid lines: profiles, then the catalog, then rows. Catalog entities go in one call with the opt-outs
+    /// Writes the valid lines: profiles, then the catalog, then rows and history. Catalog entities go in one call with the opt-outs
     /// that may name them. The node activates a call's offers last, so no offer is active before its opt-outs are
     /// stored.
     pub async fn write(&mut self) -> anyhow::Result<()> {
@@ -163,7 +164,7 @@ impl<'a> Upload<'a> {
             ensure!(refused == 0, "the node refused lines that had passed the check");
             together.iter().for_each(|(part, _)| self.print_count(*part, "written"));
         }
-        for part in of_kind(|kind| matches!(kind, Kind::Rows(_))) {
+        for part in of_kind(|kind| matches!(kind, Kind::Rows(_) | Kind::History)) {
             self.write_part(part).await?;
         }
         Ok(())
@@ -180,7 +181,12 @@ impl<'a> Upload<'a> {
     async fn stream(&mut self, part: usize, pass: Pass) -> anyhow::Result<usize> {
         let activity = if pass == Pass::Check { "checking" } else { "writing" };
         let mut lines = self.parts[part].content.lines(self.parts[part].source, activity)?;
-        let calls_max = if pass == Pass::Check || self.parts[part].has_distinct_customers { CALLS_MAX } else { 1 };
+        let is_history = self.parts[part].kind == Kind::History;
+        if is_history && pass == Pass::Write {
+            lines = number_repeats(lines);
+        }
+        let calls_max =
+            if pass == Pass::Check || is_history || self.parts[part].has_distinct_customers { CALLS_MAX } else { 1 };
         let (mut next, mut calls, mut good) = (take_chunk(&mut lines, CHUNK_BYTES, CHUNK_LINES)?, VecDeque::new(), 0);
         loop {
             while calls.len() < calls_max && !next.is_empty() {
@@ -313,6 +319,28 @@ impl<'a> Upload<'a> {
     pub fn print_warnings(&self) {
         self.warnings.iter().for_each(|warning| eprintln!("{warning}"));
     }
+}
+
+/// Adds the member `occurrence` to each line that equals an earlier line, so that the node counts both.
+fn number_repeats(lines: Lines<'_>) -> Lines<'_> {
+    let mut seen = HashMap::<[u32; 2], u32>::new();
+    Box::new(lines.map(move |line| {
+        let mut line = line?;
+        if let Ok(json) = &mut line.json {
+            let hash = xxh3_64(json.trim_ascii());
+            let count = seen.entry([(hash >> 32) as u32, hash as u32]).or_default();
+            *count += 1;
+            if *count > 1 && json.trim_ascii_end().ends_with(b"}") && !has_occurrence(json) {
+                json.truncate(json.trim_ascii_end().len() - 1);
+                json.extend(format!(r#","occurrence":{count}}}"#).bytes());
+            }
+        }
+        Ok(line)
+    }))
+}
+
+fn has_occurrence(json: &[u8]) -> bool {
+    value::read(json).is_ok_and(|line| line.as_map().is_some_and(|members| members.contains_key("occurrence")))
 }
 
 fn size(line: &Line) -> usize {

@@ -1,8 +1,9 @@
-//! `POST /import` and `POST /import/{kind}`: bulk writes of entities, profiles and rows.
+//! `POST /import` and `POST /import/{kind}`: bulk writes of entities, profiles, rows and history.
 //!
 //! An import first runs on a copy of the catalog, kind by kind in dependency order. A line whose id or name exists
 //! updates that entity, so repeating an import is harmless.
 
+mod history;
 mod profile_lines;
 mod publishing;
 
@@ -16,6 +17,7 @@ use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, TenantCatalog, T
 use proffer_engine::fields::fault::{Fault, Faults};
 use proffer_engine::keys::{CustomerId, Revision};
 use proffer_engine::model::algorithm::ModelType;
+use proffer_engine::profile::command::past::PastRecord;
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::value::Value;
 
@@ -42,6 +44,7 @@ enum Kind {
     Entity(EntityKind),
     Profiles,
     OptOuts,
+    History,
     /// Rows of the schema with this id or name.
     Rows(String),
 }
@@ -54,6 +57,7 @@ impl Kind {
             Some(schema) => Some(Kind::Rows(schema.to_owned())),
             None if word == "profiles" => Some(Kind::Profiles),
             None if word == "opt-outs" => Some(Kind::OptOuts),
+            None if word == "history" => Some(Kind::History),
             None => EntityKind::parse(word).map(Kind::Entity),
         }
     }
@@ -64,6 +68,8 @@ impl Kind {
             Kind::Entity(kind) => kind.place(),
             Kind::Profiles | Kind::OptOuts => EntityKind::ALL.len(),
             Kind::Rows(_) => EntityKind::ALL.len() + 1,
+            // A profile or a row has the customer's time zone.
+            Kind::History => EntityKind::ALL.len() + 2,
         }
     }
 }
@@ -178,7 +184,7 @@ fn check_role<'a>(ctx: &RequestContext, kinds: impl IntoIterator<Item = &'a Kind
         if matches!(kind, Kind::Entity(_)) && !allows(WRITE, &ctx.identity.roles) {
             return Err(Problem::Forbidden("importing what is authored needs the role editor or admin".to_owned()));
         }
-        if *kind == Kind::Profiles {
+        if matches!(kind, Kind::Profiles | Kind::History) {
             check_imports_customers(&ctx.identity.roles)?;
         }
     }
@@ -210,7 +216,10 @@ pub(crate) fn read_catalog(body: &[u8], bad: &mut BadLines) -> Result<Vec<Batch>
                 let kinds: Vec<_> = EntityKind::ALL.iter().map(|kind| kind.as_str()).collect();
                 faults.add_at(
                     name,
-                    format!("unknown kind; the kinds are profiles, opt-outs, rows:SCHEMA, {}", kinds.join(", ")),
+                    format!(
+                        "unknown kind; the kinds are profiles, opt-outs, history, rows:SCHEMA, {}",
+                        kinds.join(", ")
+                    ),
                 );
             }
         }
@@ -240,6 +249,8 @@ enum Writes {
     Profiles(Vec<(CustomerId, ProfilePatch)>),
     /// Opt-outs. Entity names are resolved again when writing, because the same import may create the entities.
     OptOuts,
+    /// History, and the revision of the catalog that it was planned under.
+    History(Vec<PastRecord>, Revision),
     /// Rows of the named schema. They are validated again when writing, because the same import may create the schema.
     Rows(String),
 }
@@ -299,7 +310,7 @@ impl Plan {
         use EntityKind::{Flow, Guardrail, Policy, Rule};
         let restricts = |batch: &Batch| match batch.kind {
             Kind::Entity(kind) => matches!(kind, Rule | Policy | Guardrail | Flow),
-            Kind::Profiles | Kind::OptOuts | Kind::Rows(_) => true,
+            Kind::Profiles | Kind::OptOuts | Kind::History | Kind::Rows(_) => true,
         };
         if !self.batches.iter().any(|(batch, _)| restricts(batch) && !batch.lines.is_empty()) {
             return;
@@ -337,7 +348,7 @@ impl Plan {
         }
         let asked_for = batches.iter().map(|(batch, _)| batch.lines.len()).sum();
         let mut applied = 0;
-        for (Batch { name, names_kind, lines, .. }, writes) in batches {
+        for (Batch { name, names_kind, mut lines, .. }, writes) in batches {
             let kind = names_kind.then_some(name.as_str());
             let written = match writes {
                 Writes::Entities(commands) => write_entities(ctx, commands, kind, &lines, &mut revision).await,
@@ -346,6 +357,7 @@ impl Plan {
                     written.map_err(|error| part_written(error, kind, &lines))
                 }
                 Writes::OptOuts => write_opt_outs(ctx, kind, &lines).await,
+                Writes::History(records, under) => history::write(ctx, (records, under), kind, &mut lines).await,
                 Writes::Rows(schema) => write_rows(ctx, &schema, kind, &lines).await,
             };
             match written {
@@ -426,6 +438,15 @@ impl<'a> DryRun<'a> {
                 plan_opt_outs(self.tenant(), &batch.lines, bad, self.pace);
                 tried.all_warnings = preferences::warnings_of(&batch.lines);
                 Writes::OptOuts
+            }
+            Kind::History if self.replace => {
+                return Err(Problem::invalid("/query/replace", "is not for history: an import only adds records"));
+            }
+            Kind::History => {
+                let mut planner = history::Planner::new(self.ctx.tenant(), self.tenant(), self.ctx.now());
+                let records = planner.plan_all(&mut batch.lines, bad, self.pace);
+                (tried.unchanged, tried.all_warnings) = (tried.lines - records.len(), planner.warnings);
+                Writes::History(records, self.ctx.view.revision)
             }
             Kind::Rows(schema) => {
                 let found = rows::schema(self.ctx, self.tenant(), schema)?;

@@ -22,7 +22,8 @@ use crate::wire::answer::empty_reason;
 use crate::wire::value::{Json, Number, looks_like};
 
 /// The values of a record's `type`.
-pub const TYPES: [&str; 8] = ["proposition", "outcome", "release", "merge", "erasure", "alert", "watermark", "gap"];
+pub const TYPES: [&str; 9] =
+    ["proposition", "outcome", "release", "merge", "erasure", "alert", "watermark", "gap", "rejection"];
 
 /// The type of a column in a table of records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +72,8 @@ pub const COLUMNS: &[(ColumnType, &[&str])] = &[
     (ColumnType::Float, &["limit", "spent"]),
     (ColumnType::Time, &["from", "until"]),
     (ColumnType::Boolean, &["affectsOutcomes"]),
+    (ColumnType::Text, &["messageId"]),
+    (ColumnType::Label, &["event", "reason"]),
 ];
 
 /// One record of the decision log.
@@ -143,6 +146,13 @@ enum Content<'a> {
         until: String,
         /// True if counted outcomes may be among them. Otherwise only decisions that took nothing may be.
         affects_outcomes: bool,
+    },
+    /// A message from Segment's or RudderStack's SDK was rejected, in whole or in part.
+    Rejection {
+        message_id: &'a str,
+        /// The name of a `track` message's event, or else the type of the message. Null if neither could be read.
+        event: Option<&'a str>,
+        reason: &'a str,
     },
 }
 
@@ -432,6 +442,9 @@ impl<'a> Renderer<'a> {
                 affects_outcomes: is_committed,
             },
             RecordBody::Decision { decision, .. } => Content::Proposition(self.decision(record, customer, decision)),
+            RecordBody::Rejected(of) => {
+                Content::Rejection { message_id: &of.message_id, event: of.event.as_deref(), reason: &of.reason }
+            }
             RecordBody::Trace { .. } => return None,
         })
     }

@@ -167,6 +167,7 @@ pub(crate) fn messages() -> Vec<Message> {
         channel: None,
         properties: Default::default(),
         order: None,
+        at: None,
     };
     let record = |event| shard(ShardRequest::Record(Arc::new(RecordRequest { event, call, erasure_digest: 7 })));
     let write = |class| shard(ShardRequest::Write { class, ops: vec![ShardOp::Fence(Revision(9))] });

@@ -1,0 +1,309 @@
+//! Applies the messages of a batch: `identify` patches a profile, `track` records an event, and `alias` merges.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use proffer_cluster::Error;
+use proffer_cluster::requests::{Call, CallKey};
+use proffer_engine::fields::fault::Faults;
+use proffer_engine::keys::CustomerId;
+use proffer_engine::model::metric::PROPERTIES;
+use proffer_engine::profile::apply::refunds::OrderError;
+use proffer_engine::profile::apply::visitors::VISITOR_PREFIX;
+use proffer_engine::profile::command::Idempotency;
+use proffer_engine::profile::command::measuring::EventRequest;
+use proffer_engine::profile::command::trust::Trust;
+use proffer_engine::profile::records::{LogRecord, RecordBody, RejectedEvent};
+use proffer_engine::time::Timestamp;
+use proffer_engine::value::Value;
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+
+use crate::context::request::{HandlerResult, RequestContext, typed};
+use crate::handlers::customers::profiles::{Replaces, read_patch};
+use crate::handlers::decisions::events;
+use crate::handlers::warnings;
+use crate::limits::{CUSTOMER_ID_BYTES_MAX, OVERTAKEN_ORDER_WAIT, TRACKING_PERSONS_AT_ONCE, TRACKING_TIMEOUT};
+use crate::problem::Problem;
+use crate::response::json_ok;
+use crate::sites::json::{Lenient, members};
+use crate::sites::tracking::Action;
+use crate::sites::tracking::body::{self, Message, shortened};
+use crate::sites::tracking::shop::ShopEvent;
+use crate::sites::visit::{Limited, Person, Proof, Visit, too_many_calls};
+use crate::tokens::idempotency::call_key;
+use crate::wire::field::{fits, is_short};
+
+/// The sender of a batch: a server with an API key, or a page of a site.
+#[derive(Clone, Copy)]
+pub(super) struct Sender<'a> {
+    pub(super) ctx: &'a RequestContext,
+    pub(super) page: Option<&'a Visit>,
+}
+
+#[derive(Serialize)]
+struct Answer {
+    success: bool,
+    rejected: Vec<Rejected>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Rejected {
+    message_id: String,
+    reason: String,
+}
+
+/// A message that failed, and its problem.
+type Failure<'m> = (&'m Message, Problem);
+
+/// Returns the profile id for an `anonymousId` that a server sends: that of a visitor without a site.
+fn servers_visitor(id: &str) -> Arc<str> {
+    [VISITOR_PREFIX, ":", id].concat().into()
+}
+
+impl Sender<'_> {
+    /// Applies the messages of the request. Answers 200 unless a retry can help one of them.
+    pub(super) async fn receive(self, action: Action) -> HandlerResult {
+        let messages = body::read(self.ctx, action, self.page.is_some())?;
+        let is_ignored = self.page.is_some_and(|page| page.is_bot || page.has_gpc());
+        let mut failures = if is_ignored { Vec::new() } else { self.apply_batch(&messages).await };
+        if let Some(place) = failures.iter().position(|(_, problem)| problem.retryable()) {
+            return Err(failures.swap_remove(place).1);
+        }
+        let meters = &self.ctx.app.meters;
+        meters.accepted_events.add((messages.len() - failures.len()) as u64);
+        meters.rejected_events.add(failures.len() as u64);
+        let rejected = failures.into_iter().map(|(message, problem)| self.reject(message, &problem)).collect();
+        Ok(json_ok(&Answer { success: true, rejected }))
+    }
+
+    /// Applies different persons' messages side by side. An `alias` concerns two persons, so it runs alone.
+    async fn apply_batch(self, messages: &[Message]) -> Vec<Failure<'_>> {
+        let is_alias = |message: &Message| &*message.kind == "alias";
+        let runs: Vec<_> = messages.chunk_by(|earlier, later| !is_alias(earlier) && !is_alias(later)).collect();
+        let mut failures = Vec::new();
+        for run in runs {
+            let mut by_person = BTreeMap::<_, Vec<&Message>>::new();
+            run.iter().for_each(|message| by_person.entry(message.person_id()).or_default().push(message));
+            let mut waiting: Vec<_> = by_person.into_values().map(|own| self.apply_in_order(own)).collect();
+            while !waiting.is_empty() {
+                let next = waiting.split_off(waiting.len().saturating_sub(TRACKING_PERSONS_AT_ONCE));
+                failures.extend(join_all(next).await.into_iter().flatten());
+            }
+        }
+        failures
+    }
+
+    async fn apply_in_order(self, messages: Vec<&Message>) -> Vec<Failure<'_>> {
+        let mut failures = Vec::new();
+        for message in messages {
+            let Err(problem) = self.apply(message).await else { continue };
+            let is_retried = problem.retryable();
+            failures.push((message, problem));
+            if is_retried {
+                break;
+            }
+        }
+        failures
+    }
+
+    /// Writes a rejected message to the decision log. The record names no customer, so it needs no erasure.
+    fn reject(self, message: &Message, problem: &Problem) -> Rejected {
+        let (ctx, message_id, reason) = (self.ctx, shortened(&message.id), shortened(&problem.detail()));
+        if self.page.is_none_or(|page| page.take(Limited::Calls).is_some()) {
+            let event = Some(shortened(message.name())).filter(|name| !name.is_empty());
+            let rejected = RejectedEvent { message_id: message_id.clone(), event, reason: reason.clone() };
+            let (at, body) = (ctx.handle().time().unwrap_or_else(|_| ctx.now()), RecordBody::Rejected(rejected.into()));
+            ctx.handle().log(&LogRecord { tenant: ctx.tenant().clone(), customer: None, at, body });
+        }
+        Rejected { message_id, reason }
+    }
+
+    async fn apply(self, message: &Message) -> Result<(), Problem> {
+        let at = message.time.clone()?;
+        match &*message.kind {
+            "identify" => self.identify(message, at).await,
+            "track" | "page" | "screen" => self.track(message, at).await,
+            "alias" => self.alias(message).await,
+            "group" => Ok(()),
+            _ => Err(Problem::invalid("/type", "must be identify, track, page, screen, group or alias")),
+        }
+    }
+
+    /// Returns the person that a message is about. A server's `anonymousId` often comes from a cookie, so it names a visitor.
+    fn subject(self, message: &Message) -> Result<Person, Problem> {
+        let is_anonymous = self.page.is_none() && message.json.at("userId").as_person_id().is_none();
+        self.person("/userId", message.person_id().map(|id| if is_anonymous { servers_visitor(&id) } else { id }))
+    }
+
+    /// Returns the person that `id` names. In a page, only a customer token names a customer.
+    fn person(self, member: &str, id: Option<Arc<str>>) -> Result<Person, Problem> {
+        let id = id.ok_or_else(|| Problem::invalid(member, "is missing, or is a placeholder such as undefined"))?;
+        match self.page {
+            None if id.len() > CUSTOMER_ID_BYTES_MAX => {
+                Err(Problem::invalid(member, format!("must be at most {CUSTOMER_ID_BYTES_MAX} bytes long")))
+            }
+            None => Ok(Person { customer: CustomerId(id), proof: Proof::Key }),
+            Some(page) => match page.named(&id) {
+                Some(person) if person.proof == Proof::Claimed => Ok(page.visitor(&id)),
+                Some(person) => Ok(person),
+                None => Err(Problem::invalid(member, "is a customer token that is forged, revoked or expired")),
+            },
+        }
+    }
+
+    /// Returns true if data about the person may be stored. A page's message counts against the site's rate limits, and
+    /// ends a visitor's alias.
+    async fn may_store(self, person: &Person) -> Result<bool, Problem> {
+        let Some(page) = self.page else { return Ok(true) };
+        page.take(Limited::Outcomes).ok_or_else(too_many_calls)?;
+        Ok(!page.is_opted_out(&page.own_profile(person).await?))
+    }
+
+    /// Returns the parameters of one of a message's writes. `part` tells them apart. The first body with a key wins.
+    pub(super) fn call(self, id: &str, part: &str, person: &Person) -> (Call, CallKey) {
+        let key = self.ctx.table_key_of(&person.customer, call_key(&format!("tracking {part}"), id, &Value::Null));
+        let trust = self.page.map_or(Trust::Key, |page| page.trust(person));
+        (Call { idempotency: Some(key), trust, ..Call::until(self.ctx.deadline) }, key)
+    }
+
+    async fn identify(self, message: &Message, at: Timestamp) -> Result<(), Problem> {
+        let (ctx, json, person) = (self.ctx, &message.json, self.subject(message)?);
+        if let (Some(page), Some(browser)) = (self.page, json.at("anonymousId").as_person_id()) {
+            page.sign_in(&browser, &person).await;
+        }
+        let site = self.page.filter(|_| person.proof != Proof::Signed { has_profile_access: true });
+        let may_write = |name: &str| site.is_none_or(|page| page.site.body.traits.iter().any(|listed| listed == name));
+        // RudderStack's SDKs put the traits into the context.
+        let given = members(json.at("context").at("traits")).chain(members(json.at("traits")));
+        let traits: BTreeMap<_, _> = given.filter(|(name, _)| may_write(name)).collect();
+        if traits.is_empty() {
+            return Ok(());
+        }
+        let (traits, mut faults) = (Value::map(traits.into_iter().map(|(name, of)| (name, of.clone()))), Faults::new());
+        let read = read_patch(ctx, &Value::map([("attributes", traits)]), Replaces::Nothing, &mut faults);
+        Problem::check(faults)?;
+        let (mut patch, (call, CallKey { key, body })) =
+            (read.unwrap_or_default().1, self.call(&message.id, "identify", &person));
+        let until = ctx.now().plus_ms(ctx.view.catalog.quotas().outcome_key_ms());
+        (patch.as_of, patch.idempotency) = (Some(at), Some(Idempotency { key, body, until }));
+        if self.may_store(&person).await? {
+            ctx.handle().patch_profile(ctx.tenant(), &person.customer, patch, call).await?;
+        }
+        Ok(())
+    }
+
+    async fn track(self, message: &Message, at: Timestamp) -> Result<(), Problem> {
+        let (ctx, name, properties) = (self.ctx, message.name(), message.json.at("properties"));
+        if name.is_empty() {
+            return Err(Problem::invalid("/event", "is required"));
+        }
+        let (shop, is_counted) = (ShopEvent::of(name), warnings::of_event(&ctx.view.catalog, name).is_none());
+        if shop.is_none() && !is_counted {
+            return Ok(());
+        }
+        let person = self.subject(message)?;
+        let kept = members(properties).filter(|(name, value)| fits(name) && is_short(value));
+        let mut body = ShopEvent::members(shop, properties, &message.id)?;
+        body.extend([
+            ("customerId", Value::Text(Arc::clone(&person.customer.0))),
+            ("type", Value::text(name)),
+            ("properties", Value::map(kept.map(|(name, value)| (name, value.clone())))),
+        ]);
+        let event = EventRequest { at: Some(at), ..events::read(ctx, typed(&Value::map(body))?, &message.id)? };
+        self.check_listed(&event, shop, &person)?;
+        if !self.may_store(&person).await? {
+            return Ok(());
+        }
+        if is_counted || event.order.is_some() {
+            let call = self.call(&message.id, "event", &person).0;
+            let mut recorded = ctx.handle().event(event.clone(), call).await;
+            // Segment's Node.js SDK sends batches side by side, so a refund can overtake its order.
+            if recorded == Err(Error::Order(OrderError::UnknownOrder))
+                && Instant::now() + TRACKING_TIMEOUT / 2 < ctx.deadline
+            {
+                sleep(OVERTAKEN_ORDER_WAIT).await;
+                recorded = ctx.handle().event(event.clone(), call).await;
+            }
+            recorded?;
+        }
+        match shop {
+            Some(shop) => self.record_outcomes(shop, message, &event, &person).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses a page's event unless its site lists the event and allows its value.
+    fn check_listed(self, event: &EventRequest, shop: Option<ShopEvent>, person: &Person) -> Result<(), Problem> {
+        let Some(page) = self.page else { return Ok(()) };
+        let is_refund = event.order.as_ref().is_some_and(|order| order.refund.is_some());
+        if is_refund && person.proof.is_anonymous() {
+            return Err(Problem::Forbidden("a refund needs an API key or a customer token".to_owned()));
+        }
+        let listed = page.site.body.tracked_events.iter().find(|listed| listed.event == event.event_type);
+        let listed = listed.ok_or_else(|| Problem::invalid("/event", "is not among the site's trackedEvents"))?;
+        let is_named_refund = matches!(shop, Some(ShopEvent::Refunded | ShopEvent::Canceled));
+        let value = event.value.filter(|_| !is_named_refund).map(|amount| amount.value.0 as f64 / 1e6);
+        let metrics = self.ctx.view.catalog.metrics().iter().filter(|row| row.body.events.contains(&event.event_type));
+        let summed =
+            metrics.filter_map(|row| event.properties.get(row.body.field.strip_prefix(PROPERTIES)?)?.as_number());
+        if is_refund != is_named_refund || summed.chain(value).any(|number| !(0.0..=listed.max_value).contains(&number))
+        {
+            return Err(Problem::invalid("/properties", "has a negative value, or one above the event's maxValue"));
+        }
+        Ok(())
+    }
+
+    /// Returns the profile that a server's `previousId` names: a customer's only if that exists, and the id is no anonymous one.
+    async fn previous_profile(self, message: &Message, id: CustomerId) -> Result<CustomerId, Problem> {
+        let (ctx, visitor) = (self.ctx, CustomerId(servers_visitor(&id.0)));
+        let is_customer = message.json.at("anonymousId").as_id().as_ref() != Some(&id.0)
+            && ctx.handle().find_profile(ctx.tenant(), &visitor, ctx.deadline).await?.profile.is_none()
+            && ctx.handle().find_profile(ctx.tenant(), &id, ctx.deadline).await?.profile.is_some();
+        Ok(if is_customer || id.is_visitor() || visitor.0.len() > CUSTOMER_ID_BYTES_MAX { id } else { visitor })
+    }
+
+    async fn alias(self, message: &Message) -> Result<(), Problem> {
+        let [user, previous] = ["userId", "previousId"].map(|name| message.json.at(name).as_person_id());
+        // Segment's browser SDK sends the current id twice once somebody is identified.
+        if user.is_some() && user == previous {
+            return Ok(());
+        }
+        let (ctx, target) = (self.ctx, self.person("/userId", user)?);
+        if target.proof.is_anonymous() {
+            return Err(Problem::Forbidden("an alias needs an API key or a customer token".to_owned()));
+        }
+        let source = self.person("/previousId", previous.clone())?;
+        if source.customer == target.customer {
+            return Ok(());
+        }
+        let merged = match self.page {
+            None => {
+                let source = self.previous_profile(message, source.customer).await?;
+                ctx.handle()
+                    .merge_profiles(ctx.tenant(), &target.customer, &source, Call::until(ctx.deadline))
+                    .await
+                    .err()
+            }
+            Some(page) if page.site.body.merge_on_sign_in && source.is_visitor() => {
+                page.sign_in(&previous.unwrap_or_default(), &target).await
+            }
+            Some(_) => {
+                return Err(Problem::Forbidden(
+                    "a page can merge only a visitor, if the site has mergeOnSignIn".to_owned(),
+                ));
+            }
+        };
+        match merged {
+            // These errors name customers.
+            Some(Error::Moved { .. } | Error::Unmergeable(_)) => Err(Problem::invalid(
+                "/previousId",
+                "cannot be merged into userId: one of them is part of another merge, or together they are too large",
+            )),
+            Some(error) => Err(error.into()),
+            None => Ok(()),
+        }
+    }
+}

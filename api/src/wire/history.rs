@@ -1,0 +1,38 @@
+//! A line of an import of history.
+
+use proffer_engine::model::settings::currency::Currency;
+use proffer_engine::record;
+
+use crate::wire::field::{Customer, Facts, Name};
+
+record! {
+    /// An impression, outcome or event that another system has recorded.
+    pub struct PastLine {
+        /// The customer of the record.
+        pub customer_id: Customer => "customerId",
+        /// The time of the record, in ISO 8601. A time without an offset is in the tenant's time zone.
+        pub timestamp: Name => "timestamp",
+        /// The outcome, such as `impression` or `click`. Give this or `type`.
+        pub outcome: Option<Name> => "outcome" = None,
+        /// The type of an event, such as `purchase`.
+        pub event_type: Option<Name> => "type" = None,
+        /// The offer, by id or exact name. An outcome needs this or `creativeId`.
+        pub offer_id: Option<Name> => "offerId" = None,
+        /// The creative, by id or exact name. It implies its offer, channel and placement.
+        pub creative_id: Option<Name> => "creativeId" = None,
+        /// The channel, by id or exact name.
+        pub channel: Option<Name> => "channel" = None,
+        /// The placement, by id or exact name. It implies its channel.
+        pub placement_id: Option<Name> => "placementId" = None,
+        /// The value of the outcome or event.
+        pub value: Option<f64> => "value" = None,
+        /// The currency of the value. The default is the tenant's reporting currency.
+        pub currency: Option<Currency> => "currency" = None,
+        /// Properties of an event, by which metrics can filter and group.
+        pub properties: Facts => "properties" = Facts::default(),
+        /// Your id for the record. Records with the same id, customer, offer and outcome or type count once.
+        pub id: Option<Name> => "id" = None,
+        /// Numbers equal lines that have no `id`, from 1. Otherwise they count once.
+        pub occurrence: u32 => "occurrence" = 1,
+    }
+}

@@ -1,0 +1,156 @@
+//! Imports of another system's history, and events with a past time (docs/adr/0071). Now is Monday, 2026-06-01T12:00Z.
+
+use serde_json::{Value, json};
+
+use super::{NOTHING, Shop, names};
+
+fn seen(customer: &str, timestamp: &str) -> Value {
+    json!({"customerId": customer, "timestamp": timestamp, "outcome": "impression", "offerId": "A", "channel": "web"})
+}
+
+fn bought(timestamp: &str, value: u32) -> Value {
+    json!({"customerId": "ann", "timestamp": timestamp, "type": "purchase", "value": value})
+}
+
+impl Shop {
+    async fn is_offered_to(&self, customer: &str) -> bool {
+        names(&self.simulate(customer).await) != NOTHING
+    }
+
+    async fn add_spending_metrics(&self) {
+        let metric = |name, per: Value| json!({"name": name, "aggregation": "sum", "events": ["purchase"], "per": per});
+        let metrics = [
+            metric("ever", json!("lifetime")),
+            metric("month", json!("month")),
+            metric("recent", json!({"hours": 72})),
+        ];
+        self.import(json!({"behavioral-metrics": metrics})).await;
+    }
+
+    async fn spending(&self) -> [u64; 3] {
+        let profile = self.get("profiles/ann").await;
+        ["ever", "month", "recent"].map(|name| profile["metrics"][name].as_u64().unwrap())
+    }
+}
+
+#[tokio::test]
+async fn a_customer_who_reached_a_weekly_cap_is_capped_until_the_oldest_impression_leaves_it() {
+    for count_on in ["impression", "decision"] {
+        let cap = json!({"scope": "profile", "limit": 2, "per": "week", "window": "rolling", "countOn": count_on});
+        let shop = Shop::with_cap(cap).await;
+        let of_ann = ["2026-05-31T09:00:00Z", "2026-05-26T09:00:00Z"].map(|at| seen("ann", at));
+        let of_bob = ["2026-05-31T09:00:00Z", "2026-05-24T09:00:00Z"].map(|at| seen("bob", at));
+        for _ in 0..2 {
+            shop.import(json!({"history": ([&of_ann[..], &of_bob[..]].concat())})).await;
+        }
+        assert_eq!([shop.is_offered_to("ann").await, shop.is_offered_to("bob").await], [false, true]);
+        shop.travel_to("2026-06-02T09:00:01Z");
+        shop.recommend("cy").await;
+        assert!(shop.is_offered_to("ann").await);
+    }
+}
+
+#[tokio::test]
+async fn a_calendar_cap_counts_the_day_of_the_customers_time_zone() {
+    let shop = Shop::with_cap(json!({"scope": "profile", "limit": 1, "per": "day"})).await;
+    shop.put("settings", json!({"customerTimeZoneAttribute": "zone"})).await;
+    let profile = |customer, zone| json!({"customerId": customer, "attributes": {"zone": zone}});
+    let profiles = [profile("ann", "Asia/Tokyo"), profile("bob", "America/New_York")];
+    let history = [seen("ann", "2026-05-31T16:00:00Z"), seen("bob", "2026-06-01T03:00:00Z"), seen("cy", "2026-06-01")];
+    shop.import(json!({"profiles": profiles, "history": history})).await;
+    for (customer, is_offered) in [("ann", false), ("bob", true), ("cy", false)] {
+        assert_eq!(shop.is_offered_to(customer).await, is_offered, "{customer}");
+    }
+}
+
+#[tokio::test]
+async fn history_counts_in_policies_and_outcome_caps_but_in_no_budget_report_or_log() {
+    let shop = Shop::open().await;
+    let caps = json!([{"scope": "global", "limit": 1, "enforcement": "soft"}, {"scope": "profile", "limit": 1, "countOn": "conversion"}]);
+    let policy = json!({"name": "Rest", "ruleType": "cooldown", "config": {"cooldownHours": 48}});
+    let converted =
+        json!({"customerId": "cy", "timestamp": "2023-01-01", "outcome": "conversion", "offerId": "A", "value": 5});
+    let history = [seen("ann", "2026-05-31"), seen("ann", "2026-04-01"), seen("bob", "2026-05-29"), converted];
+    shop.import(json!({"offers": [{"id": "a", "caps": caps}], "contact-policies": [policy], "history": history})).await;
+    assert_eq!(shop.get("reports?from=2026-05-01").await["items"], json!([]));
+    assert!(shop.get("decision-log").await["items"].as_array().unwrap().iter().all(|item| item["type"] == "watermark"));
+    for (customer, is_offered) in [("ann", false), ("cy", false), ("bob", true)] {
+        assert_eq!(shop.is_offered_to(customer).await, is_offered, "{customer}");
+    }
+    let exposures = &shop.get("profiles/ann/export").await["exposures"];
+    assert!(exposures[0]["at"].as_str().unwrap() < exposures[1]["at"].as_str().unwrap(), "{exposures}");
+}
+
+#[tokio::test]
+async fn metrics_count_past_events_at_their_own_time_whether_imported_or_live() {
+    let events =
+        [bought("2026-06-01T08:00:00Z", 1), bought("2025-01-01T00:00:00Z", 100), bought("2026-05-30T00:00:00Z", 10)];
+    for is_live in [false, true] {
+        let shop = Shop::open().await;
+        let skipped = shop.import(json!({"history": events})).await;
+        assert!(skipped.to_string().contains("its lines are skipped"), "{skipped}");
+        shop.add_spending_metrics().await;
+        for event in &events {
+            match is_live {
+                true => shop.report("events", event.clone()).await,
+                false => shop.import(json!({"history": [event, event]})).await,
+            };
+        }
+        assert_eq!(shop.spending().await, [111, 1, 11]);
+        shop.travel_to("2026-06-02T00:00:01Z");
+        assert_eq!(shop.spending().await, [111, 1, 1]);
+    }
+}
+
+#[tokio::test]
+async fn a_refund_lowers_an_order_that_was_reported_late() {
+    let shop = Shop::open().await;
+    shop.add_spending_metrics().await;
+    let mut late = bought("2026-05-30T00:00:00Z", 10);
+    late["orderId"] = "late".into();
+    for event in [
+        bought("2026-06-01T08:00:00Z", 1),
+        late,
+        json!({"customerId": "ann", "type": "purchase", "orderId": "late", "value": -4}),
+    ] {
+        shop.report("events", event).await;
+    }
+    assert_eq!(shop.spending().await, [7, 1, 7]);
+    shop.travel_to("2026-06-02T00:00:01Z");
+    assert_eq!(shop.spending().await, [7, 1, 1]);
+}
+
+#[tokio::test]
+async fn a_second_import_restores_no_erased_customer() {
+    let shop = Shop::open().await;
+    let history = json!({"history": [seen("ann", "2026-05-31")]});
+    shop.import(history.clone()).await;
+    shop.call("DELETE", "profiles/ann", Value::Null).await;
+    shop.import(history).await;
+    let late = json!({"customerId": "ann", "type": "purchase", "orderId": "1", "timestamp": "2026-05-31T00:00:00Z", "idempotencyKey": "1"});
+    assert_eq!(shop.node.call("POST", "/api/v1/events", &late.to_string()).await.status, 404);
+    assert_eq!(shop.node.call("GET", "/api/v1/profiles/ann", "").await.status, 404);
+}
+
+#[tokio::test]
+async fn a_bad_line_is_named_and_nothing_is_written() {
+    let shop = Shop::open().await;
+    for (change, pointer) in [
+        (json!({"timestamp": "2026-06-02"}), "/timestamp"),
+        (json!({"timestamp": "yesterday"}), "/timestamp"),
+        (json!({"outcome": "opt_out"}), "/outcome"),
+        (json!({"type": "purchase"}), "/outcome"),
+        (json!({"offerId": null}), "/offerId"),
+        (json!({"channel": "fax"}), "/channel"),
+    ] {
+        let mut bad = seen("ann", "2026-05-31");
+        bad.as_object_mut().unwrap().extend(change.as_object().unwrap().clone());
+        let body = json!({"history": [seen("ann", "2026-05-30"), bad]}).to_string();
+        let refusal = shop.node.call("POST", "/api/v1/import", &body).await.json();
+        assert_eq!(
+            [&refusal["lines"][0]["line"], &refusal["lines"][0]["errors"][0]["pointer"]],
+            [&json!(2), &json!(pointer)]
+        );
+    }
+    assert_eq!(shop.node.call("GET", "/api/v1/profiles/ann", "").await.status, 404);
+}

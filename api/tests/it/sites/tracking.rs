@@ -1,0 +1,276 @@
+//! The routes of Segment's and RudderStack's SDKs (docs/adr/0070). `ops/test-long tracking` runs the real SDKs against them.
+
+use std::io::Write;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use axum::body::Body;
+use axum::http::Request;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use proffer_engine::catalog::Role;
+use serde_json::{Value, json};
+
+use super::{Shop, browse, with};
+use crate::node::{Reply, key_of};
+
+const ALL_ACCEPTED: [&str; 0] = [];
+
+fn message(kind: &str, user: &str, more: Value) -> Value {
+    static IDS: AtomicU32 = AtomicU32::new(0);
+    with(json!({"type": kind, "userId": user, "messageId": format!("m{}", IDS.fetch_add(1, Ordering::Relaxed))}), &more)
+}
+
+fn track(user: &str, event: &str, properties: Value) -> Value {
+    message("track", user, json!({"event": event, "properties": properties}))
+}
+
+/// Returns an `identify` from this minute before now.
+fn identify(user: &str, minute: u8, traits: Value) -> Value {
+    message("identify", user, json!({"traits": traits, "timestamp": format!("2026-06-01T11:{minute:02}:00Z")}))
+}
+
+fn basic(key: &str) -> String {
+    format!("Basic {}", STANDARD.encode(format!("{key}:")))
+}
+
+fn reasons(reply: &Reply) -> Vec<String> {
+    assert_eq!(reply.status, 200, "{}", reply.json());
+    reply.json()["rejected"].as_array().unwrap().iter().map(|one| one["reason"].as_str().unwrap().to_owned()).collect()
+}
+
+impl Shop {
+    /// Starts a shop with the metric `spent`. Its sites list the trait `color` and the shop events.
+    async fn tracking(bike_caps: Value) -> Shop {
+        let events = ["Order Completed", "Order Refunded", "Promotion Viewed", "Promotion Clicked"];
+        let events = events.map(|event| json!({"event": event, "maxValue": 100}));
+        let shop =
+            Shop::open(bike_caps, json!({"traits": ["color"], "trackedEvents": events, "mergeOnSignIn": true})).await;
+        let metric = json!({"name": "spent", "aggregation": "sum", "events": ["Order Completed", "Donated"]});
+        shop.node.ok("POST", "/api/v1/behavioral-metrics?wait=all", &metric.to_string()).await;
+        shop
+    }
+
+    async fn send_bytes(&self, key: &str, headers: &[(&str, &str)], body: Vec<u8>) -> Reply {
+        let request = Request::post("/v1/batch").header("Authorization", basic(key));
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        self.node.send(request.body(Body::from(body)).unwrap()).await
+    }
+
+    /// Sends a batch as a server, and returns the reasons of the rejected messages.
+    async fn as_server(&self, batch: &[Value]) -> Vec<String> {
+        reasons(&self.send_bytes(&key_of(Role::Channel), &[], json!({"batch": batch}).to_string().into()).await)
+    }
+
+    async fn as_page(&self, batch: &[Value]) -> Vec<String> {
+        reasons(
+            &browse(&self.node, "POST", "/v1/b", &[("Authorization", &basic("web"))], &json!({"batch": batch})).await,
+        )
+    }
+
+    async fn profile(&self, customer: &str) -> Value {
+        self.node.call("GET", &format!("/api/v1/profiles/{customer}"), "").await.json()
+    }
+
+    async fn recommends(&self, customer: &str) -> Value {
+        let request = json!({"customerId": customer, "channel": "web", "limit": 1}).to_string();
+        self.node.ok("POST", "/api/v1/recommend", &request).await["decisions"][0]["offerName"].clone()
+    }
+}
+
+#[tokio::test]
+async fn an_older_identify_overwrites_no_newer_value_but_adds_the_others() {
+    let shop = Shop::tracking(json!([])).await;
+    let newer = identify("bob", 30, json!({"plan": "pro", "city": null}));
+    let older = identify("bob", 10, json!({"plan": "free", "city": "Bonn", "age": 30}));
+    assert_eq!(shop.as_server(&[newer, older]).await, ALL_ACCEPTED);
+    assert_eq!(shop.profile("bob").await["attributes"], json!({"plan": "pro", "age": 30}));
+
+    shop.node.ok("PATCH", "/api/v1/profiles/bob", r#"{"attributes": {"plan": "team"}}"#).await;
+    let late = ["ann", "bob"].map(|user| identify(user, 40, json!({"name": "Old", "plan": "trial", "age": 31})));
+    assert_eq!(shop.as_server(&late).await, ALL_ACCEPTED);
+    assert_eq!(shop.profile("ann").await["attributes"], json!({"name": "Ann", "plan": "trial", "age": 31}));
+    assert_eq!(shop.profile("bob").await["attributes"], json!({"name": "Old", "plan": "team", "age": 31}));
+
+    shop.node.ok("POST", "/api/v1/profiles/cy/merge", r#"{"from": "bob"}"#).await;
+    shop.as_server(&[identify("cy", 35, json!({"age": 1})), identify("cy", 45, json!({"name": "New"}))]).await;
+    assert_eq!(shop.profile("cy").await["attributes"], json!({"name": "New", "plan": "team", "age": 31}));
+}
+
+#[tokio::test]
+async fn a_late_message_restores_no_erased_customer() {
+    let shop = Shop::tracking(json!([])).await;
+    shop.node.ok("DELETE", "/api/v1/profiles/ann", "").await;
+    let viewed = track("ann", "Promotion Viewed", json!({"promotion_id": "Bike"}));
+    let late = [viewed, track("ann", "Donated", json!({"value": 1})), identify("ann", 0, json!({"name": "Ann"}))];
+    shop.as_server(&late.map(|message| with(message, &json!({"timestamp": "2026-06-01T11:59:50Z"})))).await;
+    assert_eq!(shop.profile("ann").await["status"], 404);
+}
+
+#[tokio::test]
+async fn bad_messages_cost_no_good_one_and_are_counted_and_logged() {
+    let shop = Shop::tracking(json!([])).await;
+    let good = track("ann", "Donated", json!({"value": "2.5", "ratio": "@", "text": "x".repeat(40_000)}));
+    let bad = [
+        with(track("ann", "Donated", json!({})), &json!({"userId": "undefined"})),
+        with(track("ann", "Donated", json!({})), &json!({"timestamp": "today"})),
+        track("ann", "Donated", json!({"card": 12_345_678_901_234_567_891_u64})),
+        track("ann", "Promotion Viewed", json!({"promotion_id": "Car"})),
+        track("ann", "Order Completed", json!({"order_id": 1, "total": "$5"})),
+        track("ann", "Order Refunded", json!({"order_id": "never"})),
+        message("dance", "ann", json!({})),
+    ];
+    let batch = [&bad[..], &[good.clone(), good, message("page", "ann", json!({}))]].concat();
+    let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    packed.write_all(json!({"batch": batch}).to_string().replace(r#""@""#, "NaN").as_bytes()).unwrap();
+    let reply =
+        shop.send_bytes(&key_of(Role::Channel), &[("Content-Encoding", "gzip")], packed.finish().unwrap()).await;
+    assert_eq!(reasons(&reply).len(), bad.len());
+    assert_eq!(shop.profile("ann").await["metrics"]["spent"], 2.5);
+
+    let page = String::from_utf8(shop.node.call_as(Role::Monitor, "GET", "/metrics", "").await.bytes).unwrap();
+    assert!(page.contains(r#"proffer_tracking_events_total{result="rejected"} 7"#));
+    let ids = |items: &mut dyn Iterator<Item = &Value>| {
+        items.map(|one| one["messageId"].to_string()).collect::<std::collections::BTreeSet<_>>()
+    };
+    for _ in 0..500 {
+        let log = shop.node.ok("GET", "/api/v1/decision-log", "").await;
+        if ids(&mut log["items"].as_array().unwrap().iter().filter(|item| item["type"] == "rejection"))
+            == ids(&mut bad.iter())
+        {
+            return;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    }
+    panic!("the log lacks a rejection");
+}
+
+#[tokio::test]
+async fn a_refused_request_has_a_code_and_a_message() {
+    let shop = Shop::tracking(json!([])).await;
+    let (channel, viewer) = (key_of(Role::Channel), key_of(Role::Viewer));
+    for (key, headers, body, status) in [
+        ("nobody", &[][..], "{\"batch\": []}", 401),
+        (&*viewer, &[], "{\"batch\": []}", 403),
+        (&*channel, &[("Origin", super::ORIGIN)], "{\"batch\": []}", 403),
+        ("web", &[("Origin", "https://other.example")], "{\"batch\": []}", 403),
+        (&*channel, &[], "[]", 400),
+        (&*channel, &[("Content-Encoding", "gzip")], "{}", 400),
+    ] {
+        let reply = shop.send_bytes(key, headers, body.into()).await;
+        assert_eq!(reply.status, status, "{key} {body}");
+        assert!(reply.json()["code"].is_string() && reply.json()["message"].is_string());
+    }
+}
+
+#[tokio::test]
+async fn a_viewed_promotion_uses_the_unit_that_its_decision_reserved() {
+    let shop = Shop::tracking(json!([{"scope": "profile", "limit": 2, "reservationSeconds": 60}])).await;
+    assert_eq!([shop.recommends("ann").await, shop.recommends("ann").await], ["Bike", "Bike"]);
+    let views = [(); 2].map(|()| [track("ann", "Promotion Viewed", json!({"promotion_id": "Bike"}))]);
+    for _ in 0..2 {
+        tokio::join!(shop.as_server(&views[0]), shop.as_server(&views[1]));
+    }
+    assert_eq!(shop.as_server(&[track("ann", "Clicked Promotion", json!({"id": "Bike"}))]).await, ALL_ACCEPTED);
+    shop.node.clock.advance(std::time::Duration::from_secs(120));
+    let export = shop.export("ann").await;
+    assert_eq!((export["exposures"].as_array().unwrap().len(), &export["reservations"]), (2, &json!([])));
+    assert_eq!(shop.recommends("ann").await, "Book");
+}
+
+#[tokio::test]
+async fn an_order_converts_only_offers_that_led_to_it_and_its_refunds_lower_every_sum() {
+    let shop = Shop::tracking(json!([])).await;
+    let products = json!([{"sku": "Bike", "price": 20, "quantity": 2}, {"product_id": "Book", "price": 10}]);
+    let order = track("ann", "Order Completed", json!({"order_id": 7, "total": 50, "products": products}));
+    let viewed = track("ann", "Promotion Viewed", json!({"promotion_id": "Bike", "creative": "Bike"}));
+    assert_eq!(shop.as_server(&[viewed, order.clone(), order]).await, ALL_ACCEPTED);
+    assert_eq!(shop.history("ann").await, (1, vec!["conversion".to_owned()]));
+    for (event, properties, rest) in [
+        ("Order Refunded", json!({"order_id": "7", "products": [{"price": "20"}]}), 30),
+        ("Order Refunded", json!({"order_id": 7, "total": 5}), 25),
+        ("Order Cancelled", json!({"order_id": 7, "total": 1}), 0),
+    ] {
+        let refund = track("ann", event, properties);
+        assert_eq!(shop.as_server(&[refund.clone(), refund]).await, ALL_ACCEPTED);
+        assert_eq!(shop.profile("ann").await["metrics"]["spent"], rest);
+        let report = shop.node.ok("GET", "/api/v1/reports?groupBy=offer", "").await;
+        assert_eq!(report["items"][0]["revenue"], rest, "{report}");
+    }
+}
+
+#[tokio::test]
+async fn an_anonymous_id_names_no_customer_and_an_alias_merges_it() {
+    let shop = Shop::tracking(json!([])).await;
+    let anonymous = |id| with(track("", "Donated", json!({"value": 3})), &json!({"anonymousId": id}));
+    let alias = |previous: Value| message("alias", "bob", json!({"previousId": previous}));
+    let batch = [
+        anonymous("ann"),
+        alias(json!("ann")),
+        track("7", "Donated", json!({"value": 4})),
+        alias(json!(7)),
+        alias(json!("bob")),
+    ];
+    for _ in 0..2 {
+        assert_eq!(shop.as_server(&batch).await, ALL_ACCEPTED);
+    }
+    let (ann, bob) = (shop.profile("ann").await, shop.profile("bob").await);
+    assert_eq!(
+        [&ann["customerId"], &ann["metrics"]["spent"], &bob["metrics"]["spent"]],
+        [&json!("ann"), &json!(0), &json!(7)]
+    );
+}
+
+#[tokio::test]
+async fn a_page_without_a_token_reaches_only_a_visitor_and_only_what_its_site_lists() {
+    let shop = Shop::tracking(json!([{"scope": "global", "limit": 100}])).await;
+    let order = |total: i32| track("ann", "Order Completed", json!({"order_id": "o", "total": total}));
+    assert_eq!(
+        shop.as_page(&[identify("ann", 0, json!({"color": "red", "name": "Eve"})), order(60)]).await,
+        ALL_ACCEPTED
+    );
+    for (refused, reason) in [
+        (message("alias", "ann", json!({"previousId": "eve"})), "an alias needs"),
+        (track("ann", "Order Refunded", json!({"order_id": "o"})), "a refund needs"),
+        (order(-5), "a refund needs"),
+        (order(101), "maxValue"),
+        (track("ann", "Donated", json!({"value": 1})), "trackedEvents"),
+        (track("ann", "Promotion Viewed", json!({"promotion_id": "Bike"})), "was not proposed"),
+        (track("ann", "Promotion Clicked", json!({"promotion_id": "Bike"})), "was not proposed"),
+    ] {
+        assert!(shop.as_page(&[refused]).await[0].contains(reason), "{reason}");
+    }
+    let (visitor, ann) = (shop.profile("visitor:web:ann").await, shop.profile("ann").await);
+    assert_eq!([&visitor["attributes"], &visitor["metrics"]["spent"]], [&json!({"color": "red"}), &json!(60)]);
+    assert_eq!([&ann["attributes"], &ann["metrics"]["spent"]], [&json!({"name": "Ann"}), &json!(0)]);
+
+    shop.hero(json!({"visitor": "eve"})).await;
+    let events = ["Promotion Viewed", "Promotion Clicked", "Promotion Clicked"];
+    assert_eq!(
+        shop.as_page(&events.map(|event| track("eve", event, json!({"promotion_id": "Bike"})))).await,
+        ALL_ACCEPTED
+    );
+    assert_eq!(shop.history("visitor:web:eve").await, (1, vec!["click".to_owned()]));
+}
+
+#[tokio::test]
+async fn a_page_with_a_token_merges_its_visitor_and_overwrites_no_value_of_a_server() {
+    let shop = Shop::tracking(json!([])).await;
+    let (token, order) = (shop.token("Web", json!({})).await, json!({"order_id": "o", "total": 9}));
+    let alias = message("alias", &token, json!({"previousId": "browser"}));
+    let traits = identify(&token, 50, json!({"color": "red", "income": 9}));
+    assert_eq!(shop.as_page(&[track("browser", "Order Completed", order), alias, traits]).await, ALL_ACCEPTED);
+    let ann = shop.profile("ann").await;
+    assert_eq!([&ann["attributes"], &ann["metrics"]["spent"]], [&json!({"name": "Ann", "color": "red"}), &json!(9)]);
+
+    shop.as_server(&[identify("ann", 40, json!({"color": "blue"}))]).await;
+    // The next person at this browser has the same anonymous id.
+    let next = track("browser", "Order Completed", json!({"order_id": "p", "total": 1}));
+    assert_eq!(shop.as_page(&[identify(&token, 59, json!({"color": "red"})), next]).await, ALL_ACCEPTED);
+    let ann = shop.profile("ann").await;
+    assert_eq!([&ann["attributes"]["color"], &ann["metrics"]["spent"]], [&json!("blue"), &json!(9)]);
+
+    let negative = track(&token, "Order Completed", json!({"order_id": "o", "total": -9}));
+    assert_eq!(shop.as_page(&[negative]).await.len(), 1);
+    assert_eq!(shop.as_page(&[track(&token, "Order Refunded", json!({"order_id": "o"}))]).await, ALL_ACCEPTED);
+    assert_eq!(shop.profile("ann").await["metrics"]["spent"], 0);
+}

@@ -1,0 +1,79 @@
+//! The commands that merge two profiles (docs/adr/0023).
+
+use bincode::{Decode, Encode};
+
+use crate::budget::escrow::EscrowAccount;
+use crate::budget::message::AccountId;
+use crate::keys::{CustomerId, SchemaKey, TenantId};
+use crate::profile::state::merges::{LoggedId, MergeId};
+use crate::profile::state::{Exposure, InteractionHistory, Reservation};
+use crate::time::Timestamp;
+use crate::value::Value;
+
+/// One step of a merge, at one of the two profiles.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Merge {
+    /// The id of the tenant.
+    pub tenant: TenantId,
+    /// The customer whose profile the step changes.
+    pub customer: CustomerId,
+    /// The id of the merge.
+    pub merge: MergeId,
+    /// The step to take.
+    pub step: MergeStep,
+}
+
+/// The steps that merge a source profile into a target profile (docs/adr/0023).
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub enum MergeStep {
+    /// At the target: announce that a source will be merged in.
+    Expect {
+        /// The customer id of the source.
+        from: CustomerId,
+    },
+    /// At the source: refuse all further calls until the merge ends.
+    Seal {
+        /// The customer id of the target.
+        into: CustomerId,
+    },
+    /// At the target: add the contents of the source.
+    Receive(Box<ProfileTransfer>),
+    /// At the source: drop the contents that the target has received, and become an alias of the target.
+    Leave,
+    /// At the target: complete the merge, because the source has become an alias.
+    Settle,
+    /// At the target: cancel a merge whose contents have not arrived.
+    Abandon,
+    /// At the source: accept calls again, because the target no longer expects the merge.
+    Reopen,
+    /// At either profile: drop the record of a completed merge. The source's id then no longer leads to the target.
+    Forget,
+    /// At the source: end the alias. The customer id becomes an empty profile again, with its earlier opt-outs.
+    /// `MergeId::default()` matches any merge.
+    Unlink,
+}
+
+/// The contents of a profile, in a form that another shard can read.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct ProfileTransfer {
+    /// The profile's attributes, by name.
+    pub attributes: Vec<(String, Value)>,
+    /// The profile's [`written_at`](crate::profile::state::Profile::written_at).
+    pub written_at: Timestamp,
+    /// The names of the profile's segments.
+    pub segments: Vec<String>,
+    /// The profile's rows by schema, with their columns by name.
+    pub rows: Vec<(SchemaKey, Vec<(String, Value)>)>,
+    /// Impressions, oldest first.
+    pub exposures: Box<[Exposure]>,
+    /// The interaction history, without the merge state.
+    pub interactions: Option<Box<InteractionHistory>>,
+    /// The reservations of global caps that the profile held when the merge began.
+    pub held: Vec<Reservation>,
+    /// The terms of the accounts that have lent units for `held`, in case the target's shard does not know them.
+    pub accounts: Vec<(AccountId, EscrowAccount)>,
+    /// The profile's [former ids](crate::profile::state::merges::Merges::former_ids).
+    pub former_ids: Vec<LoggedId>,
+    /// The time at which an earlier merge moved this id's profile away; 0 if there was none.
+    pub merged_before: Timestamp,
+}

@@ -1,0 +1,145 @@
+//! Plans the import of an impression, outcome or event from another system's history (docs/adr/0071).
+
+use bincode::{Decode, Encode};
+
+use crate::catalog::outcomes::IMPRESSION;
+use crate::catalog::tenant::TenantCatalog;
+use crate::keys::{CapKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OutcomeKey, PlacementKey, TenantId};
+use crate::model::offer::CapScope;
+use crate::model::settings::Sentiment;
+use crate::model::settings::currency::Amount;
+use crate::primitives::counting::{Window, cap_window};
+use crate::profile::command::CountEvent;
+use crate::profile::command::measuring::{EventKind, MetricEvent, feeds_of};
+use crate::profile::command::planning::counted_event;
+use crate::profile::state::metrics::{Feed, Trigger};
+use crate::profile::state::view::Instant;
+use crate::profile::state::{Exposure, OutcomeRecord};
+use crate::time::{CalendarFrame, DAY_MS, Span, Timestamp};
+use crate::value::Members;
+
+/// One line of a history, with names resolved to keys.
+#[derive(Clone, Debug)]
+pub struct PastRequest<'a> {
+    /// The id of the customer.
+    pub customer: CustomerId,
+    /// The hash by which a repeated import of the record is recognized.
+    pub digest: u64,
+    /// The time of the record.
+    pub at: Timestamp,
+    /// The name of the outcome, or the type of the event.
+    pub kind: EventKind<'a>,
+    /// The offer. An outcome without one counts only in metrics.
+    pub offer: Option<OfferKey>,
+    /// The creative that was shown.
+    pub creative: Option<CreativeKey>,
+    /// The channel.
+    pub channel: Option<ChannelKey>,
+    /// The placement.
+    pub placement: Option<PlacementKey>,
+    /// The value of the outcome or event.
+    pub value: Option<Amount>,
+    /// The properties of an event.
+    pub properties: &'a Members,
+}
+
+/// A command that adds a past record to one profile. It changes no global cap, report or tally.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct PastRecord {
+    /// The id of the tenant.
+    pub tenant: TenantId,
+    /// The id of the customer.
+    pub customer: CustomerId,
+    /// The time of the record.
+    pub at: Timestamp,
+    pub(crate) digest: u64,
+    pub(crate) entry: PastEntry,
+    /// The profile caps that count the record if it is in their window.
+    pub(crate) caps: Vec<(CapKey, Window)>,
+    /// The metrics that count the record if it is in their window.
+    pub(crate) feeds: Vec<Feed>,
+    /// The age in milliseconds at which the tenant's impressions and outcomes are dropped.
+    pub(crate) history_ms: i64,
+}
+
+/// The entry that a past record adds to its profile's history.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub(crate) enum PastEntry {
+    /// An event has no entry.
+    None,
+    Impression(Exposure),
+    /// An outcome, and whether it is positive.
+    Outcome(OutcomeRecord, bool),
+}
+
+impl PastRecord {
+    /// Plans the command. `now` has the tenant's calendar. O(caps of the offer + metrics).
+    pub fn plan(tenant: &TenantId, catalog: &TenantCatalog, request: PastRequest<'_>, now: &Instant) -> Self {
+        let PastRequest { customer, digest, at, kind, offer, creative, channel, placement, value, properties } =
+            request;
+        let row = offer.and_then(|offer| catalog.offers().get(offer));
+        let category = row.and_then(|row| catalog.categories().key_of(&row.body.category_id.as_ref()?.0));
+        let (mut entry, mut caps, mut feeds) = (PastEntry::None, Vec::new(), Vec::new());
+        if let (EventKind::Outcome(word), Some(offer)) = (kind, offer)
+            && let Some(outcome) = catalog.outcomes().get(word)
+        {
+            caps = profile_caps(catalog, (offer, placement), outcome.key, &now.frame);
+            entry = if outcome.key == IMPRESSION {
+                let (creative, channel) = (creative.unwrap_or(CreativeKey::NONE), channel.unwrap_or(ChannelKey::NONE));
+                let exposure = Exposure::new(at, offer, creative, channel, placement.unwrap_or(PlacementKey::NONE));
+                PastEntry::Impression(exposure.in_category(category))
+            } else {
+                let record = OutcomeRecord { category, value, ..OutcomeRecord::new(at, offer, outcome.key) };
+                PastEntry::Outcome(record, outcome.sentiment == Sentiment::Positive)
+            };
+        }
+        let (value, properties) = (value.map(|amount| amount.value), Some(properties));
+        let happening = MetricEvent { what: kind, value, offer, category, channel, placement, properties };
+        feeds_of(catalog, &happening, Trigger::Itself, now, &mut feeds);
+        caps.retain(|(_, window)| may_contain(*window, at, now.now));
+        feeds.retain(|feed| may_contain(feed.window, at, now.now));
+        let history_ms = catalog.quotas().history_ms();
+        PastRecord { tenant: tenant.clone(), customer, digest, at, entry, caps, feeds, history_ms }
+    }
+
+    /// Replaces each calendar window by the day, week or month of `frame`, which is the customer's own calendar.
+    pub fn move_to(&mut self, frame: &CalendarFrame) {
+        let of_caps = self.caps.iter_mut().map(|(_, window)| window);
+        for window in of_caps.chain(self.feeds.iter_mut().map(|feed| &mut feed.window)) {
+            if let Window::Calendar(span) = window {
+                *span = match span.until.since_ms(span.from) / DAY_MS {
+                    ..4 => frame.day,
+                    4..14 => frame.week,
+                    14.. => frame.month,
+                };
+            }
+        }
+    }
+}
+
+/// Returns the offer's profile caps that count `outcome`, with their windows. Each impression had a decision.
+fn profile_caps(
+    catalog: &TenantCatalog,
+    (offer, placement): (OfferKey, Option<PlacementKey>),
+    outcome: OutcomeKey,
+    frame: &CalendarFrame,
+) -> Vec<(CapKey, Window)> {
+    let counting = catalog.caps(offer).iter().filter(|cap| {
+        let counted = counted_event(catalog, cap).map(|event| match event {
+            CountEvent::Decision | CountEvent::Impression => IMPRESSION,
+            CountEvent::Outcome(counted) => counted,
+        });
+        cap.scope == CapScope::Profile
+            && counted == Some(outcome)
+            && (cap.placement.is_none() || cap.placement == placement)
+    });
+    counting.map(|cap| (cap.cap, cap_window(cap.per, cap.window, frame))).collect()
+}
+
+/// Returns false if `at` is outside the window in every time zone. A customer can still be in the period before the tenant's.
+fn may_contain(window: Window, at: Timestamp, now: Timestamp) -> bool {
+    match window {
+        Window::Calendar(Span { from, until }) => from.since_ms(at) < until.since_ms(from) + 5 * DAY_MS,
+        Window::Lifetime | Window::Rolling { .. } => window.contains(at, now),
+    }
+}
