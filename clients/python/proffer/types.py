@@ -3917,15 +3917,6 @@ class CodePoolUpdate(TypedDict):
     terms: NotRequired[CodeTermsInput | None]
 
 
-class CompactEntry(TypedDict):
-    creativeId: str | None
-    offerId: str
-    placementId: str | None
-    promotion: NotRequired[Promotion | None]
-    rank: int
-    score: float
-
-
 class Compared(TypedDict):
     condition: str
     detail: str
@@ -5803,27 +5794,6 @@ class ScorecardAlgorithmModelInput(TypedDict):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
-class StandardEntry(TypedDict):
-    activity: NotRequired[str | None]
-    creative: NotRequired[CreativeEntry | None]
-    creativeId: str | None
-    expiresAt: NotRequired[str | None]
-    explanation: NotRequired[EntryExplanation | None]
-    fallback: bool
-    mandatory: bool
-    offerId: str
-    offerName: str
-    personalization: dict[str, Any]
-    placement: NotRequired[str | None]
-    placementId: str | None
-    priority: int
-    promotion: NotRequired[Promotion | None]
-    properties: NotRequired[Any]
-    rank: int
-    score: float
-    shortDesc: str
-
-
 class Uplift(TypedDict):
     learner: str
     leastCustomers: int
@@ -5895,7 +5865,25 @@ class BayesianAlgorithmModelInput(TypedDict):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
 
 
-Entry: TypeAlias = CompactEntry | StandardEntry
+class Entry(TypedDict):
+    activity: NotRequired[str | None]
+    creative: NotRequired[CreativeEntry | None]
+    creativeId: str | None
+    expiresAt: NotRequired[str | None]
+    explanation: NotRequired[EntryExplanation | None]
+    fallback: NotRequired[bool]
+    mandatory: NotRequired[bool]
+    offerId: str
+    offerName: NotRequired[str]
+    personalization: NotRequired[dict[str, Any]]
+    placement: NotRequired[str | None]
+    placementId: str | None
+    priority: NotRequired[int]
+    promotion: NotRequired[Promotion | None]
+    properties: NotRequired[Any]
+    rank: int
+    score: float
+    shortDesc: NotRequired[str]
 
 
 class RecommendAnswer(TypedDict):

@@ -3537,14 +3537,6 @@ export interface components {
             offerIds?: string[] | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
-        CompactEntry: {
-            creativeId: string | null;
-            offerId: string;
-            placementId: string | null;
-            promotion?: components["schemas"]["Promotion"] | null;
-            rank: number;
-            score: number;
-        };
         Compared: {
             condition: string;
             detail: string;
@@ -4010,7 +4002,7 @@ export interface components {
             time: string;
         } & ({
             arm: string | null;
-            attributes: Record<string, never>;
+            attributes: Record<string, unknown>;
             catalogRevision: number;
             categoryId: string | null;
             channel: string | null;
@@ -4022,7 +4014,7 @@ export interface components {
             decisionId: string | null;
             emptyReason: string | null;
             experiment: string | null;
-            features: Record<string, never> | null;
+            features: Record<string, unknown> | null;
             kind: string;
             model: string | null;
             offerId: string | null;
@@ -4214,7 +4206,26 @@ export interface components {
             prefix?: string | null;
             schemaId: string;
         };
-        Entry: components["schemas"]["CompactEntry"] | components["schemas"]["StandardEntry"];
+        Entry: {
+            activity?: string | null;
+            creative?: components["schemas"]["CreativeEntry"] | null;
+            creativeId: string | null;
+            expiresAt?: string | null;
+            explanation?: components["schemas"]["EntryExplanation"] | null;
+            fallback?: boolean;
+            mandatory?: boolean;
+            offerId: string;
+            offerName?: string;
+            personalization?: Record<string, unknown>;
+            placement?: string | null;
+            placementId: string | null;
+            priority?: number;
+            promotion?: components["schemas"]["Promotion"] | null;
+            properties?: unknown;
+            rank: number;
+            score: number;
+            shortDesc?: string;
+        };
         EntryExplanation: {
             rankingScores: components["schemas"]["RankingScores"];
         };
@@ -4331,7 +4342,7 @@ export interface components {
             weight: number;
         };
         Export: {
-            attributes: Record<string, never>;
+            attributes: Record<string, unknown>;
             bucketingIds: string[];
             caps: components["schemas"]["ExportedCap"][];
             contactCounts: components["schemas"]["Count"][];
@@ -4347,7 +4358,7 @@ export interface components {
             mandatory: components["schemas"]["Mandatory"] | null;
             merged: components["schemas"]["Merged"][];
             metricSeries: components["schemas"]["SeriesEntry"][];
-            metrics: Record<string, never>;
+            metrics: Record<string, unknown>;
             optOuts: components["schemas"]["OptOutEntry"][];
             orders: components["schemas"]["ExportedOrder"][];
             outcomes: components["schemas"]["Outcome"][];
@@ -4356,7 +4367,7 @@ export interface components {
             promotionCodes: string[];
             reservations: components["schemas"]["Held"][];
             rows: {
-                [key: string]: Record<string, never>;
+                [key: string]: Record<string, unknown>;
             };
             segments: string[];
             traces: components["schemas"]["TraceEntry"][];
@@ -6011,13 +6022,13 @@ export interface components {
             type: string;
         };
         Profile: {
-            attributes: Record<string, never>;
+            attributes: Record<string, unknown>;
             customerId: string;
             exposures: components["schemas"]["Exposures"];
-            metrics: Record<string, never>;
+            metrics: Record<string, unknown>;
             optOuts: components["schemas"]["OptOutEntry"][];
             rows: {
-                [key: string]: Record<string, never>;
+                [key: string]: Record<string, unknown>;
             };
             segments: string[];
         };
@@ -7193,26 +7204,6 @@ export interface components {
             champion: string;
             key: string;
             percent: number;
-        };
-        StandardEntry: {
-            activity?: string | null;
-            creative?: components["schemas"]["CreativeEntry"] | null;
-            creativeId: string | null;
-            expiresAt?: string | null;
-            explanation?: components["schemas"]["EntryExplanation"] | null;
-            fallback: boolean;
-            mandatory: boolean;
-            offerId: string;
-            offerName: string;
-            personalization: Record<string, never>;
-            placement?: string | null;
-            placementId: string | null;
-            priority: number;
-            promotion?: components["schemas"]["Promotion"] | null;
-            properties?: unknown;
-            rank: number;
-            score: number;
-            shortDesc: string;
         };
         Status: {
             catalogRevision: number;
@@ -8400,7 +8391,7 @@ export interface operations {
                 };
                 content: {
                     "application/x-ndjson": components["schemas"]["Word"] | {
-                        answer?: Record<string, never>;
+                        answer?: Record<string, unknown>;
                         customerId?: string;
                         problem?: components["schemas"]["Problem"];
                         /** @enum {unknown} */
@@ -10779,7 +10770,7 @@ export interface operations {
                 };
                 content: {
                     "application/x-ndjson": components["schemas"]["ForecastProgress"] | components["schemas"]["ForecastReport"] | {
-                        answer?: Record<string, never>;
+                        answer?: Record<string, unknown>;
                         customerId?: string;
                         problem?: components["schemas"]["Problem"];
                         /** @enum {unknown} */
@@ -10990,7 +10981,7 @@ export interface operations {
         requestBody: {
             content: {
                 "application/json": {
-                    [key: string]: Record<string, never>[];
+                    [key: string]: Record<string, unknown>[];
                 };
             };
         };
@@ -11021,7 +11012,7 @@ export interface operations {
         };
         requestBody: {
             content: {
-                "application/x-ndjson": Record<string, never>;
+                "application/x-ndjson": Record<string, unknown>;
             };
         };
         responses: {
@@ -12609,7 +12600,7 @@ export interface operations {
         };
         requestBody: {
             content: {
-                "application/x-ndjson": Record<string, never>;
+                "application/x-ndjson": Record<string, unknown>;
             };
         };
         responses: {
@@ -13113,7 +13104,7 @@ export interface operations {
                 content: {
                     "application/json": components["schemas"]["Report"];
                     "application/x-ndjson": components["schemas"]["Word"] | components["schemas"]["Last"] | {
-                        answer?: Record<string, never>;
+                        answer?: Record<string, unknown>;
                         customerId?: string;
                         problem?: components["schemas"]["Problem"];
                         /** @enum {unknown} */

@@ -195,13 +195,14 @@ function featureBars({ features = [] }) {
 /** @param {Api["RecommendAnswer"]["decisions"]} decisions */
 function chosenTable(decisions) {
   const rows = decisions.map((chosen) => {
-    if (!("offerName" in chosen)) return [link(chosen.offerId, "offers", { id: chosen.offerId }), chosen.rank, factor(chosen.score), ""];
+    const { offerId, offerName } = chosen;
+    if (offerName === undefined) return [link(offerId, "offers", { id: offerId }), chosen.rank, factor(chosen.score), ""];
     const scores = chosen.explanation?.rankingScores;
     const remark = [chosen.placement ?? chosen.activity, chosen.mandatory && "mandatory", chosen.fallback && "fallback", scores?.model].filter(
       Boolean,
     );
     const offer = [
-      offerLink(chosen),
+      offerLink({ offerId, offerName }),
       remark.length > 0 && h("div", { class: "sub" }, remark.join(", ")),
       pacedNote(scores?.pacing),
       scores?.explored && h("div", { class: "sub" }, badge("info", "Explored"), " Ranked at random"),
