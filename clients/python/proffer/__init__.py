@@ -9,6 +9,7 @@ import time
 import warnings
 from collections import OrderedDict
 from collections.abc import Iterator, Mapping, Sequence
+from datetime import date
 from threading import Lock
 from typing import Any, Literal, NamedTuple
 from urllib.parse import quote, urlencode
@@ -17,9 +18,10 @@ import urllib3
 
 from proffer import types
 from proffer._models import Trained
+from proffer._resources import Accepted, DecisionLog, Profiles, Redemptions, Refused, Verdict, keyed
 from proffer._values import parameter, plain
 
-__all__ = ["Client", "ModelUpload", "Problem", "types"]
+__all__ = ["Accepted", "Client", "DecisionLog", "ModelUpload", "Problem", "Refused", "Verdict", "types"]
 
 RETRY_AFTER = 0.2
 """Seconds to the next try where the node does not say how long to wait."""
@@ -27,12 +29,16 @@ AVOID_FOR = 5.0
 """Seconds for which a node that failed is asked only if all have failed."""
 TRY_FOR = 3.0
 """Seconds for a try, at most, if another node could take the call. A node that works gives up after two, and says so."""
-LONG = re.compile("/api/v1/(attributes|batch-decisions|import|model-files|replay|what-if|[^/]+/[^/]+/(rows|score))|/cluster/(backup|doctor|erasures)")
+LONG = re.compile(
+    "/api/v1/(attributes|batch-decisions|decision-log|import|model-files|replay|what-if|[^/]+/[^/]+/(rows|score))|/cluster/(backup|doctor|erasures)"
+)
 """Paths for which a node takes more time than that."""
 LEADERS_MAX = 100_000
 """Customers whose leader a client remembers."""
 KEY_IN_BODY = ("/api/v1/respond", "/api/v1/events")
 """Paths that take `idempotencyKey` in the body."""
+REPEATABLE = re.compile("/api/v1/(redemptions/|profiles/[^/]+/merge$)")
+"""Paths of writes that are safe to repeat without a key."""
 NOT_JSON = ("/api/v1/docs", "/cluster/backup", "/metrics")
 """Paths that a node answers with something else."""
 
@@ -136,16 +142,38 @@ class Client:
         self._headers = {"X-API-Key": key, "Content-Type": "application/json"}
         self._timeout = timeout
         self._pool = urllib3.PoolManager(num_pools=len(urls), maxsize=32, ca_certs=ca_file)
+        self.profiles = Profiles(self)
+        """Reads, writes, merges and erases customer profiles."""
+        self.redemptions = Redemptions(self)
+        """The calls of a checkout with a promotion code."""
 
     def recommend(self, request: types.Recommend, *, idempotency_key: str | None = None) -> types.RecommendAnswer:
         """Returns the offers for a customer (`POST /api/v1/recommend`). With a key, a retry gets the first answer. Raises `Problem`."""
-        answer: types.RecommendAnswer = self.call("POST", "/api/v1/recommend", request, headers=_keyed(idempotency_key))
+        answer: types.RecommendAnswer = self.call("POST", "/api/v1/recommend", request, headers=keyed(idempotency_key))
         return answer
 
     def respond(self, outcome: types.Respond, *, idempotency_key: str | None = None) -> types.RespondAnswer:
         """Reports an outcome (`POST /api/v1/respond`). It needs a key, here or as `idempotencyKey` in the body. Raises `Problem`."""
-        answer: types.RespondAnswer = self.call("POST", "/api/v1/respond", outcome, headers=_keyed(idempotency_key))
+        answer: types.RespondAnswer = self.call("POST", "/api/v1/respond", outcome, headers=keyed(idempotency_key))
         return answer
+
+    def decision_log(
+        self,
+        *,
+        cursor: str | None = None,
+        since: date | str | None = None,
+        customer_id: str | None = None,
+        page_size: int | None = None,
+        follow: bool = False,
+    ) -> DecisionLog:
+        """Returns the decision log as an iterable (`GET /api/v1/decision-log`). It ends when it is up to date, unless `follow` is true.
+
+        `cursor`: continues an earlier read with the same `customer_id`. Without it, the log starts at `since`, or at its oldest record.
+        `since`: a date or time. Without a time zone it means the tenant's.
+        `customer_id`: reads only this customer's records.
+        `page_size`: the maximum number of records in a page, up to 10,000. The default is 1,000.
+        """
+        return DecisionLog(self, cursor, {"from": since, "customerId": customer_id, "limit": page_size}, follow)
 
     def upload_model(
         self,
@@ -215,7 +243,8 @@ class Client:
         """What is answered, read from JSON; where that comes in lines, an iterator of them; bytes for the paths in `NOT_JSON`.
 
         `params` fill the path's `{names}`; the others go into the query. A call is made again while the node says that this may help and nothing
-        was done. If it may have been done, only where twice is as good as once: for reads, and with an idempotency key in the `headers` or the `body`.
+        was done. If it may have been done, only where twice is as good as once: for reads, redemptions and merges, and with an idempotency key
+        in the `headers` or the `body`.
 
         `body` and `params` may hold dates, and values of numpy and pandas. NaN is sent as null.
         A `body` of bytes is sent as it is, if `headers` has its `Content-Type`.
@@ -227,7 +256,7 @@ class Client:
         path, headers = _filled(path, params), {**self._headers, **(headers or {})}
         customer = _member(params, "customerId") or _member(body, "customerId")
         has_key_in_body = path.startswith(KEY_IN_BODY) and _member(body, "idempotencyKey") is not None
-        may_repeat = method == "GET" or has_key_in_body or "idempotency-key" in map(str.lower, headers)
+        may_repeat = method == "GET" or bool(REPEATABLE.match(path)) or has_key_in_body or "idempotency-key" in map(str.lower, headers)
         deadline = time.monotonic() + self._timeout
         may_cut = may_repeat and not LONG.match(path)
         earlier: Problem | None = None
@@ -304,15 +333,12 @@ def _member(members: object, name: str) -> str | None:
     return value if isinstance(value, str) else None
 
 
-def _keyed(key: str | None) -> dict[str, str]:
-    return {} if key is None else {"Idempotency-Key": key}
-
-
 def _filled(path: str, params: Mapping[str, str]) -> str:
     query = {}
     for name, text in params.items():
         if f"{{{name}}}" in path:
-            path = path.replace(f"{{{name}}}", quote(text, safe=""))
+            # urllib3 would resolve the ids "." and ".." as in a file path, and so call another route.
+            path = path.replace(f"{{{name}}}", quote(text, safe="") if text.strip(".") else "%2E" * len(text))
         else:
             query[name] = text
     return f"{path}?{urlencode(query)}" if query else path

@@ -150,3 +150,22 @@ def test_a_later_refusal_does_not_hide_that_a_try_may_have_been_applied() -> Non
     with pytest.raises(Problem) as raised:
         client.call("POST", "/", headers={"Idempotency-Key": "1"})
     assert (raised.value.status, raised.value.outcome) == (401, "unknown")
+
+
+def test_redemptions_and_merges_are_repeated_without_a_key_and_other_writes_are_not() -> None:
+    urls = [refusing(503, "unknown").url, Server().url]
+    for path in ("redemptions/hold", "redemptions/redeem", "profiles/ann/merge"):
+        assert Client(urls, "key").call("POST", f"/api/v1/{path}") == "ok"
+    for path in ("profiles/merge", "profiles/ann"):
+        with pytest.raises(Problem):
+            Client(urls, "key").call("POST", f"/api/v1/{path}")
+
+
+def test_a_log_that_ends_without_the_records_of_a_node_warns(monkeypatch: pytest.MonkeyPatch) -> None:
+    # A node waits for its unreachable peer for as long as a short try lasts.
+    monkeypatch.setattr("proffer.TRY_FOR", 0.05)
+    waiting = Server(body=json.dumps({"items": [], "nextCursor": "next", "upToDate": True, "unreachableNodes": ["n2"]}), delay=0.2)
+    log = Client([waiting.url, Server().url], "key").decision_log()
+    with pytest.warns(UserWarning, match="n2"):
+        assert list(log) == []
+    assert log.cursor == "next"

@@ -2,8 +2,10 @@
 
 import createClient, { type Client as Fetching, type MaybeOptionalInit, type MethodResponse } from "openapi-fetch";
 import type { PathsWithMethod, RequiredKeysOf } from "openapi-typescript-helpers";
+import { DecisionLog, type DecisionLogOptions, Profiles, Redemptions } from "./resources.js";
 import type { components, paths } from "./schema.js";
 
+export type { Accepted, DecisionLog, DecisionLogOptions, Refused, Verdict } from "./resources.js";
 export type { components, paths };
 
 /** What a body or an answer looks like, by its name in the interface's document. */
@@ -16,16 +18,19 @@ const AVOID_FOR = 5;
 /** Seconds for a try, at most, if another node could take the call. A node that works gives up after two, and says so. */
 const TRY_FOR = 3;
 /** Paths for which a node takes more time than that. */
-const LONG = RegExp("^(/api/v1/(attributes|batch-decisions|import|replay|what-if|schemas/[^/]+/rows)|/cluster/(backup|doctor|erasures))");
+const LONG = RegExp("^(/api/v1/(attributes|batch-decisions|decision-log|import|replay|what-if|schemas/[^/]+/rows)|/cluster/(backup|doctor|erasures))");
 /** Customers in each of the two generations of leaders that a client remembers. */
 const GENERATION_MAX = 50_000;
 /** Paths that take `idempotencyKey` in the body. */
 const KEY_IN_BODY: string[] = ["/api/v1/respond", "/api/v1/events"] satisfies (keyof paths)[];
+/** Paths of writes that are safe to repeat without a key. */
+const REPEATABLE = RegExp("^/api/v1/(redemptions/|profiles/[^/]+/merge$)");
 /** Paths that a node answers with something else. */
 const NOT_JSON: string[] = ["/api/v1/docs", "/cluster/backup", "/metrics"] satisfies (keyof paths)[];
 
 /** Why a call was not answered as asked (RFC 9457). */
 export class Problem extends Error {
+  override readonly name = "Problem";
   /** The HTTP status; 0: there was no answer. */
   readonly status: number;
   /** Whether the same call may succeed later. */
@@ -101,6 +106,10 @@ class Nodes {
 }
 
 export class Client {
+  /** Reads, writes, merges and erases customer profiles. */
+  readonly profiles: Profiles = new Profiles(this);
+  /** The calls of a checkout with a promotion code. */
+  readonly redemptions: Redemptions = new Redemptions(this);
   readonly #client: Fetching<paths>;
   readonly #nodes: Nodes;
   readonly #timeout: number;
@@ -116,18 +125,24 @@ export class Client {
   }
 
   /** Returns the offers for a customer (`POST /api/v1/recommend`). With a key, a retry gets the first answer. Throws {@link Problem}. */
-  recommend(body: Schema<"Recommend">, { idempotencyKey }: { idempotencyKey?: string } = {}) {
+  recommend(body: Schema<"Recommend">, { idempotencyKey }: { idempotencyKey?: string } = {}): Promise<Schema<"RecommendAnswer">> {
     return this.call("post", "/api/v1/recommend", { body, params: { header: { "Idempotency-Key": idempotencyKey } } });
   }
 
   /** Reports an outcome (`POST /api/v1/respond`). It needs a key, here or in the body. Throws {@link Problem}. */
-  respond(body: Schema<"Respond">, { idempotencyKey }: { idempotencyKey?: string } = {}) {
+  respond(body: Schema<"Respond">, { idempotencyKey }: { idempotencyKey?: string } = {}): Promise<Schema<"RespondAnswer">> {
     return this.call("post", "/api/v1/respond", { body, params: { header: { "Idempotency-Key": idempotencyKey } } });
+  }
+
+  /** Returns the decision log for `for await` (`GET /api/v1/decision-log`). It ends when it is up to date, unless `follow` is true. */
+  decisionLog(options: DecisionLogOptions = {}): DecisionLog {
+    return new DecisionLog(this, options);
   }
 
   /**
    * What is answered. A call is made again while the node says that this may help and nothing was done. If it may have been done, only where
-   * twice is as good as once: for reads, and with an idempotency key in the headers or the body. Throws {@link Problem}.
+   * twice is as good as once: for reads, redemptions and merges, and with an idempotency key in the headers or the body.
+   * Throws {@link Problem}, or `RangeError` for a path parameter that is missing or that no URL can hold.
    */
   async call<M extends Method, Path extends PathsWithMethod<paths, M>, I extends Init<Path, M>>(
     method: M,
@@ -136,6 +151,7 @@ export class Client {
   ): Promise<MethodResponse<Fetching<paths>, M, Path, I>> {
     const [options] = init as unknown as [Options?];
     const { params, body } = options ?? {};
+    checkPath(path, params?.path);
     const customer = member(params?.path, "customerId") ?? member(params?.query, "customerId") ?? member(body, "customerId");
     const hasKeyInBody = KEY_IN_BODY.includes(path) && member(body, "idempotencyKey") !== undefined;
     const deadline = Date.now() + this.#timeout * 1000;
@@ -144,7 +160,7 @@ export class Client {
     for (;;) {
       const target = this.#nodes.choose(customer);
       const fetch = (request: Request) => {
-        mayRepeat = request.method === "GET" || hasKeyInBody || request.headers.has("Idempotency-Key");
+        mayRepeat = request.method === "GET" || REPEATABLE.test(path) || hasKeyInBody || request.headers.has("Idempotency-Key");
         const left = deadline - Date.now();
         const mayCut = mayRepeat && !LONG.test(path) && this.#nodes.hasOther(target);
         return once(request, target.url, path, mayCut ? Math.min(left / 2, TRY_FOR * 1000) : left);
@@ -175,6 +191,14 @@ type Options = { params?: { path?: unknown; query?: unknown }; body?: unknown };
 function member(members: unknown, name: string): string | undefined {
   const value = (members as Record<string, unknown> | undefined)?.[name];
   return typeof value === "string" ? value : undefined;
+}
+
+/** Without its id, a path would name the customer "{customerId}". And `fetch` resolves "." and "..", even if escaped, and so calls another route. */
+function checkPath(path: string, values: unknown): void {
+  for (const [, name] of path.matchAll(/{(\w+)}/g)) {
+    const value = Object(values)[name];
+    if ([undefined, null, "", ".", ".."].includes(value)) throw new RangeError(`the parameter ${name} cannot be ${JSON.stringify(value)}`);
+  }
 }
 
 /** A refusal does not undo what an earlier try may have done. */

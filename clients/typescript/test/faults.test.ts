@@ -125,3 +125,21 @@ test("a later refusal does not hide that a try may have been applied", async () 
   const client = new Client([(await refusing(503, "unknown")).url, (await refusing(401, "notApplied")).url], "key");
   await assert.rejects(post(client, "/api/v1/recommend", {}, { "Idempotency-Key": "1" }), { status: 401, outcome: "unknown" });
 });
+
+test("redemptions and merges are repeated without a key, and other writes are not", async () => {
+  const urls = [(await refusing(503, "unknown")).url, (await serve()).url];
+  for (const path of ["redemptions/hold", "redemptions/redeem", "profiles/ann/merge"]) {
+    assert.equal(await post(new Client(urls, "key"), `/api/v1/${path}`), "ok");
+  }
+  await assert.rejects(post(new Client(urls, "key"), "/api/v1/profiles/merge"), { status: 503 });
+});
+
+test("a log that ends without the records of a node warns", async (context) => {
+  const warn = context.mock.method(console, "warn", () => {});
+  // A node waits for its unreachable peer for as long as a short try lasts.
+  const waiting = await serve(200, JSON.stringify({ items: [], nextCursor: "next", upToDate: true, unreachableNodes: ["n2"] }), {}, 1.1);
+  const log = new Client([waiting.url, (await serve()).url], "key", { timeout: 2 }).decisionLog();
+  for await (const record of log) assert.fail(record.id);
+  assert.match(warn.mock.calls[0].arguments[0], /n2/);
+  assert.equal(log.cursor, "next");
+});
