@@ -90,15 +90,16 @@ function python(value) {
 /** @type {(url: string, body: Body) => Child} */
 function snippets(url, body) {
   const origin = JSON.stringify(location.origin);
+  const method = url.match(/\/(recommend|respond)$/)?.[1];
   const typescript = `import { Client } from "proffer";
 
 const proffer = new Client(${origin}, process.env.PROFFER_KEY!);
-console.log(await proffer.call("post", "${url}", { body: ${JSON.stringify(body)} }));`;
+console.log(await proffer.${method ? `${method}(${JSON.stringify(body)})` : `call("post", "${url}", { body: ${JSON.stringify(body)} })`});`;
   const inPython = `import os
 from proffer import Client
 
 proffer = Client(${origin}, os.environ["PROFFER_KEY"])
-print(proffer.call("POST", "${url}", ${python(body)}))`;
+print(proffer.${method ? `${method}(${python(body)})` : `call("POST", "${url}", ${python(body)})`})`;
   return [
     h("h3", {}, "curl"),
     snippet("curl", curl({ method: "post", url, body })),
