@@ -210,9 +210,11 @@ impl Client {
     /// When the URL has no scheme, or the authority's file has no certificate.
     pub fn new(mut target: Target) -> anyhow::Result<Self> {
         anyhow::ensure!(target.url.contains("://"), "--url {} needs http:// or https:// before it", target.url);
-        if let Some(file) = target.key_file.take() {
-            target.key = read_key(&file)?;
-        }
+        target.key = match target.key_file.take() {
+            Some(file) => read_key(&file)?,
+            // A variable that Kubernetes fills from a key file ends with the file's newline.
+            None => target.key.trim().to_owned(),
+        };
         Ok(Client { http: http(target.ca.as_deref())?, target })
     }
 
@@ -252,6 +254,17 @@ impl Client {
     /// As [`Client::post`].
     pub async fn get(&self, path: &str) -> anyhow::Result<Value> {
         self.call(Method::GET, &format!("/api/v1{path}"), &Value::Null).await
+    }
+
+    /// Asks the node's `/readyz`.
+    ///
+    /// # Errors
+    /// When the node is not ready, or cannot be reached.
+    pub async fn check_ready(&self) -> anyhow::Result<()> {
+        match self.call(Method::GET, "/readyz", &Value::Null).await {
+            Err(error) if has_status(&error, StatusCode::SERVICE_UNAVAILABLE) => anyhow::bail!("the node is not ready"),
+            answer => answer.map(drop),
+        }
     }
 
     /// Sends a JSON body, or none if `body` is null, to an absolute path.

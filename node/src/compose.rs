@@ -42,6 +42,7 @@ use crate::adapters::network::TcpNetwork;
 use crate::adapters::offload::Threads;
 use crate::adapters::tls_network::{TlsNetwork, host_of};
 use crate::descriptors::room_for_clients;
+use crate::discovery::Discovery;
 use crate::first_key::{FirstKey, PendingFirstKey};
 use crate::jwks::Jwks;
 use crate::limits::{DRAIN_MAX, OPERATOR_CONNECTIONS_MAX, SETTLE_MAX};
@@ -77,6 +78,8 @@ pub struct Composition {
     pub advertise_peer: Option<String>,
     /// The options of the cluster layer. [`Node::start`] fills in the addresses and `is_open`.
     pub cluster: cluster::Config,
+    /// The list of all nodes. If it is given, it decides `cluster.begin`.
+    pub discovery: Option<Discovery>,
     /// The directory that stores the node's state. With `None`, state is kept in memory and lost when the node stops.
     pub data: Option<PathBuf>,
     /// The initial API key.
@@ -115,6 +118,7 @@ impl Composition {
                 decision_log: LogRetention::IN_MEMORY,
                 ..Default::default()
             },
+            discovery: None,
             data: None,
             first_key: FirstKey::Dev,
             jwks: None,
@@ -341,14 +345,18 @@ async fn recover(
     };
     let (network, peer) = listening.await.context("the port for other nodes does not open")?;
     let offload = Arc::new(Threads::start(tokio::runtime::Handle::current())?);
-    let config = cluster::Config {
+    let mut config = cluster::Config {
         is_open: composition.first_key.is_open(),
         peer_address: composition.peer_address(peer),
         http_address: advertised(address, advertise),
         console_url,
         ..composition.cluster.clone()
     };
-    let handle = cluster::launch(config, ports(disk, network, offload.clone(), Arc::clone(&composition.clock))).await?;
+    let ports = ports(disk, network, offload.clone(), Arc::clone(&composition.clock));
+    if let Some(discovery) = &composition.discovery {
+        config.begin = discovery.begin(&config.peer_address, &ports).await?;
+    }
+    let handle = cluster::launch(config, ports).await?;
     switch.starting.know(handle.clone());
     let signing = Sha256::new().chain_update(TOKEN_KEY_CONTEXT).chain_update(handle.secret()).finalize().into();
     let token_keys = TokenKeys::new(TokenKey::new(1, &signing), Vec::new());

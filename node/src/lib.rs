@@ -7,6 +7,7 @@ pub mod client;
 pub mod compose;
 pub mod demo;
 mod descriptors;
+pub mod discovery;
 pub mod first_key;
 pub mod jwks;
 pub mod limits;

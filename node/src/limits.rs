@@ -29,6 +29,14 @@ pub const REFUSED_REMIND: Duration = Duration::from_secs(60);
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum wait for calls in progress when the node stops.
 pub const DRAIN_MAX: Duration = Duration::from_secs(10);
+/// Timeout for each question of an empty node to another node of `--nodes`.
+pub const DISCOVERY_ANSWER_MAX: Duration = Duration::from_secs(2);
+/// Maximum size of an empty node's answer, in bytes.
+pub const DISCOVERY_ANSWER_BYTES_MAX: u64 = 1024 * 1024;
+/// Pause between an empty node's rounds of questions.
+pub const DISCOVERY_PAUSE: Duration = Duration::from_millis(250);
+/// Interval between log messages about the nodes for which an empty node waits.
+pub const DISCOVERY_REMIND: Duration = Duration::from_secs(30);
 /// Maximum wait at startup for every Raft group to have a leader. The node then serves the groups that have a leader.
 pub const SETTLE_MAX: Duration = Duration::from_secs(15);
 /// Maximum wait at startup for the first tenant and API key to be written.

@@ -8,6 +8,7 @@ use proffer_node::cli::{
     Cli, Command, audit, backup, bench, budgets, catalog, certs, cluster, config, decide, demo, demo_cluster, export,
     import, keys, manual, models, recover_meta, replay, report, serve, welcome,
 };
+use proffer_node::client::Client;
 use proffer_node::log;
 #[cfg(feature = "otel")]
 use proffer_node::spans;
@@ -55,6 +56,7 @@ async fn run(cli: Cli, matches: &ArgMatches) -> anyhow::Result<()> {
         Command::Demo(args) => demo::run(args).await,
         Command::DemoCluster(args) => demo_cluster::run(args).await,
         Command::Cluster(args) => cluster::run(args).await,
+        Command::Ready(target) => Client::new(target)?.check_ready().await,
         Command::Keys(args) => keys::run(args).await,
         Command::Audit(args) => audit::run(args).await,
         Command::Backup(args) => backup::run(args).await,

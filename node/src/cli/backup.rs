@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::fs::{self, File, OpenOptions};
 use std::io::{BufReader, Write as _};
+use std::num::NonZeroUsize;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -33,8 +34,11 @@ pub struct BackupArgs {
 enum BackupCommand {
     /// Back up the running cluster to a new file. The file holds all customer data and the data that verifies API keys: protect it like the nodes' disks.
     Create {
-        /// Backup file to write. It must not exist yet.
+        /// Backup file to write. It must not exist yet. With --keep, a directory.
         file: PathBuf,
+        /// Write the backup into a directory, named by cluster and time. Then delete all but the newest N backups of this cluster there.
+        #[arg(long, value_name = "N")]
+        keep: Option<NonZeroUsize>,
     },
     /// Check that a backup is complete, and print a summary of its contents. Works offline.
     Verify {
@@ -71,7 +75,8 @@ enum BackupCommand {
 /// When the cluster cannot be backed up, or the file is not a complete backup.
 pub async fn run(args: BackupArgs) -> anyhow::Result<()> {
     let said = match args.command {
-        BackupCommand::Create { file } => summary(&create(&Client::new(args.target)?, &file).await?),
+        BackupCommand::Create { file, keep: None } => summary(&create(&Client::new(args.target)?, &file).await?),
+        BackupCommand::Create { file, keep: Some(keep) } => rotate(&Client::new(args.target)?, &file, keep).await?,
         BackupCommand::Verify { file } => {
             let contents = verified(&file).with_context(|| file.display().to_string())?;
             let mut said = summary(&contents);
@@ -105,13 +110,48 @@ impl Drop for Part {
     }
 }
 
-/// Downloads a backup, verifies it and renames it to `file`. Retries if the backup is inconsistent.
+/// Downloads a backup, verifies it and renames it to `file`.
 async fn create(client: &Client, file: &Path) -> anyhow::Result<Contents> {
     ensure!(!file.exists(), "{} is there already", file.display());
     ensure!(file.file_name().is_some(), "{} names no file", file.display());
     let part = Part::of(file);
+    let contents = download_verified(client, &part).await?;
+    fs::rename(&part.0, file)?;
+    Ok(contents)
+}
+
+/// Adds a backup to `directory`, deletes the cluster's older ones beyond `keep`, and returns a summary.
+///
+/// Backups of other clusters stay, so that an empty cluster which replaced a lost one cannot displace its backups.
+async fn rotate(client: &Client, directory: &Path, keep: NonZeroUsize) -> anyhow::Result<String> {
+    ensure!(directory.is_dir(), "with --keep, {} must be a directory", directory.display());
+    let part = Part::of(&directory.join("next.backup"));
+    let contents = download_verified(client, &part).await?;
+    let prefix = format!("{:032x}-", contents.cluster);
+    let time = jiff::Timestamp::from_millisecond(contents.taken_at.0)?.strftime("%Y%m%dT%H%M%S%.3fZ");
+    let name = format!("{prefix}{time}.backup");
+    let file = directory.join(&name);
+    fs::rename(&part.0, &file)?;
+    File::open(directory)?.sync_all()?;
+
+    let mut earlier = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let other = entry?.file_name().to_string_lossy().into_owned();
+        if other != name && other.starts_with(&prefix) && other.ends_with("Z.backup") {
+            earlier.push(other);
+        }
+    }
+    earlier.sort_unstable();
+    for expired in earlier.iter().rev().skip(keep.get() - 1) {
+        fs::remove_file(directory.join(expired)).with_context(|| format!("cannot delete {expired}"))?;
+    }
+    Ok(format!("{}\nwritten to {}", summary(&contents), file.display()))
+}
+
+/// Downloads a backup into `part`, and verifies it. Retries if the backup is inconsistent.
+async fn download_verified(client: &Client, part: &Part) -> anyhow::Result<Contents> {
     let mut tries = 1;
-    let contents = loop {
+    loop {
         download(client, "/cluster/backup", &part.0).await?;
         match verified(&part.0) {
             Err(ArchiveError::Torn(why)) if tries < BACKUP_TRIES => {
@@ -119,11 +159,9 @@ async fn create(client: &Client, file: &Path) -> anyhow::Result<Contents> {
                 tries += 1;
                 sleep(BACKUP_PAUSE).await;
             }
-            checked => break checked?,
+            checked => return Ok(checked?),
         }
-    };
-    fs::rename(&part.0, file)?;
-    Ok(contents)
+    }
 }
 
 /// Creates or empties a file that only its owner may read.

@@ -22,8 +22,14 @@ const PREFIX: &str = "PROFFER_";
 const FILE: &str = "config";
 
 /// Pairs of options that contradict each other.
-const CONTRARY: [(&str, &str); 4] =
-    [("data", "ephemeral"), ("join", "bootstrap"), ("join", "shards"), ("dev", "admin-key-file")];
+const CONTRARY: [(&str, &str); 6] = [
+    ("data", "ephemeral"),
+    ("join", "bootstrap"),
+    ("join", "shards"),
+    ("nodes", "bootstrap"),
+    ("nodes", "join"),
+    ("dev", "admin-key-file"),
+];
 
 /// Subcommands of `proffer config`.
 #[derive(Debug, Subcommand)]

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 
+use crate::client::Target;
 use crate::log::LogFormat;
 
 pub mod audit;
@@ -93,6 +94,8 @@ pub enum Command {
     DemoCluster(demo_cluster::DemoClusterArgs),
     /// Inspect a running cluster and change its membership.
     Cluster(cluster::ClusterArgs),
+    /// Exit with status 0 if a node is ready, and with 1 if not. For health checks in containers; it needs no key.
+    Ready(Target),
     /// Create, list, rotate and revoke API keys.
     Keys(keys::KeysArgs),
     /// Export and verify the audit trail.

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,10 +18,12 @@ use proffer_cluster::Timing;
 use proffer_cluster::types::config::{Begin, Config, Durability, LogRetention, Reads};
 use proffer_cluster::types::limits::{ERASE_WITHIN_S, SHARDS_MAX};
 use proffer_engine::limits::LOG_DAYS_MAX;
+use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::adapters::clock::SystemClock;
 use crate::compose::{Composition, Node, default_shards};
+use crate::discovery::Discovery;
 use crate::first_key::{DEV_KEY, FirstKey};
 use crate::jwks::{Jwks, ProviderArgs};
 use crate::secrets::read_key;
@@ -82,6 +85,10 @@ pub struct ServeArgs {
     /// Join an existing cluster if the data directory is empty. Give the peer addresses of some of its nodes, separated by commas.
     #[arg(long, value_name = "PEER_ADDR", value_delimiter = ',')]
     pub join: Vec<String>,
+    /// Peer addresses of all nodes, this one included, separated by commas. Give every node the same list. An empty node joins the others.
+    /// The first one creates the cluster, once all others have answered that they are empty too.
+    #[arg(long, value_name = "PEER_ADDR", value_delimiter = ',', value_parser = host_and_port, conflicts_with_all = ["bootstrap", "join"])]
+    pub nodes: Vec<String>,
     /// Number of shards of a new cluster. `proffer cluster scale` raises it later [default: one for every four cores].
     #[arg(long, value_name = "N", conflicts_with = "join", value_parser = clap::value_parser!(u16).range(1..=i64::from(SHARDS_MAX)))]
     pub shards: Option<u16>,
@@ -205,11 +212,17 @@ impl ServeArgs {
         if !self.join.is_empty() {
             return Ok(Begin::Join(self.join.clone()));
         }
+        if !self.nodes.is_empty() {
+            // The other nodes' answers decide: see `Discovery`.
+            return Ok(Begin::Neither);
+        }
         if self.bootstrap || self.dev {
             return Ok(Begin::Bootstrap { shards: self.shards.unwrap_or_else(default_shards) });
         }
         if self.shards.is_some() {
-            bail!("--shards applies only with --bootstrap: `proffer cluster scale` adds shards to an existing cluster");
+            bail!(
+                "--shards applies only with --bootstrap or --nodes: `proffer cluster scale` adds shards to an existing cluster"
+            );
         }
         if self.is_empty()? {
             let place = if self.ephemeral { "memory".to_owned() } else { self.data.display().to_string() };
@@ -264,7 +277,7 @@ impl ServeArgs {
         let peer = self.peer()?;
         self.check_privacy(peer)?;
         let is_advertised = self.advertise.is_some() || self.advertise_peer.is_some();
-        if peer.ip().is_unspecified() && !is_advertised && !self.join.is_empty() {
+        if peer.ip().is_unspecified() && !is_advertised && !(self.join.is_empty() && self.nodes.is_empty()) {
             bail!("the cluster cannot reach a node at {peer}: give --advertise HOST");
         }
         let certificate = match (&self.tls_cert, &self.tls_key) {
@@ -309,6 +322,8 @@ impl ServeArgs {
                 level: self.level.map_or(Level::NEWEST, Level),
                 ..Config::default()
             },
+            discovery: (!self.nodes.is_empty())
+                .then(|| Discovery { nodes: self.nodes.clone(), shards: self.shards.unwrap_or_else(default_shards) }),
             data: (!self.ephemeral).then(|| self.data.clone()),
             rates: Rates { by_address: self.address_rate, by_key: self.key_rate },
             trusted_proxies: self.trusted_proxies.clone(),
@@ -351,10 +366,20 @@ fn host_and_port(text: &str) -> Result<String, String> {
 pub async fn run(args: &ServeArgs) -> anyhow::Result<()> {
     // With a handler, a write beyond the file size limit fails as on a full disk. Without one, it ends the process.
     let _file_too_large = signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))?;
-    let mut node = Node::start(args.composition()?).await?;
-    // Whoever reads that it listens may stop it at once.
-    let stopped = stop_signal();
+    // In a container the node is process 1, which ignores signals without a handler.
+    let mut stopped = pin!(stop_signal());
+    let mut node = tokio::select! {
+        biased;
+        node = Node::start(args.composition()?) => node?,
+        stopped = &mut stopped => {
+            stopped?;
+            eprintln!("stopped while starting");
+            // Recovery cannot be canceled, but it tolerates a crash at any point.
+            std::process::exit(0)
+        }
+    };
     announce(&node, args.dev)?;
+    notify_systemd(NotifyState::Ready);
     if let Some((asked, shards)) = args.shards.zip(node.shards())
         && asked != shards
     {
@@ -370,9 +395,17 @@ pub async fn run(args: &ServeArgs) -> anyhow::Result<()> {
         stopped = stopped => stopped.map(|()| None)?,
         refused = node.refused() => Some(refused),
     };
+    notify_systemd(NotifyState::Stopping);
     eprintln!("stopping: no new calls, finishing those under way");
     node.stop().await?;
     refused.map_or(Ok(()), Err)
+}
+
+/// Reports the node's state to systemd, if systemd has started it.
+fn notify_systemd(state: NotifyState<'_>) {
+    if let Err(error) = sd_notify::notify(&[state]) {
+        tracing::warn!(%error, "cannot notify systemd");
+    }
 }
 
 /// Prints the node's addresses, and a warning if it accepts the development key.

@@ -41,6 +41,19 @@ fn a_failed_download_leaves_no_file() {
 }
 
 #[test]
+fn keep_deletes_only_the_oldest_backups_of_the_same_cluster_and_only_after_a_success() {
+    let (root, lost, node) = (tempfile::tempdir().unwrap(), Node::start(None), Node::start(None));
+    let create = |node: &Node| {
+        let said = run_in(root.path(), node, "create . --keep 2");
+        said.split_once("written to ./").unwrap_or_else(|| panic!("{said}")).1.trim().to_owned()
+    };
+    let [of_lost, _oldest, older, newest] = [&lost, &node, &node, &node].map(create);
+    assert!(run_in(root.path(), &node, "create . --keep 1 --key wrong").contains("401"));
+    let files = std::fs::read_dir(&root).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    assert_eq!(files.collect::<BTreeSet<_>>(), BTreeSet::from([of_lost, older, newest]));
+}
+
+#[test]
 fn a_restore_says_what_it_undoes_and_why_it_refuses_a_directory() {
     let root = tempfile::tempdir().unwrap();
     let node = Node::start(Some(&root.path().join("live")));

@@ -9,6 +9,7 @@ mod command_lines;
 mod commands;
 mod cross_sell;
 mod demo_cluster;
+mod discovery;
 mod exclusion;
 mod exports;
 mod first_steps;
