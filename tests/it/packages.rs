@@ -8,14 +8,25 @@ use crate::coverage::root;
 
 #[test]
 fn packages_set_variables_that_a_node_reads() {
-    let known: Vec<String> = variables().into_iter().chain(["PROFFER_LOG_FORMAT".to_owned()]).collect();
-    for file in ["Dockerfile", "compose.yaml", "kubernetes.yaml", "proffer.service"] {
+    let others = ["PROFFER_LOG_FORMAT", "PROFFER_URL", "PROFFER_CA"].map(str::to_owned);
+    let known: Vec<String> = variables().into_iter().chain(others).collect();
+    for file in ["Dockerfile", "compose.yaml", "helm/proffer/templates/nodes.yaml", "proffer.service"] {
         let text = std::fs::read_to_string(root().join("ops").join(file)).expect("the file is there");
         let words = text.split(|c: char| !c.is_ascii_uppercase() && c != '_');
-        let named: Vec<&str> = words.filter(|word| word.starts_with("PROFFER_")).collect();
+        let named: Vec<&str> = words.filter(|word| word.starts_with("PROFFER_") && *word != "PROFFER_").collect();
         assert!(!named.is_empty(), "{file}");
         let unknown: Vec<&&str> = named.iter().filter(|name| !known.iter().any(|known| known == *name)).collect();
         assert!(unknown.is_empty(), "{file} sets {unknown:?}");
+    }
+}
+
+#[test]
+fn the_chart_and_the_image_have_the_version_of_the_binary() {
+    let chart = "helm/proffer/Chart.yaml";
+    for (file, label) in [(chart, "\nversion: "), (chart, "\nappVersion: "), ("Dockerfile", "image.version=")] {
+        let text = std::fs::read_to_string(root().join("ops").join(file)).expect("the file is there");
+        let version = text.split_once(label).and_then(|(_, rest)| rest.split_whitespace().next());
+        assert_eq!(version, Some(env!("CARGO_PKG_VERSION")), "{file}");
     }
 }
 
