@@ -244,7 +244,8 @@ fn operation(route: &Route, order: usize, answer: Option<Value>, shapes: &mut Sh
         }
         Takes::Catalog => {
             let entities = json!({"type": "array", "items": {"type": "object"}});
-            Some((true, json_of(json!({"type": "object", "additionalProperties": entities}))))
+            let lists_or_settings = json!({"anyOf": [entities, {"type": "object"}]});
+            Some((true, json_of(json!({"type": "object", "additionalProperties": lists_or_settings}))))
         }
     };
     if let Some((is_required, content)) = body {

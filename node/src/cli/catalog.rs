@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use clap::Subcommand;
 use hyper::{Method, StatusCode};
-use proffer_api::answers::{BadLine, Change, ImportedCatalog, Opaque, PageOf};
+use proffer_api::answers::{BadLine, Change, ImportedCatalog, Opaque, PUBLISHED_CONFIG, PageOf, SETTINGS};
 use proffer_engine::catalog::EntityKind;
 use proffer_engine::model::Status;
 use proffer_engine::model::category::SubCategory;
@@ -29,12 +29,15 @@ pub struct CatalogArgs {
 
 #[derive(Debug, Subcommand)]
 enum CatalogCommand {
-    /// Print the whole catalog.
+    /// Print the whole catalog, with the settings.
     Export,
     /// Show what `apply` would change, without writing anything.
     Diff {
         /// File with the output of `export`, or a part of it.
         file: PathBuf,
+        /// Also list the flows that `apply --publish` would publish.
+        #[arg(long)]
+        publish: bool,
         /// Also list the entities that are missing from the file.
         #[arg(long)]
         prune: bool,
@@ -43,7 +46,7 @@ enum CatalogCommand {
     Apply {
         /// File with the output of `export`, or a part of it.
         file: PathBuf,
-        /// Publish the flows whose config in the file is not published yet.
+        /// Publish each flow's `publishedConfig`, or else its `draftConfig`, unless that config is published already.
         #[arg(long)]
         publish: bool,
         /// Delete the entities that are missing from the file. Nothing is written if customers have a history with one of them.
@@ -52,8 +55,17 @@ enum CatalogCommand {
     },
 }
 
-/// The content of a catalog file: a list of JSON entities for each entity kind.
+/// A list of JSON entities for each entity kind.
 type Catalog = BTreeMap<String, Vec<Map<String, Value>>>;
+
+/// The content of a catalog file.
+#[derive(Default, serde::Serialize)]
+struct CatalogFile {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    settings: Option<Map<String, Value>>,
+    #[serde(flatten)]
+    entities: Catalog,
+}
 
 /// Runs `proffer catalog`.
 ///
@@ -63,14 +75,17 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
     let client = Client::new(args.target)?;
     match args.command {
         CatalogCommand::Export => {
-            let mut authored = authored(&client).await?;
-            for flow in authored.get_mut(EntityKind::Flow.as_str()).into_iter().flatten() {
-                as_published(&client, flow).await?;
+            let mut entities = authored(&client).await?;
+            for flow in entities.get_mut(EntityKind::Flow.as_str()).into_iter().flatten() {
+                add_published_config(&client, flow).await?;
             }
-            Ok(writeln!(std::io::stdout().lock(), "{}", serde_json::to_string_pretty(&authored)?)?)
+            let mut settings: Map<String, Value> = typed(&client.get("/settings").await?)?;
+            settings.retain(|name, _| !["revision", "updatedAt"].contains(&name.as_str()));
+            let catalog = CatalogFile { settings: Some(settings), entities };
+            Ok(writeln!(std::io::stdout().lock(), "{}", serde_json::to_string_pretty(&catalog)?)?)
         }
-        CatalogCommand::Diff { file, prune } => {
-            warn(&diff(&client, &file, &read(&file)?, (prune, false)).await?.tried);
+        CatalogCommand::Diff { file, publish, prune } => {
+            warn(&diff(&client, &file, &read(&file)?, (prune, publish)).await?.tried);
             Ok(())
         }
         CatalogCommand::Apply { file, publish, prune } => {
@@ -78,35 +93,43 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
             let diff = diff(&client, &file, &catalog, (prune, publish)).await?;
             // Rules must be deleted before the offers that they name, so those offers are paused first.
             for (kind, line) in diff.gone.iter().filter_map(|missing| missing.pause.clone()) {
-                catalog.entry(kind.as_str().to_owned()).or_default().push(line);
+                catalog.entities.entry(kind.as_str().to_owned()).or_default().push(line);
             }
+            // Once approval is required, nothing can be deleted directly.
+            let settings = catalog.settings.as_mut().filter(|_| !diff.gone.is_empty());
+            let approval = settings.and_then(|settings| settings.remove_entry("requireApproval"));
             warn(&import(&client, &file, &catalog, &format!("wait=all&publish={publish}")).await?);
             for (_, Change { id, .. }) in
                 diff.changes().filter(|(kind, _)| !publish && *kind == EntityKind::Flow.as_str())
             {
-                eprintln!(
-                    "warning: the flow {id} is written and NOT LIVE: POST /api/v1/decision-flows/{id}/publish puts it in force"
-                );
+                eprintln!("warning: the flow {id} is written and NOT LIVE: `apply --publish` puts it in force");
             }
             for Missing { path, name, .. } in &diff.gone {
                 let path = format!("/api/v1{path}?wait=all");
                 let removed = client.call(Method::DELETE, &path, &Value::Null).await;
                 removed.with_context(|| format!("{name} is still there"))?;
             }
+            if let Some(approval) = approval {
+                let last = CatalogFile { settings: Some(Map::from_iter([approval])), ..CatalogFile::default() };
+                warn(&import(&client, &file, &last, "wait=all").await?);
+            }
             Ok(())
         }
     }
 }
 
-fn read(file: &Path) -> anyhow::Result<Catalog> {
+fn read(file: &Path) -> anyhow::Result<CatalogFile> {
     let text = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let catalog: Catalog = serde_json::from_slice(&text)
-        .with_context(|| format!("{} is no object of lists by kind, as `export` prints it", file.display()))?;
-    match catalog.keys().find(|kind| EntityKind::parse(kind).is_none()) {
+    let malformed = || format!("{} is no object of lists by kind, as `export` prints it", file.display());
+    let mut members: Map<String, Value> = serde_json::from_slice(&text).with_context(malformed)?;
+    let settings = members.remove(SETTINGS).map(serde_json::from_value).transpose();
+    let settings = settings.with_context(|| format!("{}: the settings must be an object", file.display()))?;
+    let entities: Catalog = serde_json::from_value(Value::Object(members)).with_context(malformed)?;
+    match entities.keys().find(|kind| EntityKind::parse(kind).is_none()) {
         Some(kind) => {
             bail!("{}: {kind:?} is nothing that is authored; `proffer import` takes profiles and rows", file.display())
         }
-        None => Ok(catalog),
+        None => Ok(CatalogFile { settings, entities }),
     }
 }
 
@@ -139,19 +162,15 @@ async fn authored(client: &Client) -> anyhow::Result<Catalog> {
     Ok(all)
 }
 
-/// Replaces a flow's draft with its published config, so that a copy of the catalog serves what this one serves.
-async fn as_published(client: &Client, flow: &mut Map<String, Value>) -> anyhow::Result<()> {
+/// Adds a flow's published config if the draft differs from it, so that a copy of the catalog serves what this one serves.
+async fn add_published_config(client: &Client, flow: &mut Map<String, Value>) -> anyhow::Result<()> {
     let path = format!("/decision-flows/{}/versions", segment(text(flow, "id")));
     let versions: PageOf<Opaque> = typed(&client.get(&path).await?)?;
     let key = text(flow, "key").to_owned();
     if let Some(Opaque(version)) = versions.items.last() {
         let published = &version["draftConfig"];
-        let draft = flow.insert("draftConfig".to_owned(), published.clone());
-        if draft.is_some_and(|draft| !draft.is_null() && draft != *published) {
-            eprintln!(
-                "warning: the flow {key:?} is exported as published. Its unpublished draft is left out, \
-                 and applying this file here would replace that draft"
-            );
+        if flow.get("draftConfig") != Some(published) {
+            flow.insert(PUBLISHED_CONFIG.to_owned(), published.clone());
         }
     } else if text(flow, "status") == Status::Paused.as_str() {
         // `apply --publish` would publish the draft of a paused flow.
@@ -176,17 +195,22 @@ impl Diff {
 }
 
 /// Imports the file as a dry run, and prints the differences.
-async fn diff(client: &Client, file: &Path, catalog: &Catalog, (prune, publish): (bool, bool)) -> anyhow::Result<Diff> {
+async fn diff(
+    client: &Client,
+    file: &Path,
+    catalog: &CatalogFile,
+    (prune, publish): (bool, bool),
+) -> anyhow::Result<Diff> {
     let tried = import(client, file, catalog, &format!("dryRun=true&publish={publish}")).await?;
     let here = authored(client).await?;
-    let diff = Diff { tried, gone: if prune { missing(&here, catalog)? } else { Vec::new() } };
+    let diff = Diff { tried, gone: if prune { missing(&here, &catalog.entities)? } else { Vec::new() } };
     check_deletions(client, &diff.gone).await?;
     say(&here, &diff)?;
     Ok(diff)
 }
 
 /// Sends the catalog that was read from `file` to the node, with these query parameters.
-async fn import(client: &Client, file: &Path, catalog: &Catalog, query: &str) -> anyhow::Result<ImportedCatalog> {
+async fn import(client: &Client, file: &Path, catalog: &CatalogFile, query: &str) -> anyhow::Result<ImportedCatalog> {
     let answer = client.post(&format!("/import?replace=true&{query}"), &serde_json::to_value(catalog)?).await;
     typed(&answer.map_err(|error| with_line_faults(file, error))?)
 }
@@ -326,7 +350,11 @@ fn say(here: &Catalog, diff: &Diff) -> anyhow::Result<()> {
             continue;
         };
         let entity = here.get(kind).into_iter().flatten().find(|entity| text(entity, "id") == id);
-        writeln!(out, "~ {kind} {}", entity.and_then(|entity| entity.get("name")).unwrap_or(&json!(id)))?;
+        if kind == SETTINGS {
+            writeln!(out, "~ {kind}")?;
+        } else {
+            writeln!(out, "~ {kind} {}", entity.and_then(|entity| entity.get("name")).unwrap_or(&json!(id)))?;
+        }
         let members: BTreeSet<_> = before.keys().chain(after.keys()).collect();
         // An offer's `category` repeats its `categoryId`.
         for name in members.into_iter().filter(|name| !["revision", "updatedAt", "category"].contains(&name.as_str())) {

@@ -30,11 +30,10 @@ async fn put(shop: &Shop, patch: Value) {
     shop.node.client().put("/decision-flows/f?wait=all", &patch).await.expect("written");
 }
 
-/// Exports `from` into the folder of `to`, and returns the warnings.
-fn export(from: &Shop, to: &Shop) -> String {
-    let warnings = from.run("proffer catalog export > catalog.json").expect("exported");
+/// Exports `from` into the folder of `to`.
+fn export(from: &Shop, to: &Shop) {
+    from.run("proffer catalog export > catalog.json").expect("exported");
     to.write("catalog.json", &from.read("catalog.json"));
-    warnings
 }
 
 fn edit(shop: &Shop, member: &str, value: Value) {
@@ -54,16 +53,39 @@ async fn state(shop: &Shop) -> Value {
 }
 
 #[tokio::test]
-async fn a_copy_serves_the_published_config_instead_of_the_draft() {
+async fn a_copy_serves_the_published_config_and_keeps_the_draft() {
     let source = shop(true).await;
     for (status, draft) in [("active", only("B")), ("active", Value::Null), ("paused", json!({"wip": 1}))] {
         put(&source, json!({"status": status, "draftConfig": draft})).await;
         let copy = Shop::start();
-        assert_eq!(export(&source, &copy).contains("draft is left out"), !draft.is_null());
+        export(&source, &copy);
         copy.run(APPLY).unwrap();
         assert_eq!(state(&copy).await, state(&source).await);
-        assert!(source.run("proffer catalog diff catalog.json").unwrap().contains("    draftConfig: "));
+        assert_eq!(copy.run("proffer catalog export"), Ok(source.read("catalog.json")));
+        assert_eq!(
+            copy.node.client().get("/decision-flows/f").await.unwrap()["draftConfig"].is_null(),
+            draft.is_null()
+        );
+        for shop in [&source, &copy] {
+            assert!(shop.run(APPLY).unwrap().contains("nothing differs"));
+        }
     }
+}
+
+#[tokio::test]
+async fn a_file_brings_its_published_config_back_and_names_a_fault_in_it() {
+    let shop = shop(true).await;
+    put(&shop, json!({"draftConfig": only("B")})).await;
+    export(&shop, &shop);
+    shop.node.client().post("/decision-flows/f/publish", &Value::Null).await.unwrap();
+    assert!(shop.run("proffer catalog diff catalog.json --publish").unwrap().contains("decisionFlowVersion: 2 -> 3"));
+    shop.run(APPLY).unwrap();
+    assert_eq!(state(&shop).await, json!(["active", 3, ["A"]]));
+    assert_eq!(shop.run("proffer catalog export"), Ok(shop.read("catalog.json")));
+    edit(&shop, "publishedConfig", json!({"version": 2, "nodes": [{"id": "x", "type": "typo"}]}));
+    let refusal = shop.run(APPLY).unwrap_err();
+    assert!(refusal.contains("decision-flows/1: /publishedConfig"), "{refusal}");
+    assert_eq!(state(&shop).await, json!(["active", 3, ["A"]]));
 }
 
 #[tokio::test]

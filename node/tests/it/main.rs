@@ -32,6 +32,7 @@ mod replay;
 mod restart;
 mod rewards;
 mod security;
+mod settings_files;
 mod shoppers;
 mod sockets;
 mod tls;

@@ -6,11 +6,15 @@
 mod history;
 mod profile_lines;
 mod publishing;
+mod settings;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use self::profile_lines::{read_profile, read_profiles};
+pub use self::publishing::PUBLISHED_CONFIG;
+pub use self::settings::SETTINGS;
+use self::settings::SettingsImport;
 use futures_util::future::join_all;
 use proffer_engine::catalog::write::probes::CustomerReads;
 use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, TenantCatalog, TrailEntry};
@@ -47,6 +51,8 @@ enum Kind {
     History,
     /// Rows of the schema with this id or name.
     Rows(String),
+    /// The object `settings`. [`SettingsImport`] plans its writes.
+    Settings,
 }
 
 impl Kind {
@@ -66,7 +72,7 @@ impl Kind {
     fn place(&self) -> usize {
         match self {
             Kind::Entity(kind) => kind.place(),
-            Kind::Profiles | Kind::OptOuts => EntityKind::ALL.len(),
+            Kind::Profiles | Kind::OptOuts | Kind::Settings => EntityKind::ALL.len(),
             Kind::Rows(_) => EntityKind::ALL.len() + 1,
             // A profile or a row has the customer's time zone.
             Kind::History => EntityKind::ALL.len() + 2,
@@ -181,7 +187,7 @@ pub async fn import_catalog(ctx: Arc<RequestContext>) -> HandlerResult {
 
 fn check_role<'a>(ctx: &RequestContext, kinds: impl IntoIterator<Item = &'a Kind>) -> Result<(), Problem> {
     for kind in kinds {
-        if matches!(kind, Kind::Entity(_)) && !allows(WRITE, &ctx.identity.roles) {
+        if matches!(kind, Kind::Entity(_) | Kind::Settings) && !allows(WRITE, &ctx.identity.roles) {
             return Err(Problem::Forbidden("importing what is authored needs the role editor or admin".to_owned()));
         }
         if matches!(kind, Kind::Profiles | Kind::History) {
@@ -201,6 +207,10 @@ pub(crate) fn read_catalog(body: &[u8], bad: &mut BadLines) -> Result<Vec<Batch>
     let mut batches = Vec::with_capacity(members.len());
     for (name, items) in members.iter() {
         match (Kind::parse(name), items) {
+            (None, Value::Map(_)) if **name == *SETTINGS => batches.push(Batch::of_settings(items.clone())),
+            (None, other) if **name == *SETTINGS => {
+                faults.add_at(name, format!("must be an object, not {}", other.kind()));
+            }
             (Some(kind), Value::List(items)) => {
                 bad.of_kind(name);
                 batches.push(Batch {
@@ -267,13 +277,14 @@ impl Plan {
     /// Plans an import by running all its batches on a copy of the catalog.
     fn of(
         ctx: &RequestContext,
-        batches: Vec<Batch>,
+        mut batches: Vec<Batch>,
         mut bad: BadLines,
         dry_run: bool,
         pace: &dyn Fn(),
     ) -> Result<Plan, Problem> {
         let mut scratch = DryRun::of(ctx, pace)?;
         let mut plan = Plan { batches: Vec::with_capacity(batches.len()), imported: Vec::new(), dry_run };
+        let settings = SettingsImport::begin(&mut batches, &mut scratch, &mut bad);
         for mut batch in batches {
             if batch.names_kind {
                 bad.of_kind(&batch.name);
@@ -300,8 +311,10 @@ impl Plan {
             plan.imported.push(tried);
             plan.batches.push((batch, writes));
         }
+        let last = settings.map_or(Ok(None), |settings| settings.finish(&mut plan, &mut scratch, &mut bad))?;
         bad.into_result()?;
         plan.activate_last(ctx, scratch.tenant());
+        plan.batches.extend(last);
         Ok(plan)
     }
 
@@ -310,7 +323,7 @@ impl Plan {
         use EntityKind::{Flow, Guardrail, Policy, Rule};
         let restricts = |batch: &Batch| match batch.kind {
             Kind::Entity(kind) => matches!(kind, Rule | Policy | Guardrail | Flow),
-            Kind::Profiles | Kind::OptOuts | Kind::History | Kind::Rows(_) => true,
+            Kind::Profiles | Kind::OptOuts | Kind::History | Kind::Rows(_) | Kind::Settings => true,
         };
         if !self.batches.iter().any(|(batch, _)| restricts(batch) && !batch.lines.is_empty()) {
             return;
@@ -453,6 +466,7 @@ impl<'a> DryRun<'a> {
                 rows::check(self.tenant(), &found, &batch.lines, self.replace, bad, self.pace)?;
                 Writes::Rows(schema.clone())
             }
+            Kind::Settings => unreachable!("the settings were taken out of the batches"),
         })
     }
 
@@ -484,10 +498,11 @@ impl<'a> DryRun<'a> {
     fn plan_entity(
         &mut self,
         kind: EntityKind,
-        line: &Line,
+        given: &Line,
         seen: &mut BTreeSet<(bool, String)>,
         tried: &mut Imported,
     ) -> Result<Option<Command>, Vec<Fault>> {
+        let line = &publishing::without_published_config(kind, given);
         let text = |member: &str| line.members().get(member).and_then(|value| value.as_text());
         let (id, name) = (text("id"), text(if kind == EntityKind::Flow { "key" } else { "name" }));
         if let Some(identity) = id.or(name)
@@ -519,7 +534,7 @@ impl<'a> DryRun<'a> {
         tried.all_warnings.extend(self.tenant().warnings(kind, &changed.id, &as_copy(&line.value), self.ctx.now()));
         tried.reads.add(self.tenant(), kind, &changed.id, &line.value);
         if kind == EntityKind::Flow {
-            self.flows.push((changed.id.clone(), line.clone()));
+            self.flows.push((changed.id.clone(), given.clone()));
         }
         let change = self.tenant().trail().last().expect("every change leaves an entry");
         if !tells_news(&change.before) && !tells_news(&change.after) {

@@ -12,6 +12,22 @@ use crate::limits::IMPORT_CHANGES_MAX;
 use crate::problem::Problem;
 use crate::wire::lines::{BadLines, Line};
 
+/// The member of a flow's line that holds the config to publish, if that config is not the draft.
+pub const PUBLISHED_CONFIG: &str = "publishedConfig";
+
+/// Returns a line with only the members that its entity stores.
+pub(super) fn without_published_config(kind: EntityKind, line: &Line) -> Line {
+    let mut line = line.clone();
+    if kind == EntityKind::Flow {
+        line.value = line.value.merge_patch(&Value::map([(PUBLISHED_CONFIG, Value::Null)]));
+    }
+    line
+}
+
+fn published_config(line: &Line) -> Option<&Value> {
+    line.members().get(PUBLISHED_CONFIG).filter(|config| !config.is_null())
+}
+
 impl DryRun<'_> {
     /// Plans the publishing of the flows. Adds a line to `lines` for each command, so that the two stay paired.
     pub(super) fn plan_publishing(
@@ -30,7 +46,7 @@ impl DryRun<'_> {
         // A flow can be published only after the flows that it calls, so refused flows get another round.
         loop {
             let (mut refused, count) = (Vec::new(), waiting.len());
-            waiting.retain(|(id, line)| match self.plan_publish(id) {
+            waiting.retain(|(id, line)| match self.plan_publish(id, published_config(line)) {
                 Ok(planned) => {
                     self.report_version(id, line, tried);
                     lines.extend(planned.iter().map(|_| line.clone()));
@@ -57,9 +73,10 @@ impl DryRun<'_> {
         let Some(flow) = self.tenant().flows().by_id(id) else { return false };
         let (members, published) = (line.members(), self.tenant().current_version(flow.key));
         let is_exported = members.contains_key("id");
-        let is_wanted = if members.get("draftConfig").is_some_and(|draft| !draft.is_null()) {
+        let has_draft = members.get("draftConfig").is_some_and(|draft| !draft.is_null());
+        let is_wanted = if let Some(config) = published_config(line).or(has_draft.then_some(&flow.body.draft_config)) {
             let is_draft = members.get("status").and_then(Value::as_text) == Some(Status::Draft.as_str());
-            !(is_exported && is_draft) && published.is_none_or(|version| version.source != flow.body.draft_config)
+            !(is_exported && is_draft) && published.is_none_or(|version| version.source != *config)
         } else {
             // A hand-written flow without any config is a mistake, which the attempt to publish reports.
             !is_exported && published.is_none() && flow.body.draft_config.is_null()
@@ -67,18 +84,33 @@ impl DryRun<'_> {
         is_wanted && flow.body.status != Status::Archived
     }
 
-    /// Publishes a flow, and pauses it again if it was paused. Returns the commands.
-    fn plan_publish(&mut self, id: &str) -> Result<Vec<Command>, Problem> {
+    /// Publishes `config` or else the flow's draft. The draft stays, and so does a pause. Returns the commands.
+    fn plan_publish(&mut self, id: &str, config: Option<&Value>) -> Result<Vec<Command>, Problem> {
         (self.pace)();
-        let mut ops = vec![Op::PublishFlow { id: id.to_owned() }];
-        if self.tenant().flows().by_id(id).is_some_and(|flow| flow.body.status == Status::Paused) {
-            let patch = Value::map([("status", Value::text(Status::Paused.as_str()))]);
-            ops.push(Op::Update { kind: EntityKind::Flow, id: id.to_owned(), patch, expected: None });
+        let set = |member: &str, value: Value| {
+            let patch = Value::map([(member, value)]);
+            self.ctx.command(Op::Update { kind: EntityKind::Flow, id: id.to_owned(), patch, expected: None })
+        };
+        let flow = self.tenant().flows().by_id(id).ok_or_else(|| Problem::not_found(format!("flow {id:?}")))?;
+        // Only a draft can be published, so `config` is the draft for a moment.
+        let mut commands = Vec::from_iter(config.map(|config| set("draftConfig", config.clone())));
+        commands.push(self.ctx.command(Op::PublishFlow { id: id.to_owned() }));
+        if flow.body.status == Status::Paused {
+            commands.push(set("status", Value::text(Status::Paused.as_str())));
         }
-        for op in &ops {
-            self.catalog.rehearse(self.revision, &self.ctx.command(op.clone()))?;
+        let restore = config.map(|_| set("draftConfig", flow.body.draft_config.clone()));
+        let published = commands.iter().try_for_each(|command| self.catalog.rehearse(self.revision, command).map(drop));
+        // A refused flow gets another round, which must find the draft.
+        if let Some(restore) = restore {
+            self.catalog.rehearse(self.revision, &restore)?;
+            commands.push(restore);
         }
-        Ok(ops.into_iter().map(|op| self.ctx.command(op)).collect())
+        let locate = |pointer: &str| pointer.replacen("/draftConfig", &format!("/{PUBLISHED_CONFIG}"), 1);
+        match published.map_err(Problem::from) {
+            Ok(()) => Ok(commands),
+            Err(problem) if config.is_some() => Err(problem.map_pointers(locate)),
+            Err(problem) => Err(problem),
+        }
     }
 
     /// Reports a flow's new version as a change, even if its line changes nothing else.

@@ -225,6 +225,7 @@ fn read_json<'a>(source: &'a Source, options: &Options) -> anyhow::Result<Vec<Pa
         Value::Object(kinds) => {
             let mut parts = Vec::with_capacity(kinds.len());
             for (kind, items) in kinds {
+                ensure!(kind != "settings", "the file has settings: use `proffer catalog apply`, or remove them");
                 let Value::Array(items) = items else { bail!("member {kind:?} must be a list") };
                 parts.push(part(Kind::parse(&kind)?, items));
             }
