@@ -148,6 +148,10 @@ pub const REQUEST_ID_BYTES_MAX: usize = 128;
 pub const PAGE_DEFAULT: usize = 100;
 /// Maximum number of items in a page of a list.
 pub const PAGE_MAX: usize = 1_000;
+/// Size at which a page of profiles or reference rows ends early.
+pub const LISTED_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Number of profiles that a page of `GET /profiles` reads at the same time.
+pub const PROFILES_READ_AT_ONCE: usize = 32;
 /// Maximum number of invalid lines that the error of a bulk request lists.
 pub const BAD_LINES_MAX: usize = 100;
 /// Most lines in a bulk body.

@@ -247,3 +247,31 @@ async fn an_import_that_replaces_keeps_the_nulls_inside_objects() {
         assert_eq!(node.ok("GET", "/api/v1/profiles/ann", "").await["attributes"]["address"], address);
     }
 }
+
+#[tokio::test]
+async fn imported_profiles_and_reference_rows_are_listed() {
+    let node = Node::start().await;
+    let fields = json!([{"name": "id", "dataType": "text", "isUnique": true}]);
+    let body = json!({
+        "settings": {"timeZone": "Asia/Tokyo"},
+        "schemas": [{"name": "crm", "fields": fields}, {"name": "stores", "entityType": "reference", "fields": fields}],
+        "profiles": [{"customerId": "ann", "attributes": {"age": 41}, "segments": ["vip"]}],
+        "rows:crm": [{"id": "ann"}],
+        "rows:stores": [{"id": "b"}, {"id": "a"}],
+    });
+    node.ok("POST", "/api/v1/import", &body.to_string()).await;
+    let (mut profiles, mut cursor) = (Vec::new(), Some(String::new()));
+    while let Some(query) = cursor {
+        let page = node.ok("GET", &format!("/api/v1/profiles{query}"), "").await;
+        profiles.extend(page["items"].as_array().unwrap().clone());
+        cursor = page["nextCursor"].as_str().map(|next| format!("?cursor={next}"));
+    }
+    let ann = json!({"customerId": "ann", "visitor": false, "attributes": {"age": 41}, "segments": ["vip"],
+        "rows": {"crm": {"id": "ann"}}});
+    assert_eq!(profiles, [ann]);
+    let rows = node.ok("GET", "/api/v1/schemas/stores/rows?cursor=a", "").await;
+    assert_eq!(rows, json!({"items": [{"id": "b"}], "nextCursor": null}));
+    for path in ["profiles?cursor=4096", "profiles?cursor=0-z", "schemas/crm/rows"] {
+        assert_eq!(node.call("GET", &format!("/api/v1/{path}"), "").await.status, 400, "{path}");
+    }
+}

@@ -76,7 +76,7 @@ async fn everything(node: &Node, key: &str) -> Vec<String> {
     let mut found = Vec::new();
     for route in lists {
         let answer = text(&node.call_with(key, "GET", route.path, "").await);
-        // The log's cursor moves with the records of any tenant.
+        // The log's cursor moves with the records of any tenant, and a page of profiles ends with its time.
         found.push(answer.split("nextCursor").next().unwrap().to_owned());
     }
     found

@@ -1,7 +1,7 @@
 //! `proffer import` with files as people have them.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -44,10 +44,19 @@ impl Shop {
 
     /// Runs a line of the shell in the folder. Both results hold all output.
     pub fn run(&self, line: &str) -> Result<String, String> {
+        Shop::result_of(self.command(line).output().expect("the shell runs"))
+    }
+
+    /// Returns the command that runs a line of the shell in the folder.
+    pub fn command(&self, line: &str) -> Command {
         let binaries = Path::new(BINARY).parent().expect("the binary is in a folder");
         let mut command = Command::new("/bin/sh");
         command.args(["-c", line]).current_dir(&self.folder).env("PATH", binaries).env("PROFFER_URL", &self.node.url);
-        let output = command.output().expect("the shell runs");
+        command
+    }
+
+    /// Returns all output of a command, as an error if the command failed.
+    pub fn result_of(output: Output) -> Result<String, String> {
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         if output.status.success() { Ok(said) } else { Err(said) }
     }

@@ -25,6 +25,7 @@ mod nodes;
 mod open_bandit;
 mod pages;
 mod process;
+mod profile_export;
 mod race;
 mod recovery;
 mod renewal;

@@ -60,6 +60,14 @@ pub(crate) fn content_routes(routes: Routes) -> Routes {
             rows::put,
         )
         .on(
+            route("GET", "/api/v1/schemas/{id}/rows", READ)
+                .summary("List reference rows")
+                .description("Returns the rows of a reference schema in pages, sorted by their unique field.")
+                .query(&["cursor"])
+                .response::<rows::RowPage<'_>>(),
+            rows::list,
+        )
+        .on(
             write("DELETE", "/api/v1/schemas/{id}/rows", WRITE)
                 .summary("Delete all reference rows")
                 .description("Deletes every row of a reference schema, and keeps the schema."),
@@ -164,7 +172,7 @@ pub(crate) fn import_routes(routes: Routes) -> Routes {
                 .summary("Import a catalog")
                 .description(
                     "Creates or updates entities, profiles and rows from one object of lists by kind, which may refer \
-                     to each other. All lines are validated before the first write.",
+                     to each other. The member `settings` is an object. All lines are validated before the first write.",
                 )
                 .query(&["dryRun", "replace", "publish"])
                 .request(Takes::Catalog)

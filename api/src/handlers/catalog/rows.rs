@@ -20,7 +20,9 @@ use crate::handlers::catalog::entities;
 use crate::handlers::catalog::import::whole;
 use crate::handlers::catalog::writing::part_written;
 use crate::handlers::customers::profiles::TOO_LARGE;
+use crate::handlers::pages::PageOf;
 use crate::handlers::pausing::run_with_pauses;
+use crate::limits::{LISTED_BYTES_MAX, PAGE_MAX};
 use crate::problem::Problem;
 use crate::response::{at_revision, json_ok, no_content};
 use crate::wire::field::{PLACEHOLDER_ID, is_placeholder};
@@ -64,6 +66,34 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
         write(&ctx, rows, None, &lines).await?;
     }
     Ok(json_ok(&Stored { rows: lines.len(), dry_run }))
+}
+
+/// A page of the rows of a reference schema.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+pub(super) struct RowPage<'a>(PageOf<BTreeMap<&'a str, Json<'a>>>);
+
+/// `GET /api/v1/schemas/{id}/rows?cursor`: lists a page of reference rows, sorted by name. O(rows).
+pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
+    let (catalog, after) = (&ctx.view.catalog, ctx.query.get("cursor"));
+    let schema = find(catalog, ctx.param("id"))?;
+    if schema.body.entity_type != SchemaEntity::Reference {
+        return Err(Problem::invalid("/path/id", "is a customer schema: GET /profiles lists its rows"));
+    }
+    let fields = &schema.body.fields;
+    let key = fields.iter().position(|field| field.is_unique).unwrap_or_default();
+    let rows = catalog.reference_rows(schema.key).into_iter().flat_map(|rows| rows.iter());
+    let mut rows = rows.map(|row| (row.get(key).and_then(Value::as_text), row)).skip_while(|(name, _)| *name <= after);
+    let (mut items, mut bytes, mut last) = (Vec::new(), 0, None);
+    while items.len() < PAGE_MAX
+        && bytes < LISTED_BYTES_MAX
+        && let Some((name, row)) = rows.next()
+    {
+        let item: BTreeMap<_, _> = fields.iter().map(|field| field.name.as_str()).zip(row.iter().map(Json)).collect();
+        bytes += serde_json::to_vec(&item).map_or(0, |json| json.len());
+        items.push(item);
+        last = name;
+    }
+    Ok(json_ok(&RowPage(PageOf { items, next_cursor: rows.next().and(last).map(str::to_owned) })))
 }
 
 /// `GET /api/v1/schemas/{id}/rows/{name}`: returns the reference row whose unique field has the value `name`.

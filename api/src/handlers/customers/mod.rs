@@ -3,6 +3,7 @@
 pub(crate) mod attributes;
 mod audience;
 mod export;
+mod listing;
 pub(super) mod preferences;
 pub(crate) mod profiles;
 mod tokens;
@@ -21,6 +22,17 @@ use crate::wire::profile::{
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .tag(tags::PROFILES)
+        .on(
+            bulk("GET", "/api/v1/profiles", ALL_CUSTOMERS)
+                .summary("List all profiles")
+                .description(
+                    "Exports the attributes, segments and rows of all customers and visitors in pages. A page can be \
+                     empty although more pages follow.",
+                )
+                .query(&["cursor"])
+                .response::<listing::ProfilePage<'_>>(),
+            listing::list,
+        )
         .on(
             customer("GET", "/api/v1/profiles/{customerId}", CUSTOMERS)
                 .summary("Get a profile")

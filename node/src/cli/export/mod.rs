@@ -1,6 +1,7 @@
-//! `proffer export …`: the decision log, training data, and opt-outs as a file that `proffer import` reads.
+//! `proffer export …`: the decision log, training data, and profiles and opt-outs as files that `proffer import` reads.
 
 pub(super) mod log;
+mod profiles;
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, BufWriter, Write};
@@ -32,6 +33,12 @@ enum ExportCommand {
     Log(log::LogArgs),
     /// Write CSV with one row for each shown proposition: its features as served, its probability and its label.
     Training(training::TrainingArgs),
+    /// Write the attributes, segments, rows and opt-outs of the key's tenant to a folder. `proffer import DIR/*` reads them.
+    Profiles {
+        /// Folder to create. It appears only once the export is complete.
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+    },
     /// Write all opt-outs of the key's tenant as NDJSON, those of visitors included. `import` and `backup restore --opt-outs` read the file.
     OptOuts {
         /// File to write, such as opt-outs.ndjson. It is replaced only once the export is complete. Default: standard output.
@@ -48,6 +55,7 @@ pub async fn run(ExportArgs { command, target }: ExportArgs) -> anyhow::Result<(
     let file = match command {
         ExportCommand::Log(args) => return log::run(args, &client).await,
         ExportCommand::Training(args) => return training::run(args, &client).await,
+        ExportCommand::Profiles { directory } => return profiles::run(&client, &directory).await,
         ExportCommand::OptOuts { file } => file,
     };
     let Some(file) = file else { return write_opt_outs(&client, std::io::stdout()).await.map(drop) };

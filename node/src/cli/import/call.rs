@@ -46,7 +46,10 @@ pub(in crate::cli) async fn for_each<T: DeserializeOwned>(
     }
 }
 
-async fn retry<F: Future<Output = anyhow::Result<Value>>>(mut call: impl FnMut() -> F) -> anyhow::Result<Value> {
+/// Repeats a call for up to two minutes, while the node answers that it may succeed later.
+pub(in crate::cli) async fn retry<F: Future<Output = anyhow::Result<Value>>>(
+    mut call: impl FnMut() -> F,
+) -> anyhow::Result<Value> {
     let (deadline, mut pause) = (Instant::now() + PATIENCE, PAUSE_MIN);
     loop {
         match call().await {

@@ -1,0 +1,97 @@
+//! `GET /profiles`: lists all profiles of a tenant.
+
+use std::sync::Arc;
+
+use futures_util::future::try_join_all;
+use proffer_cluster::requests::{Found, Listing};
+use proffer_engine::calendar::iso;
+use proffer_engine::keys::CustomerId;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::context::request::{HandlerResult, RequestContext};
+use crate::handlers::customers::profiles::{Rows, Values, rows};
+use crate::limits::{LISTED_BYTES_MAX, PROFILES_READ_AT_ONCE};
+use crate::problem::Problem;
+use crate::response::json_ok;
+
+/// A page of a tenant's profiles. It may be empty although more pages follow.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ProfilePage<'a> {
+    /// The profiles of this page, in no useful order.
+    items: Vec<ListedProfile<'a>>,
+    /// Cursor of the next page; null on the last page.
+    next_cursor: Option<String>,
+    /// The cluster's time just before the page was read.
+    read_at: String,
+}
+
+/// A profile without its opt-outs and history.
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ListedProfile<'a> {
+    customer_id: &'a str,
+    /// True for the temporary profile of a site's visitor.
+    visitor: bool,
+    attributes: Values<'a>,
+    segments: &'a [Arc<str>],
+    rows: Rows<'a>,
+}
+
+impl<'a> ListedProfile<'a> {
+    /// Returns `None` if the profile was deleted after its id was listed.
+    fn of(found: &'a Found) -> Option<Self> {
+        let profile = found.profile.as_ref()?;
+        Some(ListedProfile {
+            customer_id: &found.customer.0,
+            visitor: profile.last_visit.is_some(),
+            attributes: Values(&profile.attributes),
+            segments: &profile.segments,
+            rows: rows(&found.view.catalog, profile),
+        })
+    }
+}
+
+/// Splits a cursor into its hash slots and, if a page ended inside them, the hash of that page's last id.
+fn parse_cursor(cursor: &str) -> Option<(Listing, Option<u64>)> {
+    match cursor.split_once('-') {
+        Some((slot, last)) => Some((Listing::parse(slot)?, Some(u64::from_str_radix(last, 16).ok()?))),
+        None => Some((Listing::parse(cursor)?, None)),
+    }
+}
+
+/// Cursors end up in access logs, so they hold a hash instead of the customer id.
+fn hash_of(customer: &CustomerId) -> u64 {
+    xxh3_64(customer.0.as_bytes())
+}
+
+/// `GET /profiles?cursor`: lists a page of all profiles. The cursor names hash slots, so it stays valid while shards split.
+pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
+    let (handle, tenant) = (ctx.handle(), ctx.tenant());
+    let cursor = ctx.query.get("cursor").map_or(Some((Listing::WHOLE, None)), parse_cursor);
+    let (at, last) =
+        cursor.ok_or_else(|| Problem::invalid("/query/cursor", "must be the nextCursor of an earlier page"))?;
+    let read_at = iso(handle.time()?);
+    let (customers, next) = handle.customers(tenant, None, true, at, ctx.deadline).await?;
+    // If the last id is gone, the slots are read from their start: a repeated profile is better than a lost one.
+    let done = last.and_then(|last| customers.iter().position(|customer| hash_of(customer) == last));
+    let mut unread = &customers[done.map_or(0, |index| index + 1)..];
+    let (mut found, mut bytes, mut next_cursor) = (Vec::new(), 0, next.map(Listing::cursor));
+    while !unread.is_empty() {
+        let (chunk, rest) = unread.split_at(unread.len().min(PROFILES_READ_AT_ONCE));
+        let reads = chunk.iter().map(|customer| handle.find_profile(tenant, customer, ctx.deadline));
+        for mut one in try_join_all(reads).await? {
+            if let Some(profile) = &mut one.profile {
+                (profile.exposures, profile.interactions) = (Vec::new(), None);
+            }
+            bytes += serde_json::to_vec(&ListedProfile::of(&one)).map_or(0, |json| json.len());
+            found.push(one);
+        }
+        unread = rest;
+        if bytes >= LISTED_BYTES_MAX && !unread.is_empty() {
+            next_cursor = chunk.last().map(|last| format!("{}-{:x}", at.cursor(), hash_of(last)));
+            break;
+        }
+    }
+    Ok(json_ok(&ProfilePage { items: found.iter().filter_map(ListedProfile::of).collect(), next_cursor, read_at }))
+}
