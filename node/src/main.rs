@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use clap::ArgMatches;
 use proffer_node::cli::{
-    Cli, Command, audit, backup, bench, budgets, catalog, certs, cluster, config, decide, demo, demo_cluster, export,
-    import, keys, manual, models, recover_meta, replay, report, serve, welcome,
+    Cli, Command, audit, backup, bench, budgets, catalog, certs, cluster, compare, config, decide, demo, demo_cluster,
+    export, import, keys, manual, models, recover_meta, replay, report, serve, welcome,
 };
 use proffer_node::client::Client;
 use proffer_node::log;
@@ -50,6 +50,7 @@ async fn run(cli: Cli, matches: &ArgMatches) -> anyhow::Result<()> {
         Command::Budgets(args) => budgets::run(args).await,
         Command::Report(args) => report::run(args).await,
         Command::Decide(args) => decide::run(args).await,
+        Command::Compare(args) => compare::run(args).await,
         Command::Model(args) => models::run(args).await,
         Command::Evaluate(args) => models::evaluate::run(args).await,
         Command::Replay(args) => replay::run(args).await,

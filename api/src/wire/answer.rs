@@ -69,6 +69,16 @@ pub enum Entry<'a> {
     Standard(Box<StandardEntry<'a>>),
 }
 
+impl<'a> Entry<'a> {
+    /// Returns the id of the proposed offer.
+    pub fn offer_id(&self) -> &'a str {
+        match self {
+            Entry::Compact(entry) => entry.offer_id,
+            Entry::Standard(entry) => entry.offer_id,
+        }
+    }
+}
+
 /// A proposed offer with only its ids, score and rank.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 // A standard entry has all these members too, and must not be read as a compact one.

@@ -14,6 +14,7 @@ pub mod budgets;
 pub mod catalog;
 pub mod certs;
 pub mod cluster;
+pub mod compare;
 pub mod config;
 pub mod decide;
 pub mod demo;
@@ -72,7 +73,7 @@ pub enum Command {
     Serve(serve::ServeArgs),
     /// Import entities or profiles into a running node.
     Import(import::ImportArgs),
-    /// Export the decision log, training data, or the opt-outs.
+    /// Export the decision log, training data, the profiles or the opt-outs.
     Export(export::ExportArgs),
     /// Export the catalog, compare it with a file, or apply a file.
     Catalog(catalog::CatalogArgs),
@@ -82,6 +83,8 @@ pub enum Command {
     Evaluate(models::evaluate::EvaluateArgs),
     /// Ask a running node for a decision.
     Decide(decide::DecideArgs),
+    /// Replay another system's requests as dry runs, and group the differences by reason.
+    Compare(compare::CompareArgs),
     /// Show the paced and the exhausted budgets, worst first.
     Budgets(budgets::BudgetsArgs),
     /// Show propositions, outcomes, revenue and spend for a period.

@@ -7,6 +7,7 @@ mod chaos;
 mod cluster;
 mod command_lines;
 mod commands;
+mod comparison;
 mod cross_sell;
 mod demo_cluster;
 mod discovery;

@@ -52,7 +52,7 @@ pub struct WhyNot<'a> {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     decisions: Vec<Entry<'a>>,
     /// The first reason that keeps the offer from being proposed.
-    removed: Option<RemovedEntry<'a>>,
+    pub removed: Option<RemovedEntry<'a>>,
     /// The time of the simulated decision, in the tenant's time zone.
     pub at: String,
     /// The explanation in plain sentences.
