@@ -87,6 +87,10 @@ fn curl_fault(words: &[String]) -> Option<String> {
             .iter()
             .find_map(|(origin, base)| Some(format!("{base}/{}", word.strip_prefix(origin)?.strip_prefix('/')?)))
     })?;
+    // The tracking routes follow Segment's specification, and are not in the document.
+    if path == "/v1/batch" {
+        return None;
+    }
     let parts: Vec<&str> = path.split('?').next()?.split('/').collect();
     let has_body = words.iter().any(|word| ["-d", "-F", "--json", "--data", "--data-binary"].contains(&word.as_str()));
     let named = words.iter().skip_while(|word| *word != "-X").nth(1);

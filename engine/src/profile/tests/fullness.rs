@@ -212,15 +212,8 @@ fn events_leave_room_for_what_is_more_than_counted() {
     let idempotency = |key: usize| Idempotency { key: key as u128, body: 1, until: NOW.plus_ms(HOLD_MS) };
     let event = |key: usize| {
         let ProfileId { tenant, customer } = ann();
-        let event = Event {
-            tenant,
-            customer,
-            idempotency: idempotency(key),
-            order: None,
-            metrics: Default::default(),
-            at: None,
-        };
-        ShardOp::Event(Box::new(event))
+        let (idempotency, metrics) = (idempotency(key), Default::default());
+        ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order: None, metrics, at: None }))
     };
     for key in 0..INTERACTIONS_PER_PROFILE {
         assert!(matches!(run(&mut state, NOW, event(key)), Outcome::Responded(_)));

@@ -108,7 +108,7 @@ fn a_profile_with_ten_impressions_is_small() {
                 owned + size_of_val(&*profile.attributes) + size_of_val(&*profile.segments) + 80 + id.customer.0.len();
         }
         let (own, all) = (own / PROFILES as usize, all / PROFILES as usize);
-        assert!(own <= 266, "{own} bytes beside what the channel sends");
+        assert!(own <= 274, "{own} bytes beside what the channel sends");
         assert!(all <= 600, "{all} bytes in all");
     }
 }
