@@ -12,6 +12,7 @@ use crate::budget::message::AccountId;
 use crate::keys::{CapKey, CustomerId, Revision, TenantId};
 use crate::level::Level;
 use crate::model::settings::quotas::ShardTable;
+use crate::profile::apply::Refusal;
 use crate::profile::records::report::ReportTable;
 use crate::profile::records::state::LogState;
 use crate::profile::slots::{Share, Slot, SlotKey, Slots};
@@ -345,9 +346,10 @@ impl ShardState {
         own.filter(move |profile| self.is_listed(profile, include_visitors))
     }
 
+    /// The source of a merge is listed until the merge is complete, because the merge can still be aborted.
     fn is_listed(&self, profile: &Profile, include_visitors: bool) -> bool {
         (profile.visitor.is_none() || include_visitors && profile.has_data())
-            && profile.check_active(self.log_time).is_ok()
+            && !matches!(profile.check_active(self.log_time), Err(Refusal::Moved { .. }))
     }
 
     pub(crate) fn number_of(&mut self, tenant: &TenantId) -> u32 {

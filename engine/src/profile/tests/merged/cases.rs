@@ -49,6 +49,18 @@ fn the_known_profiles_attributes_win_the_others_fill_gaps_and_segments_unite() {
 }
 
 #[test]
+fn a_source_is_listed_until_its_merge_is_complete() {
+    let mut state = ShardState::new();
+    let listed = |state: &ShardState| state.customers_of(&id("").tenant, None, false, usize::MAX).0;
+    for customer in ["sealed", "merged"] {
+        run(&mut state, START, put(customer, &[("age", 1.0)], &[]));
+    }
+    run(&mut state, START, step("sealed", MERGE, seal("ann")));
+    merge_within(&mut state, START, 1, "merged", "bob").unwrap();
+    assert!(listed(&state).contains(&id("sealed").customer) && !listed(&state).contains(&id("merged").customer));
+}
+
+#[test]
 fn an_alias_that_ends_keeps_only_its_own_opt_outs() {
     use crate::profile::command::OptOut;
     let mut state = ShardState::new();
