@@ -110,7 +110,7 @@ impl Run {
                 let (path, body) = order.refund(*number, u64::MAX - number);
                 self.insist("POST", path, &body, until)?;
             }
-            standing += i64::from(took_unit && order.revenue() > 0);
+            standing += i64::from(took_unit && order.value() > 0);
             let profile = self.insist("GET", &format!("/profiles/{}", order.customer), &Value::Null, until)?;
             let revenue = &profile.body["metrics"][REVENUE];
             if *revenue != order.revenue() {

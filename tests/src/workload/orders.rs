@@ -1,4 +1,5 @@
 //! A shop that reports orders and refunds. It sends a refund again under new keys and by both routes, so only the `refundId` makes it count once.
+//! It also imports an order of the customer's past, again and again. That order counts once in the revenue, and never in the cap.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +16,10 @@ pub const REVENUE: &str = "revenue";
 const PARTS: u64 = 2;
 /// The amount of one such refund.
 const PART: u64 = 50;
+/// The number that stands for the import of the past order, among the numbers of refunds.
+const IMPORT: u64 = PARTS;
+/// The value of the past order.
+const PAST_VALUE: u64 = 7;
 
 /// One order, by a customer of its own.
 #[derive(Clone, Debug)]
@@ -23,7 +28,7 @@ pub struct Order {
     pub customer: String,
     /// True once the order was acknowledged with a unit of the cap, and false once it was acknowledged as past the cap.
     pub took_unit: Option<bool>,
-    /// The refunds that were sent, by number, and whether each was acknowledged.
+    /// The refunds and the import that were sent, by number, and whether each was acknowledged.
     pub refunds: BTreeMap<u64, bool>,
 }
 
@@ -34,8 +39,13 @@ impl Order {
             "conversionValue": PARTS * PART, "idempotencyKey": "order"})
     }
 
-    /// Returns the path and the body of a refund. `attempt` chooses the route and the idempotency key.
+    /// Returns the path and the body of a refund or of the import. `attempt` chooses a refund's route and idempotency key.
     pub fn refund(&self, number: u64, attempt: u64) -> (&'static str, Value) {
+        if number == IMPORT {
+            let line = json!({"customerId": self.customer, "timestamp": "2020-01-01", "offerId": ORDERED,
+                "outcome": "conversion", "value": PAST_VALUE});
+            return ("/import/history", line);
+        }
         let mut body = json!({"customerId": self.customer, "orderId": "1", "refundId": number.to_string(),
             "idempotencyKey": attempt.to_string()});
         let value = json!(-(PART as i64));
@@ -48,8 +58,13 @@ impl Order {
     }
 
     /// Returns the order's value once all of its refunds have counted.
+    pub fn value(&self) -> u64 {
+        (PARTS - self.refunds.range(..IMPORT).count() as u64) * PART
+    }
+
+    /// Returns the customer's revenue once all calls have counted.
     pub fn revenue(&self) -> u64 {
-        (PARTS - self.refunds.len() as u64) * PART
+        self.value() + u64::from(self.refunds.contains_key(&IMPORT)) * PAST_VALUE
     }
 }
 
@@ -60,7 +75,7 @@ impl Workload {
         let is_refund =
             self.draws.below(4) > 0 && self.orders.get(recent).is_some_and(|order| order.took_unit.is_some());
         let (order, refund, (path, body)) = if is_refund {
-            let number = self.draws.below(PARTS);
+            let number = if unique.is_multiple_of(4) { IMPORT } else { self.draws.below(PARTS) };
             self.orders[recent].refunds.entry(number).or_default();
             (recent, Some(number), self.orders[recent].refund(number, unique))
         } else {
@@ -78,11 +93,12 @@ impl Workload {
         let order = &mut self.orders[order as usize];
         match refund {
             None => order.took_unit = Some(answer["overCap"] == false),
+            Some(IMPORT) => drop(order.refunds.insert(IMPORT, true)),
             Some(number) => {
                 if order.refunds.insert(number, true) == Some(true) && answer["repeat"] != true {
                     self.violations.push(format!("refund {number} of {} counted twice", order.customer));
                 }
-                self.tally.returned += u64::from(order.took_unit == Some(true) && order.revenue() == 0);
+                self.tally.returned += u64::from(order.took_unit == Some(true) && order.value() == 0);
             }
         }
     }
