@@ -75,6 +75,7 @@ fn color(kind: Kind) -> &'static str {
         Kind::Corrupt => "#84cc16",
         Kind::Membership => "#14b8a6",
         Kind::Scale => "#64748b",
+        Kind::Upgrade => "#0ea5e9",
     }
 }
 

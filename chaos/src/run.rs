@@ -27,6 +27,8 @@ use crate::supervisor::{Cluster, Started, panics};
 pub struct Settings {
     /// The `proffer` binary.
     pub binary: PathBuf,
+    /// The binary that [`Kind::Upgrade`] starts nodes with.
+    pub upgrade_to: Option<PathBuf>,
     /// The directory for the history, the report, and the nodes' data and logs.
     pub out: PathBuf,
     /// All draws come from it.
@@ -130,6 +132,7 @@ pub(crate) async fn found(settings: &Settings) -> anyhow::Result<(Cluster, Opera
         }
     }
     operator.whole(&cluster).await?;
+    settings.upgrade_to.iter().for_each(|binary| cluster.begin_upgrade(binary));
     Ok((cluster, operator))
 }
 

@@ -23,6 +23,8 @@ pub const DEV_KEY: &str = "proffer-dev-key";
 #[derive(Debug)]
 pub struct Cluster {
     binary: PathBuf,
+    /// The binary of a rolling upgrade that is under way, and the nodes that have it.
+    upgrade: Option<(PathBuf, Vec<usize>)>,
     directory: PathBuf,
     shards: u16,
     nodes: Vec<Node>,
@@ -87,6 +89,7 @@ impl Cluster {
         let (binary, directory) = (binary.to_owned(), directory.to_owned());
         Ok(Cluster {
             binary,
+            upgrade: None,
             directory,
             shards,
             nodes,
@@ -96,6 +99,30 @@ impl Cluster {
             _ports: held,
             deaths: Vec::new(),
         })
+    }
+
+    /// Begins a rolling upgrade to `binary`.
+    pub fn begin_upgrade(&mut self, binary: &Path) {
+        self.upgrade = Some((binary.to_owned(), Vec::new()));
+    }
+
+    /// Returns true from [`Cluster::begin_upgrade`] until all members have the newer binary.
+    pub fn is_upgrading(&self) -> bool {
+        self.upgrade.is_some()
+    }
+
+    /// Chooses a member whose next start uses the newer binary. Returns `None` if all members have that binary.
+    pub fn upgrade_next(&mut self) -> Option<usize> {
+        let (binary, mut upgraded) = self.upgrade.take()?;
+        let mut older = self.members().into_iter().filter(|number| !upgraded.contains(number));
+        let (next, is_last) = (older.next(), older.next().is_none());
+        upgraded.extend(next);
+        if is_last {
+            self.binary = binary;
+        } else {
+            self.upgrade = Some((binary, upgraded));
+        }
+        next
     }
 
     /// The ways between the nodes.
@@ -174,7 +201,8 @@ impl Cluster {
             Entrance::Joins(others.join(","))
         };
         let Node { http, peer, .. } = self.nodes[number];
-        let mut command = cluster_node(&self.binary, [http, peer], &self.data(number), &entrance);
+        let newer = self.upgrade.iter().find_map(|(binary, upgraded)| upgraded.contains(&number).then_some(binary));
+        let mut command = cluster_node(newer.unwrap_or(&self.binary), [http, peer], &self.data(number), &entrance);
         command.args(["--advertise-peer", &self.advertised[number]]).args(options).env_remove("PROFFER_ADMIN_KEY_FILE");
         self.note(number, "started")?;
         self.nodes[number].standing = Standing::Running(Process::spawn(command, Some(&self.log(number)))?);

@@ -58,6 +58,9 @@ struct Args {
     /// Path of the `proffer` binary [default: in the directory of this binary].
     #[arg(long)]
     binary: Option<PathBuf>,
+    /// Upgrade the nodes to this binary, one at a time, between the other faults.
+    #[arg(long, value_name = "BINARY", conflicts_with_all = ["soak", "tenants", "sale"])]
+    upgrade_to: Option<PathBuf>,
     /// Output directory for the history, the report, and the nodes' data and logs.
     #[arg(long, default_value = "target/chaos")]
     out: PathBuf,
@@ -96,11 +99,13 @@ impl Args {
         }
         let faults = Duration::try_from_secs_f64(self.minutes * 60.0).context("--minutes cannot be waited for")?;
         let mut kinds = self.nemesis.clone();
+        kinds.extend(self.upgrade_to.as_ref().map(|_| Kind::Upgrade));
         kinds.sort_unstable();
         kinds.dedup();
         let seed = self.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
         let (nodes, shards, clients) = (usize::from(self.nodes), self.shards, self.clients);
-        Ok(Settings { binary, out: self.out.clone(), seed, faults, kinds, nodes, shards, clients })
+        let (upgrade_to, out) = (self.upgrade_to.clone(), self.out.clone());
+        Ok(Settings { binary, upgrade_to, out, seed, faults, kinds, nodes, shards, clients })
     }
 }
 

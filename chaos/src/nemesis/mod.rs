@@ -43,6 +43,9 @@ pub enum Kind {
     Membership,
     /// Add shards, and kill nodes while customers move to them.
     Scale,
+    /// Restart the next node with a newer binary. `--upgrade-to` turns this on.
+    #[value(skip)]
+    Upgrade,
 }
 
 impl Kind {
@@ -58,6 +61,7 @@ impl Kind {
             Kind::Corrupt => "corrupt",
             Kind::Membership => "membership",
             Kind::Scale => "scale",
+            Kind::Upgrade => "upgrade",
         }
     }
 
@@ -71,7 +75,8 @@ impl Kind {
             | Kind::Restart
             | Kind::Full
             | Kind::Membership
-            | Kind::Scale => false,
+            | Kind::Scale
+            | Kind::Upgrade => false,
         }
     }
 }
@@ -128,6 +133,7 @@ impl Nemesis {
     }
 
     /// Injects faults of these kinds until it is time, each kind as often as the others, and at least once.
+    /// An upgrade goes on until it has reached all nodes.
     ///
     /// # Errors
     /// When a node does not serve again though all is healed, with what was injected until then.
@@ -135,7 +141,8 @@ impl Nemesis {
         let mut faults = Vec::new();
         let mut left: Vec<Kind> = Vec::new();
         let mut rounds = 0;
-        while Instant::now() < until || rounds == 0 || (rounds == 1 && !left.is_empty()) {
+        while Instant::now() < until || rounds == 0 || (rounds == 1 && !left.is_empty()) || self.cluster.is_upgrading()
+        {
             if left.is_empty() {
                 left = kinds.to_vec();
                 self.draw.shuffle(&mut left);
@@ -177,6 +184,7 @@ impl Nemesis {
             Kind::Corrupt => self.flip_bits().await,
             Kind::Membership => self.change_members().await,
             Kind::Scale => self.scale().await,
+            Kind::Upgrade => self.upgrade().await,
         }
     }
 
@@ -248,6 +256,13 @@ impl Nemesis {
                 Ok(format!("node {victim} stopped in order and started again"))
             }
         }
+    }
+
+    /// Restarts the next node with the newer binary. After the last one, restarts any node, which then reads the newer format.
+    async fn upgrade(&mut self) -> anyhow::Result<String> {
+        let Some(number) = self.cluster.upgrade_next() else { return self.restart().await };
+        self.stop_and_start(number).await?;
+        Ok(format!("node {number} stopped in order and started with the newer binary"))
     }
 
     async fn stop_and_start(&mut self, number: usize) -> anyhow::Result<()> {

@@ -17,6 +17,7 @@ async fn no_fault_loses_what_was_acknowledged_or_sells_a_unit_twice() {
     let seed = std::env::var("PROFFER_CHAOS_SEED").map_or_else(|_| 7, |seed| seed.parse().expect("a number"));
     let report = run(&Settings {
         binary: BINARY.into(),
+        upgrade_to: None,
         out: out.path().to_owned(),
         seed,
         faults: Duration::from_secs(60),
