@@ -203,6 +203,19 @@ mod tests {
         (0..2 * RECENT_TEXTS).for_each(|number| _ = read(&format!("{number:05}")));
     }
 
+    /// A later release marks a changed layout with this byte, so an older one must refuse it (docs/adr/0073).
+    #[test]
+    fn no_number_length_or_tag_begins_with_the_byte_255() {
+        assert!([250, 251, 255, 65_535, u64::MAX].iter().all(|number| encode(number)[0] != 255));
+        let marked = [&[255][..], &[0; 16]].concat();
+        fn is_refused<T: Decode<()>>(bytes: &[u8]) -> bool {
+            bincode::decode_from_slice::<T, _>(bytes, CONFIG).is_err()
+        }
+        assert!(is_refused::<u16>(&marked) && is_refused::<i64>(&marked) && is_refused::<u128>(&marked));
+        assert!(is_refused::<bool>(&marked) && is_refused::<Option<u8>>(&marked));
+        assert!(is_refused::<String>(&marked) && is_refused::<Vec<u8>>(&marked) && is_refused::<Value>(&marked));
+    }
+
     #[test]
     fn decoded_size_is_what_reading_counts() {
         // A list of one-byte numbers is counted item by item, so the largest readable one tells what is counted.

@@ -153,7 +153,7 @@ mod tests {
             };
             let nodes: Vec<_> = up.iter().map(node).collect();
             typed::<Status>(&json!({"cluster": "", "node": "n1", "isReady": ready, "reasons": [], "catalogRevision": 0,
-                "shards": 1, "slotsToMove": 0, "redundancy": redundancy, "nodes": nodes}))
+                "featureLevel": 1, "shards": 1, "slotsToMove": 0, "redundancy": redundancy, "nodes": nodes}))
             .unwrap()
         };
         assert!(is_whole(&status(&[true; 3], "one node", true), 3));

@@ -5,9 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proffer_engine::keys::ShardId;
+use proffer_engine::level::Level;
+use proffer_engine::profile::store::access::StateReader;
 use proffer_engine::profile::store::handover::regroup;
 
 use crate::catalog::roster::SurvivingReplica;
+use crate::catalog::roster::change::too_old;
 use crate::maintenance::offline::{replicas_of, unread};
 use crate::ports::Ports;
 use crate::ports::offload;
@@ -29,6 +32,7 @@ use crate::types::limits::GENERATION_GRACE_MS;
 pub async fn begin_alone(ports: Ports, accept_loss: bool, by: String) -> Result<String, StartError> {
     let disk = Arc::clone(&ports.disk);
     let found = offload::try_call(&*ports.offload, move || identity::read_if_present(&*disk)).await.map_err(unread)?;
+    check_level(found.as_ref().map_or(Level::FIRST, |identity| identity.notes.level))?;
     let belonging = found.and_then(|identity| identity.cluster).ok_or_else(|| refused("this disk is of no cluster"))?;
     // The roster may know of more shards. `MetaState::begin_alone` checks for those.
     let shards = belonging.founding.shards;
@@ -58,6 +62,11 @@ fn refused(words: &str) -> StartError {
     StartError::Config(words.to_owned())
 }
 
+/// Refuses data that this release would rewrite without understanding all of it.
+fn check_level(level: Level) -> Result<(), StartError> {
+    if level > Level::NEWEST { Err(refused(&too_old(Level::NEWEST, level))) } else { Ok(()) }
+}
+
 /// Starts a new generation of every group. The last write switches to all new replicas atomically.
 async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> Result<String, StartError> {
     let (disk, entropy) = (Arc::clone(&ports.disk), Arc::clone(&ports.entropy));
@@ -75,6 +84,7 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
     let now = ports.clock.wall();
     let (survivor, last) = *found.get(&Group::Meta).ok_or_else(|| refused("nothing of meta lies here but its name"))?;
     let (source, mut catalog) = groups.catalog_of(survivor).await.map_err(unread)?;
+    check_level(catalog.roster().level())?;
     catalog
         .begin_alone(&SurvivingReplica { node, found: found.clone(), by }, now, last)
         .map_err(|words| refused(&words))?;
@@ -88,6 +98,7 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
             None => founding.empty_shard(shard),
         });
     }
+    states.iter().try_for_each(|state| check_level(state.level()))?;
     regroup(&mut states, &map.all().map(|shard| map.slots_of(shard)).collect::<Vec<_>>(), map.epoch());
     for (shard, mut state) in map.all().zip(states) {
         let recovery = roster.recovery(Group::Shard(shard)).expect("every group was begun anew just now");

@@ -55,6 +55,9 @@ impl Hosting {
 
     /// Applies the roster to this node. Returns the delay in milliseconds until the next check, even without a change.
     async fn follow(&mut self, roster: &Roster) -> Result<u64, String> {
+        let noted =
+            self.identity_store.change(|identity| identity.notes.level = identity.notes.level.max(roster.level()));
+        noted.await.map_err(|error| error.to_string())?;
         let identity = self.identity_store.identity().await;
         if !self.groups.holds(Group::Meta) && !self.replace(&identity).await? {
             return Ok(HOSTING_RETRY_MS);

@@ -17,7 +17,7 @@ use crate::meta::failure_detector::{FailureDetector, Heartbeats};
 use crate::requests::Operation;
 use crate::types::error::Error;
 use crate::types::group::Group;
-use crate::types::limits::PLANNER_ROUND_MS;
+use crate::types::limits::{NODE_GONE_MS, PLANNER_ROUND_MS};
 
 /// The node state that the membership coordinator shares: the node's identity, heartbeats and roster.
 #[derive(Clone)]
@@ -69,6 +69,8 @@ pub(super) struct MembershipCoordinator {
     next_round: Instant,
     /// The last roster that needed no planning, with the nodes that were silent and unreachable at that time.
     settled: Option<(Arc<Roster>, [BTreeSet<u64>; 2])>,
+    /// The time at which the feature level rises, if all nodes stay up until then.
+    rises_at: Option<Instant>,
     /// True if the roster refused to register this run of the node. The registration is not proposed again.
     is_barred: bool,
 }
@@ -81,6 +83,7 @@ impl MembershipCoordinator {
             failure_detector: FailureDetector::default(),
             next_round: Instant::now(),
             settled: None,
+            rises_at: None,
             is_barred: false,
         };
         coordinator.publish(roster, applied);
@@ -104,7 +107,7 @@ impl MembershipCoordinator {
     /// Restarts failure detection, because this replica has become the leader.
     pub(super) fn lead(&mut self) {
         self.failure_detector = FailureDetector::default();
-        self.settled = None;
+        (self.settled, self.rises_at) = (None, None);
     }
 
     /// Queues a request for the next entry.
@@ -229,6 +232,12 @@ impl MembershipCoordinator {
         let others = roster.nodes().map(|(node, _)| node).filter(|node| Some(*node) != own);
         self.failure_detector.observe(&self.context.heartbeats, others, now);
         let absent = [self.failure_detector.silent(&self.context.heartbeats), self.failure_detector.gone()];
+        // A node that is down may be on its way back to the older release. A new leader needs time to notice that it is.
+        let can_rise = roster.able_all() > roster.level() && absent[1].is_empty();
+        self.rises_at = can_rise.then(|| self.rises_at.unwrap_or(now + Duration::from_millis(2 * NODE_GONE_MS)));
+        if self.rises_at.take_if(|at| *at <= now).is_some() {
+            return vec![MetaOp::Level(roster.able_all())];
+        }
         let is_settled =
             self.settled.as_ref().is_some_and(|(known, before)| Arc::ptr_eq(known, roster) && *before == absent);
         if is_settled {

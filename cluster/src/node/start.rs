@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use crate::actors::root::{self, RootStart, Supervisor};
 use crate::actors::shard::ShardContext;
 use crate::catalog::roster::NodeInfo;
+use crate::catalog::roster::change::too_old;
 use crate::catalog::view::Views;
 use crate::client::decision_log::upkeep::keep_up_log;
 use crate::client::erasure;
@@ -85,6 +86,9 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
         Ok(identity) => identity.map_err(identity_failed)?,
         Err(lost) => return Err(StartError::recovery("the disk's identity", lost)),
     };
+    if identity.notes.level > config.level {
+        return Err(StartError::Config(too_old(config.level, identity.notes.level)));
+    }
     let info = NodeInfo {
         disk: identity.disk_id,
         boots: identity.boots,
@@ -251,7 +255,7 @@ async fn build(
         }
         match root::recover(group, &*groups, &context).await {
             Ok(state) => recovered.push(state),
-            Err(error) if groups.give_up(group, error.to_string()).await => {}
+            Err(error) if groups.give_up(group, &error).await => {}
             Err(error) => return Err(error),
         }
     }

@@ -52,8 +52,9 @@ pub(crate) trait Groups: Send + Sync + 'static {
     fn is_snapshot_due(&self, group: Group) -> bool;
     /// Writes a snapshot of the group, unless the newest one is nearly current, and removes obsolete data.
     fn keep(&self, group: Group) -> BoxFuture<'_, Result<(), String>>;
-    /// Abandons an unrecoverable replica so that a new one replaces it. Returns false if no other node has its data.
-    fn give_up(&self, group: Group, reason: String) -> BoxFuture<'_, bool>;
+    /// Abandons an unrecoverable replica so that a new one replaces it. Returns false if no other node has its data,
+    /// or if `error` says that the data is intact.
+    fn give_up(&self, group: Group, error: &StartError) -> BoxFuture<'_, bool>;
     /// Returns true if a replica of the group is assigned to this node.
     fn holds(&self, group: Group) -> bool;
     /// Returns the log position and voters of the group's local replica; `None` if it is not running.
@@ -335,9 +336,8 @@ impl RaftGroups {
         group: Group,
         decode: impl FnOnce(Option<Vec<Vec<u8>>>) -> Result<S, String>,
     ) -> Result<(S, Position), StartError> {
-        let failed = |reason| StartError::recovery(group, reason);
-        let (pieces, position) = self.find(group).await.map_err(failed)?;
-        Ok((decode(pieces).map_err(failed)?, position))
+        let (pieces, position) = self.find(group).await.map_err(|reason| StartError::recovery(group, reason))?;
+        Ok((decode(pieces).map_err(|reason| StartError::Undecodable { what: group.to_string(), reason })?, position))
     }
 
     /// Decodes a shard's state from a snapshot's pieces. Without a snapshot, the state is empty.
@@ -395,10 +395,12 @@ impl Groups for RaftGroups {
         })
     }
 
-    fn give_up(&self, group: Group, reason: String) -> BoxFuture<'_, bool> {
+    fn give_up(&self, group: Group, error: &StartError) -> BoxFuture<'_, bool> {
+        // After a rollback of all nodes, each would discard its copy of an intact snapshot.
+        let (is_intact, reason) = (matches!(error, StartError::Undecodable { .. }), error.to_string());
         Box::pin(async move {
             let Some(identity_store) = &self.identity_store else { return false };
-            if identity_store.identity().await.notes.alone.contains(&group) {
+            if is_intact || identity_store.identity().await.notes.alone.contains(&group) {
                 return false;
             }
             if let Err(error) = identity_store.change_belonging(|cluster| cluster.give_up(group)).await {

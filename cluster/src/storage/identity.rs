@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bincode::{Decode, Encode};
 use proffer_engine::codec::{self, DecodeError};
 use proffer_engine::keys::ShardId;
+use proffer_engine::level::Level;
 use proffer_engine::profile::command::Position;
 
 use crate::ports::disk::{Disk, DiskError, read_all};
@@ -44,6 +45,8 @@ pub struct Notes {
     pub alone: BTreeSet<Group>,
     /// The last reported progress of the replicas on other nodes, by replica id.
     pub seen: BTreeMap<u64, Reach>,
+    /// The highest feature level that this node has seen in its cluster. An older release does not start on this disk.
+    pub level: Level,
 }
 
 /// A replica's progress: the state that is durable on its disk.
@@ -209,12 +212,13 @@ mod tests {
         let founding = Founding::new([9; 16], 1);
         let cluster = Some(Belonging { peers: [(2, "b".to_owned())].into(), ..Belonging::founder(founding) });
         let last = Some(Position { leader: Leader { term: 4, replica: 5 }, index: 6 });
-        let notes = Notes { unsynced: true, alone: [Group::Meta].into(), seen: [(7, Reach { term: 8, last })].into() };
+        let seen = [(7, Reach { term: 8, last })].into();
+        let notes = Notes { unsynced: true, alone: [Group::Meta].into(), seen, level: Level(2) };
         let identity = DiskIdentity { disk_id: 0x0102, boots: 7, log: None, cluster, notes };
         let disk = MemoryDisk::new();
         remember(&disk, &identity).unwrap();
         let belongs = [1, 2, 0, 1, 1, 0, 2, 0, 0, 1, 2, 1, b'b'];
-        let noted = [1, 1, 0, 1, 7, 8, 1, 4, 5, 6];
+        let noted = [1, 1, 0, 1, 7, 8, 1, 4, 5, 6, 2];
         let golden = [&[FORMAT, 251, 2, 1, 7, 0, 1][..], &[9; 16], &[1, 0], &belongs, &noted].concat();
         assert_eq!(read_all(&disk, NAME, BYTES_MAX).unwrap()[CRC_BYTES..], golden);
         assert_eq!(peek(&disk), identity);

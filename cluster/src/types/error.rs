@@ -251,6 +251,14 @@ pub enum StartError {
         /// The reason why the part cannot be read.
         reason: String,
     },
+    /// A snapshot has valid checksums, but this release cannot decode it. The data is left as it is.
+    #[error("cannot recover {what}, perhaps because a newer release wrote it: {reason}")]
+    Undecodable {
+        /// The group whose snapshot cannot be decoded.
+        what: String,
+        /// The decoder's error.
+        reason: String,
+    },
     /// The start cannot be recorded, because the disk is full.
     #[error(
         "the disk is full: free some space outside the data directory or enlarge the volume, then start the node again"

@@ -1,11 +1,9 @@
-//! The one number that versions the data directory, backups and the peer protocol.
+//! The number that marks the data directory, backups and the peer protocol as readable by a release.
 
-/// The version number of the binary format that this build stores and sends. Raise it when the encoding changes, or
-/// when a log entry changes its meaning.
-pub(crate) const FORMAT: u8 = 34;
+/// The number of the binary format. All releases have the same one: a release that changes an encoding still reads
+/// the old one, and raises the [feature level](proffer_engine::level::Level) instead (docs/adr/0073).
+pub(crate) const FORMAT: u8 = 35;
 
-/// The migration instructions that an error message gives when a data directory, a backup or a peer has a different
-/// [`FORMAT`] number than this build.
-pub(crate) const MIGRATION: &str = "run `proffer catalog export` and `proffer export opt-outs` with the older build. \
-    Start the newer one empty, run `proffer catalog apply --publish`, and `proffer import` the opt-outs and your own files of profiles and rows. \
-    Tenants, keys, settings, histories and counts do not move";
+/// The instructions that an error gives for a data directory, a backup or a peer of a build from before 0.1.0.
+pub(crate) const MIGRATION: &str = "run `proffer catalog export` and `proffer export profiles` with the older build. \
+    Start the newer one empty, and run `proffer catalog apply --publish` and `proffer import`. Tenants, keys and counts do not move";

@@ -89,7 +89,7 @@ impl Groups for HostileGroups {
         Box::pin(async { Ok(()) })
     }
 
-    fn give_up(&self, _: Group, _: String) -> BoxFuture<'_, bool> {
+    fn give_up(&self, _: Group, _: &StartError) -> BoxFuture<'_, bool> {
         Box::pin(async { false })
     }
 

@@ -5,13 +5,20 @@ use std::time::Duration;
 
 use proffer_engine::catalog::Op;
 use proffer_engine::level::Level;
+use proffer_engine::value::Value;
 use tokio::time::{sleep, timeout};
 
 use super::cluster::{Cluster, address, age, put};
 use super::fixture::*;
-use crate::node::start::{launch, start};
-use crate::ports::memory_disk::MemoryDisk;
-use crate::types::config::Config;
+use crate::maintenance::backup::{ArchiveError, check};
+use crate::maintenance::force_recover::begin_alone;
+use crate::ports::testing::RecordedFatal;
+use crate::storage::identity;
+use crate::storage::log::GroupId;
+use crate::storage::snapshots::Snapshots;
+use crate::types::group::Group;
+
+const NEWER: Level = Level(Level::NEWEST.0 + 1);
 
 impl Cluster {
     async fn at_level(&self, level: Level) {
@@ -28,8 +35,7 @@ impl Cluster {
 async fn the_level_is_raised_when_the_last_node_is_upgraded_and_no_older_one_is_let_in_again() {
     let mut cluster = Cluster::of("levels", 3).await;
     change(cluster.node(1), command(Op::CreateTenant)).await;
-    let newer = Level(Level::NEWEST.0 + 1);
-    cluster.config.level = newer;
+    cluster.config.level = NEWER;
     for number in 1..=3 {
         assert!(cluster.nodes.iter().all(|node| node.roster().level() == Level::NEWEST));
         cluster.crash(number, true).await;
@@ -37,9 +43,27 @@ async fn the_level_is_raised_when_the_last_node_is_upgraded_and_no_older_one_is_
         cluster.at(number, async |node| put(node, 1, number as f64).await).await.unwrap();
         sleep(Duration::from_secs(3)).await;
     }
-    cluster.at_level(newer).await;
+    cluster.at_level(NEWER).await;
+    let seen = cluster.at(3, async |node| age(node, 1).await).await.unwrap();
+    assert_eq!(seen, Some(Value::Number(3.0)));
+    let (mut backup, mut file) = (cluster.node(1).back_up().await.unwrap(), Vec::new());
+    while let Some(bytes) = backup.next().await.unwrap() {
+        file.extend(bytes);
+    }
+    assert!(matches!(check(&file[..]), Err(ArchiveError::Newer(level)) if level == NEWER));
+
     cluster.config.level = Level::NEWEST;
     cluster.crash(3, true).await;
+    let refusal = cluster.begin(3, address(3)).await.unwrap_err().to_string();
+    assert!(refusal.contains("feature level 2") && refusal.contains("upgrade it"), "{refusal}");
+    let (ports, _) = ports(Arc::clone(&cluster.disks[2]) as _, 1);
+    let refusal = begin_alone(ports, true, "test".to_owned()).await.unwrap_err().to_string();
+    assert!(refusal.contains("feature level 2"), "{refusal}");
+
+    // A crash can come before the node has noted the level.
+    let mut unnoted = identity::peek(cluster.disk(3));
+    unnoted.notes.level = Level::NEWEST;
+    identity::remember(cluster.disk(3), &unnoted).unwrap();
     let older = cluster.begin(3, address(3)).await.unwrap();
     sleep(Duration::from_secs(10)).await;
     assert!(!older.status().ready);
@@ -47,36 +71,45 @@ async fn the_level_is_raised_when_the_last_node_is_upgraded_and_no_older_one_is_
     let is_out = |number: usize| cluster.node(number).report().nodes.iter().any(|node| node.node == own && !node.is_up);
     assert!(is_out(1) && is_out(2));
     older.shutdown().await;
-    cluster.config.level = newer;
+    cluster.config.level = NEWER;
     cluster.revive(3).await;
     cluster.wait_for_placement(3).await;
-    let seen = cluster.at(3, async |node| age(node, 1).await).await.unwrap();
-    assert_eq!(seen, Some(proffer_engine::value::Value::Number(3.0)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_does_not_start_on_what_a_newer_one_has_written() {
-    let disk = Arc::new(MemoryDisk::new());
-    let newer = Level(Level::NEWEST.0 + 1);
-    let config = |name: &str, level| Config { level, ..Config::founding(name, 2) };
-    let on_disk = |seed| ports(Arc::clone(&disk) as _, seed);
-    let handle = start(config("newer", newer), on_disk(1).0).await.unwrap();
-    while handle.roster().level() != newer {
-        sleep(Duration::from_millis(50)).await;
+async fn the_level_does_not_rise_while_an_upgraded_node_is_down_for_its_rollback() {
+    let mut cluster = Cluster::of("rollback", 3).await;
+    cluster.config.level = NEWER;
+    cluster.crash(3, true).await;
+    cluster.revive(3).await;
+    sleep(Duration::from_secs(3)).await;
+    for number in [3, 1, 2] {
+        cluster.crash(number, true).await;
     }
-    handle.shutdown().await;
-    let (ports, fatal) = on_disk(2);
-    let said = match launch(config("older", Level::NEWEST), ports).await {
-        Err(error) => error.to_string(),
-        Ok(_) => {
-            let ended = timeout(Duration::from_secs(30), async {
-                while fatal.reasons().is_empty() {
-                    sleep(Duration::from_millis(50)).await;
-                }
-            });
-            assert!(ended.await.is_ok(), "it goes on");
-            fatal.reasons().remove(0)
-        }
-    };
-    assert!(said.contains("feature level 2") && said.contains("upgrade it"), "{said}");
+    for number in [1, 2] {
+        cluster.nodes[number - 1] = cluster.begin(number, address(number)).await.unwrap();
+    }
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(cluster.node(1).roster().able_all(), NEWER);
+
+    cluster.config.level = Level::NEWEST;
+    cluster.revive(3).await;
+    sleep(Duration::from_secs(20)).await;
+    assert!(cluster.nodes.iter().all(|node| node.status().ready && node.roster().level() == Level::NEWEST));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_intact_snapshot_that_cannot_be_decoded_stops_the_start_and_costs_no_replica() {
+    let mut cluster = Cluster::of("undecodable", 3).await;
+    cluster.node(3).shutdown().await;
+    let assigned = |cluster: &Cluster| identity::peek(cluster.disk(3)).cluster.unwrap().assigned;
+    let before = assigned(&cluster);
+    let snapshots = Snapshots::open(Arc::clone(&cluster.disks[2]) as _, Arc::new(RecordedFatal::default())).unwrap();
+    let info = snapshots.load(GroupId(before[&Group::Meta])).unwrap().snapshot.unwrap().info;
+    snapshots.remove_all(info.group).unwrap();
+    snapshots.write(info.group, info.last_index, &info.meta, [vec![255, 2]]).unwrap();
+
+    let refusal = cluster.begin(3, address(3)).await.unwrap_err().to_string();
+    assert!(refusal.contains("a newer release wrote it"), "{refusal}");
+    assert_eq!(assigned(&cluster), before);
 }

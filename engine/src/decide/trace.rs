@@ -63,7 +63,7 @@ impl Contention {
     }
 }
 
-/// The first byte of an encoded trace. Users keep traces, so raise this number whenever the encoding changes.
+/// The first byte of an encoded trace. Users keep traces, so releases change the encoding only as docs/adr/0073 says.
 const VERSION: u8 = 5;
 
 /// The inputs and the result of one decision, from which it can be replayed.

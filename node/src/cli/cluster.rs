@@ -323,10 +323,10 @@ pub fn status(status: &Status) -> String {
             node.replicas.to_string(),
         ]);
     }
-    let Status { cluster, shards, redundancy, catalog_revision, .. } = status;
+    let Status { cluster, shards, redundancy, catalog_revision, feature_level, .. } = status;
     let leader = status.meta_leader.map_or("no node".to_owned(), |node| node.to_string());
     let mut out = format!(
-        "cluster {cluster} · shards: {shards} · redundancy: {redundancy}\n\
+        "cluster {cluster} · shards: {shards} · redundancy: {redundancy} · feature level: {feature_level}\n\
          catalog: revision {catalog_revision}, led by {leader}\n{nodes}\n"
     );
     // Writing to a String cannot fail.
@@ -524,7 +524,7 @@ mod tests {
     #[test]
     fn answers_are_tables() {
         let answer = json!({"cluster": "c0ffee", "node": "n1", "metaLeader": "n2", "catalogRevision": 9, "shards": 4,
-            "slotsToMove": 12, "isReady": false, "redundancy": "one node", "reasons": ["no leader for shard 3"], "nodes": [
+            "featureLevel": 1, "slotsToMove": 12, "isReady": false, "redundancy": "one node", "reasons": ["no leader for shard 3"], "nodes": [
             {"node": "n1", "zone": "a", "httpAddress": "h:1", "peerAddress": "h:2", "standing": "up", "isUp": true, "canWrite": false, "leads": 3, "replicas": 5},
             {"node": "n2", "zone": "b", "httpAddress": "i:1", "peerAddress": "i:2", "standing": "draining", "isUp": false, "canWrite": true, "leads": 0, "replicas": 2}]});
         let said = status(&typed(&answer).unwrap());

@@ -17,6 +17,7 @@ use proffer_api::auth::key::KeyText;
 use proffer_cluster::Timing;
 use proffer_cluster::types::config::{Begin, Config, Durability, LogRetention, Reads};
 use proffer_cluster::types::limits::{ERASE_WITHIN_S, SHARDS_MAX};
+use proffer_engine::level::Level;
 use proffer_engine::limits::LOG_DAYS_MAX;
 use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
@@ -29,11 +30,11 @@ use crate::jwks::{Jwks, ProviderArgs};
 use crate::secrets::read_key;
 use crate::tls::{Pair, PeerFiles};
 
-#[cfg(debug_assertions)]
-use proffer_engine::level::Level;
-
 #[cfg(feature = "otel")]
 use crate::spans::SpansArgs;
+
+/// The highest value of `--feature-level`. Tests of upgrades let a debug build pose as the next release.
+const LEVEL_MAX: i64 = Level::NEWEST.0 as i64 + cfg!(debug_assertions) as i64;
 
 /// Arguments of `proffer serve`.
 #[derive(Debug, clap::Args)]
@@ -133,10 +134,9 @@ pub struct ServeArgs {
     /// Number of days for which this node keeps the decision log and traces. Reports are kept longer.
     #[arg(long, value_name = "DAYS", default_value_t = LogRetention::default().days, value_parser = clap::value_parser!(u16).range(1..=LOG_DAYS_MAX as i64))]
     pub log_days: u16,
-    /// Feature level that this node reports instead of its release's level. For tests of upgrades.
-    #[cfg(debug_assertions)]
-    #[arg(long, hide = true)]
-    pub level: Option<u32>,
+    /// Highest feature level that this node uses. Set it to the cluster's level during an upgrade, to keep a rollback possible.
+    #[arg(long, value_name = "LEVEL", default_value_t = Level::NEWEST.0, value_parser = clap::value_parser!(u32).range(1..=LEVEL_MAX))]
+    pub feature_level: u32,
     /// Keep all data in memory only. A restart loses it.
     #[arg(long)]
     pub ephemeral: bool,
@@ -318,8 +318,7 @@ impl ServeArgs {
                 timing: self.timing,
                 erase_within: Duration::from_secs(self.erase_within),
                 decision_log: LogRetention { bytes: self.log_bytes(), days: self.log_days },
-                #[cfg(debug_assertions)]
-                level: self.level.map_or(Level::NEWEST, Level),
+                level: Level(self.feature_level),
                 ..Config::default()
             },
             discovery: (!self.nodes.is_empty())

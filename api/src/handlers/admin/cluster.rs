@@ -37,6 +37,8 @@ pub struct Status {
     pub catalog_revision: u64,
     /// Leader of the catalog's Raft group.
     pub meta_leader: Option<NodeName>,
+    /// The cluster's feature level. It rises when all nodes support a higher one, and older releases are then refused.
+    pub feature_level: u32,
     /// Number of shards.
     pub shards: u16,
     /// Number of hash slots that have yet to move to a new shard; 0 unless the cluster is scaling.
@@ -316,6 +318,7 @@ pub async fn status(ctx: Arc<RequestContext>) -> HandlerResult {
         notice: ctx.handle().notice(),
         catalog_revision: health.revision.0,
         meta_leader: report.meta_leader.map(NodeName),
+        feature_level: ctx.handle().roster().level().0,
         shards: health.shards,
         slots_to_move: ctx.handle().roster().scaled().map_or(0, |map| map.slots_to_move()),
         redundancy: in_words(spare_nodes(&report)),

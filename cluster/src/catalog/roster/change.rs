@@ -56,6 +56,8 @@ impl Roster {
         }
         if info.boots > last {
             self.successors.remove(&node);
+            // The node may have started with another release. It reports its level again.
+            self.able.remove(&node);
         }
         record.info = info.clone();
         Ok((node, replica))
@@ -291,7 +293,7 @@ impl GroupRecord {
 
 /// Returns the reason for refusing a node that supports only level `can` in a cluster at feature level `at`.
 pub(crate) fn too_old(can: Level, at: Level) -> String {
-    format!("the cluster is at feature level {at}, and this release can {can}: upgrade it")
+    format!("the cluster is at feature level {at}, and this node supports only level {can}: upgrade it")
 }
 
 /// Checks that a node advertises a usable address. The only node of a cluster needs none.

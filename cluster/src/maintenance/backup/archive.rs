@@ -13,6 +13,7 @@ use std::io::Read;
 
 use bincode::{Decode, Encode};
 use proffer_engine::codec::{self, DecodeError};
+use proffer_engine::level::Level;
 use proffer_engine::profile::command::Position;
 use proffer_engine::time::Timestamp;
 use xxhash_rust::xxh3::Xxh3;
@@ -59,8 +60,11 @@ pub enum ArchiveError {
     /// The file was written by a build with another format number.
     #[error("this backup is not of format {FORMAT}, which this build reads: {MIGRATION}")]
     OtherFormat,
+    /// The cluster had a higher feature level than this release supports.
+    #[error("this backup is of feature level {0}: restore it with the release that wrote it, or a newer one")]
+    Newer(Level),
     /// A part cannot be decoded.
-    #[error("this backup cannot be read: {0}")]
+    #[error("this backup cannot be read, perhaps because a newer release wrote it: {0}")]
     Unreadable(#[from] DecodeError),
 }
 
@@ -231,12 +235,12 @@ mod tests {
     }
 
     const GOLDEN: [&str; 6] = [
-        "50524f46424b5550 14000000 f20b6d68 20 09090909090909090909090909090909 01 00 0a",
+        "50524f46424b5550 14000000 3513a931 23 09090909090909090909090909090909 01 00 0a",
         "07000000 fcdcec37 00 04 05 fb2c01 02",
         "03000000 e9b2942a 6f6e65",
         "03000000 a3b3d852 74776f",
         "08000000 cb09fda8 01 00 04 05 fb2c01 00",
-        "00000000 c2001396dd116c87b1de35ceff049795",
+        "00000000 de19126ea1aaa7490f6f495c1aa4ff52",
     ];
 
     #[test]

@@ -6,6 +6,7 @@ use std::io::Read;
 use proffer_engine::budget::escrow::EscrowAccount;
 use proffer_engine::budget::ledger::AccountState;
 use proffer_engine::keys::ShardId;
+use proffer_engine::level::Level;
 use proffer_engine::limits::MERGED_MS;
 use proffer_engine::profile::slots::Slots;
 use proffer_engine::profile::state::merges::{Arriving, MergeId, Merges};
@@ -119,6 +120,9 @@ impl Checker {
             let state = Box::new(MetaState::decode_chunks(pieces.into_iter())?);
             if state.founding() != Some(self.manifest.founding) {
                 return Err(torn("the catalog is another cluster's".to_owned()));
+            }
+            if state.roster().level() > Level::NEWEST {
+                return Err(ArchiveError::Newer(state.roster().level()));
             }
             self.catalog = Some(state.clone());
             return Ok(State::Catalog(state));

@@ -132,6 +132,7 @@ pub async fn restore(
     }
 
     let (replicas, catalog) = (replicas_of(&ports, None, false).await?, catalog.in_another_cluster(founding, &states));
+    let level = catalog.roster().level();
     let meta: Pieces = Box::new(catalog);
     let shards = states.into_iter().map(|state| -> Pieces { Box::new(state) });
     let groups: Vec<_> = first_replicas(founding.shards).zip(std::iter::once(meta).chain(shards)).collect();
@@ -146,7 +147,7 @@ pub async fn restore(
     let disk_id = u128::from(ports.entropy.u64()) << 64 | u128::from(ports.entropy.u64());
     let belonging = Belonging::founder(founding);
     // What lies here lies nowhere else.
-    let notes = Notes { alone: belonging.assigned.keys().copied().collect(), ..Notes::default() };
+    let notes = Notes { alone: belonging.assigned.keys().copied().collect(), level, ..Notes::default() };
     let identity = DiskIdentity { disk_id, boots: 0, log: Some(log), cluster: Some(belonging), notes };
     let disk = Arc::clone(&ports.disk);
     offload::try_call(&*ports.offload, move || identity::remember(&*disk, &identity)).await.map_err(unread)?;

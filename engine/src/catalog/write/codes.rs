@@ -60,8 +60,9 @@ impl CodeRun {
         Some(self.text.get(start..)?.get(..self.width.into())?.trim_end())
     }
 
+    /// Returns the size that counts against the quota. The overhead is a fixed number, so that all releases agree.
     fn bytes(&self) -> usize {
-        self.text.len() + size_of::<(u64, Self)>()
+        self.text.len() + 64
     }
 }
 

@@ -164,3 +164,26 @@ fn of_members(members: &Members) -> usize {
     let place = size_of::<(std::sync::Arc<str>, Value)>();
     members.iter().map(|(name, value)| place + name.len() + beyond(value)).sum()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::keys::SchemaKey;
+    use crate::profile::command::FirstAnswer;
+    use crate::profile::state::Visitor;
+    use crate::profile::state::keyed::Keyed;
+
+    /// Weights decide what `apply` refuses and where a stored piece ends, so replicas of two releases must agree on them.
+    /// If a size changes, keep its old number in the weights until the feature level rises (docs/adr/0073).
+    #[test]
+    fn sizes_in_memory_that_replicas_must_agree_on_stay() {
+        macro_rules! sizes {
+            ($($of:ty),+) => { [$(format!("{}: {}", stringify!($of), size_of::<$of>())),+].join("\n") };
+        }
+        insta::assert_snapshot!(sizes! {
+            Value, (Symbol, Value), (SchemaKey, Named), Keyed, FirstAnswer, Profile, Visitor, InteractionHistory, Exposure,
+            Counted, OutcomeRecord, CapUse, Reservation, PolicyHold, OptOut, PageOffer, OrderRecord, Entry, Ghost, DecisionRecord,
+            Answer, Lapsed, BucketingId, PersonalCode, WriteTime, Series, Tally, Participation, Side, Reaction, Opened, Arrival
+        });
+    }
+}

@@ -261,9 +261,12 @@ fn a_level_is_raised_when_every_node_can_it_and_never_lowered() {
     let (two, _) = roster.enroll(&says(102, 1), 1, 5).unwrap();
     assert_eq!((roster.level(), roster.able_all()), (Level::FIRST, Level::FIRST));
     roster.enable(101, Level(3)).unwrap();
-    assert!(roster.raise(Level(2)).unwrap_err().contains("this release can 1"));
+    assert!(roster.raise(Level(2)).unwrap_err().contains("supports only level 1"));
     roster.enable(102, Level(2)).unwrap();
     assert_eq!(roster.able_all(), Level(2));
+    roster.enroll(&says(102, 2), 1, 5).unwrap();
+    assert_eq!(roster.able_all(), Level::FIRST, "a restart may be a rollback");
+    roster.enable(102, Level(2)).unwrap();
     assert!(roster.raise(Level(3)).is_err());
     roster.raise(Level(2)).unwrap();
     roster.raise(Level(1)).unwrap();
