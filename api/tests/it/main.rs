@@ -41,6 +41,7 @@ mod problems;
 mod questions;
 mod real_cases;
 mod references;
+mod releases;
 mod remote_leader;
 mod retries;
 mod scrape;

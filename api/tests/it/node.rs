@@ -32,6 +32,7 @@ use tower::ServiceExt;
 use crate::contract::check;
 
 const SHARDS: u16 = 2;
+const ADDRESS: &str = "127.0.0.1:7170";
 
 /// Noon of a Monday.
 pub const NOON: Timestamp = Timestamp(1_780_315_200_000);
@@ -41,6 +42,7 @@ pub struct Node {
     pub interface: Interface,
     pub clock: Arc<ManualClock>,
     pub handle: Handle,
+    pub disk: Arc<MemoryDisk>,
 }
 
 /// The contents of shards and catalog, but for what they do among themselves after a call is answered: a shard tells the ledger what it has used of global
@@ -84,22 +86,38 @@ pub fn key_of(role: Role) -> String {
 
 impl Node {
     pub async fn start() -> Node {
-        Node::found(&MemoryNetwork::new(), "127.0.0.1:7170").await
+        Node::found(&MemoryNetwork::new(), ADDRESS).await
     }
 
     /// Starts a cluster of two nodes at these addresses.
     pub async fn cluster(network: &MemoryNetwork, [first, second]: [&str; 2]) -> [Node; 2] {
         let founder = Node::found(network, first).await;
         let clock = Arc::clone(&founder.clock);
-        let handle = handle(&clock, network, second, Begin::Join(vec![first.to_owned()])).await;
-        [founder, Node { interface: interface(handle.clone(), config(&clock, 6)), clock, handle }]
+        [founder, Node::on(Arc::default(), clock, (network, second), Begin::Join(vec![first.to_owned()]), 6).await]
+    }
+
+    /// Starts the only node of a cluster from a data directory, at the time `now`.
+    pub async fn resume(disk: Arc<MemoryDisk>, now: Timestamp) -> Node {
+        let clock = Arc::new(ManualClock::new(now));
+        Node::on(disk, clock, (&MemoryNetwork::new(), ADDRESS), Begin::Neither, now.0.unsigned_abs()).await
+    }
+
+    async fn on(
+        disk: Arc<MemoryDisk>,
+        clock: Arc<ManualClock>,
+        (network, address): (&MemoryNetwork, &str),
+        begin: Begin,
+        seed: u64,
+    ) -> Node {
+        let handle = handle(ports(&disk, &clock, network, address), address, begin).await;
+        Node { interface: interface(handle.clone(), config(&clock, seed)), clock, handle, disk }
     }
 
     async fn found(network: &MemoryNetwork, address: &str) -> Node {
         let clock = Arc::new(ManualClock::new(NOON));
-        let handle = handle(&clock, network, address, Begin::Bootstrap { shards: SHARDS }).await;
+        let node = Node::on(Arc::default(), clock, (network, address), Begin::Bootstrap { shards: SHARDS }, 5).await;
         let mut ops = vec![Op::CreateTenant];
-        let pepper = Pepper::of_cluster(&handle.secret());
+        let pepper = Pepper::of_cluster(&node.handle.secret());
         ops.extend(Role::ALL.iter().map(|role| {
             Op::CreateApiKey(NewApiKey {
                 id: format!("key_{}", role.as_str()),
@@ -110,7 +128,6 @@ impl Node {
                 is_from_file: false,
             })
         }));
-        let node = Node { interface: interface(handle.clone(), config(&clock, 5)), clock, handle };
         for op in ops {
             node.author(op).await;
         }
@@ -236,25 +253,28 @@ pub fn token_keys() -> TokenKeys {
     TokenKeys::new(TokenKey::new(1, &[7; 32]), Vec::new())
 }
 
-async fn handle(clock: &Arc<ManualClock>, network: &MemoryNetwork, address: &str, begin: Begin) -> Handle {
-    // Actor names are unique in the process, and tests share it.
-    static NODES: AtomicU64 = AtomicU64::new(0);
+/// Returns the ports of a node in memory.
+pub fn ports(disk: &Arc<MemoryDisk>, clock: &Arc<ManualClock>, network: &MemoryNetwork, address: &str) -> Ports {
     // The seed decides the routing secret. Each test has its own thread, so its seeds do not depend on other tests.
     thread_local!(static SEEDS: Cell<u64> = const { Cell::new(0) });
-    let (number, seed) = (NODES.fetch_add(1, Ordering::Relaxed), SEEDS.replace(SEEDS.get() + 1));
+    Ports {
+        disk: disk.clone(),
+        offload: Arc::new(InlineOffload),
+        clock: clock.clone(),
+        entropy: Arc::new(SeededEntropy::new(SEEDS.replace(SEEDS.get() + 1))),
+        network: Arc::new(network.host(address)),
+        fatal: Arc::new(RecordedFatal::default()),
+    }
+}
+
+async fn handle(ports: Ports, address: &str, begin: Begin) -> Handle {
+    // Actor names are unique in the process, and tests share it.
+    static NODES: AtomicU64 = AtomicU64::new(0);
     let config = proffer_cluster::Config {
         begin,
         peer_address: address.to_owned(),
         durability: Durability::Memory,
-        ..proffer_cluster::Config::founding(&format!("n{number}"), SHARDS)
-    };
-    let ports = Ports {
-        disk: Arc::new(MemoryDisk::new()),
-        offload: Arc::new(InlineOffload),
-        clock: clock.clone(),
-        entropy: Arc::new(SeededEntropy::new(seed)),
-        network: Arc::new(network.host(address)),
-        fatal: Arc::new(RecordedFatal::default()),
+        ..proffer_cluster::Config::founding(&format!("n{}", NODES.fetch_add(1, Ordering::Relaxed)), SHARDS)
     };
     let handle = start(config, ports).await.unwrap();
     while !handle.status().ready {
