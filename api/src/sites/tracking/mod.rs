@@ -134,7 +134,8 @@ pub(super) async fn serve(visit: &Visit, action: Action) -> HandlerResult {
         Action::SegmentSettings => {
             let (protocol, host) = origin.split_once("://").unwrap_or_default();
             let own = json!({"apiKey": site.body.site_key, "apiHost": format!("{host}/v1"), "protocol": protocol});
-            Ok(json_ok(&json!({"integrations": {"Segment.io": own}})))
+            // Without a sample rate of 0, the SDK reports its usage to Segment's own host.
+            Ok(json_ok(&json!({"integrations": {"Segment.io": own}, "metrics": {"sampleRate": 0}})))
         }
         Action::RudderSettings => {
             let key = &site.body.site_key;
