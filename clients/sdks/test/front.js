@@ -18,11 +18,11 @@ const PAGE = `<!doctype html><title>Shop</title><link rel="icon" href="data:,"><
 /** Adobe's bundle takes its calls from a queue that the page has set up. */
 const QUEUE = `window.__alloyNS = ["alloy"]; window.alloy = (...call) => new Promise((...ends) => alloy.q.push([...ends, call])); alloy.q = [];`;
 
-/** The package of 2.19.2 has only modules, so they are bundled as a site would bundle them. */
-function bundleOldAlloy() {
-  const contents = `import { createInstance } from "alloy-2.19"; window.alloy = createInstance({ name: "alloy" });`;
-  return buildSync({ stdin: { contents, resolveDir: PACKAGES }, bundle: true, write: false }).outputFiles[0].text;
-}
+/** The package of 2.19.2 has only modules. */
+const OLD_ALLOY = `import { createInstance } from "alloy-2.19"; window.alloy = createInstance({ name: "alloy" });`;
+
+/** Bundles a module with its imports, as a site would. */
+export const bundle = (contents, resolveDir) => buildSync({ stdin: { contents, resolveDir }, bundle: true, write: false }).outputFiles[0].text;
 
 function pages() {
   const page = (...scripts) => ["text/html", PAGE + scripts.join("")];
@@ -32,7 +32,7 @@ function pages() {
     "/alloy-2.19.2": page(`<script src="/alloy-old.js"></script>`),
     "/kevel": page(`<script src="/kevel.js"></script>`),
     "/alloy.min.js": script(readFileSync(join(PACKAGES, "@adobe/alloy/dist/alloy.min.js"))),
-    "/alloy-old.js": script(bundleOldAlloy()),
+    "/alloy-old.js": script(bundle(OLD_ALLOY, PACKAGES)),
     "/kevel.js": script(readFileSync(join(PACKAGES, "@adzerk/decision-sdk/dist/adzerk-decision-sdk.js"))),
   };
 }
@@ -45,10 +45,10 @@ function parse(bytes) {
   }
 }
 
-async function forward(request, bytes) {
+async function forward(request, bytes, path) {
   const headers = { ...request.headers, "x-forwarded-for": "203.0.113.7", "x-forwarded-proto": request.socket.encrypted ? "https" : "http" };
   delete headers.connection;
-  const [answer] = await once(http.request(nextNode().url + request.url, { method: request.method, headers, agent: false }).end(bytes), "response");
+  const [answer] = await once(http.request(nextNode().url + path, { method: request.method, headers, agent: false }).end(bytes), "response");
   for (const name of ["connection", "content-length", "transfer-encoding"]) delete answer.headers[name];
   return { status: answer.statusCode, headers: answer.headers, body: parse(await buffer(answer)) };
 }
@@ -76,7 +76,7 @@ export const front = {
       const { method, headers } = request;
       const call = { at: Date.now(), method, host: url.host, path: url.pathname, query: Object.fromEntries(url.searchParams), headers };
       front.calls.push(Object.assign(call, { body: parse(bytes) }));
-      const send = () => forward(request, bytes);
+      const send = (path = request.url) => forward(request, bytes, path);
       call.answer = await (front.intercept ? front.intercept(call, send) : send());
       if (!call.answer) return response.destroy();
       const { body = Buffer.alloc(0) } = call.answer;

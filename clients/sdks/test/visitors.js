@@ -29,14 +29,14 @@ export const stopBrowser = () => browser?.close();
 const withoutTags = (html) => html?.replace(/<[^>]*>/g, "");
 
 /** Opens a page in a browser without cookies. */
-async function newPage() {
+export async function newPage() {
   const page = await (await browser.newContext()).newPage();
   page.setDefaultTimeout(60_000);
   return page;
 }
 
 /** Runs `code` in a page as the body of an async function, with the members of `names` as variables. */
-const runIn = (page, code, names = {}) => page.evaluate(`(async ({ ${Object.keys(names)} }) => { ${code} })(${JSON.stringify(names)})`);
+export const runIn = (page, code, names = {}) => page.evaluate(`(async ({ ${Object.keys(names)} }) => { ${code} })(${JSON.stringify(names)})`);
 
 /** Returns a visitor whose page has configured alloy. `config` changes the guide's options; `null` removes one. */
 export async function alloyVisitor(shop, version = NEW_ALLOY, { config = {}, origin = ORIGIN, cookies = [] } = {}) {
