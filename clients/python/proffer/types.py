@@ -964,6 +964,16 @@ DecisionLogRecord8 = TypedDict(
 )
 
 
+class DecisionLogRecord9(TypedDict):
+    day: str
+    id: str
+    time: str
+    event: str | None
+    messageId: str
+    reason: str
+    type: Literal["rejection"]
+
+
 DecisionLogRecord: TypeAlias = (
     DecisionLogRecord1
     | DecisionLogRecord2
@@ -973,6 +983,7 @@ DecisionLogRecord: TypeAlias = (
     | DecisionLogRecord6
     | DecisionLogRecord7
     | DecisionLogRecord8
+    | DecisionLogRecord9
 )
 
 
@@ -1614,6 +1625,14 @@ class LikelihoodInput(TypedDict):
     positive: float
 
 
+class ListedProfile(TypedDict):
+    attributes: dict[str, Any]
+    customerId: str
+    rows: dict[str, dict[str, Any]]
+    segments: list[str]
+    visitor: bool
+
+
 class ListedTrace(TypedDict):
     activities: list[str | None]
     budgetLimited: bool
@@ -2247,6 +2266,12 @@ class Profile(TypedDict):
     segments: list[str]
 
 
+class ProfilePage(TypedDict):
+    items: list[ListedProfile]
+    nextCursor: str | None
+    readAt: str
+
+
 class Promotion(TypedDict):
     code: str | None
     terms: DiscountTerms
@@ -2580,6 +2605,11 @@ class RouteInput(TypedDict):
     placementId: NotRequired[str | None]
 
 
+class RowPage(TypedDict):
+    items: list[dict[str, Any]]
+    nextCursor: str | None
+
+
 class Sample(TypedDict):
     includeVisitors: NotRequired[bool | None]
     limit: NotRequired[int | None]
@@ -2884,37 +2914,6 @@ class SiteSlotInput(TypedDict):
     zoneId: NotRequired[int | None]
 
 
-class SiteUpdate(TypedDict):
-    allowActiveHtml: NotRequired[bool | None]
-    allowedOrigins: NotRequired[list[str] | None]
-    callsPerSecond: NotRequired[int | None]
-    callsPerSecondPerAddress: NotRequired[int | None]
-    capPercentAnonymous: NotRequired[float | None]
-    capPercentPerAddress: NotRequired[float | None]
-    claimedAttributes: NotRequired[list[str] | None]
-    claimedSegments: NotRequired[list[str] | None]
-    description: NotRequired[str | None]
-    droppedEvidence: NotRequired[list[DayRangeInput] | None]
-    events: NotRequired[list[SiteEventInput] | None]
-    evidenceVisitorsPerAddress: NotRequired[int | None]
-    evidenceWeight: NotRequired[float | None]
-    filterBots: NotRequired[bool | None]
-    honorGpc: NotRequired[bool | None]
-    hosts: NotRequired[list[str] | None]
-    id: NotRequired[str]
-    kind: NotRequired[Literal["alloy", "kevel", "proffer"]]
-    mergeOnSignIn: NotRequired[bool | None]
-    name: NotRequired[str]
-    orgId: NotRequired[str | None]
-    publicUrl: NotRequired[str | None]
-    siteKey: NotRequired[str]
-    slots: NotRequired[list[SiteSlotInput] | None]
-    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
-    tcfVendorId: NotRequired[int | None]
-    tokenVersion: NotRequired[int | None]
-    trustClaimedIds: NotRequired[bool | None]
-
-
 class SlotEntry(TypedDict):
     activity: NotRequired[str | None]
     count: int
@@ -2934,6 +2933,7 @@ class Split(TypedDict):
 class Status(TypedDict):
     catalogRevision: int
     cluster: str
+    featureLevel: int
     isReady: bool
     metaLeader: str | None
     node: str
@@ -3224,6 +3224,16 @@ class TraceEntry(TypedDict):
     id: str
     revision: int
     trace: str | None
+
+
+class TrackedEvent(TypedDict):
+    event: str
+    maxValue: float
+
+
+class TrackedEventInput(TypedDict):
+    event: str
+    maxValue: NotRequired[float | None]
 
 
 class TrainingData(TypedDict):
@@ -5331,6 +5341,8 @@ class Site(TypedDict):
     status: Literal["draft", "active", "paused", "archived"]
     tcfVendorId: int | None
     tokenVersion: int
+    trackedEvents: list[TrackedEvent]
+    traits: list[str]
     trustClaimedIds: bool
     updatedAt: str
     warnings: NotRequired[list[str]]
@@ -5363,6 +5375,41 @@ class SiteInput(TypedDict):
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
     tcfVendorId: NotRequired[int | None]
     tokenVersion: NotRequired[int | None]
+    trackedEvents: NotRequired[list[TrackedEventInput] | None]
+    traits: NotRequired[list[str] | None]
+    trustClaimedIds: NotRequired[bool | None]
+
+
+class SiteUpdate(TypedDict):
+    allowActiveHtml: NotRequired[bool | None]
+    allowedOrigins: NotRequired[list[str] | None]
+    callsPerSecond: NotRequired[int | None]
+    callsPerSecondPerAddress: NotRequired[int | None]
+    capPercentAnonymous: NotRequired[float | None]
+    capPercentPerAddress: NotRequired[float | None]
+    claimedAttributes: NotRequired[list[str] | None]
+    claimedSegments: NotRequired[list[str] | None]
+    description: NotRequired[str | None]
+    droppedEvidence: NotRequired[list[DayRangeInput] | None]
+    events: NotRequired[list[SiteEventInput] | None]
+    evidenceVisitorsPerAddress: NotRequired[int | None]
+    evidenceWeight: NotRequired[float | None]
+    filterBots: NotRequired[bool | None]
+    honorGpc: NotRequired[bool | None]
+    hosts: NotRequired[list[str] | None]
+    id: NotRequired[str]
+    kind: NotRequired[Literal["alloy", "kevel", "proffer"]]
+    mergeOnSignIn: NotRequired[bool | None]
+    name: NotRequired[str]
+    orgId: NotRequired[str | None]
+    publicUrl: NotRequired[str | None]
+    siteKey: NotRequired[str]
+    slots: NotRequired[list[SiteSlotInput] | None]
+    status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
+    tcfVendorId: NotRequired[int | None]
+    tokenVersion: NotRequired[int | None]
+    trackedEvents: NotRequired[list[TrackedEventInput] | None]
+    traits: NotRequired[list[str] | None]
     trustClaimedIds: NotRequired[bool | None]
 
 

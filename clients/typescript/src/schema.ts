@@ -1371,6 +1371,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/api/v1/profiles": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List all profiles */
+        get: operations["getProfiles"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/profiles/{customerId}": {
         parameters: {
             query?: never;
@@ -1767,7 +1784,8 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        get?: never;
+        /** List reference rows */
+        get: operations["getSchemasIdRows"];
         put?: never;
         /** Write rows */
         post: operations["postSchemasIdRows"];
@@ -4098,6 +4116,12 @@ export interface components {
             /** @constant */
             type: "gap";
             until: string;
+        } | {
+            event: string | null;
+            messageId: string;
+            reason: string;
+            /** @constant */
+            type: "rejection";
         });
         Delivery: {
             budgets: components["schemas"]["Forecast"][];
@@ -5043,6 +5067,15 @@ export interface components {
         LikelihoodInput: {
             negative: number;
             positive: number;
+        };
+        ListedProfile: {
+            attributes: Record<string, unknown>;
+            customerId: string;
+            rows: {
+                [key: string]: Record<string, unknown>;
+            };
+            segments: string[];
+            visitor: boolean;
         };
         ListedTrace: {
             activities: (string | null)[];
@@ -6032,6 +6065,11 @@ export interface components {
             };
             segments: string[];
         };
+        ProfilePage: {
+            items: components["schemas"]["ListedProfile"][];
+            nextCursor: string | null;
+            readAt: string;
+        };
         Promotion: {
             code: string | null;
             terms: components["schemas"]["DiscountTerms"];
@@ -6604,6 +6642,12 @@ export interface components {
             /** @default null */
             placementId?: string | null;
         };
+        RowPage: {
+            items: {
+                [key: string]: unknown;
+            }[];
+            nextCursor: string | null;
+        };
         Sample: {
             /** @default false */
             includeVisitors?: boolean | null;
@@ -7070,6 +7114,8 @@ export interface components {
             status: "draft" | "active" | "paused" | "archived";
             tcfVendorId: number | null;
             tokenVersion: number;
+            trackedEvents: components["schemas"]["TrackedEvent"][];
+            traits: string[];
             trustClaimedIds: boolean;
             updatedAt: string;
             warnings?: string[];
@@ -7136,6 +7182,10 @@ export interface components {
             tcfVendorId?: number | null;
             /** @default 0 */
             tokenVersion?: number | null;
+            /** @default [] */
+            trackedEvents?: components["schemas"]["TrackedEventInput"][] | null;
+            /** @default [] */
+            traits?: string[] | null;
             /** @default false */
             trustClaimedIds?: boolean | null;
         };
@@ -7189,6 +7239,8 @@ export interface components {
             status?: ("draft" | "active" | "paused" | "archived") | null;
             tcfVendorId?: number | null;
             tokenVersion?: number | null;
+            trackedEvents?: components["schemas"]["TrackedEventInput"][] | null;
+            traits?: string[] | null;
             trustClaimedIds?: boolean | null;
         };
         SlotEntry: {
@@ -7208,6 +7260,7 @@ export interface components {
         Status: {
             catalogRevision: number;
             cluster: string;
+            featureLevel: number;
             isReady: boolean;
             metaLeader: string | null;
             node: string;
@@ -7455,6 +7508,15 @@ export interface components {
             id: string;
             revision: number;
             trace: string | null;
+        };
+        TrackedEvent: {
+            event: string;
+            maxValue: number;
+        };
+        TrackedEventInput: {
+            event: string;
+            /** @default 10000 */
+            maxValue?: number | null;
         };
         TrainingData: {
             features: string[];
@@ -10981,7 +11043,7 @@ export interface operations {
         requestBody: {
             content: {
                 "application/json": {
-                    [key: string]: Record<string, unknown>[];
+                    [key: string]: Record<string, unknown>[] | Record<string, unknown>;
                 };
             };
         };
@@ -11619,6 +11681,28 @@ export interface operations {
                     [name: string]: unknown;
                 };
                 content?: never;
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getProfiles: {
+        parameters: {
+            query?: {
+                cursor?: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ProfilePage"];
+                };
             };
             default: components["responses"]["problem"];
         };
@@ -12582,6 +12666,30 @@ export interface operations {
                     [name: string]: unknown;
                 };
                 content?: never;
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getSchemasIdRows: {
+        parameters: {
+            query?: {
+                cursor?: string;
+            };
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RowPage"];
+                };
             };
             default: components["responses"]["problem"];
         };
