@@ -95,7 +95,11 @@ impl<'a> Input<'a> {
                     "{source}: warning: this key may not read the schema, so types come from --type and the cells"
                 );
             }
-            let surveys = Survey::of_table(header, source.open("reading")?, options)?;
+            let mut surveys = Survey::of_table(header, source.open("reading")?, options)?;
+            // In these kinds, a customer's rows add up and do not replace each other.
+            if matches!(kind, Kind::History | Kind::OptOuts) {
+                surveys.iter_mut().for_each(|survey| survey.repeated = None);
+            }
             let table =
                 Table { header, surveys: &surveys, kind: &kind, tenant: &tenant, has_profiles: self.has_profiles };
             let Plan { columns, skipped } = table.plan(options)?;
