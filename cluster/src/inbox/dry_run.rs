@@ -48,6 +48,8 @@ pub(crate) struct Inputs {
     pub(crate) hides_escrow: bool,
     /// The actual current time, if the dry run decides for a different time.
     pub(crate) present: Option<Timestamp>,
+    /// True for a dry run, in which personal codes count as free until they are sold out.
+    pub(crate) expects_codes: bool,
 }
 
 /// A decision that is made but not yet explained or answered.
@@ -77,7 +79,7 @@ impl Inputs {
     /// Repeats the shard's decision, with the larger work budget of an explanation.
     fn decide_explained(&self) -> Decision {
         let reader = self.overlay.view(&self.state);
-        let escrow = Searched::new(&reader, self.view.number, self.hides_escrow).seen_from(self.present);
+        let escrow = Searched::of(&reader, self);
         let mut scratch = Scratch::default();
         scratch.steps = Some(self.view.catalog.quotas().decision_steps.saturating_mul(EXPLANATION_BUDGETS));
         self.run(&self.request, &escrow, &mut scratch)
@@ -86,7 +88,7 @@ impl Inputs {
     /// Decides without an explanation, within the work budget of a real call.
     fn decide(&self, is_traced: bool) -> Result<(Decision, Option<Box<Trace>>), Error> {
         let reader = self.overlay.view(&self.state);
-        let escrow = Searched::new(&reader, self.view.number, self.hides_escrow).seen_from(self.present);
+        let escrow = Searched::of(&reader, self);
         let (noting, mut scratch) = (Noting::new(&escrow), Scratch::default());
         let decision = self.run(&Request { explain: Explain::Off, ..self.request.clone() }, &noting, &mut scratch);
         if let Some(spender) = decision.remarks.over_budget {

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 
+use proffer_engine::budget::escrow::EscrowAccount;
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::keys::{CapKey, OfferKey, Revision};
 use proffer_engine::profile::command::Take;
@@ -11,6 +12,7 @@ use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::time::{SECOND_MS, Timestamp};
 
 use crate::inbox::dry_run::Draft;
+use crate::inbox::dry_run::Inputs;
 use crate::requests::Call;
 use crate::types::error::Error;
 use crate::types::fault_injection::{InjectedFault, is};
@@ -52,22 +54,26 @@ pub(crate) struct Searched<'a, L: ?Sized> {
     /// The actual current time, in a dry run for a different time. Periods other than the current one count as having
     /// units.
     present: Option<Timestamp>,
+    /// True in a dry run, which cannot wait for personal codes as a real decision does. They count as free until they are sold out.
+    expects_codes: bool,
 }
 
 impl<'a, L: StateReader + ?Sized> Searched<'a, L> {
     pub(crate) fn new(reader: &'a L, tenant: u32, hides_escrow: bool) -> Self {
-        Searched { reader, tenant, missed: RefCell::default(), hides_escrow, present: None }
+        Searched { reader, tenant, missed: RefCell::default(), hides_escrow, present: None, expects_codes: false }
     }
 
-    pub(crate) fn seen_from(self, present: Option<Timestamp>) -> Self {
-        Searched { present, ..self }
+    /// Returns the view that a decision on `inputs` has.
+    pub(crate) fn of(reader: &'a L, inputs: &Inputs) -> Self {
+        let Inputs { view, hides_escrow, present, expects_codes, .. } = inputs;
+        Searched { present: *present, expects_codes: *expects_codes, ..Self::new(reader, view.number, *hides_escrow) }
     }
 }
 
 impl<L: StateReader + ?Sized> EscrowView for Searched<'_, L> {
     /// Returns a version that lets the engine skip accounts known to have units; `None` if this view alters them.
     fn stamp(&self) -> Option<u64> {
-        self.reader.escrow_stamp().filter(|_| !self.hides_escrow && self.present.is_none())
+        self.reader.escrow_stamp().filter(|_| !self.hides_escrow && self.present.is_none() && !self.expects_codes)
     }
 
     fn free(&self, cap: CapKey, now: Timestamp) -> Option<Free> {
@@ -79,6 +85,9 @@ impl<L: StateReader + ?Sized> EscrowView for Searched<'_, L> {
             }
         }
         let mut free = escrow.free(cap, now)?;
+        if self.expects_codes && self.reader.account(free.account).is_some_and(EscrowAccount::may_get_code) {
+            free.amount = free.amount.max(free.unit);
+        }
         if self.hides_escrow {
             (free.amount, free.left) = (0, free.left.map(|_| 0));
         }

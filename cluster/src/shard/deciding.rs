@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use proffer_engine::budget::message::{AccountId, UnitKind};
+use proffer_engine::budget::message::AccountId;
 use proffer_engine::keys::Revision;
 use proffer_engine::profile::command::decision::PropositionKind;
 use proffer_engine::profile::command::measuring;
@@ -158,8 +158,7 @@ impl ShardLeader {
     /// Returns true if one of the `missed` accounts counts personal codes, and is not sold out.
     fn may_get_code(&self, missed: &[AccountId]) -> bool {
         let reader = self.overlay.view(&self.state);
-        let mut accounts = missed.iter().filter_map(|id| reader.account(*id));
-        accounts.any(|account| matches!(account.kind(), UnitKind::Numbered(_)) && !account.is_sold_out())
+        missed.iter().filter_map(|id| reader.account(*id)).any(|account| account.may_get_code())
     }
 
     /// Returns the operation that makes a decision's reservations and updates the behavioral metrics.

@@ -234,7 +234,19 @@ impl Planner<'_> {
             let request = Request { explain, ..request };
             let masked = attempts.masked.clone();
             let (view, learned) = (Arc::clone(view), Arc::clone(learned));
-            Box::new(Inputs { state, overlay, view, learned, request, at, seed, masked, hides_escrow, present: None })
+            Box::new(Inputs {
+                state,
+                overlay,
+                view,
+                learned,
+                request,
+                at,
+                seed,
+                masked,
+                hides_escrow,
+                present: None,
+                expects_codes: false,
+            })
         });
         let is_paced = view.snapshot.has_paced_caps();
         let draft = Draft {

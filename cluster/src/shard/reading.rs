@@ -81,6 +81,7 @@ impl ShardLeader {
             masked: Vec::new(),
             hides_escrow: false,
             present: None,
+            expects_codes: true,
         }))))
     }
 

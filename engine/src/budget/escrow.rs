@@ -222,6 +222,11 @@ impl EscrowAccount {
         self.is_sold_out && self.free() < self.unit
     }
 
+    /// Returns true if the account counts personal codes, and the shard has one or can expect one from the ledger.
+    pub fn may_get_code(&self) -> bool {
+        matches!(self.kind, UnitKind::Numbered(_)) && !self.is_sold_out()
+    }
+
     /// Spends one numbered unit, and returns its number; `None` if the shard has no such unit.
     pub(crate) fn spend_numbered(&mut self, now: Timestamp) -> Option<u64> {
         let UnitKind::Numbered(number) = self.kind else { return None };

@@ -104,6 +104,46 @@ async fn a_guest_who_signs_in_keeps_the_last_unit() {
 }
 
 #[tokio::test]
+async fn after_a_merge_releasing_one_cart_keeps_the_hold_of_the_other() {
+    let shop = shop("shared", json!([cap("global", 2), cap("profile", 1)])).await;
+    assert_eq!([shop.try_to("hold", "guest-1", "new").await, shop.try_to("hold", "ann", "old").await], [VALID, VALID]);
+    shop.post("profiles/ann/merge", json!({"from": "guest-1"})).await;
+    assert_eq!(shop.try_to("release", "ann", "old").await, VALID);
+    assert_eq!([shop.try_to("hold", "bob", "b").await, shop.try_to("hold", "cy", "c").await], [VALID, LIMIT]);
+    assert_eq!(shop.try_to("redeem", "ann", "new").await, VALID);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forecast_delivers_no_offer_that_is_sold_out() {
+    let shop = shop("shared", json!([cap("global", 1)])).await;
+    shop.put("profiles/bob", json!({"attributes": {"age": 30}})).await;
+    let body = json!({"profiles": {"request": {"channel": "web"}}, "until": "tomorrow", "decisionsPerDay": 20});
+    let is_lost = async || {
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        let lines = shop.node.call("POST", "/api/v1/forecast", &body.to_string()).await;
+        String::from_utf8_lossy(&lines.bytes).contains(r#""delivered":0,"#)
+    };
+    assert!(!is_lost().await);
+    assert_eq!(shop.try_to("redeem", "ann", "a").await, VALID);
+    assert!(is_lost().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dry_run_proposes_an_imported_pool_until_its_last_code_is_given() {
+    let shop = shop("imported", json!([])).await;
+    shop.node.ok("POST", "/api/v1/code-pools/P/codes", "FILM-1").await;
+    let is_proposed = async |customer: &str| {
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        shop.post("simulate", json!({"customerId": customer, "channel": "web"})).await["count"] == 1
+    };
+    for shard in [0, 1].map(proffer_engine::keys::ShardId) {
+        assert!(is_proposed(&shop.node.customer_in(shard)).await);
+    }
+    assert!(shop.shown("ann").await.is_some());
+    assert!(!is_proposed("bob").await);
+}
+
+#[tokio::test]
 async fn eligibility_schedule_and_exclusion_apply_but_limits_on_showing_do_not() {
     let shop = shop("shared", json!([cap("global", 9), {"scope": "profile", "limit": 1}])).await;
     shop.post("qualification-rules", json!({"name": "Fresh", "ruleType": "recency_check", "config": {"minDays": 7}}))

@@ -5,7 +5,7 @@ use crate::keys::{OfferKey, PlacementKey};
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Outcome, Refusal};
 use crate::profile::command::redemption::Hold;
-use crate::profile::command::{CapTake, Respond};
+use crate::profile::command::{CapTake, DecisionId, Respond};
 use crate::profile::state::codes::PersonalCode;
 use crate::profile::state::{Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader};
@@ -14,7 +14,8 @@ impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn hold(&mut self, Hold { tenant, customer, offer, cart, units }: &Hold) -> Result<(), Refusal> {
         let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
         let mut profile = self.open_active(&id)?;
-        self.end_hold(&mut profile, *offer);
+        // After a merge, a profile can have the holds of two carts. A release ends only its own.
+        self.end_hold(&mut profile, *offer, units.is_empty().then_some(*cart));
         for &CapTake { cap, account, count_on, expires_at } in units {
             let (decision, offer, placement) = (*cart, *offer, PlacementKey::NONE);
             let unit = Reservation { decision, rank: 0, cap, offer, placement, account, count_on, expires_at };
@@ -38,7 +39,7 @@ impl<L: StateReader> Draft<'_, L> {
                 self.refund(&id, history, (order, refund), &respond.metrics.feeds, None)?.answer
             }
             None => {
-                self.end_hold(&mut profile, respond.offer);
+                self.end_hold(&mut profile, respond.offer, None);
                 self.record(&id, &mut profile, respond)?
             }
         };
@@ -49,10 +50,12 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(Outcome::Responded(responded))
     }
 
-    /// Frees the units that the customer holds for the offer, in any cart.
-    fn end_hold(&mut self, profile: &mut Profile, offer: OfferKey) {
+    /// Frees the units that the customer holds for the offer in `cart`, or else in any cart.
+    fn end_hold(&mut self, profile: &mut Profile, offer: OfferKey, cart: Option<DecisionId>) {
         if let Some(history) = &mut profile.interactions {
-            history.give_back(self, |held| held.offer == offer && held.is_hold());
+            history.give_back(self, |held| {
+                held.offer == offer && held.is_hold() && cart.is_none_or(|cart| held.decision == cart)
+            });
         }
     }
 

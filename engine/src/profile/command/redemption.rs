@@ -99,6 +99,6 @@ pub struct Hold {
     pub offer: OfferKey,
     /// XXH3-64 of the cart's id.
     pub cart: DecisionId,
-    /// One unit of each cap on redemptions. An empty list only ends the current hold.
+    /// One unit of each cap on redemptions. An empty list only ends the hold of this cart.
     pub units: Vec<CapTake>,
 }

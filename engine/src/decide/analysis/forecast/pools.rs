@@ -31,7 +31,8 @@ struct Pool {
     offer: OfferKey,
     span: Span,
     limit: u64,
-    is_soft: bool,
+    /// True if a decision only asks whether anything is left: for a soft cap, and for a cap on redemptions.
+    is_unreserved: bool,
     used: u64,
     /// The window of a rolling cap in milliseconds, or 0. `cooling` lists when each used amount is released.
     cooling_ms: i64,
@@ -92,8 +93,10 @@ impl Pools {
                     (now.plus_ms(terms.cooling_ms / COOLING_PARTS as i64 * number as i64), amount)
                 };
                 let cooling = (1..=COOLING_PARTS).filter(|_| terms.cooling_ms > 0).map(part).collect();
-                let (offer, limit, is_soft, cooling_ms) = (offer.key, cap.limit, terms.soft, terms.cooling_ms);
-                self.by_cap.insert(cap.cap, Pool { offer, span, limit, is_soft, used, cooling_ms, cooling, pacer });
+                let (offer, limit, cooling_ms) = (offer.key, cap.limit, terms.cooling_ms);
+                let is_unreserved = terms.soft || cap.count_on.is_redemption();
+                self.by_cap
+                    .insert(cap.cap, Pool { offer, span, limit, is_unreserved, used, cooling_ms, cooling, pacer });
             }
         }
     }
@@ -166,6 +169,6 @@ impl EscrowView for Pools {
         let pool = self.by_cap.get(&cap)?;
         let left = pool.left();
         let Quote { worth, .. } = pool.pacer.as_ref().map(Pacer::quote).unwrap_or_default();
-        Some(Free { amount: left, left: pool.is_soft.then_some(left), worth, ..Free::unlimited(cap) })
+        Some(Free { amount: left, left: pool.is_unreserved.then_some(left), worth, ..Free::unlimited(cap) })
     }
 }
