@@ -179,6 +179,8 @@ pub struct NodeReport {
     pub leads: usize,
     /// Number of replicas that the node holds or is meant to hold.
     pub replicas: usize,
+    /// The highest feature level that the node has reported since its last start, and at least the cluster's.
+    pub feature_level: u32,
 }
 
 /// One Raft group in a cluster report, with its members as node ids.

@@ -149,7 +149,7 @@ mod tests {
         let status = |up: &[bool], redundancy: &str, ready: bool| {
             let node = |up| {
                 json!({"node": "n1", "peerAddress": "", "httpAddress": "", "zone": "", "standing": "up",
-                "isUp": up, "canWrite": true, "leads": 0, "replicas": 0})
+                "isUp": up, "canWrite": true, "featureLevel": 1, "leads": 0, "replicas": 0})
             };
             let nodes: Vec<_> = up.iter().map(node).collect();
             typed::<Status>(&json!({"cluster": "", "node": "n1", "isReady": ready, "reasons": [], "catalogRevision": 0,

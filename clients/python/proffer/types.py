@@ -1838,6 +1838,7 @@ class NewCustomerToken(TypedDict):
 
 class Node(TypedDict):
     canWrite: bool
+    featureLevel: int
     httpAddress: str
     isUp: bool
     leads: int

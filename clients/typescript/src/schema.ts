@@ -5382,6 +5382,7 @@ export interface components {
         };
         Node: {
             canWrite: boolean;
+            featureLevel: number;
             httpAddress: string;
             isUp: boolean;
             leads: number;

@@ -44,6 +44,7 @@ impl Handle {
             can_write: directory.can_write(node),
             leads: leads.get(&node).copied().unwrap_or(0),
             replicas: roster.replicas_of(node).count(),
+            feature_level: roster.able(node).max(roster.level()).0,
         });
         let slots = self.local().shard_map().counts();
         let groups = roster.groups().map(|(group, record)| {

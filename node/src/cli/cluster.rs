@@ -330,6 +330,10 @@ pub fn status(status: &Status) -> String {
          catalog: revision {catalog_revision}, led by {leader}\n{nodes}\n"
     );
     // Writing to a String cannot fail.
+    let highest = status.nodes.iter().map(|node| node.feature_level).max().unwrap_or_default();
+    for node in status.nodes.iter().filter(|node| node.feature_level < highest) {
+        let _ = writeln!(out, "upgrade: feature level {highest} waits for {}", node.node);
+    }
     if status.slots_to_move > 0 {
         let _ = writeln!(out, "scaling: {} hash slots have yet to move", status.slots_to_move);
     }
@@ -525,8 +529,8 @@ mod tests {
     fn answers_are_tables() {
         let answer = json!({"cluster": "c0ffee", "node": "n1", "metaLeader": "n2", "catalogRevision": 9, "shards": 4,
             "featureLevel": 1, "slotsToMove": 12, "isReady": false, "redundancy": "one node", "reasons": ["no leader for shard 3"], "nodes": [
-            {"node": "n1", "zone": "a", "httpAddress": "h:1", "peerAddress": "h:2", "standing": "up", "isUp": true, "canWrite": false, "leads": 3, "replicas": 5},
-            {"node": "n2", "zone": "b", "httpAddress": "i:1", "peerAddress": "i:2", "standing": "draining", "isUp": false, "canWrite": true, "leads": 0, "replicas": 2}]});
+            {"node": "n1", "zone": "a", "httpAddress": "h:1", "peerAddress": "h:2", "standing": "up", "isUp": true, "canWrite": false, "featureLevel": 2, "leads": 3, "replicas": 5},
+            {"node": "n2", "zone": "b", "httpAddress": "i:1", "peerAddress": "i:2", "standing": "draining", "isUp": false, "canWrite": true, "featureLevel": 1, "leads": 0, "replicas": 2}]});
         let said = status(&typed(&answer).unwrap());
         for part in [
             "one node",
@@ -536,6 +540,7 @@ mod tests {
             "h:1",
             "no leader for shard 3",
             "12 hash slots",
+            "feature level 2 waits for n2",
             "recovery.md",
         ] {
             assert!(said.contains(part), "{part}: {said}");

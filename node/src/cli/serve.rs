@@ -33,9 +33,6 @@ use crate::tls::{Pair, PeerFiles};
 #[cfg(feature = "otel")]
 use crate::spans::SpansArgs;
 
-/// The highest value of `--feature-level`. Tests of upgrades let a debug build pose as the next release.
-const LEVEL_MAX: i64 = Level::NEWEST.0 as i64 + cfg!(debug_assertions) as i64;
-
 /// Arguments of `proffer serve`.
 #[derive(Debug, clap::Args)]
 pub struct ServeArgs {
@@ -135,8 +132,12 @@ pub struct ServeArgs {
     #[arg(long, value_name = "DAYS", default_value_t = LogRetention::default().days, value_parser = clap::value_parser!(u16).range(1..=LOG_DAYS_MAX as i64))]
     pub log_days: u16,
     /// Highest feature level that this node uses. Set it to the cluster's level during an upgrade, to keep a rollback possible.
-    #[arg(long, value_name = "LEVEL", default_value_t = Level::NEWEST.0, value_parser = clap::value_parser!(u32).range(1..=LEVEL_MAX))]
+    #[arg(long, value_name = "LEVEL", default_value_t = Level::NEWEST.0, value_parser = clap::value_parser!(u32).range(1..=i64::from(Level::NEWEST.0)))]
     pub feature_level: u32,
+    /// Report one feature level more than this build supports. For tests of upgrades.
+    #[cfg(debug_assertions)]
+    #[arg(long, hide = true)]
+    pub pose_as_next_release: bool,
     /// Keep all data in memory only. A restart loses it.
     #[arg(long)]
     pub ephemeral: bool,
@@ -318,6 +319,9 @@ impl ServeArgs {
                 timing: self.timing,
                 erase_within: Duration::from_secs(self.erase_within),
                 decision_log: LogRetention { bytes: self.log_bytes(), days: self.log_days },
+                #[cfg(debug_assertions)]
+                level: Level(self.feature_level + u32::from(self.pose_as_next_release)),
+                #[cfg(not(debug_assertions))]
                 level: Level(self.feature_level),
                 ..Config::default()
             },

@@ -102,7 +102,7 @@ async fn restart(nodes: &mut Nodes, shoppers: &Shoppers, number: usize, options:
 #[ignore = "slow: ops/test-long runs it"]
 async fn a_rolling_upgrade_fails_no_call_and_keeps_the_older_release_out() {
     // Only a build with debug assertions can pose as a newer release. In others this is a rolling restart.
-    const NEWER: &[&str] = if cfg!(debug_assertions) { &["--feature-level", "2"] } else { &[] };
+    const NEWER: &[&str] = if cfg!(debug_assertions) { &["--pose-as-next-release"] } else { &[] };
     let mut nodes = Nodes::start(3, SHARDS).await;
     let shoppers = Shoppers::begin(&nodes).await;
     // The first node may go back while the others are older still.

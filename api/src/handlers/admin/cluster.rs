@@ -71,6 +71,8 @@ pub struct Node {
     pub leads: usize,
     /// Number of replicas on the node.
     pub replicas: usize,
+    /// The highest feature level that the node's release and its option `--feature-level` allow.
+    pub feature_level: u32,
 }
 
 impl From<NodeReport> for Node {
@@ -89,6 +91,7 @@ impl From<NodeReport> for Node {
             can_write: report.can_write,
             leads: report.leads,
             replicas: report.replicas,
+            feature_level: report.feature_level,
         }
     }
 }
@@ -457,6 +460,7 @@ mod tests {
 
     fn report(up: &[bool], groups: &[&[u64]]) -> ClusterReport {
         let nodes = (1..).zip(up).map(|(node, is_up)| NodeReport {
+            feature_level: 1,
             node,
             peer_address: String::new(),
             http_address: String::new(),

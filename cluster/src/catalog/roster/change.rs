@@ -293,7 +293,9 @@ impl GroupRecord {
 
 /// Returns the reason for refusing a node that supports only level `can` in a cluster at feature level `at`.
 pub(crate) fn too_old(can: Level, at: Level) -> String {
-    format!("the cluster is at feature level {at}, and this node supports only level {can}: upgrade it")
+    format!(
+        "the cluster is at feature level {at}, and this node supports only level {can}: upgrade it, or remove --feature-level"
+    )
 }
 
 /// Checks that a node advertises a usable address. The only node of a cluster needs none.
