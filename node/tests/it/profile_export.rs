@@ -7,6 +7,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
 use crate::imports::Shop;
+use crate::nodes::{insist, retry};
 
 /// More customers than fit into one page.
 const CUSTOMERS: usize = 1_500;
@@ -136,14 +137,14 @@ async fn shards_that_split_between_two_pages_lose_and_repeat_nobody() {
 async fn large_profiles_end_a_page_early_and_an_erased_last_id_loses_nobody() {
     let shop = crowd(120, 60_000).await;
     let client = shop.node.client();
-    let page = client.get("/profiles").await.unwrap();
+    let page = insist(async || client.get("/profiles").await).await;
     let first = ids(page["items"].as_array().unwrap());
     assert!(first.len() < 120);
     shop.run("proffer export profiles whole").unwrap();
     let exported = lines(&shop, "whole/profiles.ndjson");
     assert_eq!((exported.len(), BTreeSet::from_iter(ids(&exported)).len()), (120, 120));
     let path = format!("/api/v1/profiles/{}", first.last().unwrap());
-    let erase = async || client.call(hyper::Method::DELETE, &path, &Value::Null).await.is_ok();
+    let erase = async || retry(async || client.call(hyper::Method::DELETE, &path, &Value::Null).await).await.is_ok();
     let said = export_with(&shop, erase).await.unwrap();
     assert!(said.contains("customers erased during the export: 1"), "{said}");
     assert_eq!(BTreeSet::from_iter(ids(&lines(&shop, "out/profiles.ndjson"))).len(), 120);
@@ -153,8 +154,9 @@ async fn large_profiles_end_a_page_early_and_an_erased_last_id_loses_nobody() {
 async fn a_merge_into_a_customer_who_was_already_read_loses_nothing() {
     let shop = crowd(CUSTOMERS, 0).await;
     let client = shop.node.client();
-    let first = client.get("/profiles").await.unwrap();
-    let second = client.get(&format!("/profiles?cursor={}", first["nextCursor"].as_str().unwrap())).await.unwrap();
+    let first = insist(async || client.get("/profiles").await).await;
+    let path = format!("/profiles?cursor={}", first["nextCursor"].as_str().unwrap());
+    let second = insist(async || client.get(&path).await).await;
     let [into, from] = [&first, &second].map(|page| page["items"][0]["customerId"].as_str().unwrap());
     client.put(&format!("/profiles/{from}"), &json!({"attributes": {"moved": true}})).await.unwrap();
     let merge = async || client.post(&format!("/profiles/{into}/merge"), &json!({"from": from})).await.is_ok();
