@@ -4,7 +4,7 @@ name: proffer
 
 x-node: &node
   image: proffer
-  build: {context: .., dockerfile: ops/Dockerfile}
+  pull_policy: never
   restart: unless-stopped
   stop_grace_period: 60s
 
@@ -16,6 +16,8 @@ x-environment: &environment
 services:
   node-1:
     <<: *node
+    # Only one service builds the image, because parallel builds of one tag race.
+    build: {context: .., dockerfile: ops/Dockerfile}
     environment: {<<: *environment, PROFFER_ADVERTISE: node-1}
     ports: ["127.0.0.1:7070:7070"]
     volumes: ["data-1:/data"]
