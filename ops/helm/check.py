@@ -23,6 +23,7 @@ from pathlib import Path
 
 BINARY = os.path.realpath(sys.argv[1])
 CHART = str(Path(__file__).resolve().parent / "proffer")
+PAGE = Path(__file__).resolve().parents[2] / "docs/operations/kubernetes.md"
 ADMIN_URL = "https://offers-admin.shop.svc:7071"
 NAMES = "offers.shop.svc,offers-admin.shop.svc,*.offers-nodes.shop.svc"
 PATIENCE_SECONDS = 180
@@ -124,6 +125,8 @@ def directory_of(volume, pod):
         (directory / "lost+found").mkdir(parents=True, exist_ok=True)
         return directory.resolve()
     directory = Path(tempfile.mkdtemp(prefix=pod["metadata"]["name"], dir="."))
+    if "emptyDir" in volume:
+        return directory.resolve()
     files = secret(volume["secret"]["secretName"])
     for item in volume["secret"].get("items", [{"key": key, "path": key} for key in files]):
         (directory / item["path"]).write_text(files[item["key"]])
@@ -239,8 +242,27 @@ def run_job(name, cron_job=None):
     if cron_job:
         run("kubectl", "create", "job", name, f"--from=cronjob/{cron_job}")
     pod = pod_of(f"job-name={name}")
+    # The pods that mount the backup volume select each other, and themselves: otherwise the first one could not be scheduled.
+    peers = pod["spec"]["affinity"]["podAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"][0]["labelSelector"]
+    labels = pod["metadata"]["labels"]
+    assert peers["matchLabels"].items() <= labels.items() and all(labels[each["key"]] in each["values"] for each in peers["matchExpressions"])
     commands = [command_of(pod, container) for container in pod["spec"].get("initContainers", []) + pod["spec"]["containers"]]
     return "".join(run(*command, env=env) for command, env in commands)
+
+
+def run_chart_job(kind):
+    """Runs the chart's only job of a kind, whose name ends with a hash."""
+    [name] = re.findall(rf"offers-{kind}-\w+", run("kubectl", "get", "jobs", "--output=name"))
+    return run_job(name)
+
+
+def job_fails(words, run_it, *arguments):
+    try:
+        output = run_it(*arguments)
+    except AssertionError as error:
+        assert words in str(error), error
+    else:
+        raise AssertionError(f"the job succeeded: {output}")
 
 
 def check_values():
@@ -254,6 +276,15 @@ def check_values():
     refused("replica", *template, image, "--set=replica=5")
     refused("options.bootstrap is not allowed", *template, image, "--set=options.bootstrap=true")
     refused("would block scraping", *template, image, *monitor)
+    refused("only one of", *template, image, "--set=restore.file=a,restore.verify=a")
+    refused("Clear restore.without", *template, image, "--set=restore.without={erased.json}")
+
+    step("empty options are left out, claims are safe from pruning, and the page's upgrades keep the user's values")
+    rendered = run(*template, image, '--set-json=options={"no-a": "", "no-b": null, "no-c": [], "zero": 0, "off": false}', "--set=restore.file=a")
+    assert "PROFFER_NO_" not in rendered and "PROFFER_ZERO" in rendered and "PROFFER_OFF" in rendered
+    assert rendered.count("kind: PersistentVolumeClaim") == rendered.count("Prune=false,Delete=false") == rendered.count("prune: disabled") == 2
+    assert rendered.count("nodeTaintsPolicy: Honor") == 2
+    assert all("--reset-then-reuse-values" in line for line in PAGE.read_text().splitlines() if "helm upgrade offers" in line)
 
 
 def check_start_up():
@@ -266,6 +297,7 @@ def check_start_up():
     export = "exports.lake.to=s3://lake/proffer,exports.lake.keySecret=offers-admin,exports.lake.format=ndjson"
     peers = "networkPolicy.operators[0].namespaceSelector.matchLabels.team=ops,networkPolicy.clients[0].ipBlock.cidr=10.0.0.0/8"
     run(*upgrade("image.repository=registry.example/proffer", "options.shards=2,options.timing=slow,backup.keep=1", export, peers))
+    assert "proffer" in run_chart_job("bind")
     start(0, 1)
     expect_waiting(0, 1)
     start(2)
@@ -316,6 +348,13 @@ def check_scaling():
     delete(4)
     expect_one_cluster()
 
+    step("a new volume size by the documented steps keeps the pods")
+    pod = get("pod", "offers-0")["metadata"]
+    run("kubectl", "delete", "statefulset", "offers", "--cascade=orphan")
+    run(*upgrade("storage.size=100Gi"))
+    until("the pod's adoption", lambda: get("pod", "offers-0")["metadata"].get("ownerReferences"))
+    assert get("pod", "offers-0")["metadata"]["uid"] == pod["uid"]
+
 
 def check_jobs():
     """Returns the name of the backup."""
@@ -334,10 +373,20 @@ def check_jobs():
     until("the exported erasure", lambda: any("erasure" in file.read_text() for file in Path("lake").glob("proffer/day=*/*.ndjson")))
     servers.pop().kill()
     run("kubectl", "delete", "jobs", "--all")
+
+    step("the page's pod for the backup volume is admitted")
+    run("kubectl", "create", "--filename=-", "--dry-run=server", input=re.search(r"apiVersion: v1\nkind: Pod\n[^`]*", PAGE.read_text())[0])
     return os.path.basename(files[1])
 
 
 def check_losses(backup):
+    step("a restore is verified beside the running nodes, and leaves out a missing file only when told to")
+    run(*upgrade(f"restore.verify={backup}", "backup.tenants.new="))
+    job_fails("opt-outs-new.ndjson", run_chart_job, "verify")
+    run(*upgrade("restore.without={opt-outs-new.ndjson}"))
+    assert "1 opt-outs were replayed" in run_chart_job("verify") and get("statefulset", "offers")["spec"]["replicas"] == 4
+    run(*upgrade("restore.verify=,restore.without=null,backup.tenants.new=null"))
+
     step("the three first pods lose their volumes, while a pod that was added later is down")
     kill(0, 1, 2, 3)
     lose_volumes(0, 1, 2)
@@ -348,16 +397,23 @@ def check_losses(backup):
     start(4)
     assert nodes[4].wait(PATIENCE_SECONDS) == 1 and "--nodes does not list" in Path("offers-4.log").read_text()
 
-    step("a restore is refused while old claims exist, and then brings back the data and the later opt-out")
+    step("a restore is refused while old claims exist, can be retried, and brings back the data and the later opt-out")
     run("kubectl", "delete", "statefulset", "offers")
     refused("data-offers-", *upgrade(f"restore.file={backup}"))
     delete(0, 1, 2, 3, 4)
-    run(*upgrade(f"restore.file={backup}", "replicas=3"))
-    run_job("offers-restore")
-    run(*upgrade("restore.file="))
+    run(*upgrade("restore.file=mistyped", "replicas=3"))
+    job_fails("mistyped", run_chart_job, "restore")
+    run(*upgrade(f"restore.file={backup}"))
+    run_chart_job("restore")
+    run(*upgrade("restore.file=,restore.without=null"))
     start(1, 2, 0)
     expect_one_cluster()
     assert '"all"' in call(f"{ADMIN_URL}/api/v1/profiles/ann/preferences")
+
+    step("a second restore is refused while the restored nodes run, and while their claims exist")
+    refused("would stop the running nodes", *upgrade(f"restore.file={backup}"))
+    run("kubectl", "delete", "statefulset", "offers", "--cascade=orphan")
+    refused("data-offers-0 exists", *upgrade(f"restore.file={backup}"))
 
     step("after the loss of all volumes, a single pod founds an empty cluster, whose jobs leave the old cluster's files alone")
     run(*upgrade("replicas=1"))
@@ -366,11 +422,21 @@ def check_losses(backup):
     until("offers-0 to be ready", lambda: probe(0, "readinessProbe"))
     assert "First install" not in call(f"{ADMIN_URL}/api/v1/categories")
     backups = Path(run_job("third", "offers-backup").split()[-1]).parent
-    try:
-        run_job("consent-of-empty", "offers-consent")
-    except AssertionError as error:
-        assert "another cluster" in str(error), error
+    job_fails("another cluster", run_job, "consent-of-empty", "offers-consent")
     assert (backups / backup).exists() and "ann" in (backups / "opt-outs-default.ndjson").read_text()
+
+    step("the consent job works again once the old cluster's files are moved away")
+    (backups / "old").mkdir()
+    for file in ("opt-outs-default.ndjson", "erased.json"):
+        (backups / file).rename(backups / "old" / file)
+    run_job("consent-of-new", "offers-consent")
+
+    step("the page's values mount the keys for single sign-on, and null removes an option")
+    Path("sign-on.yaml").write_text(re.search(r"options: \{jwks[^`]*", PAGE.read_text())[0])
+    run(*upgrade("options.shards=null"), "--values=sign-on.yaml")
+    pod = get("statefulset", "offers")["spec"]["template"]["spec"]
+    assert pod["volumes"][-1]["name"] == pod["containers"][0]["volumeMounts"][-1]["name"] == "jwks"
+    assert "PROFFER_JWKS" in str(pod) and "PROFFER_SHARDS" not in str(pod)
 
 
 def main():

@@ -16,6 +16,7 @@ tlsSecret: ""
 adminKeySecret: ""
 
 # Further options of `proffer serve`, such as `shards: 8`, or `trusted-proxies: [10.0.0.0/8]` behind an ingress.
+# An option whose value is null or empty is left out.
 options: {}
 
 # The address on which the nodes listen. Use "[::]" in an IPv6 cluster.
@@ -28,6 +29,7 @@ resources:
   limits: {memory: 16Gi}
 
 storage:
+  # To change the size later, follow "Enlarge the volumes" in docs/operations/kubernetes.md.
   size: 50Gi
   # Default: the cluster's default storage class.
   className: ""
@@ -35,6 +37,10 @@ storage:
 nodeSelector: {}
 tolerations: []
 podAnnotations: {}
+
+# Further volumes of the nodes, for options that name a file, such as `jwks`.
+extraVolumes: []
+extraVolumeMounts: []
 
 networkPolicy:
   enabled: true
@@ -66,6 +72,10 @@ backup:
 restore:
   # Name of a file on the backup volume. While it is set, no node runs, and a job restores the file into the first node's volume.
   file: ""
+  # Name of a file on the backup volume. A job restores it into a scratch volume, while the nodes keep running.
+  verify: ""
+  # Files of the consent job that were never written, such as [opt-outs-acme.ndjson]. Any other missing file fails the job.
+  without: []
 
 # Continuous exports of the decision log to S3, by name:
 #   lake:
@@ -76,6 +86,6 @@ restore:
 #     serviceAccountName: lake     # optional: for the pod's own cloud role
 exports: {}
 
-# Resources of the backup and export jobs. A restore gets the resources of a node.
+# Resources of the backup, export and `restore.verify` jobs. A restore gets the resources of a node.
 jobResources:
   requests: {cpu: 100m, memory: 512Mi}

@@ -33,6 +33,35 @@ storageClassName: {{ quote . }}
 {{- end }}
 {{- end }}
 
+{{/* The annotations of a claim that stays when the chart no longer renders it. */}}
+{{- define "proffer.keep" -}}
+helm.sh/resource-policy: keep
+argocd.argoproj.io/sync-options: Prune=false,Delete=false
+argocd.argoproj.io/compare-options: IgnoreExtraneous
+kustomize.toolkit.fluxcd.io/prune: disabled
+{{- end }}
+
+{{/* The backup volume attaches to one machine at a time, so a pod joins those that use it. If none runs, any machine will do. */}}
+{{- define "proffer.backupAffinity" -}}
+affinity:
+  podAffinity:
+    requiredDuringSchedulingIgnoredDuringExecution:
+      - topologyKey: kubernetes.io/hostname
+        labelSelector:
+          matchLabels: {app.kubernetes.io/name: proffer, app.kubernetes.io/instance: {{ quote .Release.Name }}}
+          matchExpressions: [{key: app.kubernetes.io/component, operator: In, values: [backup, consent, restore]}]
+{{- end }}
+
+{{/* A job that runs once. A job's spec is immutable, so its hash is in the name. Takes (list $ NAME COMPONENT SPEC). */}}
+{{- define "proffer.job" -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- include "proffer.metadata" (list (first .) (printf "-%s-%s" (index . 1) (last . | sha256sum | trunc 8)) (index . 2)) | nindent 2 }}
+spec:
+  {{- last . | nindent 2 }}
+{{- end }}
+
 {{/* The settings that all pods share. */}}
 {{- define "proffer.pod" -}}
 automountServiceAccountToken: false

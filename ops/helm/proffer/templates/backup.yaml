@@ -1,9 +1,22 @@
 {{- define "proffer.backupPod" -}}
 {{ include "proffer.pod" . }}
+{{ include "proffer.backupAffinity" . }}
 restartPolicy: Never
 volumes:
   - {{ include "proffer.caVolume" . }}
   - {name: backups, persistentVolumeClaim: {claimName: {{ .Release.Name }}-backups}}
+{{- end }}
+{{- define "proffer.bindSpec" -}}
+template:
+  metadata: {labels: { {{- include "proffer.selector" (list $ "backup") -}} }}
+  spec:
+    {{- include "proffer.backupPod" . | nindent 4 }}
+    containers:
+      - name: bind
+        {{- include "proffer.container" . | nindent 8 }}
+        args: [--version]
+        resources: {{ toJson .Values.jobResources }}
+        volumeMounts: [{name: backups, mountPath: /backups}]
 {{- end }}
 {{- $mounts := "[{name: tls, mountPath: /tls, readOnly: true}, {name: backups, mountPath: /backups}]" }}
 {{- if .Values.backup.enabled }}
@@ -11,9 +24,13 @@ apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   {{- include "proffer.metadata" (list $ "-backups" "backup") | nindent 2 }}
-  annotations: {helm.sh/resource-policy: keep}
+  annotations:
+    {{- include "proffer.keep" . | nindent 4 }}
 spec:
   {{- include "proffer.claim" .Values.backup.storage | nindent 2 }}
+---
+# Most storage classes bind a claim only when a pod mounts it, and `helm --wait` waits for that. A hook would run after the wait.
+{{ include "proffer.job" (list $ "bind" "backup" (include "proffer.bindSpec" .)) }}
 ---
 apiVersion: batch/v1
 kind: CronJob
@@ -23,7 +40,7 @@ spec:
   schedule: {{ quote .Values.backup.schedule }}
   suspend: {{ not (empty .Values.restore.file) }}
   concurrencyPolicy: Forbid
-  # Each job's log names its file.
+  # Each job's log names its file and counts its profiles.
   successfulJobsHistoryLimit: {{ int .Values.backup.keep }}
   jobTemplate:
     spec:

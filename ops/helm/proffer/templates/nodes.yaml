@@ -24,6 +24,9 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "proffer.metadata" (list $ "" "node") | nindent 2 }}
+  {{- if .Values.restore.file }}
+  annotations: {proffer/restoring: "true"}
+  {{- end }}
 spec:
   replicas: {{ if .Values.restore.file }}0{{ else }}{{ int .Values.replicas }}{{ end }}
   serviceName: {{ .Release.Name }}-nodes
@@ -44,11 +47,14 @@ spec:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: DoNotSchedule
+          # Otherwise a machine that takes no pod, such as the control plane's, limits all others to one pod.
+          nodeTaintsPolicy: Honor
           labelSelector: {matchLabels: { {{- include "proffer.selector" (list $ "node") -}} }}
         # DoNotSchedule would rule out all machines without a zone.
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
+          nodeTaintsPolicy: Honor
           labelSelector: {matchLabels: { {{- include "proffer.selector" (list $ "node") -}} }}
       containers:
         - name: proffer
@@ -73,8 +79,11 @@ spec:
             {{- if has $name $reserved }}
             {{- fail (printf "options.%s is not allowed: the chart decides this option." $name) }}
             {{- end }}
+            {{- /* null, "" and [] leave an option out. false and 0 are values. */}}
+            {{- if join "," $value }}
             - name: PROFFER_{{ $name | upper | replace "-" "_" }}
               value: {{ if kindIs "float64" $value }}{{ toJson $value | quote }}{{ else }}{{ join "," $value | quote }}{{ end }}
+            {{- end }}
             {{- end }}
           ports:
             - {name: https, containerPort: 7070}
@@ -89,10 +98,16 @@ spec:
             - {name: data, mountPath: /data}
             - {name: tls, mountPath: /tls, readOnly: true}
             - {name: admin, mountPath: /admin, readOnly: true}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
         # Mode 288 is 0440 in octal.
         - {name: tls, secret: {secretName: {{ include "proffer.tlsSecret" . }}, defaultMode: 288}}
         - {name: admin, secret: {secretName: {{ include "proffer.adminKeySecret" . }}, defaultMode: 288}}
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
