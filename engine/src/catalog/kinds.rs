@@ -50,12 +50,9 @@ macro_rules! entity_kinds {
         }
 
         $(impl TableKey for keys::$key {
-            const FIRST: Self = Self(0);
-            const LAST: Self = Self(!0);
-
             fn from_index(index: u32) -> Option<Self> {
                 // The largest number is kept free: it stands for "none" in several kinds.
-                index.try_into().ok().map(Self).filter(|key| *key != Self::LAST)
+                index.try_into().ok().map(Self).filter(|key| *key != Self(!0))
             }
 
             fn index(self) -> u32 {

@@ -13,11 +13,6 @@ use crate::model::{Entity, Ref};
 
 /// The key of an entity in its table: a number counted up from 0, never reused.
 pub trait TableKey: Copy + Ord + std::fmt::Debug {
-    /// Smallest key.
-    const FIRST: Self;
-    /// Largest key.
-    const LAST: Self;
-
     /// Returns the key with this number, or `None` if the key type has no room for it.
     fn from_index(index: u32) -> Option<Self>;
 
@@ -51,10 +46,11 @@ pub struct Table<K: TableKey, T> {
     retired: SharedSet<String>,
     /// The same ids, by the number of their key.
     retired_by_key: SharedMap<u32, String>,
-    ids: SharedMap<String, K>,
-    names: SharedSet<(String, K)>,
+    /// The three indexes hold the numbers of keys, so that all tables share their compiled code.
+    ids: SharedMap<String, u32>,
+    names: SharedSet<(String, u32)>,
     /// Rows by the [`spelling`] of their name.
-    spellings: SharedSet<(u64, K)>,
+    spellings: SharedSet<(u64, u32)>,
 }
 
 /// Maximum number of rows that [`Table::other_spelling`] reads. Any number of rules may share a name.
@@ -117,12 +113,12 @@ impl<K: TableKey, T> Table<K, T> {
 
     /// Returns the row with this id, O(log n).
     pub fn by_id(&self, id: &str) -> Option<&Arc<Entity<K, T>>> {
-        self.rows.get(*self.ids.get(id)?)
+        self.rows.get(self.key_of(id)?)
     }
 
     /// Returns the key of the row with this id. O(log n).
     pub fn key_of(&self, id: &str) -> Option<K> {
-        self.ids.get(id).copied()
+        K::from_index(*self.ids.get(id)?)
     }
 
     /// Returns the id of the row with this key. O(1).
@@ -145,16 +141,20 @@ impl<K: TableKey, T> Table<K, T> {
 
     /// Resolves an incoming reference as an id, or else as an exact name.
     pub fn resolve(&self, reference: &Ref) -> Resolved<K> {
-        match self.ids.get(reference.0.as_str()) {
-            Some(key) => Resolved::Found(*key),
+        match self.key_of(&reference.0) {
+            Some(key) => Resolved::Found(key),
             None => self.resolve_name(&reference.0),
         }
     }
 
+    fn keys_named(&self, name: &str) -> impl Iterator<Item = K> {
+        self.names.range((name.to_owned(), 0)..=(name.to_owned(), u32::MAX)).filter_map(|(_, key)| K::from_index(*key))
+    }
+
     fn resolve_name(&self, name: &str) -> Resolved<K> {
-        let mut named = self.names.range((name.to_owned(), K::FIRST)..=(name.to_owned(), K::LAST));
+        let mut named = self.keys_named(name);
         match (named.next(), named.next()) {
-            (Some((_, key)), None) => Resolved::Found(*key),
+            (Some(key), None) => Resolved::Found(key),
             (None, _) => Resolved::Unknown,
             (Some(_), Some(_)) => Resolved::Ambiguous,
         }
@@ -162,24 +162,25 @@ impl<K: TableKey, T> Table<K, T> {
 
     /// Returns true if a row other than `except` has this name.
     pub(crate) fn is_name_taken(&self, name: &str, except: Option<K>) -> bool {
-        self.names.range((name.to_owned(), K::FIRST)..=(name.to_owned(), K::LAST)).any(|(_, key)| Some(*key) != except)
+        self.keys_named(name).any(|key| Some(key) != except)
     }
 
     /// Returns the name of a row that differs from `name` only in case or white space.
     pub(crate) fn other_spelling(&self, name: &str, name_of: impl Fn(&T) -> &str) -> Option<&str> {
         let hash = spelling(name);
-        let alike = self.spellings.range((hash, K::FIRST)..=(hash, K::LAST)).take(SPELLINGS_READ_MAX);
-        alike.filter_map(|(_, key)| self.rows.get(*key)).map(|row| name_of(&row.body)).find(|other| *other != name)
+        let alike = self.spellings.range((hash, 0)..=(hash, u32::MAX)).take(SPELLINGS_READ_MAX);
+        let rows = alike.filter_map(|(_, key)| self.rows.get(K::from_index(*key)?));
+        rows.map(|row| name_of(&row.body)).find(|other| *other != name)
     }
 
     fn add_name(&mut self, name: &str, key: K) {
-        self.names.insert_cow((name.to_owned(), key));
-        self.spellings.insert_cow((spelling(name), key));
+        self.names.insert_cow((name.to_owned(), key.index()));
+        self.spellings.insert_cow((spelling(name), key.index()));
     }
 
     fn remove_name(&mut self, name: &str, key: K) {
-        self.names.remove_cow(&(name.to_owned(), key));
-        self.spellings.remove_cow(&(spelling(name), key));
+        self.names.remove_cow(&(name.to_owned(), key.index()));
+        self.spellings.remove_cow(&(spelling(name), key.index()));
     }
 
     /// Returns true if a row has or ever had this id.
@@ -208,7 +209,7 @@ impl<K: TableKey, T> Table<K, T> {
             self.add_name(name, key);
         }
         if self.rows.get(key).is_none() {
-            self.ids.insert_cow(row.id.clone(), key);
+            self.ids.insert_cow(row.id.clone(), key.index());
         }
         self.rows.insert(key, Arc::new(row))
     }
@@ -220,7 +221,7 @@ impl<K: TableKey, T> Table<K, T> {
         }
         self.retired.remove_cow(&row.id);
         self.retired_by_key.remove_cow(&row.key.index());
-        self.ids.insert_cow(row.id.clone(), row.key);
+        self.ids.insert_cow(row.id.clone(), row.key.index());
         self.add_name(name(&row.body), row.key);
         self.rows.insert(row.key, row);
     }
@@ -270,7 +271,7 @@ impl<K: TableKey, T> Table<K, T> {
             if row.key.index() >= next || table.id_ever(row.key).is_some() || table.is_id_used(&row.id) {
                 return Err(format!("row {:?} has a key or id that cannot be", row.id));
             }
-            table.ids.insert_cow(row.id.clone(), row.key);
+            table.ids.insert_cow(row.id.clone(), row.key.index());
             table.add_name(name(&row.body), row.key);
             table.rows.insert(row.key, row);
         }
