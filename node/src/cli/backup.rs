@@ -227,11 +227,19 @@ async fn restore(
         None => "0 opt-outs were replayed, because the export is empty. Repeat the opt-outs made since the export."
             .to_owned(),
     };
+    for earlier in opt_outs.iter().flat_map(|file| kept_copies(file)) {
+        let earlier = earlier.display();
+        write!(
+            consent,
+            "\nWARNING: an earlier restore left opt-outs in {earlier}. Import that file unless you have, and delete it."
+        )?;
+    }
     if opt_outs_of_unknown > 0 {
         write!(
             consent,
             "\nWARNING: {opt_outs_of_unknown} opt-outs name a tenant, channel, category or offer that this backup lacks. \
-             Create these again with their ids, then run `proffer import` on the file."
+             Create these again with their ids, then run `proffer import` on {}.",
+            opt_outs.iter().map(|file| keep_copy(file)).collect::<Vec<_>>().join(", ")
         )?;
     }
     let erased = match document {
@@ -251,6 +259,27 @@ async fn restore(
          restored to {data}{shards}: start a node with --data {data}, and let others join with empty directories",
         summary(&contents)
     ))
+}
+
+/// The start of the name of a copy of an export of opt-outs. `proffer import` takes the kind from it.
+const COPY_PREFIX: &str = "opt-outs.before-";
+
+/// Copies an export of opt-outs, which the restored cluster's next export would replace. Returns the file to import.
+fn keep_copy(file: &Path) -> String {
+    let (time, name) = (jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ"), file.file_name().unwrap_or_default());
+    let copy = file.with_file_name(format!("{COPY_PREFIX}{time}.{}", name.display()));
+    match fs::copy(file, &copy) {
+        Ok(_) => copy.display().to_string(),
+        Err(_) => format!("a copy of {} from before the next export", file.display()),
+    }
+}
+
+/// Returns the copies that [`keep_copy`] has made of a file.
+fn kept_copies(file: &Path) -> Vec<PathBuf> {
+    let ending = format!(".{}", file.file_name().unwrap_or_default().display());
+    let is_copy = |name: &str| name.starts_with(COPY_PREFIX) && name.ends_with(&ending);
+    let entries = fs::read_dir(file.with_file_name(".")).into_iter().flatten().flatten();
+    entries.filter(|entry| entry.file_name().to_str().is_some_and(is_copy)).map(|entry| entry.path()).collect()
 }
 
 fn verified(file: &Path) -> Result<Contents, ArchiveError> {

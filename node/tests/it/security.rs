@@ -157,7 +157,12 @@ async fn a_restore_and_an_import_replay_exported_opt_outs_but_not_those_of_erase
     // The fullest of the two shards stands for both.
     assert_eq!(tables.find(|item| item["table"] == "visitorOptOuts").unwrap()["used"], 2);
     std::fs::write(root.path().join("channels.ndjson"), json!({"id": sms["id"], "name": "sms"}).to_string()).unwrap();
-    let said = run(root.path(), &restored.url, "import channels.ndjson opt-outs.ndjson");
+    // The restored cluster's first export replaces the file, so the restore names a copy.
+    run(root.path(), &restored.url, "export opt-outs opt-outs.ndjson");
+    let again = proffer("backup restore backup --data again --opt-outs opt-outs.ndjson");
+    assert!(again.contains("an earlier restore left opt-outs in"), "{again}");
+    let copy = said.split(' ').find_map(|word| word.lines().next()?.strip_suffix("opt-outs.ndjson.")).unwrap();
+    let said = run(root.path(), &restored.url, &format!("import channels.ndjson {copy}opt-outs.ndjson"));
     assert_eq!(count(&restored, "eve").await, 1, "{said}");
     assert!(restored.client().get("/profiles/ben").await.is_err());
     assert_eq!(run(root.path(), &restored.url, "export opt-outs").lines().count(), 3);

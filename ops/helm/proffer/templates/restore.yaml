@@ -25,7 +25,7 @@ template:
           {{- end }}
           {{- end }}
         resources: {{ toJson (ternary .Values.jobResources .Values.resources (empty $restore.file)) }}
-        volumeMounts: [{name: data, mountPath: /data}, {name: backups, mountPath: /backups, readOnly: true}]
+        volumeMounts: [{name: data, mountPath: /data}, {name: backups, mountPath: /backups, readOnly: {{ empty $restore.file }}}]
     volumes:
       {{- if $restore.file }}
       - {name: data, persistentVolumeClaim: {claimName: data-{{ .Release.Name }}-0}}
