@@ -126,8 +126,12 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 async fn answer(ctx: Arc<RequestContext>, step: MakeStep) -> HandlerResult {
-    let body: Redemption = typed(&ctx.json()?)?;
-    let mut faults = Faults::new();
+    let json = ctx.json()?;
+    let (body, mut faults): (Redemption, _) = (typed(&json)?, Faults::new());
+    // JavaScript writes NaN as null, which must not skip the check of the minimum.
+    if body.subtotal.is_none() && json.as_map().is_some_and(|members| members.contains_key("subtotal")) {
+        faults.add_at("subtotal", "must be a number, or be left out");
+    }
     let channel = resolve::channel(&ctx.view.catalog, body.channel.as_ref(), None, &mut faults);
     let step =
         step(body.order_id.map(|id| id.0.to_string())).ok_or_else(|| Problem::invalid("/orderId", "is required"))?;

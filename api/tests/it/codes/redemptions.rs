@@ -267,3 +267,10 @@ async fn a_redemption_is_logged_and_reported_once_without_an_impression() {
     let row = &shop.get("reports?groupBy=offer").await["items"][0];
     assert_eq!(["redemptions", "refunds", "impressions", "conversions"].map(|sum| &row[sum]), [2, 0, 0, 0]);
 }
+
+#[tokio::test]
+async fn a_subtotal_of_null_does_not_skip_the_minimum() {
+    let shop = shop("shared", json!([])).await;
+    let cart = json!({"customerId": "ann", "code": "SPRING", "cartId": "1", "subtotal": null});
+    assert!(shop.refused("POST", "redemptions/check", cart).await.contains("/subtotal"));
+}
