@@ -172,7 +172,12 @@ pub(crate) fn has_status(error: &anyhow::Error, status: StatusCode) -> bool {
 
 /// Formats a fault as `pointer: detail`.
 pub(crate) fn describe(FaultDocument { pointer, detail }: FaultDocument) -> String {
-    if pointer.is_empty() { detail } else { format!("{pointer}: {detail}") }
+    printable(&if pointer.is_empty() { detail } else { format!("{pointer}: {detail}") })
+}
+
+/// Escapes the control characters in a text that quotes a file, so that they cannot act on the terminal.
+pub(crate) fn printable(text: &str) -> String {
+    text.chars().map(|one| if one.is_control() { one.escape_debug().to_string() } else { one.to_string() }).collect()
 }
 
 /// Adds a troubleshooting hint to the error of a request that got no response.

@@ -80,6 +80,7 @@ async fn differences_are_grouped_by_reason_and_nothing_is_recorded() {
     );
     let said = shop.run("proffer compare - < old.ndjson").unwrap();
     assert!(said.contains("2 (25.0 %) qualification: Big spenders") && said.contains("customer.spent is 4."), "{said}");
+    assert!(said.contains("a customer who has no profile") && said.contains("fatigueStrength"), "{said}");
 
     let client = shop.node.client();
     let log = client.get("/decision-log").await.unwrap();
@@ -103,6 +104,7 @@ async fn invalid_lines_are_named_and_the_others_are_compared() {
         ("{\"offers\": []}\n", "/request: must be an object"),
         (&good.replace("[\"Bike\"]", "[7]"), "/offers: must list"),
         (&good.replace("\"offers\"", "\"at\":1,\"offers\""), "/at: unknown field"),
+        (&good.replace("\"channel\"", "\"\\u001b\""), "/request/\\u{1b}: unknown field"),
         (&good.replace("web", "fax"), "/request/channel: channel \"fax\" does not exist"),
         (&good.replace("\"ann\"", "\"null\""), "/request/customerId: is a placeholder"),
     ];
@@ -114,7 +116,7 @@ async fn invalid_lines_are_named_and_the_others_are_compared() {
         assert!(said.contains(&format!("old.ndjson:{}: {fault}", index + 3)), "{fault}: {said}");
         assert_eq!(report["invalidLines"][index]["line"], index + 3);
     }
-    assert_eq!(json!([report["same"], report["invalid"], report["stoppedAtLine"]]), json!([2, 8, null]));
+    assert_eq!(json!([report["same"], report["invalid"], report["stoppedAtLine"]]), json!([2, 9, null]));
 }
 
 #[tokio::test]

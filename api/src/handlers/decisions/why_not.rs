@@ -57,7 +57,7 @@ pub struct WhyNot<'a> {
     pub at: String,
     /// The explanation in plain sentences.
     pub summary: Vec<String>,
-    /// Warnings about attribute names that no profile has.
+    /// Warnings about attribute names that no profile has, and about a customer without a profile.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     meta: FunnelEntry,
@@ -78,12 +78,19 @@ pub async fn why_not_for_body(ctx: Arc<RequestContext>) -> HandlerResult {
 async fn answer(ctx: &RequestContext, request: Result<(Request, Recommend), Problem>) -> HandlerResult {
     let (offer, (request, body)) = both(offer(ctx), request)?;
     let request = Request { explain: Explain::Full { limit: u32::MAX }, ..request };
-    ctx.note_customer(&request.customer);
+    let customer = request.customer.clone();
+    ctx.note_customer(&customer);
     let at = instant(&body, &ctx.view, ctx.now());
     let page = body.page_key.as_ref().map(|key| PageKey::of(&key.0));
     let call = Call { dry_run: true, at, page, focus: Some(offer), ..Call::until(ctx.deadline) };
     let decided = ctx.handle().decide_assuming(request, call, body.assumed()).await?;
-    let warnings = warnings::of_decision(ctx, &decided).await;
+    let mut warnings = warnings::of_decision(ctx, &decided).await;
+    if warnings.is_empty()
+        && decided.comparisons.get(&offer).is_some_and(|compared| !compared.is_empty())
+        && ctx.handle().find_profile(ctx.tenant(), &customer, ctx.deadline).await?.profile.is_none()
+    {
+        warnings.push("a rule stops a customer who has no profile: check the spelling of the customer's id".to_owned());
+    }
     Ok(write(&decided, &body, offer, warnings))
 }
 

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::cli::import::call::{for_each, retry};
 use crate::cli::import::segment;
-use crate::client::{Client, Problem, UNEXPECTED_ANSWER, typed};
+use crate::client::{Client, Problem, UNEXPECTED_ANSWER, printable, typed};
 
 /// Members of a request that are not sent. A node may store a trace, and `supersedes` names a decision of the old system.
 const DROPPED: [&str; 4] = ["trace", "supersedes", "explain", "debug"];
@@ -106,7 +106,7 @@ impl Comparer {
     pub async fn compare(&self, text: &[u8]) -> anyhow::Result<Verdict> {
         let (request, old) = match parse(text) {
             Ok(parsed) => parsed,
-            Err(fault) => return Ok(Verdict::Invalid(fault)),
+            Err(fault) => return Ok(Verdict::Invalid(printable(&fault))),
         };
         match self.find_differences(&request, &old).await {
             Ok(compared) => Ok(Verdict::Compared(compared)),

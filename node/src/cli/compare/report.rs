@@ -12,9 +12,23 @@ use super::line::{Compared, Kind, Reason};
 const NAMED_MAX: usize = 100;
 /// Number of a group's offers that the text names.
 const OFFERS_PRINTED: usize = 3;
-/// The warning for the stage `global_cap`.
-const SMALL_BUDGETS: &str = "a dry run fetches no units, so a new or small budget can show as global_cap although it \
-                             has units left: `proffer budgets` lists the exhausted ones";
+/// Warnings about causes that a dry run cannot tell apart, each with the reasons that they can hide behind.
+const HIDDEN_CAUSES: [(&[&str], &str); 3] = [
+    (
+        &["global_cap"],
+        "a dry run fetches no units, so a new or small budget can show as global_cap although it has units left: \
+         `proffer budgets` lists the exhausted ones",
+    ),
+    (
+        &["profile_cap", "contact_policy"],
+        "caps and policies count all imported impressions, even those that followed these requests: compare requests \
+         that are newer than the history",
+    ),
+    (
+        &["order", "rank"],
+        "fatigue lowers the scores of offers that a customer has seen: if the old system has none, set fatigueStrength to 0",
+    ),
+];
 
 /// The result of `proffer compare`. Serializing it gives the output of `--json`.
 #[derive(Default, Serialize)]
@@ -82,9 +96,8 @@ impl Report {
         }
         self.warnings.extend(compared.warnings.iter().take(NAMED_MAX.saturating_sub(self.warnings.len())).cloned());
         for difference in &compared.differences {
-            if difference.reason.reason == "global_cap" {
-                self.warnings.insert(SMALL_BUDGETS.to_owned());
-            }
+            let causes = HIDDEN_CAUSES.iter().filter(|(reasons, _)| reasons.contains(&&*difference.reason.reason));
+            self.warnings.extend(causes.map(|(_, warning)| (*warning).to_owned()));
             let group = self.groups.entry(difference.reason.clone()).or_default();
             if group.offers.len() < NAMED_MAX || group.offers.contains_key(&difference.offer) {
                 *group.offers.entry(difference.offer.clone()).or_default() += 1;
