@@ -11,8 +11,11 @@ pub const EXPOSURES_PER_PROFILE: usize = 4_096;
 /// Maximum number of entries in each of a profile's other lists: outcomes, reservations, holds, decisions, opt-outs,
 /// ghosts, cap uses and idempotency keys. profile/state/room.rs handles a full list.
 pub const INTERACTIONS_PER_PROFILE: usize = 4_096;
-/// Maximum number of records of history that can be imported into one profile.
-pub const PAST_RECORDS_PER_PROFILE: usize = 16_384;
+/// Maximum number of hashes of imported history in one profile: one for each impression or outcome, and one for each
+/// record that each metric has counted.
+pub const PAST_RECORDS_PER_PROFILE: usize = 32_768;
+/// Number of past records, together with the caps and metrics that count them, at which one command is full.
+pub const PAST_PARTS_PER_COMMAND: usize = 64;
 /// Maximum number of attributes, including removed ones, for which a profile keeps the time of the last write.
 pub const WRITE_TIMES_PER_PROFILE: usize = 2 * ATTRIBUTES_PER_PROFILE;
 /// Maximum number of outcomes that a profile keeps to detect repeats. Also limits its expired reservations.

@@ -180,7 +180,7 @@ impl Share {
         let Some(mut table) = shares.first().map(|share| lock(&share.table)) else { return true };
         let Some(first_report) = recent.take(key, Rate::new(1, REPEAT_WINDOW), false) else { return true };
         let bounds = caps.iter().flat_map(|cap| Bound::all_of(cap).map(move |bound| (*cap, bound)));
-        let bounds: Vec<_> = bounds.filter(|(cap, bound)| bound.counts_outcomes(cap)).collect();
+        let bounds: Vec<_> = bounds.filter(|(_, bound)| *bound != Bound::Reserved).collect();
         let all = || shares.iter().flat_map(|share| bounds.iter().map(move |&(cap, bound)| (share, cap, bound)));
         let is_used_up = |(share, cap, bound): (&Share, &CapPlan, Bound)| {
             table

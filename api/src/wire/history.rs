@@ -11,6 +11,7 @@ record! {
         /// The customer of the record.
         pub customer_id: Customer => "customerId",
         /// The time of the record, in ISO 8601. A time without an offset is in the tenant's time zone.
+        /// A date means noon in the customer's time zone.
         pub timestamp: Name => "timestamp",
         /// The outcome, such as `impression` or `click`. Give this or `type`.
         pub outcome: Option<Name> => "outcome" = None,
@@ -32,6 +33,8 @@ record! {
         pub properties: Facts => "properties" = Facts::default(),
         /// Your id for the record. Records with the same id, customer, offer and outcome or type count once.
         pub id: Option<Name> => "id" = None,
+        /// The order that the line reports, with its total as `value`. A line with a negative `value` refunds it.
+        pub order_id: Option<Name> => "orderId" = None,
         /// Numbers equal lines that have no `id`, from 1. Otherwise they count once.
         pub occurrence: u32 => "occurrence" = 1,
     }

@@ -114,8 +114,14 @@ fn differences(place: &str, expected: &Value, found: &Value) -> Vec<String> {
 }
 
 async fn assert_same_answers(disk: Arc<MemoryDisk>, time: i64, calls: impl Iterator<Item = &Call>) {
-    let (node, mut faults) = (Node::resume(disk, Timestamp(time)).await, Vec::new());
-    settle(&node).await;
+    let start = async {
+        let node = Node::resume(disk, Timestamp(time)).await;
+        settle(&node).await;
+        node
+    };
+    let node =
+        tokio::time::timeout(Duration::from_secs(120), start).await.expect("the node can read the release's data");
+    let mut faults = Vec::new();
     for call in calls {
         let reply = call.send(&node).await;
         let (place, found) = (format!("{} {} ", call.method, call.path), json_of(&reply));

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
+use std::ops::Range;
 
 use bincode::Encode;
 use proffer_engine::catalog::{Command, Op, ReferenceRow};
 use proffer_engine::codec;
 use proffer_engine::keys::{CustomerId, Revision, ShardId, TenantId};
-use proffer_engine::profile::command::past::PastRecord;
+use proffer_engine::profile::command::past::PastRecords;
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::{PutRow, ShardOp};
 use proffer_engine::profile::slots::Slot;
@@ -53,17 +54,17 @@ impl Handle {
         self.write_bulk(tenant, ops.collect(), deadline).await
     }
 
-    /// Adds records of another system's history to their profiles, each at most once. Returns the number applied.
+    /// Adds records of another system's history to their profiles, each at most once. Returns the number of new records.
     ///
     /// # Errors
-    /// [`Error::Partial`] says how many were applied and which were refused.
+    /// [`Error::Partial`] says how many records were applied and which were refused, numbered across all commands.
     pub async fn import_history(
         &self,
         tenant: &TenantId,
-        records: Vec<PastRecord>,
+        commands: Vec<PastRecords>,
         deadline: Instant,
     ) -> Result<usize, Error> {
-        let ops = records.into_iter().map(|record| (record.customer.clone(), ShardOp::Past(Box::new(record))));
+        let ops = commands.into_iter().map(|past| (past.customer.clone(), ShardOp::Past(Box::new(past))));
         self.write_bulk(tenant, ops.collect(), deadline).await
     }
 
@@ -95,7 +96,7 @@ impl Handle {
                     written.applied += count;
                     revision = revision.max(changed.revision);
                 }
-                Err(error) => (next..next + count).for_each(|index| written.refuse(index, error.clone())),
+                Err(error) => written.refuse(next..next + count, &error),
             }
             next += count;
         }
@@ -129,10 +130,13 @@ impl Handle {
         deadline: Instant,
     ) -> Result<usize, Error> {
         self.known(tenant)?;
-        let (asked, mut whole) = (ops.len(), Written::default());
-        let slotted =
-            |(index, (customer, op)): (usize, (CustomerId, ShardOp))| (index, self.local().slot(tenant, &customer), op);
-        let mut ops: Vec<Item> = ops.into_iter().enumerate().map(slotted).collect();
+        let (mut asked, mut whole) = (0, Written::default());
+        let slotted = |(customer, op): (CustomerId, ShardOp)| {
+            let first = asked;
+            asked += if let ShardOp::Past(past) = &op { past.records.len() } else { 1 };
+            (first..asked, self.local().slot(tenant, &customer), op)
+        };
+        let mut ops: Vec<Item> = ops.into_iter().map(slotted).collect();
         while !ops.is_empty() {
             let (map, mut by_shard) = (self.local().shard_map(), BTreeMap::<ShardId, Vec<Item>>::new());
             ops.drain(..).for_each(|item| by_shard.entry(map.owner(item.1)).or_default().push(item));
@@ -145,6 +149,7 @@ impl Handle {
                 let (part, postponed) =
                     part.unwrap_or((Written { stopped: Some(Error::Unknown), ..Written::default() }, Vec::new()));
                 whole.applied += part.applied;
+                whole.changed += part.changed;
                 whole.refused.extend(part.refused);
                 // An unknown outcome wins, so that the caller is never told that nothing was applied.
                 whole.stopped =
@@ -162,52 +167,67 @@ impl Handle {
     }
 }
 
-/// An operation of a bulk write, with its index in the whole write and its customer's slot.
-type Item = (usize, Slot, ShardOp);
+/// An operation of a bulk write, with the indexes of its records in the whole write, and its customer's slot.
+type Item = (Range<usize>, Slot, ShardOp);
 
 /// The result of a bulk write, or of one shard's share of it.
 #[derive(Default)]
 struct Written {
+    /// The number of records that the shards have accepted.
     applied: usize,
-    /// The refused operations, by their index in the whole write.
+    /// The number of accepted records, without the past records that added nothing.
+    changed: usize,
+    /// The refused records, by their index in the whole write.
     refused: Vec<(usize, Error)>,
     /// The retryable error that stopped the write. Later operations were not tried, or have an unknown outcome.
     stopped: Option<Error>,
 }
 
 impl Written {
-    /// Records the result of a chunk. Returns false if the write should stop.
-    fn count(&mut self, chunk: &[usize], result: Result<usize, Error>) -> bool {
-        match result {
-            Ok(applied) => self.applied += applied,
-            Err(Error::Partial { applied, refused, .. }) => {
-                self.applied += applied;
-                for (index, error) in refused {
-                    self.refuse(chunk[index], error);
-                }
+    /// Records the result of a chunk, whose operations have the records at `places`. Returns the positions of the
+    /// operations that must be sent again.
+    fn count(&mut self, places: &[(Range<usize>, Slot)], result: Result<usize, Error>) -> Vec<usize> {
+        let (changed, refused) = match result {
+            Ok(changed) => (changed, Vec::new()),
+            Err(Error::WrongShard { .. }) => return (0..places.len()).collect(),
+            Err(Error::Partial { applied, refused, .. }) => (applied, refused),
+            Err(error) if places.len() == 1 => {
+                self.refuse(places[0].0.clone(), &error);
+                return Vec::new();
             }
-            Err(error) => match chunk {
-                [only] => self.refuse(*only, error),
-                _ => self.stopped = Some(error),
-            },
+            Err(error) => {
+                self.stopped = Some(error);
+                return Vec::new();
+            }
+        };
+        self.applied += places.iter().map(|(records, _)| records.len()).sum::<usize>();
+        self.changed += changed;
+        let mut postponed = Vec::new();
+        for (at, error) in refused {
+            self.applied -= places[at].0.len();
+            if matches!(error, Error::WrongShard { .. } | Error::Overloaded { .. }) {
+                postponed.push(at);
+            } else {
+                self.refuse(places[at].0.clone(), &error);
+            }
         }
-        self.stopped.is_none()
+        postponed
     }
 
-    fn refuse(&mut self, index: usize, error: Error) {
+    fn refuse(&mut self, records: Range<usize>, error: &Error) {
         if error.retryable() {
-            self.stopped.get_or_insert(error);
+            self.stopped.get_or_insert_with(|| error.clone());
         } else {
-            self.refused.push((index, error));
+            self.refused.extend(records.map(|index| (index, error.clone())));
         }
     }
 
-    /// Returns the number of applied operations, or [`Error::Partial`] unless all `asked` were applied.
+    /// Returns the number of changes, or [`Error::Partial`] unless all `asked` were applied.
     fn into_result(self, asked: usize) -> Result<usize, Error> {
-        let Written { applied, mut refused, stopped } = self;
+        let Written { applied, changed, mut refused, stopped } = self;
         refused.sort_by_key(|(index, _)| *index);
         match stopped.or_else(|| refused.first().map(|(_, error)| error.clone())) {
-            None => Ok(applied),
+            None => Ok(changed),
             Some(cause) => Err(Error::Partial { applied, asked, refused, cause: Box::new(cause) }),
         }
     }
@@ -250,37 +270,22 @@ async fn write_chunks(
             },
         };
         let deadline = deadline.min(Instant::now() + PART_TIMEOUT);
-        let (places, chunk): (Vec<(usize, Slot)>, Vec<ShardOp>) =
-            next_part(&mut ops, bytes).into_iter().map(|(index, slot, op)| ((index, slot), op)).unzip();
+        let (places, chunk): (Vec<(Range<usize>, Slot)>, Vec<ShardOp>) =
+            next_part(&mut ops, bytes).into_iter().map(|(records, slot, op)| ((records, slot), op)).unzip();
         let request = ShardRequest::Write { class: TrafficClass::Bulk(tenant.clone()), ops: chunk };
-        let mut result = handle.inner.leader_client.call(shard, &request, deadline).await.and_then(|answer| {
-            if let ShardAnswer::Applied(applied) = answer { Ok(applied) } else { Err(Error::Unknown) }
+        let result = handle.inner.leader_client.call(shard, &request, deadline).await.and_then(|answer| {
+            if let ShardAnswer::Applied(changed) = answer { Ok(changed) } else { Err(Error::Unknown) }
         });
-        let postponed = take_postponed(&mut result, places.len());
-        if !written.count(&places.iter().map(|(index, _)| *index).collect::<Vec<_>>(), result) {
+        let postponed = written.count(&places, result);
+        if written.stopped.is_some() {
             break;
         }
         if let (false, ShardRequest::Write { ops: chunk, .. }) = (postponed.is_empty(), request) {
             let refused = postponed
                 .into_iter()
-                .filter_map(|at| Some((places.get(at)?.0, places.get(at)?.1, chunk.get(at)?.clone())));
+                .filter_map(|at| Some((places.get(at)?.0.clone(), places.get(at)?.1, chunk.get(at)?.clone())));
             return (written, refused.chain(ops).collect());
         }
     }
     (written, Vec::new())
-}
-
-/// Removes the refusals of operations that must be sent again from a chunk's result, and returns their positions.
-fn take_postponed(result: &mut Result<usize, Error>, count: usize) -> Vec<usize> {
-    match result {
-        Err(Error::WrongShard { .. }) => {
-            *result = Ok(0);
-            (0..count).collect()
-        }
-        Err(Error::Partial { refused, .. }) => {
-            let is_postponed = |error: &Error| matches!(error, Error::WrongShard { .. } | Error::Overloaded { .. });
-            refused.extract_if(.., |(_, error)| is_postponed(error)).map(|(at, _)| at).collect()
-        }
-        Ok(_) | Err(_) => Vec::new(),
-    }
 }

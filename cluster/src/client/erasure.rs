@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::customers::write_request;
 use crate::client::handle::Handle;
-use crate::inbox::shard_request::{Scan, ShardAnswer};
+use crate::inbox::shard_request::{Lookup, Scan, ShardAnswer, ShardRequest};
 use crate::raft::groups::RaftGroups;
 use crate::requests::{Call, Listing};
 use crate::routing::{CustomerCall, Retry};
@@ -79,6 +79,22 @@ impl Handle {
             &|| write_request(tenant, ShardOp::ListErasure { tenant: tenant.clone(), digest, is_visitor }, call.trust);
         let write = CustomerCall { local: &client.local, view, retry: Retry::Idempotent, request };
         client.call_slot(Slot::of(digest), &write, call.deadline).await.map(drop)
+    }
+
+    /// Returns true if the id's own shard knows of an erasure after the time `at`.
+    ///
+    /// # Errors
+    /// See [`Error`]: if the shard cannot answer in time.
+    pub async fn predates_erasure(
+        &self,
+        tenant: &TenantId,
+        id: &CustomerId,
+        at: Timestamp,
+        Call { trust, deadline, .. }: Call,
+    ) -> Result<bool, Error> {
+        let request = ShardRequest::Lookup(tenant.clone(), Lookup::Erasure { customer: id.clone(), at, trust });
+        let answer = self.inner.leader_client.call_slot(self.local().slot(tenant, id), &request, deadline).await?;
+        if let ShardAnswer::Seen(is_erased) = answer { Ok(is_erased) } else { Err(Error::Unknown) }
     }
 
     /// Returns true if the id was erased after the time `at`, as far as the shards that answer by the deadline know.

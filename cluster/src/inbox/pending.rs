@@ -114,7 +114,8 @@ impl Pending {
 
     /// Splits a write into one call for each of its `count` commands. The write is answered when the last of them is.
     pub(crate) fn split(self: Box<Self>, count: usize) -> impl Iterator<Item = Box<Self>> {
-        let write = Arc::new(Mutex::new(SplitWrite { whole: Some(self), count, applied: 0, refused: Vec::new() }));
+        let write =
+            Arc::new(Mutex::new(SplitWrite { whole: Some(self), count, applied: 0, changes: 0, refused: Vec::new() }));
         (0..count).map(move |index| {
             Pending::with_reply(ShardRequest::internal_write(Vec::new()), Reply::Part(index, Arc::clone(&write)), None)
         })
@@ -157,7 +158,7 @@ impl Pending {
             Reply::Caller(port) => {
                 let _ = port.send(result.map_err(|error| if in_doubt { error.in_doubt() } else { error }));
             }
-            Reply::Part(index, write) => lock(&write).record(index, result.err(), in_doubt),
+            Reply::Part(index, write) => lock(&write).record(index, result, in_doubt),
             Reply::Leader => {}
         }
     }
@@ -167,22 +168,28 @@ impl Pending {
 struct SplitWrite {
     whole: Option<Box<Pending>>,
     count: usize,
+    /// The number of commands that were applied.
     applied: usize,
+    /// The sum of those commands' [`ShardAnswer::Applied`].
+    changes: usize,
     refused: Vec<(usize, Error)>,
 }
 
 impl SplitWrite {
     /// Records the result of one command, and answers the write after the last.
-    fn record(&mut self, index: usize, error: Option<Error>, in_doubt: bool) {
-        match error {
-            None => self.applied += 1,
-            Some(error) => self.refused.push((index, error)),
+    fn record(&mut self, index: usize, result: Result<Served, Error>, in_doubt: bool) {
+        match result {
+            Ok(served) => {
+                self.applied += 1;
+                self.changes += if let Served::Answer(ShardAnswer::Applied(changes)) = served { changes } else { 1 };
+            }
+            Err(error) => self.refused.push((index, error)),
         }
         if let Some(whole) = &mut self.whole {
             whole.attempts.in_doubt |= in_doubt;
         }
         let Some(whole) = self.whole.take_if(|_| self.applied + self.refused.len() == self.count) else { return };
-        let (applied, mut refused) = (self.applied, std::mem::take(&mut self.refused));
+        let (applied, mut refused) = (self.changes, std::mem::take(&mut self.refused));
         refused.sort_by_key(|(index, _)| *index);
         whole.answer(match refused.first().map(|(_, cause)| Box::new(cause.clone())) {
             None => Ok(Served::Answer(ShardAnswer::Applied(applied))),

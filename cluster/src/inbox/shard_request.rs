@@ -108,9 +108,10 @@ impl ShardRequest {
             ShardRequest::Record(record) => holds(record.event.tenant(), record.event.customer()),
             ShardRequest::Code(code) => holds(&code.request.tenant, &code.request.customer),
             ShardRequest::Profile { tenant, customer }
-            | ShardRequest::Lookup(tenant, Lookup::Transfer { customer, .. } | Lookup::Arrival { customer, .. }) => {
-                holds(tenant, customer)
-            }
+            | ShardRequest::Lookup(
+                tenant,
+                Lookup::Transfer { customer, .. } | Lookup::Arrival { customer, .. } | Lookup::Erasure { customer, .. },
+            ) => holds(tenant, customer),
             ShardRequest::Scan(_, portion) => share.slots.covers(&portion.slots),
             ShardRequest::Lookup(_, Lookup::Held(_, expected)) => *expected == share.slots,
             ShardRequest::Lookup(_, Lookup::KnownNames(_) | Lookup::Usage | Lookup::Evidence(_))
@@ -257,6 +258,8 @@ pub(crate) enum Lookup {
     Usage,
     /// Reads the learning evidence of one offer, or of all offers, by period.
     Evidence(Option<OfferKey>),
+    /// Finds whether the customer was erased after the time `at`.
+    Erasure { customer: CustomerId, at: Timestamp, trust: Trust },
 }
 
 /// The part of a shard that a scan reads.
@@ -310,7 +313,7 @@ pub(crate) enum ShardAnswer {
     Recorded(Responded),
     /// The requested profile; `None` if it does not exist.
     Profile(Option<Box<ProfileView>>),
-    /// The number of commands applied.
+    /// The number of commands applied. A command with past records counts as the number of those that were new.
     Applied(usize),
     /// The shard has received the ledger's notice.
     Noted,
@@ -324,7 +327,7 @@ pub(crate) enum ShardAnswer {
     Names(Vec<String>),
     /// A tenant's use of its quotas on this shard, and the number of slots that the shard holds.
     Usage(Usage, u16),
-    /// True if a profile has the opt-out or history that [`Scan::History`] asked for.
+    /// True if a profile has the opt-out or history that [`Scan::History`] asked for, or the answer to [`Lookup::Erasure`].
     Seen(bool),
     /// A page of customers, and the slot where the next page starts.
     Customers(Vec<CustomerId>, Option<Slot>),

@@ -98,7 +98,7 @@ impl EscrowClient {
             }
             ShardOp::Release(release) => self.note_held(state, &release.tenant, &release.customer),
             ShardOp::PutProfile(put) => self.note_held(state, &put.tenant, &put.customer),
-            ShardOp::Past(record) => self.note_held(state, &record.tenant, &record.customer),
+            ShardOp::Past(past) => self.note_held(state, &past.tenant, &past.customer),
             ShardOp::PutRow(put) => self.note_held(state, &put.tenant, &put.customer),
             ShardOp::DeleteProfile { tenant, customer, .. }
             | ShardOp::TrimHistory { tenant, customer, .. }

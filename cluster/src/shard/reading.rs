@@ -24,6 +24,7 @@ use crate::inbox::pending::{CallStage, Served};
 use crate::inbox::shard_request::{HandoverProgress, Held, LogHead, Lookup, Scan, ShardAnswer};
 use crate::requests::ProfileView;
 use crate::shard::leader::{ShardLeader, Step, refused};
+use crate::shard::recording::was_erased_after;
 use crate::types::error::Error;
 use crate::types::limits::{ATTRIBUTES_PAGE, CUSTOMERS_PAGE, ERASURES_PAGE, LOG_HEAD_ERASURES, OPT_OUTS_PAGE};
 
@@ -167,6 +168,10 @@ pub(super) fn look_up(
         }
         Lookup::Evidence(offer) => {
             ShardAnswer::Evidence(state.evidence(tenant).map(|evidence| evidence.by_period(*offer)).unwrap_or_default())
+        }
+        Lookup::Erasure { customer, at, trust } => {
+            let digest = state.share().key.digest(tenant, &customer.0);
+            ShardAnswer::Seen(was_erased_after((state, state), tenant, digest, *at, *trust))
         }
         Lookup::Usage => ShardAnswer::Usage(state.usage(tenant), state.share().quota_slots()),
     })

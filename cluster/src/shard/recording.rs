@@ -4,13 +4,16 @@ use std::time::Duration;
 
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::catalog::outcomes::REDEMPTION;
+use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, was_erased_since};
 use proffer_engine::profile::command::measuring::{EventRequest, measure_event, measure_respond};
+use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::planning::{self, plan_respond};
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{CountEvent, Leader, ShardOp, TakeAccount};
 use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
+use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::profile::tallies::evidence_rules::Provenance;
 use proffer_engine::time::Timestamp;
 
@@ -23,6 +26,22 @@ use crate::shard::plan::guarded;
 use crate::shard::retry::{idempotency, stored_key};
 use crate::types::error::Error;
 use crate::types::limits::OUTCOME_WAIT_MS;
+
+/// Returns true if the customer, whose id has the keyed hash `digest`, was erased after `at`. `reader` may be ahead of `state`.
+pub(super) fn was_erased_after(
+    (state, reader): (&ShardState, &impl StateReader),
+    tenant: &TenantId,
+    digest: u64,
+    at: Timestamp,
+    trust: Trust,
+) -> bool {
+    // The log's erasures have exact times, but do not move with their slots, and lack ids that were merged in other shards.
+    // The list rounds its times up. So a call with a key passes if the log has an erasure just before it.
+    let is_logged_after = |since| state.log().erased.hides(digest, since);
+    let is_just_after = trust == Trust::Key && is_logged_after(at.plus_ms(-ERASURE_TICK_MS));
+    is_logged_after(at.plus_ms(1))
+        || was_erased_since(reader, tenant, digest, at.plus_ms(if is_just_after { ERASURE_TICK_MS } else { 0 }))
+}
 
 impl ShardLeader {
     pub(super) fn record(
@@ -71,26 +90,28 @@ impl ShardLeader {
         Ok(Step::Record(op, in_force.revision))
     }
 
-    /// Completes a write that has a time of its own, with the customer's time zone. If the customer was erased
-    /// after that time, the write becomes an empty patch.
+    /// Removes what predates the customer's erasure from a write that has times of its own. Moves past records to the
+    /// customer's time zone.
     pub(super) fn complete_dated(&mut self, op: &mut ShardOp, trust: Trust) {
-        let (tenant, customer, at) = if let ShardOp::Past(record) = op {
-            (&record.tenant, &record.customer, record.at)
+        let identify = |tenant: &TenantId, customer: &CustomerId| {
+            let digest = self.state.share().key.digest(tenant, &customer.0);
+            (ProfileId { tenant: tenant.clone(), customer: customer.clone() }, digest)
+        };
+        if let ShardOp::Past(past) = op {
+            let ((id, digest), now) = (identify(&past.tenant, &past.customer), self.log_time());
+            if let Some(view) = self.context.views.load().tenants.get(&id.tenant) {
+                let own = view.snapshot.customer_calendar(self.overlay.view(&self.state).subject(&id));
+                let frame = own.as_ref().map_or_else(|| self.caches.of(view, now).2, |own| own.frame(now));
+                let calendar = own.as_ref().unwrap_or(view.snapshot.calendar());
+                past.records.iter_mut().for_each(|record| record.move_to(calendar, &frame));
+            }
+            past.records.retain(|record| !self.was_erased_after(&id, digest, record.at, trust));
         } else if let ShardOp::PatchProfile { tenant, customer, patch } = op
             && let Some(at) = patch.as_of
+            && let (id, digest) = identify(tenant, customer)
+            && self.was_erased_after(&id, digest, at, trust)
         {
-            (&*tenant, &*customer, at)
-        } else {
-            return;
-        };
-        let (id, now) = (ProfileId { tenant: tenant.clone(), customer: customer.clone() }, self.log_time());
-        if self.was_erased_after(&id, self.state.share().key.digest(tenant, &customer.0), at, trust) {
-            *op = ShardOp::PatchProfile { tenant: id.tenant, customer: id.customer, patch: Box::default() };
-        } else if let ShardOp::Past(record) = op {
-            let in_force = self.context.views.load();
-            let Some(view) = in_force.tenants.get(&id.tenant) else { return };
-            let own = view.snapshot.customer_instant(self.overlay.view(&self.state).subject(&id), now);
-            record.move_to(&own.map_or_else(|| self.caches.of(view, now).2, |own| own.frame));
+            **patch = ProfilePatch::default();
         }
     }
 
@@ -108,13 +129,8 @@ impl ShardLeader {
         self.was_erased_after(id, digest, at, trust) && !decided.is_some_and(is_known)
     }
 
-    /// Returns true if the customer, whose id has the keyed hash `digest`, was erased after `at`.
     fn was_erased_after(&self, id: &ProfileId, digest: u64, at: Timestamp, trust: Trust) -> bool {
-        // The log's erasures have exact times, but do not move with their slots. The list rounds its times up.
-        // In doubt, a call with a key passes.
-        let since = at.plus_ms(if trust == Trust::Key { ERASURE_TICK_MS } else { 0 });
-        self.state.log().erased.hides(digest, at.plus_ms(1))
-            || was_erased_since(&self.overlay.view(&self.state), &id.tenant, digest, since)
+        was_erased_after((&self.state, &self.overlay.view(&self.state)), &id.tenant, digest, at, trust)
     }
 
     /// Returns the operation that records an event and updates metrics, and the accounts of hard caps that lack units.

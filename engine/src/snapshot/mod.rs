@@ -188,13 +188,16 @@ impl Snapshot {
     /// Returns `now` in the customer's own time zone; `None` if the profile names no known time zone.
     #[inline]
     pub fn customer_instant(&self, subject: Subject<'_>, now: Timestamp) -> Option<Instant> {
+        Some(Instant { now, frame: self.customer_calendar(subject)?.frame(now) })
+    }
+
+    /// Returns the calendar of the customer's own time zone; `None` if the profile names no known time zone.
+    #[inline]
+    pub fn customer_calendar(&self, subject: Subject<'_>) -> Option<Calendar> {
         let symbol = subject.symbols.find(self.shared.zone_attribute.as_ref()?)?;
         let profile = subject.profile?;
         let values = profile.attributes.iter().chain(profile.rows.iter().flat_map(|(_, row)| row));
-        let calendar = values
-            .filter(|(name, _)| *name == symbol)
-            .find_map(|(_, zone)| self.calendar().in_zone(zone.as_text()?))?;
-        Some(Instant { now, frame: calendar.frame(now) })
+        values.filter(|(name, _)| *name == symbol).find_map(|(_, zone)| self.calendar().in_zone(zone.as_text()?))
     }
 
     /// Returns an offer as authored. O(1).

@@ -132,7 +132,11 @@ impl Inputs {
         let command = ShardCommand { now: self.at.now, leader, revision: Revision(1), op, caller: Default::default() };
         match apply(&mut state, Position { leader, index: 1 }, &command) {
             Outcome::Refused(refusal) => Err(refusal),
-            Outcome::Took(_) | Outcome::Responded(_) | Outcome::Released { .. } | Outcome::Done => Ok(Inputs {
+            Outcome::Took(_)
+            | Outcome::Responded(_)
+            | Outcome::Released { .. }
+            | Outcome::Imported { .. }
+            | Outcome::Done => Ok(Inputs {
                 profile: state.profile(&id).cloned(),
                 symbols: self.symbols.clone(),
                 escrow: Escrow::left(&state),

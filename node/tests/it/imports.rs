@@ -259,9 +259,9 @@ async fn each_line_of_a_history_counts_once_although_lines_are_equal_and_the_fil
     let text = format!(
         "Customer ID;timestamp;outcome;offerId;type;properties.items\n{ann}{bob}{ann}{bob}{ann}bob;2025-12-25;;;order;4\n"
     );
-    for _ in 0..2 {
+    for count in ["history written: 6", "history written: 0\nhistory.csv: lines that added nothing: 6"] {
         let said = shop.import("history.csv", &text).unwrap();
-        assert!(said.contains("history written: 6") && !said.contains("earlier row"), "{said}");
+        assert!(said.contains(count) && !said.contains("earlier row"), "{said}");
     }
     assert_eq!([shop.offers_to("ann").await, shop.offers_to("bob").await], [false, true]);
     assert_eq!(shop.profile("bob").await["metrics"]["items"], 4);

@@ -62,15 +62,16 @@ pub(super) fn read(ctx: &RequestContext, action: Action, is_page: bool) -> Resul
     if [&b"NaN"[..], b"Infinity"].iter().any(|word| memchr::memmem::find(&text, word).is_some()) {
         text = without_nan(&text).into();
     }
+    let now = ctx.now();
     if let Action::Single(kind) = action {
-        return Ok(vec![Message { kind: kind.into(), ..Message::read(ctx, &text, None, is_page) }]);
+        return Ok(vec![Message { kind: kind.into(), ..Message::read(ctx, &text, (None, now), is_page) }]);
     }
     let Batch { batch, sent_at } =
         serde_json::from_slice(&text).map_err(|error| Problem::invalid("", format!("is no batch: {error}")))?;
     if batch.len() > TRACKING_MESSAGES_MAX {
         return Err(Problem::invalid("/batch", format!("must have at most {TRACKING_MESSAGES_MAX} messages")));
     }
-    Ok(batch.iter().map(|raw| Message::read(ctx, raw.get().as_bytes(), sent_at.as_deref(), is_page)).collect())
+    Ok(batch.iter().map(|raw| Message::read(ctx, raw.get().as_bytes(), (sent_at.as_deref(), now), is_page)).collect())
 }
 
 /// Returns the body without its gzip compression, if that leaves at most `limit` bytes.
@@ -99,11 +100,11 @@ fn without_nan(mut text: &[u8]) -> Vec<u8> {
 }
 
 impl Message {
-    fn read(ctx: &RequestContext, text: &[u8], batch_sent_at: Option<&str>, is_page: bool) -> Self {
+    fn read(ctx: &RequestContext, text: &[u8], (batch_sent_at, now): (Option<&str>, Timestamp), is_page: bool) -> Self {
         let (json, time) = match value::read(text) {
             Ok(json) => {
                 let sent_at = batch_sent_at.or(json.at("sentAt").as_text()).filter(|_| is_page);
-                let time = time_of(&json, sent_at, ctx.now());
+                let time = time_of(&json, sent_at, now);
                 (json, time)
             }
             Err(problem) => (Value::Null, Err(problem)),

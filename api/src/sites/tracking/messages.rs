@@ -63,6 +63,18 @@ fn servers_visitor(id: &str) -> Arc<str> {
     [VISITOR_PREFIX, ":", id].concat().into()
 }
 
+/// Returns the place in a message of a member of the `POST /events` body that the message became.
+fn in_message(pointer: &str) -> String {
+    match pointer {
+        "/value" => "/properties/total",
+        "/orderId" => "/properties/order_id",
+        "/refundId" => "/properties/refund_id",
+        "/currency" => "/properties/currency",
+        other => other,
+    }
+    .to_owned()
+}
+
 impl Sender<'_> {
     /// Applies the messages of the request. Answers 200 unless a retry can help one of them.
     pub(super) async fn receive(self, action: Action) -> HandlerResult {
@@ -75,7 +87,10 @@ impl Sender<'_> {
         let meters = &self.ctx.app.meters;
         meters.accepted_events.add((messages.len() - failures.len()) as u64);
         meters.rejected_events.add(failures.len() as u64);
-        let rejected = failures.into_iter().map(|(message, problem)| self.reject(message, &problem)).collect();
+        let mut rejected = Vec::with_capacity(failures.len());
+        for some in failures.chunks(TRACKING_PERSONS_AT_ONCE) {
+            rejected.extend(join_all(some.iter().map(|(message, problem)| self.reject(message, problem))).await);
+        }
         Ok(json_ok(&Answer { success: true, rejected }))
     }
 
@@ -96,7 +111,10 @@ impl Sender<'_> {
         failures
     }
 
-    async fn apply_in_order(self, messages: Vec<&Message>) -> Vec<Failure<'_>> {
+    /// Applies one person's messages in the order of their time, so that a refund follows its order.
+    async fn apply_in_order(self, mut messages: Vec<&Message>) -> Vec<Failure<'_>> {
+        let is_refund = |message: &Message| ShopEvent::of(message.name()).is_some_and(ShopEvent::is_refund);
+        messages.sort_by_cached_key(|message| (message.time.as_ref().ok(), is_refund(message)));
         let mut failures = Vec::new();
         for message in messages {
             let Err(problem) = self.apply(message).await else { continue };
@@ -109,16 +127,28 @@ impl Sender<'_> {
         failures
     }
 
-    /// Writes a rejected message to the decision log. The record names no customer, so it needs no erasure.
-    fn reject(self, message: &Message, problem: &Problem) -> Rejected {
-        let (ctx, message_id, reason) = (self.ctx, shortened(&message.id), shortened(&problem.detail()));
+    /// Writes a rejected message to the decision log. A server's record names the customer and the order, so that the shop
+    /// can find the message. The customer's erasure covers that record.
+    async fn reject(self, message: &Message, problem: &Problem) -> Rejected {
+        let (ctx, message_id) = (self.ctx, shortened(&message.id));
+        let reason = shortened(&problem.clone().map_pointers(in_message).detail());
         if self.page.is_none_or(|page| page.take(Limited::Calls).is_some()) {
             let event = Some(shortened(message.name())).filter(|name| !name.is_empty());
-            let rejected = RejectedEvent { message_id: message_id.clone(), event, reason: reason.clone() };
+            let customer = if self.page.is_none() { self.profile_id(message).await } else { None };
+            let order = customer.as_ref().and(message.json.at("properties").at("order_id").as_id());
+            let order = order.map(|id| shortened(&id));
+            let rejected = RejectedEvent { message_id: message_id.clone(), event, order, reason: reason.clone() };
             let (at, body) = (ctx.handle().time().unwrap_or_else(|_| ctx.now()), RecordBody::Rejected(rejected.into()));
-            ctx.handle().log(&LogRecord { tenant: ctx.tenant().clone(), customer: None, at, body });
+            ctx.handle().log(&LogRecord { tenant: ctx.tenant().clone(), customer, at, body });
         }
         Rejected { message_id, reason }
+    }
+
+    /// Returns the id of the profile that a message is about, after merges; `None` if that is unknown or was erased since.
+    async fn profile_id(self, message: &Message) -> Option<CustomerId> {
+        let (ctx, person) = (self.ctx, self.subject(message).ok()?);
+        self.check_not_erased(&person, message.time.clone().unwrap_or(Timestamp(0))).await.ok()?;
+        Some(ctx.handle().find_profile(ctx.tenant(), &person.customer, ctx.deadline).await.ok()?.customer)
     }
 
     async fn apply(self, message: &Message) -> Result<(), Problem> {
@@ -126,7 +156,7 @@ impl Sender<'_> {
         match &*message.kind {
             "identify" => self.identify(message, at).await,
             "track" | "page" | "screen" => self.track(message, at).await,
-            "alias" => self.alias(message).await,
+            "alias" => self.alias(message, at).await,
             "group" => Ok(()),
             _ => Err(Problem::invalid("/type", "must be identify, track, page, screen, group or alias")),
         }
@@ -155,11 +185,27 @@ impl Sender<'_> {
     }
 
     /// Returns true if data about the person may be stored. A page's message counts against the site's rate limits, and
-    /// ends a visitor's alias.
-    async fn may_store(self, person: &Person) -> Result<bool, Problem> {
+    /// ends a visitor's alias. The opt-out of its browser holds whoever is signed in.
+    async fn may_store(self, message: &Message, person: &Person) -> Result<bool, Problem> {
         let Some(page) = self.page else { return Ok(true) };
         page.take(Limited::Outcomes).ok_or_else(too_many_calls)?;
+        let browser = message.json.at("anonymousId").as_person_id().map(|id| page.visitor(&id));
+        if let Some(browser) = browser.filter(|browser| browser != person) {
+            let found = self.ctx.handle().find_profile(self.ctx.tenant(), &browser.customer, self.ctx.deadline).await?;
+            if page.is_opted_out(&found) {
+                return Ok(false);
+            }
+        }
         Ok(!page.is_opted_out(&page.own_profile(person).await?))
+    }
+
+    /// Refuses a message from before the person's erasure. Shards check that themselves for all writes but merges.
+    async fn check_not_erased(self, person: &Person, at: Timestamp) -> Result<(), Problem> {
+        let call = self.page.map_or(Call::until(self.ctx.deadline), |page| page.call(person));
+        match self.ctx.handle().predates_erasure(self.ctx.tenant(), &person.customer, at, call).await? {
+            true => Err(Problem::NotFound("the customer was erased after this message".to_owned())),
+            false => Ok(()),
+        }
     }
 
     /// Returns the parameters of one of a message's writes. `part` tells them apart. The first body with a key wins.
@@ -171,7 +217,11 @@ impl Sender<'_> {
 
     async fn identify(self, message: &Message, at: Timestamp) -> Result<(), Problem> {
         let (ctx, json, person) = (self.ctx, &message.json, self.subject(message)?);
-        if let (Some(page), Some(browser)) = (self.page, json.at("anonymousId").as_person_id()) {
+        if let (Some(page), Some(browser)) = (self.page, json.at("anonymousId").as_person_id())
+            && page.site.body.merge_on_sign_in
+            && !person.proof.is_anonymous()
+        {
+            self.check_not_erased(&person, at).await?;
             page.sign_in(&browser, &person).await;
         }
         let site = self.page.filter(|_| person.proof != Proof::Signed { has_profile_access: true });
@@ -189,7 +239,7 @@ impl Sender<'_> {
             (read.unwrap_or_default().1, self.call(&message.id, "identify", &person));
         let until = ctx.now().plus_ms(ctx.view.catalog.quotas().outcome_key_ms());
         (patch.as_of, patch.idempotency) = (Some(at), Some(Idempotency { key, body, until }));
-        if self.may_store(&person).await? {
+        if self.may_store(message, &person).await? {
             ctx.handle().patch_profile(ctx.tenant(), &person.customer, patch, call).await?;
         }
         Ok(())
@@ -214,7 +264,7 @@ impl Sender<'_> {
         ]);
         let event = EventRequest { at: Some(at), ..events::read(ctx, typed(&Value::map(body))?, &message.id)? };
         self.check_listed(&event, shop, &person)?;
-        if !self.may_store(&person).await? {
+        if !self.may_store(message, &person).await? {
             return Ok(());
         }
         if is_counted || event.order.is_some() {
@@ -244,7 +294,7 @@ impl Sender<'_> {
         }
         let listed = page.site.body.tracked_events.iter().find(|listed| listed.event == event.event_type);
         let listed = listed.ok_or_else(|| Problem::invalid("/event", "is not among the site's trackedEvents"))?;
-        let is_named_refund = matches!(shop, Some(ShopEvent::Refunded | ShopEvent::Canceled));
+        let is_named_refund = shop.is_some_and(ShopEvent::is_refund);
         let value = event.value.filter(|_| !is_named_refund).map(|amount| amount.value.0 as f64 / 1e6);
         let metrics = self.ctx.view.catalog.metrics().iter().filter(|row| row.body.events.contains(&event.event_type));
         let summed =
@@ -265,7 +315,7 @@ impl Sender<'_> {
         Ok(if is_customer || id.is_visitor() || visitor.0.len() > CUSTOMER_ID_BYTES_MAX { id } else { visitor })
     }
 
-    async fn alias(self, message: &Message) -> Result<(), Problem> {
+    async fn alias(self, message: &Message, at: Timestamp) -> Result<(), Problem> {
         let [user, previous] = ["userId", "previousId"].map(|name| message.json.at(name).as_person_id());
         // Segment's browser SDK sends the current id twice once somebody is identified.
         if user.is_some() && user == previous {
@@ -279,6 +329,8 @@ impl Sender<'_> {
         if source.customer == target.customer {
             return Ok(());
         }
+        self.check_not_erased(&target, at).await?;
+        self.check_not_erased(&source, at).await?;
         let merged = match self.page {
             None => {
                 let source = self.previous_profile(message, source.customer).await?;
@@ -298,9 +350,10 @@ impl Sender<'_> {
         };
         match merged {
             // These errors name customers.
-            Some(Error::Moved { .. } | Error::Unmergeable(_)) => Err(Problem::invalid(
+            Some(Error::Moved { .. }) => Err(Problem::invalid("/userId", "was merged into another customer")),
+            Some(Error::Unmergeable(_)) => Err(Problem::invalid(
                 "/previousId",
-                "cannot be merged into userId: one of them is part of another merge, or together they are too large",
+                "was merged into another customer, has aliases of its own from the last 30 days, or does not fit into userId",
             )),
             Some(error) => Err(error.into()),
             None => Ok(()),

@@ -7,6 +7,7 @@ use proffer_cluster::requests::{Call, ProfileView, RespondRequest};
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::IMPRESSION;
 use proffer_engine::keys::{ChannelKey, OfferKey};
+use proffer_engine::model::Status;
 use proffer_engine::model::offer::CapScope;
 use proffer_engine::profile::command::CountEvent;
 use proffer_engine::profile::command::measuring::EventRequest;
@@ -18,7 +19,7 @@ use crate::context::request::typed;
 use crate::handlers::decisions::respond;
 use crate::handlers::lookup::key_named;
 use crate::problem::Problem;
-use crate::sites::json::Lenient;
+use crate::sites::json::{Lenient, members};
 use crate::sites::tracking::body::Message;
 use crate::sites::tracking::messages::Sender;
 use crate::sites::visit::Person;
@@ -49,6 +50,10 @@ impl ShopEvent {
         })
     }
 
+    pub(super) fn is_refund(self) -> bool {
+        matches!(self, ShopEvent::Refunded | ShopEvent::Canceled)
+    }
+
     /// Returns the members `value`, `orderId` and `refundId` of the body of `POST /events`, for any event.
     ///
     /// # Errors
@@ -64,15 +69,18 @@ impl ShopEvent {
         if let Some(name) = name.filter(|_| value.is_none() && event.is_some()) {
             return Err(Problem::invalid(&format!("/properties/{name}"), "must be a number"));
         }
-        if matches!(event, Some(ShopEvent::Refunded | ShopEvent::Canceled)) {
+        if event.is_some_and(ShopEvent::is_refund) {
             if order_id.is_none() {
                 return Err(Problem::invalid("/properties/order_id", "is required for a refund"));
             }
             value = match event {
-                Some(ShopEvent::Refunded) if value.is_none() => price_of(properties.at("products").items())?,
+                Some(ShopEvent::Refunded) if value.is_none() => refund_without_total(properties)?,
                 Some(ShopEvent::Refunded) => value,
                 _ => None,
             };
+            if value == Some(0.0) {
+                return Err(Problem::invalid("/properties/total", "must not be 0 in a refund"));
+            }
             value = value.map(|amount| -amount.abs());
             let refund_id = properties.at("refund_id").as_id().unwrap_or_else(|| Arc::clone(message_id));
             members.push(("refundId", Value::Text(refund_id)));
@@ -91,8 +99,16 @@ fn number(value: &Value) -> Option<f64> {
     value.as_number().or_else(|| value.as_text()?.trim().parse().ok()).filter(|number| number.is_finite())
 }
 
-/// Returns the price of the products of a partial refund; `None` if the refund lists none, and so is a full refund.
-fn price_of(products: &[Value]) -> Result<Option<f64>, Problem> {
+/// Returns the price of the products of a partial refund; `None` for a full refund, which mentions no amount at all.
+fn refund_without_total(properties: &Value) -> Result<Option<f64>, Problem> {
+    const AMOUNTS: [&str; 8] = ["total", "revenue", "value", "amount", "price", "shipping", "tax", "products"];
+    let is_amount = |name: &&str| AMOUNTS.iter().any(|word| name.to_ascii_lowercase().ends_with(word));
+    let products = properties.at("products").items();
+    if let Some(name) = members(properties).map(|(name, _)| name).find(is_amount).filter(|_| products.is_empty()) {
+        let fault =
+            format!("must be a number, because the refund has {name:?}; a full refund has no amounts or products");
+        return Err(Problem::invalid("/properties/total", fault));
+    }
     let price = |product: &Value| Some(number(product.at("price"))? * number(product.at("quantity")).unwrap_or(1.0));
     let sum: Option<f64> = products.iter().map(price).sum();
     let sum =
@@ -127,7 +143,11 @@ impl Sender<'_> {
             ShopEvent::Completed | ShopEvent::Refunded | ShopEvent::Canceled => return Ok(()),
         };
         let id = properties.at("promotion_id").as_id().or(older_id);
+        // A stranger must not learn the name of an offer before its launch.
+        let is_public =
+            |offer: &OfferKey| catalog.offers().get(*offer).is_some_and(|row| row.body.status != Status::Draft);
         let promoted = id.as_ref().and_then(|id| key_named(catalog.offers(), id));
+        let promoted = promoted.filter(|offer| self.page.is_none() || is_public(offer));
         let mut result = match promoted.is_none() && (id.is_some() || shop != ShopEvent::Completed) {
             true => Err(Problem::invalid("/properties/promotion_id", "must be the id or the name of an offer")),
             false => Ok(()),
@@ -176,8 +196,14 @@ impl Sender<'_> {
             if named.proposition.is_none() {
                 let profile = ctx.handle().find_profile(ctx.tenant(), &person.customer, ctx.deadline).await?.profile;
                 let profile = profile.unwrap_or_default();
-                if !is_promoted && !was_offered(&profile, request.offer) {
+                let is_offered = was_offered(&profile, request.offer);
+                if !is_promoted && !is_offered {
                     return Ok(());
+                }
+                let is_active =
+                    catalog.offers().get(request.offer).is_some_and(|row| row.body.status == Status::Active);
+                if self.page.is_some() && !is_offered && (request.order.is_some() || !is_active) {
+                    return Err(Problem::Forbidden("the offer was not proposed to this person".into()));
                 }
                 if !attribute(&mut request, &profile, ctx.now()) && self.lacks_reservation(&request) {
                     return Err(Problem::Forbidden(

@@ -55,10 +55,13 @@ async fn a_calendar_cap_counts_the_day_of_the_customers_time_zone() {
     let shop = Shop::with_cap(json!({"scope": "profile", "limit": 1, "per": "day"})).await;
     shop.put("settings", json!({"customerTimeZoneAttribute": "zone"})).await;
     let profile = |customer, zone| json!({"customerId": customer, "attributes": {"zone": zone}});
-    let profiles = [profile("ann", "Asia/Tokyo"), profile("bob", "America/New_York")];
+    let profiles = [profile("ann", "Asia/Tokyo"), profile("bob", "America/New_York"), profile("cy", "America/Denver")];
     let history = [seen("ann", "2026-05-31T16:00:00Z"), seen("bob", "2026-06-01T03:00:00Z"), seen("cy", "2026-06-01")];
     shop.import(json!({"profiles": profiles, "history": history})).await;
-    for (customer, is_offered) in [("ann", false), ("bob", true), ("cy", false)] {
+    // It is already June 2 in Auckland.
+    let profiles = ["di", "ed"].map(|customer| profile(customer, "Pacific/Auckland"));
+    shop.import(json!({"profiles": profiles, "history": [seen("di", "2026-06-01"), seen("ed", "2026-06-02")]})).await;
+    for (customer, is_offered) in [("ann", false), ("bob", true), ("cy", false), ("di", true), ("ed", false)] {
         assert_eq!(shop.is_offered_to(customer).await, is_offered, "{customer}");
     }
 }
@@ -153,4 +156,59 @@ async fn a_bad_line_is_named_and_nothing_is_written() {
         );
     }
     assert_eq!(shop.node.call("GET", "/api/v1/profiles/ann", "").await.status, 404);
+}
+
+#[tokio::test]
+async fn a_second_import_fills_new_and_changed_metrics_and_reports_the_lines_that_add_nothing() {
+    let shop = Shop::with_cap(json!({"scope": "profile", "limit": 2})).await;
+    shop.add_spending_metrics().await;
+    let history = json!({"history": [bought("2026-06-01T09:00:00Z", 5), seen("ann", "2026-05-31")]});
+    let unchanged = async || shop.import(history.clone()).await["kinds"][0]["unchanged"].clone();
+    assert_eq!([unchanged().await, unchanged().await], [0, 2]);
+
+    shop.put("behavioral-metrics/recent", json!({"per": {"hours": 96}})).await;
+    shop.import(json!({"behavioral-metrics": [{"name": "views", "outcomes": ["impression"]}]})).await;
+    assert_eq!([unchanged().await, unchanged().await], [0, 2]);
+    assert_eq!((shop.spending().await, &shop.get("profiles/ann").await["metrics"]["views"]), ([5; 3], &json!(1)));
+    assert!(shop.is_offered_to("ann").await, "the cap has counted the impression once");
+}
+
+#[tokio::test]
+async fn an_imported_order_counts_once_beside_its_live_report_and_can_be_refunded() {
+    let shop = Shop::open().await;
+    shop.add_spending_metrics().await;
+    let order = json!({"customerId": "ann", "type": "purchase", "orderId": "A1", "value": 60, "timestamp": "2026-05-31T09:00:00Z"});
+    shop.import(json!({"history": [order, bought("2026-05-30", 1)]})).await;
+    shop.report("events", order).await;
+    assert_eq!(shop.spending().await, [61, 0, 61]);
+    shop.report("events", json!({"customerId": "ann", "type": "refund", "orderId": "A1", "value": -20})).await;
+    assert_eq!(shop.spending().await, [41, 0, 41]);
+}
+
+#[tokio::test]
+async fn a_refused_customer_has_all_lines_named_and_the_others_are_counted_by_line() {
+    let shop = Shop::open().await;
+    shop.post("profiles/bob/merge", json!({"from": "old"})).await;
+    let lines =
+        ["ann", "ann", "old", "old", "cy"].iter().zip(10..).map(|(id, day)| seen(id, &format!("2026-05-{day}")));
+    let body = json!({"history": lines.collect::<Vec<_>>()}).to_string();
+    let refusal = shop.node.call("POST", "/api/v1/import", &body).await.json();
+    let named: Vec<_> = refusal["lines"].as_array().unwrap().iter().map(|line| &line["line"]).collect();
+    assert_eq!(json!([refusal["applied"], named]), json!([3, [3, 4]]));
+}
+
+#[tokio::test]
+async fn an_imported_refund_lowers_its_order_once_and_a_merge_does_not_make_records_new() {
+    let shop = Shop::open().await;
+    shop.add_spending_metrics().await;
+    let history = |customer| {
+        let line = |hour, value| json!({"customerId": customer, "type": "purchase", "orderId": "A1", "value": value, "timestamp": format!("2026-06-01T{hour}:00Z")});
+        json!({"history": [line("09", -30), line("08", 100), line("10", -20), seen(customer, "2026-05-31")]})
+    };
+    shop.import(history("old")).await;
+    shop.post("profiles/ann/merge", json!({"from": "old"})).await;
+    assert_eq!(shop.import(history("ann")).await["kinds"][0]["unchanged"], 4);
+    assert_eq!(shop.spending().await, [50; 3]);
+    shop.report("events", json!({"customerId": "ann", "type": "refund", "orderId": "A1", "refundId": "rest"})).await;
+    assert_eq!(shop.spending().await, [0; 3]);
 }

@@ -2,12 +2,14 @@
 
 use std::io::Write;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::Request;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use proffer_engine::catalog::Role;
+use proffer_engine::keys::ShardId;
 use serde_json::{Value, json};
 
 use super::{Shop, browse, with};
@@ -82,7 +84,7 @@ async fn an_older_identify_overwrites_no_newer_value_but_adds_the_others() {
     let shop = Shop::tracking(json!([])).await;
     let newer = identify("bob", 30, json!({"plan": "pro", "city": null}));
     let older = identify("bob", 10, json!({"plan": "free", "city": "Bonn", "age": 30}));
-    assert_eq!(shop.as_server(&[newer, older]).await, ALL_ACCEPTED);
+    assert_eq!([shop.as_server(&[newer]).await, shop.as_server(&[older]).await], [ALL_ACCEPTED; 2]);
     assert_eq!(shop.profile("bob").await["attributes"], json!({"plan": "pro", "age": 30}));
 
     shop.node.ok("PATCH", "/api/v1/profiles/bob", r#"{"attributes": {"plan": "team"}}"#).await;
@@ -97,13 +99,26 @@ async fn an_older_identify_overwrites_no_newer_value_but_adds_the_others() {
 }
 
 #[tokio::test]
-async fn a_late_message_restores_no_erased_customer() {
+async fn a_late_message_restores_no_erased_customer_and_none_of_the_merged_ids() {
     let shop = Shop::tracking(json!([])).await;
+    let (token, merged) =
+        (shop.token("Web", json!({})).await, [0, 1].map(|shard| shop.node.customer_in(ShardId(shard))));
+    for id in &merged {
+        shop.node.ok("POST", "/api/v1/profiles/ann/merge", &json!({"from": id}).to_string()).await;
+    }
+    let just_before = json!({"timestamp": "2026-06-01T12:00:00.100Z"});
+    shop.node.clock.advance(Duration::from_millis(200));
     shop.node.ok("DELETE", "/api/v1/profiles/ann", "").await;
-    let viewed = track("ann", "Promotion Viewed", json!({"promotion_id": "Bike"}));
-    let late = [viewed, track("ann", "Donated", json!({"value": 1})), identify("ann", 0, json!({"name": "Ann"}))];
-    shop.as_server(&late.map(|message| with(message, &json!({"timestamp": "2026-06-01T11:59:50Z"})))).await;
-    assert_eq!(shop.profile("ann").await["status"], 404);
+    let alias = |user| message("alias", user, json!({"previousId": "browser"}));
+    let signs_in = message("identify", &token, json!({"anonymousId": "other", "traits": {"color": "red"}}));
+    shop.as_page(&[alias(&token), signs_in].map(|message| with(message, &just_before))).await;
+    for id in ["ann", &merged[0], &merged[1]] {
+        let viewed = track(id, "Promotion Viewed", json!({"promotion_id": "Bike"}));
+        let late =
+            [viewed, track(id, "Donated", json!({"value": 1})), identify(id, 0, json!({"name": "Ann"})), alias(id)];
+        shop.as_server(&late.map(|message| with(message, &just_before))).await;
+        assert_eq!(shop.profile(id).await["status"], 404, "{id}");
+    }
 }
 
 #[tokio::test]
@@ -137,9 +152,11 @@ async fn bad_messages_cost_no_good_one_and_are_counted_and_logged() {
         if ids(&mut log["items"].as_array().unwrap().iter().filter(|item| item["type"] == "rejection"))
             == ids(&mut bad.iter())
         {
-            return;
+            let refund =
+                log["items"].as_array().unwrap().iter().find(|item| item["event"] == "Order Refunded").unwrap();
+            return assert_eq!([&refund["customerId"], &refund["orderId"]], ["ann", "never"]);
         }
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
     panic!("the log lacks a rejection");
 }
@@ -171,7 +188,7 @@ async fn a_viewed_promotion_uses_the_unit_that_its_decision_reserved() {
         tokio::join!(shop.as_server(&views[0]), shop.as_server(&views[1]));
     }
     assert_eq!(shop.as_server(&[track("ann", "Clicked Promotion", json!({"id": "Bike"}))]).await, ALL_ACCEPTED);
-    shop.node.clock.advance(std::time::Duration::from_secs(120));
+    shop.node.clock.advance(Duration::from_secs(120));
     let export = shop.export("ann").await;
     assert_eq!((export["exposures"].as_array().unwrap().len(), &export["reservations"]), (2, &json!([])));
     assert_eq!(shop.recommends("ann").await, "Book");
@@ -273,4 +290,72 @@ async fn a_page_with_a_token_merges_its_visitor_and_overwrites_no_value_of_a_ser
     assert_eq!(shop.as_page(&[negative]).await.len(), 1);
     assert_eq!(shop.as_page(&[track(&token, "Order Refunded", json!({"order_id": "o"}))]).await, ALL_ACCEPTED);
     assert_eq!(shop.profile("ann").await["metrics"]["spent"], 0);
+}
+
+#[tokio::test]
+async fn a_refund_follows_its_order_and_an_unreadable_amount_refunds_nothing() {
+    let shop = Shop::tracking(json!([])).await;
+    let at = |minute: u8, message| with(message, &json!({"timestamp": format!("2026-06-01T11:{minute}:00Z")}));
+    let refund = |amount: Value| track("ann", "Order Refunded", with(json!({"order_id": 1}), &amount));
+    let order = track("ann", "Order Completed", json!({"order_id": 1, "total": 100}));
+    assert_eq!(shop.as_server(&[at(59, refund(json!({"total": 30}))), at(55, order)]).await, ALL_ACCEPTED);
+    let undated =
+        ["Order Refunded", "Order Completed"].map(|event| track("ann", event, json!({"order_id": 2, "total": 5})));
+    assert_eq!(shop.as_server(&undated).await, ALL_ACCEPTED);
+    for amount in [json!({"total": null}), json!({"total": 0}), json!({"refundAmount": 20}), json!({"products": null})]
+    {
+        assert!(shop.as_server(&[refund(amount)]).await[0].starts_with("/properties/total"));
+    }
+    assert_eq!(shop.profile("ann").await["metrics"]["spent"], 70);
+}
+
+#[tokio::test]
+async fn an_order_counts_with_its_largest_total_whoever_reports_it_first() {
+    let shop = Shop::tracking(json!([])).await;
+    let token = shop.token("Web", json!({})).await;
+    let order = |user, total: u32| track(user, "Order Completed", json!({"order_id": 1, "total": total}));
+    assert_eq!(shop.as_page(&[order(&token, 0)]).await, ALL_ACCEPTED);
+    for (message, spent) in [
+        (order("ann", 120), 120),
+        (order("ann", 100), 120),
+        (track("ann", "Order Refunded", json!({"order_id": 1, "total": 110})), 10),
+        (order("ann", 500), 10),
+    ] {
+        assert_eq!(shop.as_server(&[message]).await, ALL_ACCEPTED);
+        assert_eq!(shop.profile("ann").await["metrics"]["spent"], spent);
+    }
+}
+
+#[tokio::test]
+async fn a_page_takes_only_its_share_of_a_soft_cap_and_reaches_no_draft() {
+    let shop = Shop::tracking(json!([{"scope": "global", "limit": 100, "enforcement": "soft"}])).await;
+    let viewed = |offer| track("eve", "Promotion Viewed", json!({"promotion_id": offer}));
+    assert_eq!(shop.as_page(&[(); 15].map(|()| viewed("Bike"))).await.len(), 5);
+
+    shop.node.ok("POST", "/api/v1/offers?wait=all", r#"{"name": "Secret", "status": "draft"}"#).await;
+    let reasons = shop.as_page(&[viewed("Secret"), viewed("Nothing")]).await;
+    assert_eq!(reasons[0], reasons[1]);
+    let order = track("eve", "Order Completed", json!({"order_id": 1, "total": 9, "promotion_id": "Book"}));
+    assert!(shop.as_page(&[order]).await[0].contains("was not proposed"));
+    shop.node.ok("PUT", "/api/v1/offers/Book?wait=all", r#"{"status": "paused"}"#).await;
+    assert!(shop.as_page(&[viewed("Book")]).await[0].contains("was not proposed"));
+}
+
+#[tokio::test]
+async fn the_opt_out_of_a_browser_holds_whoever_is_signed_in() {
+    let shop = Shop::tracking(json!([])).await;
+    let opt_out = json!({"opt-outs": [{"customerId": "visitor:web:shy", "scope": "channel", "id": "web"}]});
+    shop.node.ok("POST", "/api/v1/import", &opt_out.to_string()).await;
+    let token = shop.token("Web", json!({})).await;
+    for user in [&token, "other", "signed-out"] {
+        if user == "signed-out" {
+            shop.as_page(&[message("identify", &token, json!({"anonymousId": "shy"}))]).await;
+        }
+        let order = track(user, "Order Completed", json!({"order_id": 1, "total": 9}));
+        assert_eq!(shop.as_page(&[with(order, &json!({"anonymousId": "shy"}))]).await, ALL_ACCEPTED);
+    }
+    assert_eq!(shop.profile("ann").await["metrics"]["spent"], 0);
+    for visitor in ["visitor:web:other", "visitor:web:signed-out"] {
+        assert_eq!(shop.profile(visitor).await["status"], 404);
+    }
 }

@@ -290,6 +290,9 @@ impl ShardLeader {
                 }
                 Err(refused(&refusal))
             }
+            (ShardRequest::Write { .. }, _, Outcome::Imported { records }) => {
+                Ok(Served::Answer(ShardAnswer::Applied(records as usize)))
+            }
             (ShardRequest::Write { .. }, ..) => Ok(Served::Answer(ShardAnswer::Applied(1))),
             (.., Outcome::Refused(refusal)) => return self.reconsider(rewind(pending, command), refusal),
             // Another call with the same key came first. From the start, this one is a retry.
@@ -309,7 +312,9 @@ impl ShardLeader {
                 over_cap: responded.over_cap,
                 exceeds_order: responded.exceeds_order,
             }))),
-            (.., Outcome::Took(_) | Outcome::Released { .. } | Outcome::Done) => Err(Error::Unknown),
+            (.., Outcome::Took(_) | Outcome::Released { .. } | Outcome::Imported { .. } | Outcome::Done) => {
+                Err(Error::Unknown)
+            }
         };
         self.answer(pending, result);
     }

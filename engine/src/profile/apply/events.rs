@@ -36,7 +36,8 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl Profile {
-    /// Applies the metric updates with this `trigger`, and drops deleted metrics. Each metric counts an `order` once.
+    /// Applies the metric updates with this `trigger`, and drops deleted metrics. Each metric counts an `order` once,
+    /// with its largest value.
     pub(crate) fn update_metrics(
         &mut self,
         updates: &MetricUpdates,
@@ -58,6 +59,10 @@ impl Profile {
             let entry = Entry { counter: feed.counter(), source: None, at: now, value: feed.number };
             if let Some(net) = record.count_once(entry) {
                 metrics.feed(&Feed { number: net, ..feed.clone() }, now);
+            } else if let Some((at, more)) = record.raise(&entry)
+                && let Some(tally) = metrics.tally_at((feed.metric, feed.generation, feed.group.digest()), at, now)
+            {
+                tally.raise(more, feed.number);
             }
         }
     }

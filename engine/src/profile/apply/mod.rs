@@ -59,6 +59,11 @@ pub enum Outcome {
         /// The number of reservations that were released.
         units: u32,
     },
+    /// The result of importing past records.
+    Imported {
+        /// The number of records that changed the profile.
+        records: u32,
+    },
     /// The command succeeded, and has no result to report.
     Done,
     /// The command was refused, and changed nothing.
@@ -251,7 +256,7 @@ fn run<L: StateReader>(
         ShardOp::Respond(respond) if respond.outcome == REDEMPTION => return draft.redeem(respond),
         ShardOp::Respond(respond) => return draft.respond(respond),
         ShardOp::Hold(hold) => draft.hold(hold)?,
-        ShardOp::Past(record) => draft.import_past(record)?,
+        ShardOp::Past(past) => return draft.import_past(past),
         ShardOp::Event(event) => return draft.record_event(event),
         ShardOp::Release(release) => {
             let id = ProfileId { tenant: release.tenant.clone(), customer: release.customer.clone() };

@@ -1,50 +1,130 @@
-//! Adds an imported impression, outcome or event to a profile, at its own time (docs/adr/0071).
+//! Adds imported impressions, outcomes and events to a profile, each at its own time (docs/adr/0071).
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::limits::PAST_RECORDS_PER_PROFILE;
-use crate::profile::apply::Refusal;
 use crate::profile::apply::draft::Draft;
-use crate::profile::command::past::{PastEntry, PastRecord};
+use crate::profile::apply::{Outcome, Refusal};
+use crate::profile::command::past::{PastEntry, PastRecord, PastRecords};
+use crate::profile::state::metrics::{Feed, MetricUpdates, Trigger};
+use crate::profile::state::orders::{Order, Refund};
+use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
+use crate::time::Timestamp;
 
 impl<L: StateReader> Draft<'_, L> {
-    pub(crate) fn import_past(&mut self, record: &PastRecord) -> Result<(), Refusal> {
-        let id = ProfileId { tenant: record.tenant.clone(), customer: record.customer.clone() };
-        let (now, at) = (self.now(), record.at.min(self.now()));
-        let mut profile = self.open_active(&id)?;
-        let history = profile.interactions.get_or_insert_default();
-        if let Err(place) = history.past_records.binary_search(&record.digest) {
-            if history.past_records.len() >= PAST_RECORDS_PER_PROFILE {
+    /// Counts the records wherever they are not counted yet. A command that adds nothing creates no profile.
+    pub(crate) fn import_past(&mut self, past: &PastRecords) -> Result<Outcome, Refusal> {
+        let id = ProfileId { tenant: past.tenant.clone(), customer: past.customer.clone() };
+        let (mut profile, now, mut records) = (self.open_active(&id)?, self.now(), 0);
+        for record in &past.records {
+            let at = record.counts_at(now);
+            let is_new = match record.order.as_deref() {
+                Some(order @ Order { refund: Some(refund), .. }) => {
+                    self.add_refund(&id, &mut profile, record, (order, refund))?
+                }
+                order => profile.add_entry(record, at, now)? | profile.add_to_metrics(record, order, at, now)?,
+            };
+            records += u32::from(is_new);
+        }
+        if records > 0 {
+            profile.trim_history(now, past.history_ms);
+            self.store_profile(id, profile);
+        }
+        Ok(Outcome::Imported { records })
+    }
+
+    /// Lowers the refund's order. If the profile lacks the order, the refund counts in metrics as a negative number.
+    fn add_refund(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        record: &PastRecord,
+        (order, refund): (&Order, &Refund),
+    ) -> Result<bool, Refusal> {
+        let (history, now) = (profile.interactions.get_or_insert_default(), self.now());
+        let (is_new, at) = (history.note_past(record.digest)?, record.counts_at(now));
+        if history.orders.get(order.hash).is_none() {
+            return profile.add_to_metrics(record, None, at, now);
+        }
+        // The order's record nets its refunds in every metric, so none may count this one again once that record is gone.
+        let feeds = history.new_feeds(record, at, now)?;
+        if is_new {
+            self.refund(id, history, (order, refund), &feeds, None)?;
+        }
+        Ok(is_new || !feeds.is_empty())
+    }
+}
+
+impl Profile {
+    /// Adds an impression or outcome to the history and to the caps. Returns false for a known record or an event.
+    fn add_entry(&mut self, record: &PastRecord, at: Timestamp, now: Timestamp) -> Result<bool, Refusal> {
+        let history = self.interactions.get_or_insert_default();
+        if record.entry == PastEntry::None || !history.note_past(record.digest)? {
+            return Ok(false);
+        }
+        for &(cap, window) in record.caps.iter().filter(|(_, window)| window.contains(at, now)) {
+            if !history.can_count(cap, window) {
                 return Err(Refusal::HistoryFull);
             }
-            history.past_records.reserve_exact(1);
-            history.past_records.insert(place, record.digest);
-            for &(cap, window) in record.caps.iter().filter(|(_, window)| window.contains(at, now)) {
-                if !history.can_count(cap, window) {
-                    return Err(Refusal::HistoryFull);
-                }
-                history.count_use(cap, window, at);
-            }
-            for feed in record.feeds.iter().filter(|feed| feed.window.contains(at, now)) {
-                history.metrics.feed(feed, at);
-            }
-            match record.entry {
-                PastEntry::None => {}
-                PastEntry::Impression(exposure) => {
-                    let place = profile.exposures.partition_point(|seen| seen.at() <= at);
-                    profile.expose(exposure.moved_to(at));
-                    profile.exposures[place..].rotate_right(1);
-                }
-                PastEntry::Outcome(mut outcome, is_positive) => {
-                    outcome.at = at;
-                    history.outcomes.insert(history.outcomes.partition_point(|known| known.at <= at), outcome);
-                    if is_positive {
-                        history.note_positive(outcome.offer, at);
-                    }
-                }
-            }
-            profile.trim_history(now, record.history_ms);
+            history.count_use(cap, window, at);
         }
-        self.store_profile(id, profile);
-        Ok(())
+        match record.entry {
+            PastEntry::None => {}
+            PastEntry::Impression(exposure) => {
+                let place = self.exposures.partition_point(|seen| seen.at() <= at);
+                self.expose(exposure.moved_to(at));
+                self.exposures[place..].rotate_right(1);
+            }
+            PastEntry::Outcome(mut outcome, is_positive) => {
+                outcome.at = at;
+                history.outcomes.insert(history.outcomes.partition_point(|known| known.at <= at), outcome);
+                if is_positive {
+                    history.note_positive(outcome.offer, at);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Counts a record in each metric that lacks it, such as a new or changed one. Returns false if there is none.
+    fn add_to_metrics(
+        &mut self,
+        record: &PastRecord,
+        order: Option<&Order>,
+        at: Timestamp,
+        now: Timestamp,
+    ) -> Result<bool, Refusal> {
+        let history = self.interactions.get_or_insert_default();
+        let updates = MetricUpdates { feeds: history.new_feeds(record, at, now)?, deleted: Vec::new() };
+        if let Some(order) = order {
+            history.orders.open(order, at);
+        }
+        self.update_metrics(&updates, Trigger::Itself, order, at);
+        Ok(!updates.feeds.is_empty())
+    }
+}
+
+impl InteractionHistory {
+    /// Returns the updates of the metrics that have not counted a record yet, and remembers that they do now.
+    fn new_feeds(&mut self, record: &PastRecord, at: Timestamp, now: Timestamp) -> Result<Vec<Feed>, Refusal> {
+        let mut feeds = Vec::new();
+        for feed in record.feeds.iter().filter(|feed| feed.window.contains(at, now)) {
+            let metric = [feed.metric.0, feed.generation].map(u32::to_le_bytes);
+            if self.note_past(xxh3_64_with_seed(metric.as_flattened(), record.digest))? {
+                feeds.push(feed.clone());
+            }
+        }
+        Ok(feeds)
+    }
+
+    /// Remembers the hash of an imported record. Returns false if the hash was known.
+    fn note_past(&mut self, hash: u64) -> Result<bool, Refusal> {
+        let Err(place) = self.past_records.binary_search(&hash) else { return Ok(false) };
+        if self.past_records.len() >= PAST_RECORDS_PER_PROFILE {
+            return Err(Refusal::HistoryFull);
+        }
+        self.past_records.insert(place, hash);
+        Ok(true)
     }
 }

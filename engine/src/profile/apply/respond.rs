@@ -139,7 +139,8 @@ impl<L: StateReader> Draft<'_, L> {
                 let value = respond.value?.value;
                 let Some(order) = &respond.order else { return Some(value) };
                 let entry = Entry { value, ..respond.entry(Counter::Experiment(experiment), now) };
-                interactions.orders.open(order, now).count_once(entry)
+                let record = interactions.orders.open(order, now);
+                record.count_once(entry).or_else(|| Some(record.raise(&entry)?.1))
             };
             let converted = interactions.experiments.hear(
                 respond.offer,

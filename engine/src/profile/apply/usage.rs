@@ -85,7 +85,7 @@ impl ShardOp {
         match self {
             ShardOp::PutProfile(put) => Some((&put.tenant, Priority::Data)),
             ShardOp::PutRow(put) => Some((&put.tenant, Priority::Data)),
-            ShardOp::Past(record) => Some((&record.tenant, Priority::Data)),
+            ShardOp::Past(past) => Some((&past.tenant, Priority::Data)),
             ShardOp::PatchProfile { tenant, patch, .. } => {
                 Some((tenant, or_opt_out(Priority::Data, !patch.opt_outs.add.is_empty())))
             }

@@ -29,7 +29,7 @@ use crate::model::settings::currency::Amount;
 use crate::primitives::counting::Window;
 use crate::profile::command::decision::{Decision, Ghost};
 use crate::profile::command::handover::HandoverStep;
-use crate::profile::command::past::PastRecord;
+use crate::profile::command::past::PastRecords;
 use crate::profile::command::patch::ProfilePatch;
 use crate::profile::command::redemption::Hold;
 use crate::profile::command::trust::Caller;
@@ -163,8 +163,8 @@ pub enum ShardOp {
     Log(Box<LogUpdate>),
     /// Replace the units that a customer holds for the redemption of an offer's code.
     Hold(Box<Hold>),
-    /// Add an impression, outcome or event from another system's history.
-    Past(Box<PastRecord>),
+    /// Add impressions, outcomes and events from another system's history.
+    Past(Box<PastRecords>),
 }
 
 impl ShardOp {
@@ -184,7 +184,7 @@ impl ShardOp {
             ShardOp::Event(event) => (&event.tenant, &event.customer),
             ShardOp::Merge(merge) => (&merge.tenant, &merge.customer),
             ShardOp::Hold(hold) => (&hold.tenant, &hold.customer),
-            ShardOp::Past(record) => (&record.tenant, &record.customer),
+            ShardOp::Past(past) => (&past.tenant, &past.customer),
             ShardOp::DeleteProfile { tenant, customer, .. }
             | ShardOp::PatchProfile { tenant, customer, .. }
             | ShardOp::TrimHistory { tenant, customer, .. } => (tenant, customer),

@@ -2,9 +2,11 @@
 
 use bincode::{Decode, Encode};
 
+use crate::calendar::Calendar;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::tenant::TenantCatalog;
 use crate::keys::{CapKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OutcomeKey, PlacementKey, TenantId};
+use crate::limits::PAST_PARTS_PER_COMMAND;
 use crate::model::offer::CapScope;
 use crate::model::settings::Sentiment;
 use crate::model::settings::currency::Amount;
@@ -13,20 +15,23 @@ use crate::profile::command::CountEvent;
 use crate::profile::command::measuring::{EventKind, MetricEvent, feeds_of};
 use crate::profile::command::planning::counted_event;
 use crate::profile::state::metrics::{Feed, Trigger};
+use crate::profile::state::orders::{Order, OrderReport};
 use crate::profile::state::view::Instant;
 use crate::profile::state::{Exposure, OutcomeRecord};
-use crate::time::{CalendarFrame, DAY_MS, Span, Timestamp};
+use crate::time::{CalendarFrame, DAY_MS, Day, Span, Timestamp};
 use crate::value::Members;
 
 /// One line of a history, with names resolved to keys.
 #[derive(Clone, Debug)]
 pub struct PastRequest<'a> {
-    /// The id of the customer.
-    pub customer: CustomerId,
     /// The hash by which a repeated import of the record is recognized.
     pub digest: u64,
-    /// The time of the record.
+    /// The time of the record, or the start of `day` in the tenant's time zone.
     pub at: Timestamp,
+    /// The date of a record that has no time of day.
+    pub day: Option<Day>,
+    /// The order that the record reports or refunds.
+    pub order: Option<OrderReport>,
     /// The name of the outcome, or the type of the event.
     pub kind: EventKind<'a>,
     /// The offer. An outcome without one counts only in metrics.
@@ -43,23 +48,42 @@ pub struct PastRequest<'a> {
     pub properties: &'a Members,
 }
 
-/// A command that adds a past record to one profile. It changes no global cap, report or tally.
+/// A command that adds past records to one profile: all of them, or none. It changes no global cap, report or tally.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub struct PastRecord {
+pub struct PastRecords {
     /// The id of the tenant.
     pub tenant: TenantId,
     /// The id of the customer.
     pub customer: CustomerId,
-    /// The time of the record.
+    /// The records, oldest first, so that a refund follows its order.
+    pub records: Vec<PastRecord>,
+    /// The age in milliseconds at which the tenant's impressions and outcomes are dropped.
+    pub history_ms: i64,
+}
+
+impl PastRecords {
+    /// Returns true if the command is small enough to take another record. O(records).
+    pub fn has_room(&self) -> bool {
+        self.records.iter().map(|record| 1 + record.caps.len() + record.feeds.len()).sum::<usize>()
+            < PAST_PARTS_PER_COMMAND
+    }
+}
+
+/// An impression, outcome or event of the past, with the caps and metrics that count it.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct PastRecord {
+    /// The time of the record. If it has only a date, the time at which that date begins.
     pub at: Timestamp,
+    /// The date of a record that has no time of day. Such a record counts at noon in the customer's time zone.
+    pub(crate) day: Option<Day>,
     pub(crate) digest: u64,
     pub(crate) entry: PastEntry,
     /// The profile caps that count the record if it is in their window.
     pub(crate) caps: Vec<(CapKey, Window)>,
     /// The metrics that count the record if it is in their window.
     pub(crate) feeds: Vec<Feed>,
-    /// The age in milliseconds at which the tenant's impressions and outcomes are dropped.
-    pub(crate) history_ms: i64,
+    /// The order that the record reports or refunds, if the record is within the outcome window.
+    pub(crate) order: Option<Box<Order>>,
 }
 
 /// The entry that a past record adds to its profile's history.
@@ -73,14 +97,15 @@ pub(crate) enum PastEntry {
 }
 
 impl PastRecord {
-    /// Plans the command. `now` has the tenant's calendar. O(caps of the offer + metrics).
-    pub fn plan(tenant: &TenantId, catalog: &TenantCatalog, request: PastRequest<'_>, now: &Instant) -> Self {
-        let PastRequest { customer, digest, at, kind, offer, creative, channel, placement, value, properties } =
+    /// Plans the record. `now` has the tenant's calendar. O(caps of the offer + metrics).
+    pub fn plan(catalog: &TenantCatalog, request: PastRequest<'_>, now: &Instant) -> Self {
+        let PastRequest { digest, at, day, order, kind, offer, creative, channel, placement, value, properties } =
             request;
         let row = offer.and_then(|offer| catalog.offers().get(offer));
         let category = row.and_then(|row| catalog.categories().key_of(&row.body.category_id.as_ref()?.0));
         let (mut entry, mut caps, mut feeds) = (PastEntry::None, Vec::new(), Vec::new());
         if let (EventKind::Outcome(word), Some(offer)) = (kind, offer)
+            && order.as_ref().is_none_or(|order| order.refund.is_none())
             && let Some(outcome) = catalog.outcomes().get(word)
         {
             caps = profile_caps(catalog, (offer, placement), outcome.key, &now.frame);
@@ -93,17 +118,28 @@ impl PastRecord {
                 PastEntry::Outcome(record, outcome.sentiment == Sentiment::Positive)
             };
         }
+        let order = order.filter(|_| now.now.since_ms(at) < catalog.outcome_window_ms()).map(|report| {
+            let (EventKind::Outcome(name) | EventKind::Event(name)) = kind;
+            let offer = offer.filter(|_| matches!(kind, EventKind::Outcome(_)));
+            Order::plan(catalog, None, &report, (name, offer, value), at)
+        });
         let (value, properties) = (value.map(|amount| amount.value), Some(properties));
         let happening = MetricEvent { what: kind, value, offer, category, channel, placement, properties };
         feeds_of(catalog, &happening, Trigger::Itself, now, &mut feeds);
-        caps.retain(|(_, window)| may_contain(*window, at, now.now));
-        feeds.retain(|feed| may_contain(feed.window, at, now.now));
-        let history_ms = catalog.quotas().history_ms();
-        PastRecord { tenant: tenant.clone(), customer, digest, at, entry, caps, feeds, history_ms }
+        let latest = at.plus_ms(if day.is_some() { 2 * DAY_MS } else { 0 }).min(now.now);
+        caps.retain(|(_, window)| may_contain(*window, latest, now.now));
+        feeds.retain(|feed| may_contain(feed.window, latest, now.now));
+        PastRecord { digest, at, day, entry, caps, feeds, order }
     }
 
-    /// Replaces each calendar window by the day, week or month of `frame`, which is the customer's own calendar.
-    pub fn move_to(&mut self, frame: &CalendarFrame) {
+    /// Returns the time at which the record counts. It is never after `now`.
+    pub(crate) fn counts_at(&self, now: Timestamp) -> Timestamp {
+        self.at.plus_ms(if self.day.is_some() { DAY_MS / 2 } else { 0 }).min(now)
+    }
+
+    /// Moves the record's date and calendar windows to the customer's `calendar`, whose current periods are `frame`.
+    pub fn move_to(&mut self, calendar: &Calendar, frame: &CalendarFrame) {
+        self.at = self.day.map_or(self.at, |day| calendar.start_of_day(day));
         let of_caps = self.caps.iter_mut().map(|(_, window)| window);
         for window in of_caps.chain(self.feeds.iter_mut().map(|feed| &mut feed.window)) {
             if let Window::Calendar(span) = window {

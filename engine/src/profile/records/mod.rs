@@ -110,6 +110,8 @@ pub struct RejectedEvent {
     pub message_id: String,
     /// The name of a `track` message's event, or else the type of the message.
     pub event: Option<String>,
+    /// The `order_id` of a server's message.
+    pub order: Option<String>,
     /// The reason, as a sentence.
     pub reason: String,
 }

@@ -99,6 +99,14 @@ impl Tally {
         Tally { count: 1, sum: i128::from(number.0), least: number, most: number }
     }
 
+    /// Raises one of the numbers by `more`, to `number`. Among several numbers the minimum stays, as the others are unknown.
+    pub(crate) fn raise(&mut self, more: Micros, number: Micros) {
+        (self.sum, self.most) = (self.sum.saturating_add(more.0.into()), self.most.max(number));
+        if self.count == 1 {
+            self.least = number;
+        }
+    }
+
     fn with(self, other: Tally) -> Self {
         Tally {
             count: self.count.saturating_add(other.count),

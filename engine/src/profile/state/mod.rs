@@ -212,7 +212,8 @@ pub struct InteractionHistory {
     pub merges: Merges,
     /// The customer's personal promotion codes, oldest first.
     pub codes: Vec<PersonalCode>,
-    /// The hashes of the records that were imported from another system's history, sorted.
+    /// The hashes of the records that were imported from another system's history, sorted. A record has another
+    /// hash for each metric that has counted it.
     pub past_records: Vec<u64>,
     /// The last writes of single attributes, sorted by name. Empty until the profile's first dated write.
     pub write_times: Vec<WriteTime>,

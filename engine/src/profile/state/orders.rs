@@ -239,6 +239,17 @@ impl OrderRecord {
         Some(value)
     }
 
+    /// Raises the value with which `report`'s counter has counted the order to that of `report`, unless the order has
+    /// refunds. Returns the time of the count and the increase; `None` if nothing changes.
+    pub(crate) fn raise(&mut self, report: &Entry) -> Option<(Timestamp, Micros)> {
+        let known = self.entries.iter_mut().find(|known| known.is_same_place(report))?;
+        let more = report.value.0.saturating_sub(known.value.0);
+        (more > 0 && self.refunds.is_empty()).then(|| {
+            known.value = report.value;
+            (known.at, Micros(more))
+        })
+    }
+
     /// Forgets that the order was reported as withheld for the offer and outcome of `real`. Such a report has counted
     /// nothing for the offer, so `real` is not its repeat.
     pub(crate) fn forget_withheld(&mut self, real: &Entry) {

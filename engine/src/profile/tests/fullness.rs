@@ -1,4 +1,5 @@
 //! Profiles and shards at their limits: everything stored can be read again, and a busy customer is still served.
+#![allow(clippy::wildcard_enum_match_arm, reason = "any other outcome fails the test")]
 
 use std::sync::Arc;
 
@@ -481,10 +482,7 @@ proptest! {
                         Outcome::Refused(Refusal::CapRefused { offers, .. }) => {
                             prop_assert_eq!(offers, vec![OfferKey(20_000 + cap)]);
                         }
-                        other @ (Outcome::Responded(_)
-                        | Outcome::Released { .. }
-                        | Outcome::Done
-                        | Outcome::Refused(_)) => prop_assert!(false, "{:?}", other),
+                        other => prop_assert!(false, "{:?}", other),
                     }
                 }
                 Step::Strict(offer) => {
@@ -518,10 +516,7 @@ proptest! {
                             held.remove(index);
                         }
                         Outcome::Refused(Refusal::KeyTableFull) => {}
-                        other @ (Outcome::Took(_)
-                        | Outcome::Released { .. }
-                        | Outcome::Done
-                        | Outcome::Refused(_)) => prop_assert!(false, "{:?}", other),
+                        other => prop_assert!(false, "{:?}", other),
                     }
                 }
                 Step::Alone(offer) => {

@@ -4,6 +4,7 @@
 //! and to write. All files are checked before the first is written. A line that names an existing thing updates it, so a rerun is harmless.
 
 mod advice;
+mod by_customer;
 pub(super) mod call;
 mod cell;
 mod columns;

@@ -105,10 +105,11 @@ impl Survey {
             let cells = header.cells(&records).unwrap_or_default();
             if let Some(index) = ids
                 && let Some(id) = cells.get(index)
+                && surveys[index].repeated.is_none()
                 && seen.len() <= IDS_MAX
                 && !seen.insert(hasher.hash_one(guard::code(id)))
             {
-                surveys[index].repeated.get_or_insert_with(|| Sample { line: records.line, cell: (*id).to_owned() });
+                surveys[index].repeated = Some(Sample { line: records.line, cell: (*id).to_owned() });
             }
             if let Some(first) = cells.first().filter(|first| **first != above) {
                 surveys[0].runs += 1;

@@ -1,14 +1,14 @@
 //! Sends the files to the node twice: as a dry run, then to be written.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use anyhow::{Context, bail, ensure};
 use proffer_api::answers::{BadLine, Imported, ImportedCatalog};
 use proffer_api::limits::{BAD_LINES_MAX, BULK_LINES_MAX};
 use proffer_api::wire::value;
 use proffer_engine::catalog::EntityKind;
-use xxhash_rust::xxh3::xxh3_64;
 
+use super::by_customer::ByCustomer;
 use super::call::post;
 use super::cell::{close, write_text};
 use super::faults::Faults;
@@ -48,13 +48,18 @@ pub(super) struct Upload<'a> {
     together: Vec<Loaded>,
     /// The number of lines that passed validation, for each entry of `parts`.
     valid: Vec<usize>,
+    /// The number of lines that the node has reported as unchanged since this was last reset.
+    unchanged: usize,
+    /// The lines of each part of history, which the check has read and the write sends in another order.
+    history: BTreeMap<usize, ByCustomer>,
     pub warnings: BTreeSet<String>,
 }
 
 impl<'a> Upload<'a> {
     pub fn new(client: &'a Client, parts: &'a [Part<'a>], replace: bool, keeps_rejected: bool) -> Self {
         let (faults, valid) = (Faults::new(parts.len(), keeps_rejected), vec![0; parts.len()]);
-        Upload { client, parts, replace, faults, together: Vec::new(), valid, warnings: BTreeSet::new() }
+        let (together, history) = (Vec::new(), BTreeMap::new());
+        Upload { client, parts, replace, faults, together, valid, unchanged: 0, history, warnings: BTreeSet::new() }
     }
 
     /// Finds the invalid lines with a dry run. Parts that may refer to each other are sent in one call, if they fit.
@@ -72,6 +77,7 @@ impl<'a> Upload<'a> {
             if rest.next().is_none() {
                 bytes_left = bytes_left.saturating_sub(lines.iter().map(size).sum());
                 lines_left -= lines.len();
+                self.keep_history(index, &lines)?;
                 together.push((index, lines));
             } else if matches!(kind, Kind::Entity(_)) {
                 bail!("{source} has too many {kind} for one command: split it");
@@ -171,22 +177,28 @@ impl<'a> Upload<'a> {
     }
 
     async fn write_part(&mut self, part: usize) -> anyhow::Result<()> {
+        self.unchanged = 0;
         self.valid[part] = self.stream(part, Pass::Write).await?;
+        let skipped = if self.parts[part].kind == Kind::History { self.unchanged } else { 0 };
+        self.valid[part] -= skipped;
         self.print_count(part, "written");
+        if skipped > 0 {
+            let causes = "they or their ids were imported before, predate an erasure, or count in no metric";
+            eprintln!("{}: lines that added nothing: {skipped}; {causes}", self.parts[part].source);
+        }
         Ok(())
     }
 
     /// Sends a part in chunks, and returns the number of its valid lines. The next chunk is read while calls are in
     /// flight.
     async fn stream(&mut self, part: usize, pass: Pass) -> anyhow::Result<usize> {
-        let activity = if pass == Pass::Check { "checking" } else { "writing" };
-        let mut lines = self.parts[part].content.lines(self.parts[part].source, activity)?;
-        let is_history = self.parts[part].kind == Kind::History;
-        if is_history && pass == Pass::Write {
-            lines = number_repeats(lines);
-        }
-        let calls_max =
-            if pass == Pass::Check || is_history || self.parts[part].has_distinct_customers { CALLS_MAX } else { 1 };
+        let Part { source, kind, content, has_distinct_customers, .. } = &self.parts[part];
+        let mut lines = match self.history.remove(&part) {
+            Some(checked) => checked.into_lines(format!("writing {source}"))?,
+            None => content.lines(source, if pass == Pass::Check { "checking" } else { "writing" })?,
+        };
+        let is_unordered = pass == Pass::Check || *kind == Kind::History || *has_distinct_customers;
+        let calls_max = if is_unordered { CALLS_MAX } else { 1 };
         let (mut next, mut calls, mut good) = (take_chunk(&mut lines, CHUNK_BYTES, CHUNK_LINES)?, VecDeque::new(), 0);
         loop {
             while calls.len() < calls_max && !next.is_empty() {
@@ -196,6 +208,9 @@ impl<'a> Upload<'a> {
             }
             let Some((call, sent, chunk)) = calls.pop_front() else { return Ok(good) };
             self.add_unreadable(part, &chunk);
+            if pass == Pass::Check {
+                self.keep_history(part, &chunk)?;
+            }
             let (refused, mut is_rest_written) = self.record_chunk(call.await?, sent)?;
             if refused >= BAD_LINES_MAX && (pass == Pass::Write || self.faults.is_exhaustive) {
                 // The node lists every bad line of a call this small.
@@ -210,6 +225,15 @@ impl<'a> Upload<'a> {
             ensure!(pass == Pass::Check || is_rest_written, "the node refused lines that had passed the check");
             good += chunk.iter().filter(|line| !self.faults.is_bad(part, line.number)).count();
         }
+    }
+
+    /// Keeps the lines for the write, if they are history.
+    fn keep_history(&mut self, part: usize, lines: &[Line]) -> anyhow::Result<()> {
+        if self.parts[part].kind != Kind::History {
+            return Ok(());
+        }
+        let kept = self.history.entry(part).or_insert_with(ByCustomer::new);
+        lines.iter().try_for_each(|line| kept.add(line))
     }
 
     /// Records the answer to one call. Returns the number of refused lines, and whether all other lines were written.
@@ -273,7 +297,8 @@ impl<'a> Upload<'a> {
     fn record(&mut self, answer: anyhow::Result<Vec<Imported>>, sent: &[Sent]) -> anyhow::Result<usize> {
         let problem: Problem = match answer {
             Ok(kinds) => {
-                for Imported { kind, warnings, needs_approval, .. } in kinds {
+                for Imported { kind, warnings, needs_approval, unchanged, .. } in kinds {
+                    self.unchanged += unchanged;
                     anyhow::ensure!(
                         !needs_approval,
                         "this tenant requires approval, so {kind} must go into a change set; nothing was written"
@@ -319,28 +344,6 @@ impl<'a> Upload<'a> {
     pub fn print_warnings(&self) {
         self.warnings.iter().for_each(|warning| eprintln!("{warning}"));
     }
-}
-
-/// Adds the member `occurrence` to each line that equals an earlier line, so that the node counts both.
-fn number_repeats(lines: Lines<'_>) -> Lines<'_> {
-    let mut seen = HashMap::<[u32; 2], u32>::new();
-    Box::new(lines.map(move |line| {
-        let mut line = line?;
-        if let Ok(json) = &mut line.json {
-            let hash = xxh3_64(json.trim_ascii());
-            let count = seen.entry([(hash >> 32) as u32, hash as u32]).or_default();
-            *count += 1;
-            if *count > 1 && json.trim_ascii_end().ends_with(b"}") && !has_occurrence(json) {
-                json.truncate(json.trim_ascii_end().len() - 1);
-                json.extend(format!(r#","occurrence":{count}}}"#).bytes());
-            }
-        }
-        Ok(line)
-    }))
-}
-
-fn has_occurrence(json: &[u8]) -> bool {
-    value::read(json).is_ok_and(|line| line.as_map().is_some_and(|members| members.contains_key("occurrence")))
 }
 
 fn size(line: &Line) -> usize {

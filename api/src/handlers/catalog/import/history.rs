@@ -10,9 +10,10 @@ use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::keys::{CustomerId, Revision, TenantId};
 use proffer_engine::profile::command::measuring::{EventKind, NUMBER_MAX};
-use proffer_engine::profile::command::past::{PastRecord, PastRequest};
+use proffer_engine::profile::command::past::{PastRecord, PastRecords, PastRequest};
+use proffer_engine::profile::state::orders::{OrderReport, RefundId};
 use proffer_engine::profile::state::view::Instant;
-use proffer_engine::time::Timestamp;
+use proffer_engine::time::{DAY_MS, Day, Timestamp};
 use proffer_engine::value::Members;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -26,11 +27,11 @@ use crate::wire::history::PastLine;
 use crate::wire::lines::{BadLines, Line};
 use crate::wire::resolve::find;
 
-/// Writes the `records` of `lines`, and returns their number. Plans them again if the catalog is no longer the one that
+/// Writes the `records` of `lines`, and returns the number of new ones. Plans them again if the catalog is no longer the one that
 /// they were planned `under`, because the same import may have created their offers.
 pub(super) async fn write(
     ctx: &RequestContext,
-    (mut records, under): (Vec<PastRecord>, Revision),
+    (mut records, under): (Vec<PastRecords>, Revision),
     kind: Option<&str>,
     lines: &mut Vec<Line>,
 ) -> Result<usize, Problem> {
@@ -66,16 +67,31 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Returns one record for each line, and removes the other lines: those in `bad`, and events that no metric counts.
+    /// Returns commands with one record for each line. Adjacent lines of a customer share a command.
+    ///
+    /// Removes the lines without a record: those in `bad`, and events that no metric counts.
     /// Such an event is not remembered, so it can be imported once its metric exists.
-    pub(super) fn plan_all(&mut self, lines: &mut Vec<Line>, bad: &mut BadLines, pace: &dyn Fn()) -> Vec<PastRecord> {
-        let mut records = Vec::with_capacity(lines.len());
+    pub(super) fn plan_all(&mut self, lines: &mut Vec<Line>, bad: &mut BadLines, pace: &dyn Fn()) -> Vec<PastRecords> {
+        let (mut commands, history_ms) = (Vec::<PastRecords>::new(), self.catalog.quotas().history_ms());
         lines.retain(|line| {
             pace();
-            let record = bad.check(line.number, |faults| self.plan(&PastLine::read(&line.value, faults)?, faults));
-            record.map(|record| records.push(record)).is_some()
+            let planned = bad.check(line.number, |faults| {
+                let line = PastLine::read(&line.value, faults)?;
+                Some((self.plan(&line, faults)?, CustomerId(line.customer_id.0)))
+            });
+            let Some((record, customer)) = planned else { return false };
+            match commands.last_mut().filter(|last| last.customer == customer && last.has_room()) {
+                Some(last) => last.records.insert(last.records.partition_point(|known| known.at <= record.at), record),
+                None => commands.push(PastRecords {
+                    tenant: self.tenant.clone(),
+                    customer,
+                    records: vec![record],
+                    history_ms,
+                }),
+            }
+            true
         });
-        records
+        commands
     }
 
     fn plan(&mut self, line: &PastLine, faults: &mut Faults) -> Option<PastRecord> {
@@ -105,34 +121,42 @@ impl<'a> Planner<'a> {
             Reported { value, currency: line.currency, order_id: None, refund_id: None, details, is_money: false };
         let value = reported.amount(catalog.settings(), faults);
 
-        let (at, kind, offer, channel) = (at?, kind?, offer.or(owner), channel.or(implied));
+        let ((at, day), kind, offer, channel) = (at?, kind?, offer.or(owner), channel.or(implied));
         if let EventKind::Event(event_type) = kind
             && let Some(warning) = warnings::of_event(catalog, event_type)
         {
             self.warnings.insert(format!("{warning}; its lines are skipped"));
             return None;
         }
-        // Keys make the hash the same for a line that names an offer by id, and for one that names it by name.
-        let subject = (&line.customer_id, &line.id, &line.outcome, &line.event_type, offer);
-        let content = (at, creative, channel, placement, line.value, &line.properties, line.occurrence);
-        let digest = xxh3_64(&codec::encode(&(subject, line.id.is_none().then_some(content))));
-        let (customer, properties) = (CustomerId(line.customer_id.0.clone()), &properties);
+        let order_id = line.order_id.as_ref().map(|id| &*id.0);
+        let is_refund = line.value.is_some_and(|value| value < 0.0);
+        let id = order_id.filter(|_| !is_refund).or(line.id.as_ref().map(|id| &*id.0));
+        // The hash has keys, because a line can name an offer by id or by name. It lacks the customer, whose id changes in a merge.
+        let subject = (id, is_refund, &line.outcome, &line.event_type, offer);
+        let content = (at, creative, channel, placement, line.value, &line.properties, order_id, line.occurrence);
+        let digest = xxh3_64(&codec::encode(&(subject, id.is_none().then_some(content))));
+        let refund = is_refund.then(|| RefundId::Given(id.map_or_else(|| digest.to_string(), str::to_owned)));
+        let (order, properties) = (order_id.map(|id| OrderReport { id: id.to_owned(), refund }), &properties);
         let request =
-            PastRequest { customer, digest, at, kind, offer, creative, channel, placement, value, properties };
-        Some(PastRecord::plan(self.tenant, catalog, request, &self.now))
+            PastRequest { digest, at, day, order, kind, offer, creative, channel, placement, value, properties };
+        Some(PastRecord::plan(catalog, request, &self.now))
     }
 
-    fn time(&self, line: &PastLine, faults: &mut Faults) -> Option<Timestamp> {
-        let at = IsoDate::parse(&line.timestamp.0).map(|date| self.calendar.start_of(date));
-        match at {
-            None => faults.add_at("timestamp", "must be an ISO 8601 date or time, such as 2026-06-01T09:00:00Z"),
-            Some(at) if at < Timestamp(0) => faults.add_at("timestamp", "lies before 1970"),
-            Some(at) if at.since_ms(self.now.now) > TIMESTAMP_AHEAD_MS_MAX => {
-                faults.add_at("timestamp", "lies in the future")
-            }
-            Some(_) => {}
+    /// Returns the line's time in the tenant's time zone, and its date if it has no time of day.
+    fn time(&self, line: &PastLine, faults: &mut Faults) -> Option<(Timestamp, Option<Day>)> {
+        let Some(date) = IsoDate::parse(&line.timestamp.0) else {
+            faults.add_at("timestamp", "must be an ISO 8601 date or time, such as 2026-06-01T09:00:00Z");
+            return None;
+        };
+        let (at, is_day) = (self.calendar.start_of(date), matches!(date, IsoDate::Day(_)));
+        // A customer's date can be a day ahead of the tenant's.
+        let has_own_zone = is_day && self.catalog.settings().zone_attribute().is_some();
+        if at < Timestamp(0) {
+            faults.add_at("timestamp", "lies before 1970");
+        } else if at.since_ms(self.now.now) > if has_own_zone { DAY_MS } else { TIMESTAMP_AHEAD_MS_MAX } {
+            faults.add_at("timestamp", "lies in the future");
         }
-        at
+        Some((at, is_day.then(|| self.calendar.day_at(at))))
     }
 
     fn kind<'l>(&self, line: &'l PastLine, faults: &mut Faults) -> Option<EventKind<'l>> {

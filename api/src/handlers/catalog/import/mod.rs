@@ -21,7 +21,7 @@ use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, TenantCatalog, T
 use proffer_engine::fields::fault::{Fault, Faults};
 use proffer_engine::keys::{CustomerId, Revision};
 use proffer_engine::model::algorithm::ModelType;
-use proffer_engine::profile::command::past::PastRecord;
+use proffer_engine::profile::command::past::PastRecords;
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::value::Value;
 
@@ -102,8 +102,9 @@ pub struct Imported {
     created: usize,
     /// Number of lines that did not create a new entity.
     updated: usize,
-    /// Number of lines in `updated` that equal the stored entity, and so are not written.
-    unchanged: usize,
+    /// Number of lines in `updated` that equal the stored entity, and so are not written. For history, the lines that
+    /// add nothing; a dry run finds only the events that no metric counts.
+    pub unchanged: usize,
     /// Dry runs only: true if the import would be refused, because the tenant requires approval for these changes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_approval: bool,
@@ -260,7 +261,7 @@ enum Writes {
     /// Opt-outs. Entity names are resolved again when writing, because the same import may create the entities.
     OptOuts,
     /// History, and the revision of the catalog that it was planned under.
-    History(Vec<PastRecord>, Revision),
+    History(Vec<PastRecords>, Revision),
     /// Rows of the named schema. They are validated again when writing, because the same import may create the schema.
     Rows(String),
 }
@@ -354,7 +355,7 @@ impl Plan {
     }
 
     async fn write(self, ctx: &RequestContext) -> Result<(Vec<Imported>, Revision), Problem> {
-        let Plan { batches, imported, dry_run } = self;
+        let Plan { batches, mut imported, dry_run } = self;
         let mut revision = ctx.handle().revision_of(ctx.tenant());
         if dry_run {
             return Ok((imported, revision));
@@ -370,7 +371,13 @@ impl Plan {
                     written.map_err(|error| part_written(error, kind, &lines))
                 }
                 Writes::OptOuts => write_opt_outs(ctx, kind, &lines).await,
-                Writes::History(records, under) => history::write(ctx, (records, under), kind, &mut lines).await,
+                Writes::History(records, under) => {
+                    history::write(ctx, (records, under), kind, &mut lines).await.map(|added| {
+                        let of_history = imported.iter_mut().filter(|result| result.kind == name);
+                        of_history.for_each(|result| result.unchanged = result.lines - added);
+                        lines.len()
+                    })
+                }
                 Writes::Rows(schema) => write_rows(ctx, &schema, kind, &lines).await,
             };
             match written {
@@ -458,7 +465,7 @@ impl<'a> DryRun<'a> {
             Kind::History => {
                 let mut planner = history::Planner::new(self.ctx.tenant(), self.tenant(), self.ctx.now());
                 let records = planner.plan_all(&mut batch.lines, bad, self.pace);
-                (tried.unchanged, tried.all_warnings) = (tried.lines - records.len(), planner.warnings);
+                (tried.unchanged, tried.all_warnings) = (tried.lines - batch.lines.len(), planner.warnings);
                 Writes::History(records, self.ctx.view.revision)
             }
             Kind::Rows(schema) => {

@@ -149,9 +149,13 @@ enum Content<'a> {
     },
     /// A message from Segment's or RudderStack's SDK was rejected, in whole or in part.
     Rejection {
+        #[serde(flatten)]
+        customer: Customer<'a>,
         message_id: &'a str,
         /// The name of a `track` message's event, or else the type of the message. Null if neither could be read.
         event: Option<&'a str>,
+        /// The `order_id` of a server's message; otherwise null.
+        order_id: Option<&'a str>,
         reason: &'a str,
     },
 }
@@ -442,9 +446,13 @@ impl<'a> Renderer<'a> {
                 affects_outcomes: is_committed,
             },
             RecordBody::Decision { decision, .. } => Content::Proposition(self.decision(record, customer, decision)),
-            RecordBody::Rejected(of) => {
-                Content::Rejection { message_id: &of.message_id, event: of.event.as_deref(), reason: &of.reason }
-            }
+            RecordBody::Rejected(of) => Content::Rejection {
+                customer,
+                message_id: &of.message_id,
+                event: of.event.as_deref(),
+                order_id: of.order.as_deref(),
+                reason: &of.reason,
+            },
             RecordBody::Trace { .. } => return None,
         })
     }

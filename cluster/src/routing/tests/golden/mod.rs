@@ -30,6 +30,7 @@ use proffer_engine::model::settings::quotas::ShardTable;
 use proffer_engine::profile::apply::erasures::Erasure;
 use proffer_engine::profile::command::decision::{Decision, FlowChoice, RemovalReason};
 use proffer_engine::profile::command::measuring::EventRequest;
+use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{DecisionId, Leader, OptOut, Position, ShardOp};
 use proffer_engine::profile::slots::{Slot, Slots};
 use proffer_engine::profile::state::merges::{Arriving, LoggedId, MergeId};
@@ -196,6 +197,7 @@ pub(crate) fn messages() -> Vec<Message> {
         lookup(Lookup::Arrival { customer: customer("c"), merge: MergeId(9) }),
         lookup(Lookup::KnownNames(vec!["age".to_owned()])),
         lookup(Lookup::Usage),
+        lookup(Lookup::Erasure { customer: customer("c"), at: Timestamp(5), trust: Trust::Token }),
         lookup(Lookup::Evidence(Some(OfferKey(6)))),
         scan(Scan::History { tenant: tenant(), scope: OptOut::Offer(OfferKey(6)), counts_outcomes: true }),
         scan(Scan::Customers { tenant: tenant(), segment: Some("s".to_owned()), include_visitors: true }),

@@ -56,7 +56,11 @@ impl Three {
             Some(Arriving::Expected) => match self.say(other, merge, seal(here)) {
                 Outcome::Refused(Refusal::Moving) => {}
                 Outcome::Refused(_) => drop(self.say(here, merge, MergeStep::Abandon)),
-                Outcome::Took(_) | Outcome::Responded(_) | Outcome::Released { .. } | Outcome::Done => {
+                Outcome::Took(_)
+                | Outcome::Responded(_)
+                | Outcome::Released { .. }
+                | Outcome::Imported { .. }
+                | Outcome::Done => {
                     let transfer = self.shards[shard_of(other)].transfer(&id(other), merge).unwrap();
                     self.say(here, merge, MergeStep::Receive(Box::new(transfer)));
                 }

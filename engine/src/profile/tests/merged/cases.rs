@@ -11,9 +11,11 @@ fn merge_within(state: &mut ShardState, now: Timestamp, merge: u64, from: &str, 
     let merge = MergeId(merge);
     let mut say = |at: &str, said| match run(state, now, step(at, merge, said)) {
         Outcome::Refused(refusal) => Err(refusal),
-        Outcome::Took(_) | Outcome::Responded(_) | Outcome::Released { .. } | Outcome::Done => {
-            Ok(state.transfer(&id(from), merge))
-        }
+        Outcome::Took(_)
+        | Outcome::Responded(_)
+        | Outcome::Released { .. }
+        | Outcome::Imported { .. }
+        | Outcome::Done => Ok(state.transfer(&id(from), merge)),
     };
     say(into, expect(from))?;
     let brought = match say(from, seal(into)) {

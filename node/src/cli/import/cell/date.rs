@@ -68,7 +68,9 @@ impl<'a> WrittenDate<'a> {
         if self.time.is_empty() {
             return Ok(date.to_string());
         }
-        if let Some(time) = parse_time(self.time) {
+        if !self.time.ends_with('Z')
+            && let Some(time) = parse_time(self.time)
+        {
             return Ok(format!("{date}T{time}"));
         }
         let instant = format!("{date}T{}", self.time.replace("UTC", "Z").replace(' ', ""));
