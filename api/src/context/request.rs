@@ -63,13 +63,14 @@ pub struct QueryParams(BTreeMap<String, String>);
 
 impl QueryParams {
     /// The names of all boolean parameters.
-    pub const FLAGS: [&str; 11] = [
+    pub const FLAGS: [&str; 12] = [
         "anonymous",
         "debug",
         "dryRun",
         "excluded",
         "explain",
         "force",
+        "history",
         "publish",
         "replace",
         "shared",

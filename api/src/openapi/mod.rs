@@ -49,6 +49,7 @@ const QUERY: &[(&str, &str)] = &[
     ("format", "`json` or `csv`. Without it, the header `Accept: text/csv` selects CSV."),
     ("from", "The start: a date in a report; a date or time in the log; a version number or `draft` in a comparison."),
     ("groupBy", "Comma-separated: `day`, `offer`, `category`, `creative`, `channel`, `placement`. Default: one total."),
+    ("history", "Adds each profile's impressions and outcomes."),
     ("id", "Id of the entity."),
     ("limit", "Maximum number of items to return."),
     ("locale", "Becomes `context.locale`."),

@@ -49,7 +49,7 @@ async fn export_with(shop: &Shop, between: impl AsyncFnOnce() -> bool) -> Result
             let mut head = String::new();
             while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).await.expect("a request") > 0 {}
             let Some(path) = head.split(' ').nth(1) else { continue };
-            let is_whole = match between.take_if(|_| path.contains("/profiles?cursor")) {
+            let is_whole = match between.take_if(|_| path.contains("&cursor")) {
                 Some(between) => between().await,
                 None => true,
             };
@@ -170,4 +170,24 @@ async fn a_broken_connection_leaves_no_files() {
     let refusal = export_with(&shop, async || false).await.unwrap_err();
     assert!(refusal.contains("nothing was exported") && refusal.contains("broke"), "{refusal}");
     assert_eq!(shop.run("echo *").unwrap(), "*\n");
+}
+
+#[tokio::test]
+async fn caps_go_on_after_an_export_with_history() {
+    let source = Shop::start();
+    let client = source.node.client();
+    let caps = json!([{"scope": "profile", "limit": 3}, {"scope": "profile", "limit": 1, "countOn": "click"}]);
+    let catalog = json!({"channels": [{"name": "web"}], "offers": [{"name": "A", "status": "active", "caps": caps}]});
+    client.post("/import?wait=all", &catalog).await.unwrap();
+    let seen = |customer: &str, times| format!("{customer},2025-12-24,impression,A,web\n").repeat(times);
+    let history = format!("customerId,timestamp,outcome,offerId,channel\n{}{}", seen("ann", 3), seen("bob", 2));
+    source.import("history.csv", &history).unwrap();
+    let click = json!({"customerId": "cy", "offerId": "A", "outcome": "click", "idempotencyKey": "1"});
+    client.post("/respond", &click).await.unwrap();
+
+    source.run("proffer export profiles out --history").unwrap();
+    let copy = copy_of(&source);
+    for (customer, is_offered) in [("ann", false), ("bob", true), ("cy", false)] {
+        assert_eq!([source.offers_to(customer).await, copy.offers_to(customer).await], [is_offered; 2], "{customer}");
+    }
 }

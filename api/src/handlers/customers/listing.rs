@@ -3,9 +3,12 @@
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
-use proffer_cluster::requests::{Found, Listing};
+use proffer_cluster::requests::{Found, Listing, ProfileView};
 use proffer_engine::calendar::iso;
+use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::catalog::outcomes::{IMPRESSION, OPT_OUT};
 use proffer_engine::keys::CustomerId;
+use proffer_engine::limits::{INTERACTIONS_PER_PROFILE, PAST_RECORDS_PER_PROFILE};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::context::request::{HandlerResult, RequestContext};
@@ -13,6 +16,7 @@ use crate::handlers::customers::profiles::{Rows, Values, rows};
 use crate::limits::{LISTED_BYTES_MAX, PROFILES_READ_AT_ONCE};
 use crate::problem::Problem;
 use crate::response::json_ok;
+use crate::wire::value::Number;
 
 /// A page of a tenant's profiles. It may be empty although more pages follow.
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -26,7 +30,7 @@ pub(super) struct ProfilePage<'a> {
     read_at: String,
 }
 
-/// A profile without its opt-outs and history.
+/// A profile without its opt-outs.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ListedProfile<'a> {
@@ -36,6 +40,50 @@ struct ListedProfile<'a> {
     attributes: Values<'a>,
     segments: &'a [Arc<str>],
     rows: Rows<'a>,
+    /// With `history=true`: the impressions and outcomes of offers that still exist.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    history: Vec<ListedRecord<'a>>,
+}
+
+/// An impression or outcome, as a line of an import of history without its `customerId`.
+#[derive(Clone, Default, schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ListedRecord<'a> {
+    timestamp: String,
+    outcome: &'a str,
+    offer_id: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    creative_id: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    channel: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    placement_id: Option<&'a str>,
+    /// The value in the reporting currency, before partial refunds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<Number>,
+}
+
+/// Returns the impressions and outcomes of a profile that caps and policies count.
+fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView) -> Vec<ListedRecord<'a>> {
+    let record = |at, outcome, offer| {
+        let (outcome, offer_id) = (catalog.outcomes().word(outcome)?, catalog.offers().id_of(offer)?);
+        Some(ListedRecord { timestamp: iso(at), outcome, offer_id, ..ListedRecord::default() })
+    };
+    let impressions = profile.exposures.iter().filter_map(|seen| {
+        let record = record(seen.at(), IMPRESSION, seen.offer)?;
+        let creative = catalog.creatives().get(seen.creative).filter(|row| row.body.offer_id.0 == record.offer_id);
+        let (channel, placement_id) =
+            (catalog.channels().id_of(seen.channel), catalog.placements().id_of(seen.placement()));
+        Some(ListedRecord { creative_id: creative.map(|row| &*row.id), channel, placement_id, ..record })
+    });
+    let outcomes = profile.interactions.iter().flat_map(|history| &history.outcomes);
+    let counted = outcomes.filter(|of| !of.repeat && !of.is_refund && ![IMPRESSION, OPT_OUT].contains(&of.outcome));
+    let outcomes = counted.filter_map(|of| {
+        let value = of.value.map(|amount| Number(amount.value.0 as f64 / 1e6));
+        let times = (of.times.saturating_sub(of.refunded) as usize).min(INTERACTIONS_PER_PROFILE);
+        Some(std::iter::repeat_n(ListedRecord { value, ..record(of.at, of.outcome, of.offer)? }, times))
+    });
+    impressions.chain(outcomes.flatten()).take(PAST_RECORDS_PER_PROFILE).collect()
 }
 
 impl<'a> ListedProfile<'a> {
@@ -48,6 +96,7 @@ impl<'a> ListedProfile<'a> {
             attributes: Values(&profile.attributes),
             segments: &profile.segments,
             rows: rows(&found.view.catalog, profile),
+            history: history(&found.view.catalog, profile),
         })
     }
 }
@@ -65,9 +114,9 @@ fn hash_of(customer: &CustomerId) -> u64 {
     xxh3_64(customer.0.as_bytes())
 }
 
-/// `GET /profiles?cursor`: lists a page of all profiles. The cursor names hash slots, so it stays valid while shards split.
+/// `GET /profiles?cursor&history`: lists a page of all profiles. The cursor names hash slots, so it stays valid while shards split.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
-    let (handle, tenant) = (ctx.handle(), ctx.tenant());
+    let (handle, tenant, has_history) = (ctx.handle(), ctx.tenant(), ctx.query.flag("history")?);
     let cursor = ctx.query.get("cursor").map_or(Some((Listing::WHOLE, None)), parse_cursor);
     let (at, last) =
         cursor.ok_or_else(|| Problem::invalid("/query/cursor", "must be the nextCursor of an earlier page"))?;
@@ -81,7 +130,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         let (chunk, rest) = unread.split_at(unread.len().min(PROFILES_READ_AT_ONCE));
         let reads = chunk.iter().map(|customer| handle.find_profile(tenant, customer, ctx.deadline));
         for mut one in try_join_all(reads).await? {
-            if let Some(profile) = &mut one.profile {
+            if let Some(profile) = one.profile.as_mut().filter(|_| !has_history) {
                 (profile.exposures, profile.interactions) = (Vec::new(), None);
             }
             bytes += serde_json::to_vec(&ListedProfile::of(&one)).map_or(0, |json| json.len());

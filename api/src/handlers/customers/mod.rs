@@ -29,7 +29,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                     "Exports the attributes, segments and rows of all customers and visitors in pages. A page can be \
                      empty although more pages follow.",
                 )
-                .query(&["cursor"])
+                .query(&["cursor", "history"])
                 .response::<listing::ProfilePage<'_>>(),
             listing::list,
         )

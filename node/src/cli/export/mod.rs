@@ -38,6 +38,10 @@ enum ExportCommand {
         /// Folder to create. It appears only once the export is complete.
         #[arg(value_name = "DIR")]
         directory: PathBuf,
+        /// Also write impressions and outcomes, so that caps hold in another cluster. Never import them into this one:
+        /// they would count twice.
+        #[arg(long)]
+        history: bool,
     },
     /// Write all opt-outs of the key's tenant as NDJSON, those of visitors included. `import` and `backup restore --opt-outs` read the file.
     OptOuts {
@@ -55,7 +59,7 @@ pub async fn run(ExportArgs { command, target }: ExportArgs) -> anyhow::Result<(
     let file = match command {
         ExportCommand::Log(args) => return log::run(args, &client).await,
         ExportCommand::Training(args) => return training::run(args, &client).await,
-        ExportCommand::Profiles { directory } => return profiles::run(&client, &directory).await,
+        ExportCommand::Profiles { directory, history } => return profiles::run(&client, &directory, history).await,
         ExportCommand::OptOuts { file } => file,
     };
     let Some(file) = file else { return write_opt_outs(&client, std::io::stdout()).await.map(drop) };

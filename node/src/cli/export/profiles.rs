@@ -1,4 +1,4 @@
-//! `proffer export profiles`: attributes, segments, rows and opt-outs, as a folder of files that `proffer import` reads.
+//! `proffer export profiles`: attributes, segments, rows, opt-outs and history, as a folder of files that `proffer import` reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
@@ -23,6 +23,7 @@ use crate::client::{Client, UNEXPECTED_ANSWER, has_status, query_escaped, record
 
 const PROFILES: &str = "profiles.ndjson";
 const VISITORS: &str = "profiles.visitors.ndjson";
+const HISTORY: &str = "history.ndjson";
 const OPT_OUTS: &str = "opt-outs.ndjson";
 /// Allowance for the difference between the clocks of nodes, and for the time that a merge takes.
 const SLACK: SignedDuration = SignedDuration::from_secs(5);
@@ -46,6 +47,9 @@ struct Profile {
     attributes: Opaque,
     segments: Vec<String>,
     rows: BTreeMap<String, Opaque>,
+    /// Only `GET /profiles` has it.
+    #[serde(default)]
+    history: Vec<Opaque>,
 }
 
 /// The members of a record of the decision log that an export reads.
@@ -109,16 +113,17 @@ struct RowFile {
 struct Export<'a> {
     client: &'a Client,
     folder: Folder,
+    has_history: bool,
     /// The customer schemas, by name.
     schemas: BTreeMap<String, RowFile>,
 }
 
 /// Writes all files, and then gives their folder the name `directory`.
-pub(super) async fn run(client: &Client, directory: &Path) -> anyhow::Result<()> {
+pub(super) async fn run(client: &Client, directory: &Path, has_history: bool) -> anyhow::Result<()> {
     // The files of an older export, such as the rows of a deleted schema, would be imported with the new ones.
     ensure!(!directory.exists(), "{} exists already: name a new folder", directory.display());
     let folder = Folder::create(directory.with_added_extension("part"))?;
-    let mut export = Export { client, folder, schemas: BTreeMap::new() };
+    let mut export = Export { client, folder, has_history, schemas: BTreeMap::new() };
     export.write_all().await.context("nothing was exported")?;
     for (file, _) in export.folder.files.values_mut() {
         file.flush()?;
@@ -129,7 +134,10 @@ pub(super) async fn run(client: &Client, directory: &Path) -> anyhow::Result<()>
     for (name, (_, lines)) in &export.folder.files {
         writeln!(out, "{}: lines written: {lines}", directory.join(name).display())?;
     }
-    Ok(writeln!(out, "Not exported: impressions, outcomes, events, uses of caps, and the aliases of merged ids.")?)
+    if !has_history {
+        writeln!(out, "Caps and policies start at zero after an import. With --history, they go on.")?;
+    }
+    Ok(writeln!(out, "Not exported: metrics of events, spent budgets, and aliases. A backup has them.")?)
 }
 
 impl Export<'_> {
@@ -137,7 +145,14 @@ impl Export<'_> {
         self.folder.open(PROFILES)?;
         self.write_schemas().await?;
         let (from, until) = self.write_profiles().await?;
-        for customer in merge_targets(self.client, from, until).await? {
+        let targets = merge_targets(self.client, from, until).await?;
+        if self.has_history && !targets.is_empty() {
+            eprintln!(
+                "warning: customers with a merge during the export: {}. Their history may be incomplete",
+                targets.len()
+            );
+        }
+        for customer in targets {
             let path = format!("/profiles/{}", segment(&customer));
             match retry(|| self.client.get(&path)).await {
                 Err(error) if has_status(&error, StatusCode::NOT_FOUND) => {}
@@ -175,19 +190,29 @@ impl Export<'_> {
 
     /// Writes all profiles, and returns the times at which the first and the last page were read.
     async fn write_profiles(&mut self) -> anyhow::Result<(Timestamp, Timestamp)> {
-        let (mut path, mut first) = ("/profiles".to_owned(), None);
+        let start = format!("/profiles?history={}", self.has_history);
+        let (mut path, mut first) = (start.clone(), None);
         loop {
             let page: ProfilePage = typed(&retry(|| self.client.get(&path)).await?)?;
             let read_at: Timestamp = page.read_at.parse().context(UNEXPECTED_ANSWER)?;
             let from = *first.get_or_insert(read_at);
             page.items.into_iter().try_for_each(|profile| self.write_profile(profile))?;
             let Some(cursor) = page.next_cursor else { return Ok((from, read_at)) };
-            path = format!("/profiles?cursor={}", segment(&cursor));
+            path = format!("{start}&cursor={}", segment(&cursor));
         }
     }
 
     fn write_profile(&mut self, profile: Profile) -> anyhow::Result<()> {
-        let Profile { customer_id, visitor, attributes: Opaque(attributes), segments, rows } = profile;
+        let Profile { customer_id, visitor, attributes: Opaque(attributes), segments, rows, history } = profile;
+        // With its number, a line counts once even if a page of profiles was read twice.
+        let mut seen = BTreeMap::<String, u32>::new();
+        for Opaque(mut line) in history {
+            let occurrence = *seen.entry(line.to_string()).and_modify(|count| *count += 1).or_insert(1);
+            let members = line.as_object_mut().context(UNEXPECTED_ANSWER)?;
+            members
+                .extend([("customerId".to_owned(), json!(customer_id)), ("occurrence".to_owned(), json!(occurrence))]);
+            self.folder.write(HISTORY, &line)?;
+        }
         for (schema, Opaque(mut row)) in rows {
             let file = self.schemas.get(&schema);
             let file = file.with_context(|| format!("the schema {schema:?} is newer than the export: run it again"))?;
