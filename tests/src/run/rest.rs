@@ -71,6 +71,7 @@ impl Run {
         self.check_decision_log();
         self.check_visitors();
         self.check_uploads();
+        self.check_migration();
         self.compare_all();
     }
 
@@ -205,6 +206,19 @@ impl Run {
                 self.insist("GET", &format!("/model-files/{hash}"), &Value::Null, until).map(|reply| reply.body);
             if stored.as_ref().is_none_or(|stored| stored["trees"] != 1) {
                 return self.violated(format!("a model file stays: {hash} is {stored:?}"));
+            }
+        }
+    }
+
+    /// Every imported event has counted once, and no late trait has overwritten a newer one.
+    fn check_migration(&mut self) {
+        let until = self.sim.now_ms + SETTLED_MS_MAX;
+        for customer in self.workload.migration.customers() {
+            let stored =
+                self.insist("GET", &format!("/profiles/{customer}"), &Value::Null, until).map(|reply| reply.body);
+            if !stored.as_ref().is_some_and(|stored| self.workload.migration.explains(stored)) {
+                return self
+                    .violated(format!("history counts once, and the newest trait stays: {customer} is {stored:?}"));
             }
         }
     }

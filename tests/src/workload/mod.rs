@@ -2,6 +2,7 @@
 //! they are not answered.
 
 pub(crate) mod answers;
+mod migration;
 pub(crate) mod orders;
 mod uploads;
 pub(crate) mod visitors;
@@ -188,6 +189,8 @@ pub struct Workload {
     pub page: visitors::Page,
     /// The uploads of model files.
     pub uploads: uploads::Uploads,
+    /// The imports of history and the late traits.
+    pub migration: migration::Migration,
     kept: Vec<Kept>,
     /// The counts of calls and responses.
     pub tally: Tally,
@@ -230,6 +233,7 @@ impl Workload {
             orders: Vec::new(),
             page: visitors::Page::default(),
             uploads: uploads::Uploads::default(),
+            migration: migration::Migration::default(),
             kept: Vec::new(),
             tally: Tally::default(),
             violations: Vec::new(),
@@ -294,7 +298,7 @@ impl Workload {
         wanted.push(("contact-policies", policy, None));
         let revenue = json!({"name": orders::REVENUE, "aggregation": "sum", "outcomes": ["conversion"]});
         wanted.push(("behavioral-metrics", revenue, None));
-        wanted.extend(visitors::site().map(|(kind, body)| (kind, body, None)));
+        wanted.extend(visitors::site().into_iter().chain([migration::metric()]).map(|(kind, body)| (kind, body, None)));
         wanted
     }
 
@@ -352,6 +356,7 @@ impl Workload {
         }
         self.drive_page(sim);
         self.drive_uploads(sim);
+        self.drive_migration(sim);
     }
 
     fn drive(&mut self, sim: &mut Simulation, number: usize) {
