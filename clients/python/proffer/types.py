@@ -968,8 +968,11 @@ class DecisionLogRecord9(TypedDict):
     day: str
     id: str
     time: str
+    customerHash: str | None
+    customerId: str | None
     event: str | None
     messageId: str
+    orderId: str | None
     reason: str
     type: Literal["rejection"]
 
@@ -1625,12 +1628,14 @@ class LikelihoodInput(TypedDict):
     positive: float
 
 
-class ListedProfile(TypedDict):
-    attributes: dict[str, Any]
-    customerId: str
-    rows: dict[str, dict[str, Any]]
-    segments: list[str]
-    visitor: bool
+class ListedRecord(TypedDict):
+    channel: NotRequired[str | None]
+    creativeId: NotRequired[str | None]
+    offerId: str
+    outcome: str
+    placementId: NotRequired[str | None]
+    timestamp: str
+    value: NotRequired[float | None]
 
 
 class ListedTrace(TypedDict):
@@ -2265,12 +2270,6 @@ class Profile(TypedDict):
     optOuts: list[OptOutEntry]
     rows: dict[str, dict[str, Any]]
     segments: list[str]
-
-
-class ProfilePage(TypedDict):
-    items: list[ListedProfile]
-    nextCursor: str | None
-    readAt: str
 
 
 class Promotion(TypedDict):
@@ -4493,6 +4492,15 @@ class LearnedOffer(TypedDict):
     weights: LearnedWeights
 
 
+class ListedProfile(TypedDict):
+    attributes: dict[str, Any]
+    customerId: str
+    history: NotRequired[list[ListedRecord]]
+    rows: dict[str, dict[str, Any]]
+    segments: list[str]
+    visitor: bool
+
+
 class LogisticRegressionAlgorithmModelInput(TypedDict):
     config: LogisticRegressionInput
     description: NotRequired[str | None]
@@ -4863,6 +4871,12 @@ class Problem(TypedDict):
     status: int
     title: str
     type: str
+
+
+class ProfilePage(TypedDict):
+    items: list[ListedProfile]
+    nextCursor: str | None
+    readAt: str
 
 
 class PropensityThresholdAudienceRule(TypedDict):

@@ -4117,8 +4117,11 @@ export interface components {
             type: "gap";
             until: string;
         } | {
+            customerHash: string | null;
+            customerId: string | null;
             event: string | null;
             messageId: string;
+            orderId: string | null;
             reason: string;
             /** @constant */
             type: "rejection";
@@ -5071,11 +5074,21 @@ export interface components {
         ListedProfile: {
             attributes: Record<string, unknown>;
             customerId: string;
+            history?: components["schemas"]["ListedRecord"][];
             rows: {
                 [key: string]: Record<string, unknown>;
             };
             segments: string[];
             visitor: boolean;
+        };
+        ListedRecord: {
+            channel?: string | null;
+            creativeId?: string | null;
+            offerId: string;
+            outcome: string;
+            placementId?: string | null;
+            timestamp: string;
+            value?: number | null;
         };
         ListedTrace: {
             activities: (string | null)[];
@@ -11690,6 +11703,7 @@ export interface operations {
         parameters: {
             query?: {
                 cursor?: string;
+                history?: boolean;
             };
             header?: never;
             path?: never;
