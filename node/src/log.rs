@@ -45,9 +45,7 @@ fn filter() -> Targets {
 
 /// Parses log directives such as `info` and `module=debug`, and applies them on top of the default filter.
 fn parse_filter(wanted: &str) -> Result<Targets, LevelParseError> {
-    // `rmcp` logs several lines for each message, and warns of every client's mistake.
-    let directives =
-        proffer_cluster::LOG_FILTER.split(',').chain(["rmcp=error"]).chain(wanted.split(',')).map(str::trim);
+    let directives = proffer_cluster::LOG_FILTER.split(',').chain(wanted.split(',')).map(str::trim);
     directives.filter(|directive| !directive.is_empty()).try_fold(Targets::new(), |filter, directive| {
         Ok(match directive.split_once('=') {
             Some((module, level)) => filter.with_target(module, level.parse::<LevelFilter>()?),

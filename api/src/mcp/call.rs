@@ -6,8 +6,7 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::Response;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use proffer_engine::fields::fault::Faults;
-use rmcp::model::{CallToolResult, ContentBlock, JsonObject};
-use serde_json::Value;
+use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 use tower::ServiceExt;
 
@@ -34,7 +33,7 @@ const FORWARDED: [&str; 7] = [
 pub(crate) struct ToolCall;
 
 /// Calls the tool's route with the credentials in `headers`. Every failure is a result that the agent can read.
-pub(super) async fn run(api: &Api, tool: &Tool, arguments: JsonObject, headers: &HeaderMap) -> CallToolResult {
+pub(super) async fn run(api: &Api, tool: &Tool, arguments: Map<String, Value>, headers: &HeaderMap) -> Value {
     let calling = async {
         let request = request_of(tool, tool.route(api.routes), arguments, headers)?;
         let Ok(response) = api.service.clone().oneshot(request).await;
@@ -44,9 +43,14 @@ pub(super) async fn run(api: &Api, tool: &Tool, arguments: JsonObject, headers: 
 }
 
 /// Builds a route's request. The method and the path are constants: arguments reach only the query, the body and the key.
-fn request_of(tool: &Tool, route: &Route, arguments: JsonObject, headers: &HeaderMap) -> Result<Request, Problem> {
+fn request_of(
+    tool: &Tool,
+    route: &Route,
+    arguments: Map<String, Value>,
+    headers: &HeaderMap,
+) -> Result<Request, Problem> {
     let mut request = Request::builder().method(route.method).extension(ToolCall);
-    let (mut query, mut members, mut faults) = (Vec::new(), JsonObject::new(), Faults::new());
+    let (mut query, mut members, mut faults) = (Vec::new(), Map::new(), Faults::new());
     if route.contract.keyed {
         match arguments.get(IDEMPOTENCY_KEY).and_then(Value::as_str).map(HeaderValue::from_str) {
             Some(Ok(key)) => request = request.header("idempotency-key", key),
@@ -77,7 +81,7 @@ fn request_of(tool: &Tool, route: &Route, arguments: JsonObject, headers: &Heade
 }
 
 /// Reads a route's response. Of a stream of lines only the last counts, which is the report or the problem.
-async fn result_of(response: Response) -> Result<CallToolResult, Problem> {
+async fn result_of(response: Response) -> Result<Value, Problem> {
     let is_success = response.status().is_success();
     let Ok(bytes) = to_bytes(response.into_body(), MCP_RESULT_BYTES_MAX).await else {
         let ending = if is_success { "succeeded" } else { "failed" };
@@ -93,7 +97,7 @@ async fn result_of(response: Response) -> Result<CallToolResult, Problem> {
         return Ok(error(format!("The code is refused: {reason}\n{message}")));
     }
     let problem = match (is_success, answer["type"] == "brokenOff") {
-        (true, false) => return Ok(CallToolResult::structured(answer)),
+        (true, false) => return Ok(success(&answer)),
         (true, true) => answer["problem"].take(),
         (false, _) => answer,
     };
@@ -101,7 +105,7 @@ async fn result_of(response: Response) -> Result<CallToolResult, Problem> {
 }
 
 /// Describes a problem to an agent: each faulty argument, and whether to repeat the call.
-pub(super) fn refusal(problem: &Document) -> CallToolResult {
+pub(super) fn refusal(problem: &Document) -> Value {
     let mut lines = vec![problem.title.to_string()];
     if problem.errors.is_empty() {
         lines.push(problem.detail.clone());
@@ -122,7 +126,13 @@ pub(super) fn refusal(problem: &Document) -> CallToolResult {
     error(lines.join("\n"))
 }
 
+/// Builds a result that has the answer twice: as data, and as text for clients that read only that.
+fn success(answer: &Value) -> Value {
+    let content = json!([{"type": "text", "text": answer.to_string()}]);
+    json!({"resultType": "complete", "content": content, "structuredContent": answer, "isError": false})
+}
+
 /// Builds a failed result. It has no `structuredContent`, with which some clients throw and lose the text.
-fn error(text: String) -> CallToolResult {
-    CallToolResult::error(vec![ContentBlock::text(text)])
+fn error(text: String) -> Value {
+    json!({"resultType": "complete", "content": [{"type": "text", "text": text}], "isError": true})
 }

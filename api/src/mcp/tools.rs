@@ -1,7 +1,6 @@
 //! The table of tools. Each row names a route, which supplies the tool's roles and the schemas of its arguments.
 
-use rmcp::model::{self, ToolAnnotations};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::auth::access::Route;
 use crate::limits::IDEMPOTENCY_KEY_BYTES_MAX;
@@ -137,7 +136,7 @@ impl Tool {
     }
 
     /// Returns the tool's entry in `tools/list`. It has no `outputSchema`: a client checks one only after the tool has run.
-    pub(super) fn describe(&self, routes: &[Route]) -> model::Tool {
+    pub(super) fn describe(&self, routes: &[Route]) -> Value {
         let route = self.route(routes);
         let mut all = inputs::of(route);
         if route.contract.keyed {
@@ -146,9 +145,13 @@ impl Tool {
             all.push(inputs::Input { name: IDEMPOTENCY_KEY.to_owned(), schema, is_required: true });
         }
         all.retain(|input| self.arguments.contains(&input.name.as_str()));
-        let schema = inputs::object(all);
-        let hints = ToolAnnotations::new().read_only(self.effect == Effect::Reads).destructive(false).open_world(false);
-        model::Tool::new(self.name, self.description, schema).annotate(hints.idempotent(self.effect != Effect::Creates))
+        let hints = json!({
+            "readOnlyHint": self.effect == Effect::Reads,
+            "idempotentHint": self.effect != Effect::Creates,
+            "destructiveHint": false,
+            "openWorldHint": false,
+        });
+        json!({"name": self.name, "description": self.description, "inputSchema": inputs::object(all), "annotations": hints})
     }
 }
 
@@ -173,7 +176,7 @@ mod tests {
     #[test]
     fn a_tool_takes_what_its_route_requires_and_only_what_it_accepts() {
         for tool in TOOLS {
-            let schema = tool.describe(routes()).input_schema;
+            let schema = tool.describe(routes())["inputSchema"].take();
             let described: BTreeSet<_> = schema["properties"].as_object().unwrap().keys().map(String::as_str).collect();
             assert_eq!(described, tool.arguments.iter().copied().collect(), "{}", tool.name);
             let route = tool.route(routes());

@@ -79,6 +79,27 @@ async fn old_and_new_clients_get_their_version_and_need_no_session() {
 }
 
 #[tokio::test]
+async fn a_message_runs_only_if_its_headers_and_its_version_agree_with_it() {
+    let node = Node::start().await;
+    let (version, method, name) = ("MCP-Protocol-Version", ("Mcp-Method", "tools/call"), ("Mcp-Name", "search_offers"));
+    let new = (version, "2026-07-28");
+    for (in_meta, headers, status, code) in [
+        (Some(new.1), &[new, method, name][..], 200, None),
+        (Some(new.1), &[new, method], 400, Some(-32020)),
+        (Some(new.1), &[new, method, name, ("Mcp-Name", "report")], 400, Some(-32020)),
+        (Some(new.1), &[method, name], 400, Some(-32020)),
+        (None, &[("Mcp-Method", "tools/list")], 400, Some(-32020)),
+        (None, &[new, method, name], 400, Some(-32602)),
+        (Some("2099-01-01"), &[(version, "2099-01-01"), method, name], 400, Some(-32022)),
+    ] {
+        let meta = json!({"io.modelcontextprotocol/protocolVersion": in_meta, "io.modelcontextprotocol/clientCapabilities": {}});
+        let call = message("tools/call", json!({"name": "search_offers", "_meta": meta}));
+        let reply = send(&node, "POST", &[headers, &[("X-API-Key", ADMIN)]].concat(), &call).await;
+        assert_eq!((reply.status.as_u16(), reply.json()["error"]["code"].as_i64()), (status, code), "{headers:?}");
+    }
+}
+
+#[tokio::test]
 async fn strangers_foreign_pages_and_malformed_messages_get_a_problem() {
     let node = Node::start().await;
     let (key, list) = (("X-API-Key", ADMIN), message("tools/list", json!({})));
