@@ -102,9 +102,13 @@ fn number(value: &Value) -> Option<f64> {
 /// Returns the price of the products of a partial refund; `None` for a full refund, which mentions no amount at all.
 fn refund_without_total(properties: &Value) -> Result<Option<f64>, Problem> {
     const AMOUNTS: [&str; 8] = ["total", "revenue", "value", "amount", "price", "shipping", "tax", "products"];
-    let is_amount = |name: &&str| AMOUNTS.iter().any(|word| name.to_ascii_lowercase().ends_with(word));
+    let is_amount = |(name, value): &(&str, &Value)| {
+        // Such as `shipping_method`.
+        let is_word = value.as_text().is_some_and(|text| !text.contains(|letter: char| letter.is_ascii_digit()));
+        !is_word && AMOUNTS.iter().any(|word| name.to_ascii_lowercase().contains(word))
+    };
     let products = properties.at("products").items();
-    if let Some(name) = members(properties).map(|(name, _)| name).find(is_amount).filter(|_| products.is_empty()) {
+    if let Some((name, _)) = members(properties).find(is_amount).filter(|_| products.is_empty()) {
         let fault =
             format!("must be a number, because the refund has {name:?}; a full refund has no amounts or products");
         return Err(Problem::invalid("/properties/total", fault));

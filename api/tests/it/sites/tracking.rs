@@ -302,11 +302,14 @@ async fn a_refund_follows_its_order_and_an_unreadable_amount_refunds_nothing() {
     let undated =
         ["Order Refunded", "Order Completed"].map(|event| track("ann", event, json!({"order_id": 2, "total": 5})));
     assert_eq!(shop.as_server(&undated).await, ALL_ACCEPTED);
-    for amount in [json!({"total": null}), json!({"total": 0}), json!({"refundAmount": 20}), json!({"products": null})]
+    for amount in
+        [json!({"total": null}), json!({"total": 0}), json!({"amount_refunded": 20}), json!({"products": null})]
     {
         assert!(shop.as_server(&[refund(amount)]).await[0].starts_with("/properties/total"));
     }
     assert_eq!(shop.profile("ann").await["metrics"]["spent"], 70);
+    assert_eq!(shop.as_server(&[refund(json!({"shipping_method": "post"}))]).await, ALL_ACCEPTED);
+    assert_eq!(shop.profile("ann").await["metrics"]["spent"], 0);
 }
 
 #[tokio::test]
