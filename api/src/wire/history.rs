@@ -33,7 +33,7 @@ record! {
         pub properties: Facts => "properties" = Facts::default(),
         /// Your id for the record. Records with the same id, customer, offer and outcome or type count once.
         pub id: Option<Name> => "id" = None,
-        /// The order that the line reports, with its total as `value`. A line with a negative `value` refunds it.
+        /// The order that the line reports, with its total after past refunds as `value`. Later refunds lower it.
         pub order_id: Option<Name> => "orderId" = None,
         /// Numbers equal lines that have no `id`, from 1. Otherwise they count once.
         pub occurrence: u32 => "occurrence" = 1,

@@ -144,6 +144,7 @@ async fn a_bad_line_is_named_and_nothing_is_written() {
         (json!({"outcome": "opt_out"}), "/outcome"),
         (json!({"type": "purchase"}), "/outcome"),
         (json!({"offerId": null}), "/offerId"),
+        (json!({"orderId": "1", "value": -5}), "/value"),
         (json!({"channel": "fax"}), "/channel"),
     ] {
         let mut bad = seen("ann", "2026-05-31");
@@ -198,17 +199,17 @@ async fn a_refused_customer_has_all_lines_named_and_the_others_are_counted_by_li
 }
 
 #[tokio::test]
-async fn an_imported_refund_lowers_its_order_once_and_a_merge_does_not_make_records_new() {
+async fn the_first_line_of_an_order_stays_and_a_merge_does_not_make_records_new() {
     let shop = Shop::open().await;
     shop.add_spending_metrics().await;
     let history = |customer| {
-        let line = |hour, value| json!({"customerId": customer, "type": "purchase", "orderId": "A1", "value": value, "timestamp": format!("2026-06-01T{hour}:00Z")});
-        json!({"history": [line("09", -30), line("08", 100), line("10", -20), seen(customer, "2026-05-31")]})
+        let line = |member: &str, value| json!({"customerId": customer, "type": "purchase", member: "7", "value": value, "timestamp": "2026-06-01"});
+        json!({"history": [line("orderId", 10), line("orderId", 100), line("id", 1), seen(customer, "2026-05-31")]})
     };
     shop.import(history("old")).await;
     shop.post("profiles/ann/merge", json!({"from": "old"})).await;
     assert_eq!(shop.import(history("ann")).await["kinds"][0]["unchanged"], 4);
-    assert_eq!(shop.spending().await, [50; 3]);
-    shop.report("events", json!({"customerId": "ann", "type": "refund", "orderId": "A1", "refundId": "rest"})).await;
-    assert_eq!(shop.spending().await, [0; 3]);
+    assert_eq!(shop.spending().await, [11; 3]);
+    shop.report("events", json!({"customerId": "ann", "type": "refund", "orderId": "7", "value": -10})).await;
+    assert_eq!(shop.spending().await, [1; 3]);
 }

@@ -7,7 +7,6 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Outcome, Refusal};
 use crate::profile::command::past::{PastEntry, PastRecord, PastRecords};
 use crate::profile::state::metrics::{Feed, MetricUpdates, Trigger};
-use crate::profile::state::orders::{Order, Refund};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::time::Timestamp;
@@ -19,40 +18,22 @@ impl<L: StateReader> Draft<'_, L> {
         let (mut profile, now, mut records) = (self.open_active(&id)?, self.now(), 0);
         for record in &past.records {
             let at = record.counts_at(now);
-            let is_new = match record.order.as_deref() {
-                Some(order @ Order { refund: Some(refund), .. }) => {
-                    self.add_refund(&id, &mut profile, record, (order, refund))?
+            let has_entry = profile.add_entry(record, at, now)?;
+            let history = profile.interactions.get_or_insert_default();
+            let updates = MetricUpdates { feeds: history.new_feeds(record, at, now)?, deleted: Vec::new() };
+            if has_entry || !updates.feeds.is_empty() {
+                if let Some(order) = &record.order {
+                    history.orders.open(order, at);
                 }
-                order => profile.add_entry(record, at, now)? | profile.add_to_metrics(record, order, at, now)?,
-            };
-            records += u32::from(is_new);
+                profile.update_metrics(&updates, Trigger::Itself, record.order.as_deref(), at);
+                records += 1;
+            }
         }
         if records > 0 {
             profile.trim_history(now, past.history_ms);
             self.store_profile(id, profile);
         }
         Ok(Outcome::Imported { records })
-    }
-
-    /// Lowers the refund's order. If the profile lacks the order, the refund counts in metrics as a negative number.
-    fn add_refund(
-        &mut self,
-        id: &ProfileId,
-        profile: &mut Profile,
-        record: &PastRecord,
-        (order, refund): (&Order, &Refund),
-    ) -> Result<bool, Refusal> {
-        let (history, now) = (profile.interactions.get_or_insert_default(), self.now());
-        let (is_new, at) = (history.note_past(record.digest)?, record.counts_at(now));
-        if history.orders.get(order.hash).is_none() {
-            return profile.add_to_metrics(record, None, at, now);
-        }
-        // The order's record nets its refunds in every metric, so none may count this one again once that record is gone.
-        let feeds = history.new_feeds(record, at, now)?;
-        if is_new {
-            self.refund(id, history, (order, refund), &feeds, None)?;
-        }
-        Ok(is_new || !feeds.is_empty())
     }
 }
 
@@ -86,27 +67,10 @@ impl Profile {
         }
         Ok(true)
     }
-
-    /// Counts a record in each metric that lacks it, such as a new or changed one. Returns false if there is none.
-    fn add_to_metrics(
-        &mut self,
-        record: &PastRecord,
-        order: Option<&Order>,
-        at: Timestamp,
-        now: Timestamp,
-    ) -> Result<bool, Refusal> {
-        let history = self.interactions.get_or_insert_default();
-        let updates = MetricUpdates { feeds: history.new_feeds(record, at, now)?, deleted: Vec::new() };
-        if let Some(order) = order {
-            history.orders.open(order, at);
-        }
-        self.update_metrics(&updates, Trigger::Itself, order, at);
-        Ok(!updates.feeds.is_empty())
-    }
 }
 
 impl InteractionHistory {
-    /// Returns the updates of the metrics that have not counted a record yet, and remembers that they do now.
+    /// Returns the updates of the metrics that have not counted a record yet, such as new ones, and remembers that they do now.
     fn new_feeds(&mut self, record: &PastRecord, at: Timestamp, now: Timestamp) -> Result<Vec<Feed>, Refusal> {
         let mut feeds = Vec::new();
         for feed in record.feeds.iter().filter(|feed| feed.window.contains(at, now)) {

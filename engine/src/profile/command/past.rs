@@ -30,8 +30,8 @@ pub struct PastRequest<'a> {
     pub at: Timestamp,
     /// The date of a record that has no time of day.
     pub day: Option<Day>,
-    /// The order that the record reports or refunds.
-    pub order: Option<OrderReport>,
+    /// The id of the order that the record reports.
+    pub order: Option<&'a str>,
     /// The name of the outcome, or the type of the event.
     pub kind: EventKind<'a>,
     /// The offer. An outcome without one counts only in metrics.
@@ -55,7 +55,7 @@ pub struct PastRecords {
     pub tenant: TenantId,
     /// The id of the customer.
     pub customer: CustomerId,
-    /// The records, oldest first, so that a refund follows its order.
+    /// The records, in any order.
     pub records: Vec<PastRecord>,
     /// The age in milliseconds at which the tenant's impressions and outcomes are dropped.
     pub history_ms: i64,
@@ -82,7 +82,7 @@ pub struct PastRecord {
     pub(crate) caps: Vec<(CapKey, Window)>,
     /// The metrics that count the record if it is in their window.
     pub(crate) feeds: Vec<Feed>,
-    /// The order that the record reports or refunds, if the record is within the outcome window.
+    /// The order that the record reports, if the record is within the outcome window.
     pub(crate) order: Option<Box<Order>>,
 }
 
@@ -105,7 +105,6 @@ impl PastRecord {
         let category = row.and_then(|row| catalog.categories().key_of(&row.body.category_id.as_ref()?.0));
         let (mut entry, mut caps, mut feeds) = (PastEntry::None, Vec::new(), Vec::new());
         if let (EventKind::Outcome(word), Some(offer)) = (kind, offer)
-            && order.as_ref().is_none_or(|order| order.refund.is_none())
             && let Some(outcome) = catalog.outcomes().get(word)
         {
             caps = profile_caps(catalog, (offer, placement), outcome.key, &now.frame);
@@ -118,10 +117,10 @@ impl PastRecord {
                 PastEntry::Outcome(record, outcome.sentiment == Sentiment::Positive)
             };
         }
-        let order = order.filter(|_| now.now.since_ms(at) < catalog.outcome_window_ms()).map(|report| {
+        let order = order.filter(|_| now.now.since_ms(at) < catalog.outcome_window_ms()).map(|id| {
             let (EventKind::Outcome(name) | EventKind::Event(name)) = kind;
             let offer = offer.filter(|_| matches!(kind, EventKind::Outcome(_)));
-            Order::plan(catalog, None, &report, (name, offer, value), at)
+            Order::plan(catalog, None, &OrderReport { id: id.to_owned(), refund: None }, (name, offer, value), at)
         });
         let (value, properties) = (value.map(|amount| amount.value), Some(properties));
         let happening = MetricEvent { what: kind, value, offer, category, channel, placement, properties };

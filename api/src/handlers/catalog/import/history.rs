@@ -11,7 +11,6 @@ use proffer_engine::fields::record::Field;
 use proffer_engine::keys::{CustomerId, Revision, TenantId};
 use proffer_engine::profile::command::measuring::{EventKind, NUMBER_MAX};
 use proffer_engine::profile::command::past::{PastRecord, PastRecords, PastRequest};
-use proffer_engine::profile::state::orders::{OrderReport, RefundId};
 use proffer_engine::profile::state::view::Instant;
 use proffer_engine::time::{DAY_MS, Day, Timestamp};
 use proffer_engine::value::Members;
@@ -81,7 +80,7 @@ impl<'a> Planner<'a> {
             });
             let Some((record, customer)) = planned else { return false };
             match commands.last_mut().filter(|last| last.customer == customer && last.has_room()) {
-                Some(last) => last.records.insert(last.records.partition_point(|known| known.at <= record.at), record),
+                Some(last) => last.records.push(record),
                 None => commands.push(PastRecords {
                     tenant: self.tenant.clone(),
                     customer,
@@ -120,6 +119,11 @@ impl<'a> Planner<'a> {
         let reported =
             Reported { value, currency: line.currency, order_id: None, refund_id: None, details, is_money: false };
         let value = reported.amount(catalog.settings(), faults);
+        // A refund's result depends on the order of the lines, which a file does not promise.
+        if line.order_id.is_some() && line.value.is_some_and(|value| value < 0.0) {
+            faults
+                .add_at("value", "is negative: give the order one line, with the total that is left after its refunds");
+        }
 
         let ((at, day), kind, offer, channel) = (at?, kind?, offer.or(owner), channel.or(implied));
         if let EventKind::Event(event_type) = kind
@@ -128,15 +132,12 @@ impl<'a> Planner<'a> {
             self.warnings.insert(format!("{warning}; its lines are skipped"));
             return None;
         }
-        let order_id = line.order_id.as_ref().map(|id| &*id.0);
-        let is_refund = line.value.is_some_and(|value| value < 0.0);
-        let id = order_id.filter(|_| !is_refund).or(line.id.as_ref().map(|id| &*id.0));
         // The hash has keys, because a line can name an offer by id or by name. It lacks the customer, whose id changes in a merge.
-        let subject = (id, is_refund, &line.outcome, &line.event_type, offer);
-        let content = (at, creative, channel, placement, line.value, &line.properties, order_id, line.occurrence);
+        let id = line.order_id.as_ref().or(line.id.as_ref());
+        let subject = (id, line.order_id.is_some(), &line.outcome, &line.event_type, offer);
+        let content = (at, creative, channel, placement, line.value, &line.properties, line.occurrence);
         let digest = xxh3_64(&codec::encode(&(subject, id.is_none().then_some(content))));
-        let refund = is_refund.then(|| RefundId::Given(id.map_or_else(|| digest.to_string(), str::to_owned)));
-        let (order, properties) = (order_id.map(|id| OrderReport { id: id.to_owned(), refund }), &properties);
+        let (order, properties) = (line.order_id.as_ref().map(|id| &*id.0), &properties);
         let request =
             PastRequest { digest, at, day, order, kind, offer, creative, channel, placement, value, properties };
         Some(PastRecord::plan(catalog, request, &self.now))
