@@ -213,3 +213,15 @@ async fn the_first_line_of_an_order_stays_and_a_merge_does_not_make_records_new(
     shop.report("events", json!({"customerId": "ann", "type": "refund", "orderId": "7", "value": -10})).await;
     assert_eq!(shop.spending().await, [1; 3]);
 }
+
+#[tokio::test]
+async fn lines_of_ndjson_are_counted_by_what_they_add_and_a_dry_run_adds_nothing() {
+    let shop = Shop::with_cap(json!({"scope": "profile", "limit": 1})).await;
+    let body = format!("{}\n{}\n", seen("ann", "2026-05-31"), bought("2026-05-31", 1));
+    for (query, unchanged, is_offered) in [("?dryRun", 1, true), ("", 1, false), ("", 2, false)] {
+        let answer = shop.node.ok("POST", &format!("/api/v1/import/history{query}"), &body).await;
+        assert_eq!([&answer["lines"], &answer["unchanged"]], [2, unchanged], "{answer}");
+        assert!(answer["warnings"][0].as_str().unwrap().ends_with("its lines are skipped"));
+        assert_eq!(shop.is_offered_to("ann").await, is_offered);
+    }
+}

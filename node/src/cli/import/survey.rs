@@ -157,7 +157,8 @@ impl Survey {
     fn add_notation(&mut self, cell: &str, found: Type, line: usize, separator: u8) {
         let sample = || Sample { line, cell: cell.to_owned() };
         if found == Type::Date {
-            if let Some(date) = WrittenDate::parse(cell).filter(WrittenDate::needs_order) {
+            let is_year_first = cell.as_bytes().get(..4).is_some_and(|year| year.iter().all(u8::is_ascii_digit));
+            if !is_year_first && let Some(date) = WrittenDate::parse(cell).filter(WrittenDate::needs_order) {
                 self.order.add(date.order(), sample);
             }
         } else if cell.contains(['.', ',']) {

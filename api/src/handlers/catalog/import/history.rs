@@ -1,19 +1,21 @@
 //! Plans the lines of an import of history (docs/adr/0071).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
 use proffer_engine::calendar::{Calendar, IsoDate};
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::OPT_OUT;
+use proffer_engine::catalog::tables::table::{Table, TableKey};
 use proffer_engine::codec;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
-use proffer_engine::keys::{CustomerId, Revision, TenantId};
+use proffer_engine::keys::{ChannelKey, CustomerId, OfferKey, Revision, TenantId};
 use proffer_engine::profile::command::measuring::{EventKind, NUMBER_MAX};
 use proffer_engine::profile::command::past::{PastRecord, PastRecords, PastRequest};
 use proffer_engine::profile::state::view::Instant;
 use proffer_engine::time::{DAY_MS, Day, Timestamp};
-use proffer_engine::value::Members;
+use proffer_engine::value::{Members, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::context::request::RequestContext;
@@ -22,84 +24,144 @@ use crate::handlers::decisions::orders::Reported;
 use crate::handlers::warnings;
 use crate::limits::TIMESTAMP_AHEAD_MS_MAX;
 use crate::problem::Problem;
+use crate::wire::field::Name;
 use crate::wire::history::PastLine;
-use crate::wire::lines::{BadLines, Line};
+use crate::wire::lines::{self, BadLines, Line};
 use crate::wire::resolve::find;
 
-/// Writes the `records` of `lines`, and returns the number of new ones. Plans them again if the catalog is no longer the one that
-/// they were planned `under`, because the same import may have created their offers.
+/// The commands for the lines of an import. Adjacent lines of a customer share a command.
+pub(super) struct Planned {
+    commands: Vec<PastRecords>,
+    /// The revision that the commands were planned under, if the same import can change the catalog.
+    pub(super) under: Option<Revision>,
+    /// The number of events that were skipped, because no metric counts them. They can be imported once one does.
+    pub(super) skipped: usize,
+    /// Warnings about the types of those events.
+    pub(super) warnings: BTreeSet<String>,
+}
+
+/// Reads and plans an NDJSON body line by line, so that only one parsed line is in memory at a time. Returns the lines
+/// that have a record, without their values. A dry run keeps no commands.
+pub(super) fn read(
+    ctx: &RequestContext,
+    body: &[u8],
+    dry_run: bool,
+    bad: &mut BadLines,
+    pace: &dyn Fn(),
+) -> (Vec<Line>, Planned) {
+    let (mut planner, mut numbered) = (Planner::new(ctx, &ctx.view.catalog, dry_run), Vec::new());
+    lines::split(body, bad, pace, |number, text, bad| {
+        if lines::parse(number, text, bad).is_some_and(|line| planner.add(&line, bad)) {
+            numbered.push(Line { number, value: Value::Null });
+        }
+    });
+    (numbered, planner.planned)
+}
+
+/// Plans parsed lines under `catalog`, and removes those that have no record.
+pub(super) fn plan(
+    ctx: &RequestContext,
+    catalog: &TenantCatalog,
+    lines: &mut Vec<Line>,
+    bad: &mut BadLines,
+    pace: &dyn Fn(),
+) -> Planned {
+    let mut planner = Planner::new(ctx, catalog, false);
+    lines.retain(|line| {
+        pace();
+        planner.add(line, bad)
+    });
+    Planned { under: Some(ctx.view.revision), ..planner.planned }
+}
+
+/// Writes the records of `lines`, and returns the number of new ones. Plans them again if the catalog has changed, because
+/// the same import may have created their offers.
 pub(super) async fn write(
     ctx: &RequestContext,
-    (mut records, under): (Vec<PastRecords>, Revision),
+    mut planned: Planned,
     kind: Option<&str>,
     lines: &mut Vec<Line>,
 ) -> Result<usize, Problem> {
     let view = ctx.renewed()?.view;
-    if view.revision != under {
+    if planned.under.is_some_and(|under| under != view.revision) {
         let mut bad = BadLines::default();
-        records = Planner::new(ctx.tenant(), &view.catalog, ctx.now()).plan_all(lines, &mut bad, &|| ());
+        planned = plan(ctx, &view.catalog, lines, &mut bad, &|| ());
         bad.into_result()?;
     }
-    let written = ctx.handle().import_history(ctx.tenant(), records, ctx.deadline).await;
+    let written = ctx.handle().import_history(ctx.tenant(), planned.commands, ctx.deadline).await;
     written.map_err(|error| part_written(error, kind, lines))
 }
 
+/// The keys of the names that earlier lines had. A history names few entities, many times each.
+struct Known<K>(HashMap<Arc<str>, K>);
+
+impl<K: TableKey> Known<K> {
+    /// Resolves the `name` in a line's `member`, which refers to a `noun`.
+    fn find<T>(
+        &mut self,
+        table: &Table<K, T>,
+        (member, noun): (&str, &str),
+        name: Option<&Name>,
+        faults: &mut Faults,
+    ) -> Option<K> {
+        let name = name?;
+        let known = self.0.get(&name.0).copied();
+        known.or_else(|| {
+            find(table, member, noun, name, faults).inspect(|key| _ = self.0.insert(Arc::clone(&name.0), *key))
+        })
+    }
+}
+
 /// Plans records under one catalog, at one time.
-pub(super) struct Planner<'a> {
+struct Planner<'a> {
     tenant: &'a TenantId,
     catalog: &'a TenantCatalog,
     calendar: Calendar,
     now: Instant,
-    /// Warnings about the event types that were skipped, because no metric counts them.
-    pub(super) warnings: BTreeSet<String>,
+    /// True if lines are only checked.
+    dry_run: bool,
+    offers: Known<OfferKey>,
+    channels: Known<ChannelKey>,
+    planned: Planned,
 }
 
 impl<'a> Planner<'a> {
-    pub(super) fn new(tenant: &'a TenantId, catalog: &'a TenantCatalog, now: Timestamp) -> Self {
-        let calendar = Calendar::of(catalog.settings());
+    fn new(ctx: &'a RequestContext, catalog: &'a TenantCatalog, dry_run: bool) -> Self {
+        let (calendar, now) = (Calendar::of(catalog.settings()), ctx.now());
         Planner {
-            tenant,
+            tenant: ctx.tenant(),
             catalog,
             now: Instant { now, frame: calendar.frame(now) },
             calendar,
-            warnings: BTreeSet::new(),
+            dry_run,
+            offers: Known(HashMap::new()),
+            channels: Known(HashMap::new()),
+            planned: Planned { commands: Vec::new(), under: None, skipped: 0, warnings: BTreeSet::new() },
         }
     }
 
-    /// Returns commands with one record for each line. Adjacent lines of a customer share a command.
-    ///
-    /// Removes the lines without a record: those in `bad`, and events that no metric counts.
-    /// Such an event is not remembered, so it can be imported once its metric exists.
-    pub(super) fn plan_all(&mut self, lines: &mut Vec<Line>, bad: &mut BadLines, pace: &dyn Fn()) -> Vec<PastRecords> {
-        let (mut commands, history_ms) = (Vec::<PastRecords>::new(), self.catalog.quotas().history_ms());
-        lines.retain(|line| {
-            pace();
-            let planned = bad.check(line.number, |faults| {
-                let line = PastLine::read(&line.value, faults)?;
-                Some((self.plan(&line, faults)?, CustomerId(line.customer_id.0)))
-            });
-            let Some((record, customer)) = planned else { return false };
-            match commands.last_mut().filter(|last| last.customer == customer && last.has_room()) {
-                Some(last) => last.records.push(record),
-                None => commands.push(PastRecords {
-                    tenant: self.tenant.clone(),
-                    customer,
-                    records: vec![record],
-                    history_ms,
-                }),
-            }
-            true
-        });
-        commands
+    /// Adds a line's record to the commands. Returns false if the line is skipped, or is invalid and added to `bad`.
+    fn add(&mut self, line: &Line, bad: &mut BadLines) -> bool {
+        bad.check(line.number, |faults| self.plan(PastLine::read(&line.value, faults)?, faults)).is_some()
     }
 
-    fn plan(&mut self, line: &PastLine, faults: &mut Faults) -> Option<PastRecord> {
-        let (catalog, at, kind) = (self.catalog, self.time(line, faults), self.kind(line, faults));
+    fn push(&mut self, customer: CustomerId, record: PastRecord) {
+        match self.planned.commands.last_mut().filter(|last| last.customer == customer && last.has_room()) {
+            Some(last) => last.records.push(record),
+            None => {
+                let (tenant, history_ms) = (self.tenant.clone(), self.catalog.quotas().history_ms());
+                self.planned.commands.push(PastRecords { tenant, customer, records: vec![record], history_ms });
+            }
+        }
+    }
+
+    fn plan(&mut self, line: PastLine, faults: &mut Faults) -> Option<()> {
+        let (catalog, at, kind) = (self.catalog, self.time(&line, faults), self.kind(&line, faults));
         let creative =
             line.creative_id.as_ref().and_then(|id| find(catalog.creatives(), "creativeId", "creative", id, faults));
         let shown = creative.and_then(|key| catalog.creatives().get(key)).map(|row| &row.body);
         let owner = shown.and_then(|shown| catalog.offers().key_of(&shown.offer_id.0));
-        let offer = line.offer_id.as_ref().and_then(|id| find(catalog.offers(), "offerId", "offer", id, faults));
+        let offer = self.offers.find(catalog.offers(), ("offerId", "offer"), line.offer_id.as_ref(), faults);
         if offer.zip(owner).is_some_and(|(offer, owner)| offer != owner) {
             faults.add_at("creativeId", "belongs to another offer");
         }
@@ -113,7 +175,7 @@ impl<'a> Planner<'a> {
         let placement = placement.or_else(|| catalog.placements().key_of(&shown?.placement_id.as_ref()?.0));
         let implied = placement.and_then(|key| catalog.placements().get(key)).map(|row| &row.body.channel_id);
         let implied = implied.or(shown.map(|shown| &shown.channel_id)).and_then(|id| catalog.channels().key_of(&id.0));
-        let channel = line.channel.as_ref().and_then(|id| find(catalog.channels(), "channel", "channel", id, faults));
+        let channel = self.channels.find(catalog.channels(), ("channel", "channel"), line.channel.as_ref(), faults);
         let properties: Members = line.properties.0.iter().cloned().collect();
         let (value, details) = (("value", line.value, NUMBER_MAX), ("properties", Some(&properties)));
         let reported =
@@ -129,8 +191,12 @@ impl<'a> Planner<'a> {
         if let EventKind::Event(event_type) = kind
             && let Some(warning) = warnings::of_event(catalog, event_type)
         {
-            self.warnings.insert(format!("{warning}; its lines are skipped"));
+            self.planned.warnings.insert(format!("{warning}; its lines are skipped"));
+            self.planned.skipped += 1;
             return None;
+        }
+        if self.dry_run {
+            return Some(());
         }
         // The hash has keys, because a line can name an offer by id or by name. It lacks the customer, whose id changes in a merge.
         let id = line.order_id.as_ref().or(line.id.as_ref());
@@ -140,7 +206,9 @@ impl<'a> Planner<'a> {
         let (order, properties) = (line.order_id.as_ref().map(|id| &*id.0), &properties);
         let request =
             PastRequest { digest, at, day, order, kind, offer, creative, channel, placement, value, properties };
-        Some(PastRecord::plan(catalog, request, &self.now))
+        let record = PastRecord::plan(catalog, request, &self.now);
+        self.push(CustomerId(line.customer_id.0), record);
+        Some(())
     }
 
     /// Returns the line's time in the tenant's time zone, and its date if it has no time of day.

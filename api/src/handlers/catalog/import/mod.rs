@@ -21,7 +21,6 @@ use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, TenantCatalog, T
 use proffer_engine::fields::fault::{Fault, Faults};
 use proffer_engine::keys::{CustomerId, Revision};
 use proffer_engine::model::algorithm::ModelType;
-use proffer_engine::profile::command::past::PastRecords;
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::value::Value;
 
@@ -87,8 +86,8 @@ pub(crate) struct Batch {
     /// True if errors locate a line by kind and number, instead of by number alone.
     names_kind: bool,
     pub(crate) lines: Vec<Line>,
-    /// The patches of profile lines that were read while they were parsed. Such lines keep only their numbers.
-    patches: Option<Vec<(CustomerId, ProfilePatch)>>,
+    /// The writes of profiles or history that were planned while their lines were parsed. Such lines keep only their numbers.
+    planned: Option<Writes>,
 }
 
 /// The result of importing the lines of one kind.
@@ -158,13 +157,16 @@ pub async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
     let plan = run_with_pauses(&ctx, move |ctx, pace| {
         let mut bad = BadLines::default();
         let body = ctx.bytes(Accepted::Lines)?;
-        let (lines, patches) = if kind == Kind::Profiles {
+        let (lines, planned) = if kind == Kind::Profiles {
             let (lines, patches) = read_profiles(ctx, body, dry_run, &mut bad, pace)?;
-            (lines, Some(patches))
+            (lines, Some(Writes::Profiles(patches)))
+        } else if kind == Kind::History {
+            let (lines, planned) = history::read(ctx, body, dry_run, &mut bad, pace);
+            (lines, Some(Writes::History(planned)))
         } else {
             (lines::read(body, &mut bad, pace), None)
         };
-        Plan::of(ctx, vec![Batch { name, kind, names_kind: false, lines, patches }], bad, dry_run, pace)
+        Plan::of(ctx, vec![Batch { name, kind, names_kind: false, lines, planned }], bad, dry_run, pace)
     })
     .await?;
     let (mut imported, revision) = plan.carry_out(&ctx).await?;
@@ -219,7 +221,7 @@ pub(crate) fn read_catalog(body: &[u8], bad: &mut BadLines) -> Result<Vec<Batch>
                     kind,
                     names_kind: true,
                     lines: read_items(items, bad),
-                    patches: None,
+                    planned: None,
                 });
             }
             (Some(_), other) => faults.add_at(name, format!("must be a list, not {}", other.kind())),
@@ -260,8 +262,7 @@ enum Writes {
     Profiles(Vec<(CustomerId, ProfilePatch)>),
     /// Opt-outs. Entity names are resolved again when writing, because the same import may create the entities.
     OptOuts,
-    /// History, and the revision of the catalog that it was planned under.
-    History(Vec<PastRecords>, Revision),
+    History(history::Planned),
     /// Rows of the named schema. They are validated again when writing, because the same import may create the schema.
     Rows(String),
 }
@@ -335,7 +336,7 @@ impl Plan {
             let held = commands.iter_mut().zip(&batch.lines);
             let held = held.filter_map(|(command, line)| Some((activation.hold(command)?, line.clone())));
             let (commands, lines) = held.unzip();
-            let held = Batch { name: batch.name.clone(), kind: batch.kind.clone(), lines, patches: None, ..*batch };
+            let held = Batch { name: batch.name.clone(), kind: batch.kind.clone(), lines, planned: None, ..*batch };
             last.push((held, Writes::Entities(commands)));
         }
         self.batches.append(&mut last);
@@ -371,13 +372,11 @@ impl Plan {
                     written.map_err(|error| part_written(error, kind, &lines))
                 }
                 Writes::OptOuts => write_opt_outs(ctx, kind, &lines).await,
-                Writes::History(records, under) => {
-                    history::write(ctx, (records, under), kind, &mut lines).await.map(|added| {
-                        let of_history = imported.iter_mut().filter(|result| result.kind == name);
-                        of_history.for_each(|result| result.unchanged = result.lines - added);
-                        lines.len()
-                    })
-                }
+                Writes::History(planned) => history::write(ctx, planned, kind, &mut lines).await.map(|added| {
+                    let of_history = imported.iter_mut().filter(|result| result.kind == name);
+                    of_history.for_each(|result| result.unchanged = result.lines - added);
+                    lines.len()
+                }),
                 Writes::Rows(schema) => write_rows(ctx, &schema, kind, &lines).await,
             };
             match written {
@@ -447,10 +446,10 @@ impl<'a> DryRun<'a> {
                 }
                 Writes::Entities(commands)
             }
-            Kind::Profiles => Writes::Profiles(batch.patches.take().unwrap_or_else(|| {
+            Kind::Profiles => batch.planned.take().unwrap_or_else(|| {
                 let paced = batch.lines.iter().inspect(|_| (self.pace)());
-                paced.filter_map(|line| read_profile(self.ctx, line, self.replace, bad)).collect()
-            })),
+                Writes::Profiles(paced.filter_map(|line| read_profile(self.ctx, line, self.replace, bad)).collect())
+            }),
             Kind::OptOuts if self.replace => {
                 return Err(Problem::invalid("/query/replace", "is not for opt-outs: an import never lifts one"));
             }
@@ -463,10 +462,14 @@ impl<'a> DryRun<'a> {
                 return Err(Problem::invalid("/query/replace", "is not for history: an import only adds records"));
             }
             Kind::History => {
-                let mut planner = history::Planner::new(self.ctx.tenant(), self.tenant(), self.ctx.now());
-                let records = planner.plan_all(&mut batch.lines, bad, self.pace);
-                (tried.unchanged, tried.all_warnings) = (tried.lines - batch.lines.len(), planner.warnings);
-                Writes::History(records, self.ctx.view.revision)
+                let mut planned = if let Some(Writes::History(planned)) = batch.planned.take() {
+                    tried.lines += planned.skipped;
+                    planned
+                } else {
+                    history::plan(self.ctx, self.tenant(), &mut batch.lines, bad, self.pace)
+                };
+                (tried.unchanged, tried.all_warnings) = (planned.skipped, std::mem::take(&mut planned.warnings));
+                Writes::History(planned)
             }
             Kind::Rows(schema) => {
                 let found = rows::schema(self.ctx, self.tenant(), schema)?;

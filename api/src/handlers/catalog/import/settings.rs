@@ -116,7 +116,7 @@ impl Batch {
     /// Returns the batch whose only line is the object `settings`.
     pub(super) fn of_settings(value: Value) -> Batch {
         let lines = vec![Line { number: 1, value }];
-        Batch { name: SETTINGS.to_owned(), kind: Kind::Settings, names_kind: true, lines, patches: None }
+        Batch { name: SETTINGS.to_owned(), kind: Kind::Settings, names_kind: true, lines, planned: None }
     }
 }
 

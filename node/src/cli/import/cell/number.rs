@@ -24,7 +24,8 @@ pub(crate) fn parse(cell: &str, decimal: Decimal) -> Option<Cow<'_, str>> {
     };
     let groups = [group, '\'', '’', '\u{a0}', '\u{202f}'];
     let unsigned = cell.strip_prefix('-').unwrap_or(cell);
-    if !unsigned.starts_with(|first: char| first.is_ascii_digit()) {
+    // Times begin with a digit too, and are common enough to leave early.
+    if !unsigned.starts_with(|first: char| first.is_ascii_digit()) || cell.contains(':') {
         return None;
     }
     let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
