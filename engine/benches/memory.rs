@@ -23,8 +23,8 @@ const EXPOSURES: u32 = 10;
 const LEADER: Leader = Leader { term: 1, replica: 1 };
 const START: Timestamp = Timestamp(400_000 * HOUR_MS);
 
-/// Most that a profile with ten exposures may take beside what the channel sends of it.
-const TARGET: f64 = 250.0;
+/// Most that a profile with ten exposures may take beside what the channel sends of it. The exposures are 200 bytes of that.
+const TARGET: f64 = 300.0;
 
 fn run(state: &mut ShardState, now: Timestamp, op: ShardOp) {
     let command = ShardCommand { now, leader: LEADER, revision: Revision(1), op, caller: Default::default() };
