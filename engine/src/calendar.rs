@@ -172,13 +172,6 @@ impl Calendar {
         }
     }
 
-    /// Returns the time at which a date begins in this zone.
-    pub fn start_of_day(&self, day: Day) -> Timestamp {
-        self.midnight(
-            Date::constant(1970, 1, 1).saturating_add(jiff::SignedDuration::from_hours(i64::from(day.0) * 24)),
-        )
-    }
-
     /// Returns the day, week or month that contains `at`.
     pub fn span_at(&self, period: Period, at: Timestamp) -> Span {
         self.span_of(period, self.local(at).date())

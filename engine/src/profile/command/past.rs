@@ -2,7 +2,7 @@
 
 use bincode::{Decode, Encode};
 
-use crate::calendar::Calendar;
+use crate::calendar::{Calendar, IsoDate};
 use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::tenant::TenantCatalog;
 use crate::keys::{CapKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OutcomeKey, PlacementKey, TenantId};
@@ -138,7 +138,7 @@ impl PastRecord {
 
     /// Moves the record's date and calendar windows to the customer's `calendar`, whose current periods are `frame`.
     pub fn move_to(&mut self, calendar: &Calendar, frame: &CalendarFrame) {
-        self.at = self.day.map_or(self.at, |day| calendar.start_of_day(day));
+        self.at = self.day.map_or(self.at, |day| calendar.start_of(IsoDate::Day(day.date())));
         let of_caps = self.caps.iter_mut().map(|(_, window)| window);
         for window in of_caps.chain(self.feeds.iter_mut().map(|feed| &mut feed.window)) {
             if let Window::Calendar(span) = window {
