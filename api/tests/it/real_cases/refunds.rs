@@ -358,6 +358,16 @@ async fn an_order_that_both_profiles_of_a_merge_have_counted_counts_once() {
 }
 
 #[tokio::test]
+async fn a_higher_total_raises_an_experiments_revenue_until_the_first_refund() {
+    let shop = shop(json!([])).await;
+    buy(&shop, "ann", "1001").await;
+    for (total, expected) in [(100, 100), (90, 100), (-30, 70), (200, 70)] {
+        shop.report("respond", outcome("1001", total)).await;
+        assert_eq!([&revenue(&shop).await, &metrics(&shop).await["spent"]], [expected; 2], "{total}");
+    }
+}
+
+#[tokio::test]
 async fn the_offers_of_one_order_must_agree_on_its_value() {
     let shop = shop(json!([])).await;
     shop.post("offers", json!({"name": "B", "status": "active"})).await;
