@@ -109,7 +109,7 @@ impl Visit {
     }
 
     async fn write_consent(&self, person: &Person, is_given: bool) -> Result<(), Problem> {
-        let (ctx, Person { customer, proof }) = (&self.ctx, person);
+        let (ctx, Person { customer, proof, .. }) = (&self.ctx, person);
         let found = self.own_profile(person).await?;
         let stored =
             found.profile.iter().flat_map(|profile| &profile.interactions).flat_map(|history| &history.opt_outs);
@@ -118,6 +118,9 @@ impl Visit {
         if changes.is_empty() {
             self.renew_opt_out(person, &found).await;
             return Ok(());
+        }
+        if is_given {
+            self.check_token(person).await?;
         }
         // A visitor's first opt-out costs an entry of `visitorOptOuts`.
         if *proof == Proof::Visitor && stored.count() == 0 {

@@ -169,7 +169,7 @@ impl Visit {
             return Err(Degraded::Rate);
         }
         let recipient = self.recipient(question.person, question.browser).await.map_err(|_| Degraded::Failure)?;
-        let Some(person @ Person { customer, proof }) = &recipient else { return Ok((self.no_offers(), None)) };
+        let Some(person @ Person { customer, proof, .. }) = &recipient else { return Ok((self.no_offers(), None)) };
         let is_anonymous = proof.is_anonymous();
         let beside = question.beside.iter().filter_map(|offers| offers.decided.as_ref());
         let earlier: Vec<_> = beside.clone().flat_map(choices).collect();

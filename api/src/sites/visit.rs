@@ -15,7 +15,7 @@ use proffer_engine::model::Entity;
 use proffer_engine::model::site::Site;
 use proffer_engine::profile::apply::visitors::VISITOR_PREFIX as VISITOR;
 use proffer_engine::profile::command::trust::Trust;
-use proffer_engine::time::Day;
+use proffer_engine::time::{Day, Timestamp};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::admission::rates::network;
@@ -60,9 +60,21 @@ pub(super) struct Person {
     /// The id of the person's profile.
     pub(super) customer: CustomerId,
     pub(super) proof: Proof,
+    /// The issue time of the customer token that named the person, even if a server has relayed the token.
+    token_issued_at: Option<Timestamp>,
 }
 
 impl Person {
+    /// Returns a person whom no customer token names.
+    pub(super) fn new(customer: CustomerId, proof: Proof) -> Self {
+        Person { customer, proof, token_issued_at: None }
+    }
+
+    /// Returns the same person, in a call of a server with an API key.
+    pub(super) fn with_key(self) -> Self {
+        Person { proof: Proof::Key, ..self }
+    }
+
     /// Returns true if the profile is an anonymous visitor's. Sites never follow its merge into a customer's profile.
     pub(super) fn is_visitor(&self) -> bool {
         self.customer.is_visitor()
@@ -154,15 +166,37 @@ impl Visit {
             true => format!("{VISITOR}{site_key}:{:032x}", self.digest(id)),
             false => [VISITOR, site_key, ":", id].concat(),
         };
-        Person { customer: CustomerId::new(&customer), proof: Proof::Visitor }
+        Person::new(CustomerId::new(&customer), Proof::Visitor)
     }
 
     /// Returns the customer that a customer token identifies; `None` if the token is forged, expired or revoked.
     pub(super) fn signed(&self, token: &str) -> Option<Person> {
-        let CustomerToken { customer, expires_at, has_profile_access, issuer, version } = self.cipher().open(token)?;
+        let CustomerToken { customer, issued_at, expires_at, has_profile_access, issuer, version } =
+            self.cipher().open(token)?;
         let is_revoked = issuer.is_some_and(|key| self.ctx.view.catalog.api_key(&key).is_none());
         let is_valid = self.ctx.now() < expires_at && version == self.site.body.token_version && !is_revoked;
-        is_valid.then_some(Person { customer, proof: Proof::Signed { has_profile_access } })
+        is_valid.then_some(Person {
+            customer,
+            proof: Proof::Signed { has_profile_access },
+            token_issued_at: Some(issued_at),
+        })
+    }
+
+    /// Refuses a customer token from before its customer's erasure. Its page would write back the data that it remembers.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] for such a token, or another error if the customer's shard cannot answer in time.
+    pub(super) async fn check_token(&self, person: &Person) -> Result<(), Error> {
+        let (ctx, Some(issued_at)) = (&self.ctx, person.token_issued_at) else { return Ok(()) };
+        // A node has set the token's time, so the check is as exact as for a call with a key.
+        match ctx
+            .handle()
+            .predates_erasure(ctx.tenant(), &person.customer, issued_at, Call::until(ctx.deadline))
+            .await?
+        {
+            true => Err(Error::NotFound("the customer of this token, who was erased after it was issued,".to_owned())),
+            false => Ok(()),
+        }
     }
 
     /// Returns the person that `id` names, where `id` is a plain id or a customer token; `None` for an invalid token.
@@ -175,13 +209,13 @@ impl Visit {
                 );
                 return None;
             };
-            return Some(if self.has_key() { Person { proof: Proof::Key, ..person } } else { person });
+            return Some(if self.has_key() { person.with_key() } else { person });
         }
         let is_trusted = self.has_key() || self.site.body.trust_claimed_ids && !id.starts_with(VISITOR);
         if !is_trusted || id.len() > CUSTOMER_ID_BYTES_MAX {
             return Some(self.visitor(id));
         }
-        Some(Person { customer: CustomerId::new(id), proof: if self.has_key() { Proof::Key } else { Proof::Claimed } })
+        Some(Person::new(CustomerId::new(id), if self.has_key() { Proof::Key } else { Proof::Claimed }))
     }
 
     /// Returns 128 bits for a new visitor's id. They derive from `request_id` if given, so a retry is the same visitor.
@@ -204,6 +238,11 @@ impl Visit {
         // A page shows both ids in every call. This node tries a pair once an hour.
         let pair = (ctx.view.number, &from.0, &person.customer.0);
         let attempt = ctx.app.site_rates.take(pair, Rate::new(1, HOUR), false)?;
+        if let Err(error) = Box::pin(self.check_token(person)).await {
+            // The next call can have a new token.
+            ctx.app.site_rates.give_back(attempt);
+            return Some(error);
+        }
         if ctx
             .app
             .site_rates

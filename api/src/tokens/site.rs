@@ -34,6 +34,8 @@ pub trait Sealed: Encode + Decode<()> {
 pub struct CustomerToken {
     /// The customer whom the token identifies.
     pub customer: CustomerId,
+    /// The time at which the token was issued. After a later erasure, the token writes no data about the customer.
+    pub issued_at: Timestamp,
     /// Expiry time of the token.
     pub expires_at: Timestamp,
     /// True if the page may also read, change and erase the profile.
@@ -144,6 +146,7 @@ mod tests {
     fn token_of(customer: &str) -> CustomerToken {
         CustomerToken {
             customer: CustomerId::new(customer),
+            issued_at: Timestamp(1),
             expires_at: Timestamp(9),
             has_profile_access: false,
             issuer: None,

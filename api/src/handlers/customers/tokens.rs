@@ -32,6 +32,7 @@ pub(super) async fn issue(ctx: Arc<RequestContext>) -> HandlerResult {
     let expires_at = ctx.now().plus_ms(i64::from(body.expires_in_seconds) * 1_000);
     let content = CustomerToken {
         customer: CustomerId(body.customer_id.0),
+        issued_at: ctx.now(),
         expires_at,
         has_profile_access: body.profile_access,
         issuer: ctx.identity.key.clone(),

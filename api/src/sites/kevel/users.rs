@@ -64,7 +64,7 @@ impl UserCall {
 pub(super) fn person(visit: &Visit, key: &str) -> Person {
     let named = (!key.starts_with(NEW_USER)).then(|| visit.named(key)).flatten();
     let person = named.unwrap_or_else(|| visit.visitor(key));
-    if visit.has_key() { Person { proof: Proof::Key, ..person } } else { person }
+    if visit.has_key() { person.with_key() } else { person }
 }
 
 pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> HandlerResult {
@@ -89,8 +89,7 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
     let segment = |name: &str| Value::map([("addSegments", Value::list([Value::text(name)]))]);
     // Pages without a token keep a visitor's profile under the same key. A server that opts out or erases a user means both.
     let twin = Some(visit.visitor(key)).filter(|twin| visit.has_key() && twin.customer != person.customer && !is_token);
-    let people: Vec<_> =
-        twin.map(|twin| Person { proof: Proof::Key, ..twin }).into_iter().chain([person.clone()]).collect();
+    let people: Vec<_> = twin.map(Person::with_key).into_iter().chain([person.clone()]).collect();
     let set_consent = async |is_given| {
         let mut result = Ok(());
         for person in &people {
@@ -167,6 +166,7 @@ async fn patch(visit: &Visit, person: &Person, changes: Value) -> Result<(), Pro
     let (ctx, mut faults) = (&visit.ctx, Faults::new());
     let read = read_patch(ctx, &changes, Replaces::Nothing, &mut faults);
     let (_, patch) = read.filter(|_| faults.is_empty()).ok_or_else(|| Problem::Invalid(faults.into_vec()))?;
+    visit.check_token(person).await?;
     if person.is_visitor() {
         visit.own_profile(person).await?;
     }

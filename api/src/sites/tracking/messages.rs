@@ -175,7 +175,7 @@ impl Sender<'_> {
             None if id.len() > CUSTOMER_ID_BYTES_MAX => {
                 Err(Problem::invalid(member, format!("must be at most {CUSTOMER_ID_BYTES_MAX} bytes long")))
             }
-            None => Ok(Person { customer: CustomerId(id), proof: Proof::Key }),
+            None => Ok(Person::new(CustomerId(id), Proof::Key)),
             Some(page) => match page.named(&id) {
                 Some(person) if person.proof == Proof::Claimed => Ok(page.visitor(&id)),
                 Some(person) => Ok(person),
@@ -186,9 +186,14 @@ impl Sender<'_> {
 
     /// Returns true if data about the person may be stored. A page's message counts against the site's rate limits, and
     /// ends a visitor's alias. The opt-out of its browser holds whoever is signed in.
-    async fn may_store(self, message: &Message, person: &Person) -> Result<bool, Problem> {
-        let Some(page) = self.page else { return Ok(true) };
+    ///
+    /// # Errors
+    /// The message, or its customer token, is from before the person's erasure.
+    async fn may_store(self, message: &Message, person: &Person, at: Timestamp) -> Result<bool, Problem> {
+        let Some(page) = self.page else { return self.check_not_erased(person, at).await.map(|()| true) };
         page.take(Limited::Outcomes).ok_or_else(too_many_calls)?;
+        page.check_token(person).await?;
+        self.check_not_erased(person, at).await?;
         let browser = message.json.at("anonymousId").as_person_id().map(|id| page.visitor(&id));
         if let Some(browser) = browser.filter(|browser| browser != person) {
             let found = self.ctx.handle().find_profile(self.ctx.tenant(), &browser.customer, self.ctx.deadline).await?;
@@ -199,7 +204,8 @@ impl Sender<'_> {
         Ok(!page.is_opted_out(&page.own_profile(person).await?))
     }
 
-    /// Refuses a message from before the person's erasure. Shards check that themselves for all writes but merges.
+    /// Refuses a message from before the person's erasure. The shard that writes checks only the profile's own id,
+    /// which is another one after a merge.
     async fn check_not_erased(self, person: &Person, at: Timestamp) -> Result<(), Problem> {
         let call = self.page.map_or(Call::until(self.ctx.deadline), |page| page.call(person));
         match self.ctx.handle().predates_erasure(self.ctx.tenant(), &person.customer, at, call).await? {
@@ -239,7 +245,7 @@ impl Sender<'_> {
             (read.unwrap_or_default().1, self.call(&message.id, "identify", &person));
         let until = ctx.now().plus_ms(ctx.view.catalog.quotas().outcome_key_ms());
         (patch.as_of, patch.idempotency) = (Some(at), Some(Idempotency { key, body, until }));
-        if self.may_store(message, &person).await? {
+        if self.may_store(message, &person, at).await? {
             ctx.handle().patch_profile(ctx.tenant(), &person.customer, patch, call).await?;
         }
         Ok(())
@@ -264,7 +270,7 @@ impl Sender<'_> {
         ]);
         let event = EventRequest { at: Some(at), ..events::read(ctx, typed(&Value::map(body))?, &message.id)? };
         self.check_listed(&event, shop, &person)?;
-        if !self.may_store(message, &person).await? {
+        if !self.may_store(message, &person, at).await? {
             return Ok(());
         }
         if is_counted || event.order.is_some() {
@@ -333,9 +339,10 @@ impl Sender<'_> {
         self.check_not_erased(&source, at).await?;
         let merged = match self.page {
             None => {
-                let source = self.previous_profile(message, source.customer).await?;
+                let source = Person::new(self.previous_profile(message, source.customer).await?, Proof::Key);
+                self.check_not_erased(&source, at).await?;
                 ctx.handle()
-                    .merge_profiles(ctx.tenant(), &target.customer, &source, Call::until(ctx.deadline))
+                    .merge_profiles(ctx.tenant(), &target.customer, &source.customer, Call::until(ctx.deadline))
                     .await
                     .err()
             }

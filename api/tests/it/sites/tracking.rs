@@ -122,6 +122,62 @@ async fn a_late_message_restores_no_erased_customer_and_none_of_the_merged_ids()
 }
 
 #[tokio::test]
+async fn a_late_message_does_not_follow_an_erased_id_into_a_merge() {
+    let shop = Shop::tracking(json!([])).await;
+    let [erased, other] = [0, 1].map(|shard| shop.node.customer_in(ShardId(shard)));
+    shop.node.ok("DELETE", &format!("/api/v1/profiles/{erased}"), "").await;
+    shop.node.clock.advance(Duration::from_secs(5));
+    shop.node.ok("PATCH", &format!("/api/v1/profiles/{erased}"), r#"{"segments": ["new"]}"#).await;
+    shop.node.ok("POST", &format!("/api/v1/profiles/{other}/merge"), &json!({"from": erased}).to_string()).await;
+    let donated = with(track(&erased, "Donated", json!({"value": 1})), &json!({"timestamp": "2026-06-01T11:00:00Z"}));
+    assert_eq!(shop.as_server(&[identify(&erased, 0, json!({"name": "Old"})), donated]).await.len(), 2);
+    let profile = shop.profile(&other).await;
+    assert_eq!([&profile["attributes"], &profile["metrics"]["spent"]], [&json!({}), &json!(0)]);
+}
+
+#[tokio::test]
+async fn a_token_from_before_an_erasure_writes_nothing_back_and_a_new_one_works_at_once() {
+    let shop = Shop::tracking(json!([])).await;
+    let (old, of_kevel) = (shop.token("Web", json!({})).await, shop.token("23", json!({"profileAccess": true})).await);
+    shop.as_page(&[track("browser", "Order Completed", json!({"order_id": 2, "total": 5}))]).await;
+    shop.node.clock.advance(Duration::from_millis(200));
+    shop.node.ok("DELETE", "/api/v1/profiles/ann", "").await;
+    shop.node.clock.advance(Duration::from_millis(200));
+    let new = shop.token("Web", json!({})).await;
+    shop.node.clock.advance(Duration::from_secs(60));
+    let remembered = |token| message("identify", token, json!({"anonymousId": "browser", "traits": {"color": "red"}}));
+    let order = track(&old, "Order Completed", json!({"order_id": 1, "total": 9}));
+    let reasons = shop.as_page(&[remembered(&old), order]).await;
+    assert_eq!(reasons.iter().filter(|reason| reason.contains("erased")).count(), 2, "{reasons:?}");
+    let (custom, key) = (format!("/udb/23/custom?userKey={of_kevel}"), key_of(Role::Admin));
+    let relayed = Request::post(&custom).header("X-Adzerk-ApiKey", &key).body(Body::from(r#"{"color": "red"}"#));
+    for reply in [shop.post(&custom, json!({"color": "red"})).await, shop.node.send(relayed.unwrap()).await] {
+        assert!(reply.json().to_string().contains("erased"), "{}", reply.json());
+    }
+    assert_eq!(shop.profile("ann").await["status"], 404);
+
+    assert_eq!(shop.as_page(&[remembered(&new)]).await, ALL_ACCEPTED);
+    let ann = shop.profile("ann").await;
+    assert_eq!([&ann["attributes"], &ann["metrics"]["spent"]], [&json!({"color": "red"}), &json!(5)]);
+
+    for (is_given, status) in [(false, 204), (true, 404)] {
+        let consent = json!({"userKey": of_kevel, "consent": {"gdpr": is_given}});
+        assert_eq!(shop.post("/udb/23/consent", consent).await.status, status);
+    }
+}
+
+#[tokio::test]
+async fn a_late_alias_merges_no_visitor_who_was_erased_after_it() {
+    let shop = Shop::tracking(json!([])).await;
+    shop.node.ok("DELETE", "/api/v1/profiles/visitor::browser", "").await;
+    shop.node.clock.advance(Duration::from_secs(5));
+    shop.as_server(&[with(track("", "Donated", json!({"value": 3})), &json!({"anonymousId": "browser"}))]).await;
+    let alias = message("alias", "ann", json!({"previousId": "browser", "timestamp": "2026-06-01T11:00:00Z"}));
+    assert!(shop.as_server(&[alias]).await[0].contains("erased"));
+    assert_eq!(shop.profile("ann").await["metrics"]["spent"], 0);
+}
+
+#[tokio::test]
 async fn bad_messages_cost_no_good_one_and_are_counted_and_logged() {
     let shop = Shop::tracking(json!([])).await;
     let good = track("ann", "Donated", json!({"value": "2.5", "ratio": "@", "text": "x".repeat(40_000)}));
