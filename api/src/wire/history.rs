@@ -37,5 +37,7 @@ record! {
         pub order_id: Option<Name> => "orderId" = None,
         /// Numbers equal lines that have no `id`, from 1. Otherwise they count once.
         pub occurrence: u32 => "occurrence" = 1,
+        /// Set by an export of profiles. The tenant that exported a record has counted it, and refuses it.
+        pub exported_by: Option<Name> => "exportedBy" = None,
     }
 }

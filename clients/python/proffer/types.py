@@ -1631,6 +1631,7 @@ class LikelihoodInput(TypedDict):
 class ListedRecord(TypedDict):
     channel: NotRequired[str | None]
     creativeId: NotRequired[str | None]
+    exportedBy: str
     offerId: str
     outcome: str
     placementId: NotRequired[str | None]

@@ -5084,6 +5084,7 @@ export interface components {
         ListedRecord: {
             channel?: string | null;
             creativeId?: string | null;
+            exportedBy: string;
             offerId: string;
             outcome: string;
             placementId?: string | null;

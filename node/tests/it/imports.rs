@@ -266,3 +266,18 @@ async fn each_line_of_a_history_counts_once_although_lines_are_equal_and_the_fil
     assert_eq!([shop.offers_to("ann").await, shop.offers_to("bob").await], [false, true]);
     assert_eq!(shop.profile("bob").await["metrics"]["items"], 4);
 }
+
+#[tokio::test]
+async fn an_order_is_not_written_without_its_rejected_refund() {
+    let shop = Shop::start();
+    let metric = json!({"name": "spent", "aggregation": "sum", "events": ["order"]});
+    shop.node.client().post("/behavioral-metrics?wait=all", &metric).await.expect("the metric is valid");
+    let order = "customerId,timestamp,type,orderId,value\nann,2025-12-24,order,o1";
+    for refund in ["2025-12-25,order,o1,-30", ",order,o1,-30", "2025-12-25,order,o1,-30,extra"] {
+        let refusal =
+            shop.import("history.csv --rejected bad.csv", &format!("{order},100\nann,{refund}\n")).unwrap_err();
+        assert!(refusal.contains("nothing was written: correct every line"), "{refusal}");
+    }
+    shop.import("history.csv --rejected bad.csv", &format!("{order},70\n")).unwrap();
+    assert_eq!(shop.profile("ann").await["metrics"]["spent"], 70);
+}

@@ -52,6 +52,8 @@ struct ListedRecord<'a> {
     timestamp: String,
     outcome: &'a str,
     offer_id: &'a str,
+    /// Identifies this tenant and its cluster, which refuses to import the record again.
+    exported_by: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     creative_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -63,11 +65,18 @@ struct ListedRecord<'a> {
     value: Option<Number>,
 }
 
+/// Returns an id of the tenant that no other cluster has. A restored cluster keeps the id, as it keeps the profiles.
+pub(crate) fn exporter_id(ctx: &RequestContext) -> String {
+    // The number tells a tenant from a deleted one of the same name.
+    let name = CustomerId::new(format!("exporter {}", ctx.view.number));
+    format!("{:016x}", ctx.handle().customer_hash(ctx.tenant(), &name))
+}
+
 /// Returns the impressions and outcomes of a profile that caps and policies count.
-fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView) -> Vec<ListedRecord<'a>> {
+fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &'a str) -> Vec<ListedRecord<'a>> {
     let record = |at, outcome, offer| {
         let (outcome, offer_id) = (catalog.outcomes().word(outcome)?, catalog.offers().id_of(offer)?);
-        Some(ListedRecord { timestamp: iso(at), outcome, offer_id, ..ListedRecord::default() })
+        Some(ListedRecord { timestamp: iso(at), outcome, offer_id, exported_by, ..ListedRecord::default() })
     };
     let impressions = profile.exposures.iter().filter_map(|seen| {
         let record = record(seen.at(), IMPRESSION, seen.offer)?;
@@ -88,7 +97,7 @@ fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView) -> Vec<ListedR
 
 impl<'a> ListedProfile<'a> {
     /// Returns `None` if the profile was deleted after its id was listed.
-    fn of(found: &'a Found) -> Option<Self> {
+    fn of(found: &'a Found, exporter: &'a str) -> Option<Self> {
         let profile = found.profile.as_ref()?;
         Some(ListedProfile {
             customer_id: &found.customer.0,
@@ -96,7 +105,7 @@ impl<'a> ListedProfile<'a> {
             attributes: Values(&profile.attributes),
             segments: &profile.segments,
             rows: rows(&found.view.catalog, profile),
-            history: history(&found.view.catalog, profile),
+            history: history(&found.view.catalog, profile, exporter),
         })
     }
 }
@@ -120,7 +129,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let cursor = ctx.query.get("cursor").map_or(Some((Listing::WHOLE, None)), parse_cursor);
     let (at, last) =
         cursor.ok_or_else(|| Problem::invalid("/query/cursor", "must be the nextCursor of an earlier page"))?;
-    let read_at = iso(handle.time()?);
+    let (read_at, exporter) = (iso(handle.time()?), exporter_id(&ctx));
     let (customers, next) = handle.customers(tenant, None, true, at, ctx.deadline).await?;
     // If the last id is gone, the slots are read from their start: a repeated profile is better than a lost one.
     let done = last.and_then(|last| customers.iter().position(|customer| hash_of(customer) == last));
@@ -133,7 +142,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
             if let Some(profile) = one.profile.as_mut().filter(|_| !has_history) {
                 (profile.exposures, profile.interactions) = (Vec::new(), None);
             }
-            bytes += serde_json::to_vec(&ListedProfile::of(&one)).map_or(0, |json| json.len());
+            bytes += serde_json::to_vec(&ListedProfile::of(&one, &exporter)).map_or(0, |json| json.len());
             found.push(one);
         }
         unread = rest;
@@ -142,5 +151,6 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
             break;
         }
     }
-    Ok(json_ok(&ProfilePage { items: found.iter().filter_map(ListedProfile::of).collect(), next_cursor, read_at }))
+    let items = found.iter().filter_map(|one| ListedProfile::of(one, &exporter)).collect();
+    Ok(json_ok(&ProfilePage { items, next_cursor, read_at }))
 }

@@ -3,7 +3,7 @@
 pub(crate) mod attributes;
 mod audience;
 mod export;
-mod listing;
+pub(super) mod listing;
 pub(super) mod preferences;
 pub(crate) mod profiles;
 mod tokens;

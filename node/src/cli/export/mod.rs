@@ -38,8 +38,7 @@ enum ExportCommand {
         /// Folder to create. It appears only once the export is complete.
         #[arg(value_name = "DIR")]
         directory: PathBuf,
-        /// Also write impressions and outcomes, so that caps hold in another cluster. Never import them into this one:
-        /// they would count twice.
+        /// Also write impressions and outcomes, so that caps hold in another cluster. This tenant refuses to import them.
         #[arg(long)]
         history: bool,
     },

@@ -26,12 +26,16 @@ pub(super) struct ByCustomer {
     /// A line is stored as the hash of its customer, its number, its length and its JSON.
     buckets: Vec<BufWriter<SpooledTempFile>>,
     id_member: memmem::Finder<'static>,
+    order_member: memmem::Finder<'static>,
+    /// True if a line names an order.
+    pub has_orders: bool,
 }
 
 impl ByCustomer {
     pub fn new() -> Self {
         let bucket = |_| BufWriter::with_capacity(BUFFER_BYTES, SpooledTempFile::new(IN_MEMORY_BYTES_MAX));
-        ByCustomer { buckets: (0..BUCKETS).map(bucket).collect(), id_member: memmem::Finder::new(r#""customerId""#) }
+        let [id_member, order_member] = [r#""customerId""#, r#""orderId""#].map(memmem::Finder::new);
+        ByCustomer { buckets: (0..BUCKETS).map(bucket).collect(), id_member, order_member, has_orders: false }
     }
 
     /// Adds a line, unless it has a fault.
@@ -40,9 +44,17 @@ impl ByCustomer {
         // The line is not parsed. An id that is misread here only makes the import slower.
         let member = self.id_member.find(json).map_or(&json[..], |start| &json[start..]);
         let customer = xxh3_64(&member[..memchr2(b',', b'}', member).unwrap_or(member.len())]);
+        self.has_orders = self.has_orders || self.names_order(json);
         let head = [customer, line.number as u64, json.len() as u64].map(u64::to_le_bytes);
         let bucket = &mut self.buckets[customer as usize % BUCKETS];
         bucket.write_all(head.as_flattened()).and_then(|()| bucket.write_all(json)).context(NO_ROOM)
+    }
+
+    /// Returns true if a line has an `orderId`. Parses only lines that have the word, or an escape that may hide it.
+    fn names_order(&self, json: &[u8]) -> bool {
+        (self.order_member.find(json).is_some() || json.contains(&b'\\'))
+            && value::read(json)
+                .is_ok_and(|line| line.as_map().and_then(|of| of.get("orderId")).is_some_and(|id| !id.is_null()))
     }
 
     /// Returns the lines, customer by customer. A customer's lines keep their order. `activity` labels the progress bar.
@@ -94,6 +106,17 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+
+    #[test]
+    fn only_a_lines_own_order_id_names_an_order() {
+        let lines = [
+            r#"{"orderId": 1}"#,
+            r#"{"order\u0049d": "a"}"#,
+            r#"{"orderId": null}"#,
+            r#"{"properties": {"orderId": 1}}"#,
+        ];
+        assert_eq!(lines.map(|json| ByCustomer::new().names_order(json.as_bytes())), [true, true, false, false]);
+    }
 
     #[test]
     fn lines_larger_than_memory_come_back_by_customer_with_their_repeats_numbered() {

@@ -49,7 +49,7 @@ pub struct ImportArgs {
     #[arg(long)]
     dry_run: bool,
     /// Write the good lines and keep the others in FILE. By default one bad line stops the whole import.
-    /// A bad rule, contact policy, guardrail or flow stops the import even with this option.
+    /// A bad rule, contact policy, guardrail or flow, or any bad line of a history with orders, stops the import even with this option.
     #[arg(long, value_name = "FILE")]
     rejected: Option<PathBuf>,
     /// TOML file with the options that describe the files, from --kind to --encoding. The command line overrides it.
@@ -91,6 +91,12 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
             upload.faults
         );
     }
+    // A bad line may be a refund, and no later import can lower its order.
+    ensure!(
+        upload.faults.lines() == 0 || !upload.has_orders(),
+        "{}; nothing was written: correct every line of a history with orders, because a rejected refund would leave its order too high",
+        upload.faults
+    );
     if let Some(path) = rejected {
         keep_rejected(path, &sources[0], &parts, &upload)?;
     } else {

@@ -227,6 +227,11 @@ impl<'a> Upload<'a> {
         }
     }
 
+    /// Returns true if the checked history has an order.
+    pub fn has_orders(&self) -> bool {
+        self.history.values().any(|lines| lines.has_orders)
+    }
+
     /// Keeps the lines for the write, if they are history.
     fn keep_history(&mut self, part: usize, lines: &[Line]) -> anyhow::Result<()> {
         if self.parts[part].kind != Kind::History {

@@ -20,6 +20,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::context::request::RequestContext;
 use crate::handlers::catalog::writing::part_written;
+use crate::handlers::customers::listing::exporter_id;
 use crate::handlers::decisions::orders::Reported;
 use crate::handlers::warnings;
 use crate::limits::TIMESTAMP_AHEAD_MS_MAX;
@@ -115,6 +116,8 @@ impl<K: TableKey> Known<K> {
 /// Plans records under one catalog, at one time.
 struct Planner<'a> {
     tenant: &'a TenantId,
+    /// The `exportedBy` of this tenant's own exports.
+    exporter: String,
     catalog: &'a TenantCatalog,
     calendar: Calendar,
     now: Instant,
@@ -130,6 +133,7 @@ impl<'a> Planner<'a> {
         let (calendar, now) = (Calendar::of(catalog.settings()), ctx.now());
         Planner {
             tenant: ctx.tenant(),
+            exporter: exporter_id(ctx),
             catalog,
             now: Instant { now, frame: calendar.frame(now) },
             calendar,
@@ -185,6 +189,9 @@ impl<'a> Planner<'a> {
         if line.order_id.is_some() && line.value.is_some_and(|value| value < 0.0) {
             faults
                 .add_at("value", "is negative: give the order one line, with the total that is left after its refunds");
+        }
+        if line.exported_by.as_ref().is_some_and(|exporter| *exporter.0 == self.exporter) {
+            faults.add_at("exportedBy", "is this tenant, which has counted the record already");
         }
 
         let ((at, day), kind, offer, channel) = (at?, kind?, offer.or(owner), channel.or(implied));
