@@ -270,7 +270,7 @@ def check_values():
     image = "--set=image.repository=registry.example/proffer"
     run("helm", "lint", "--strict", CHART, image)
     monitor = ["--set=podMonitor.enabled=true,podMonitor.keySecret=monitor"]
-    run("helm", "lint", "--strict", CHART, image, *monitor, "--set=networkPolicy.enabled=false,restore.file=a.backup")
+    run("helm", "lint", "--strict", CHART, image, *monitor, "--set=networkPolicy.enabled=false,restore.file=a.backup,restore.nodesDeleted=true")
     template = ["helm", "template", "offers", CHART]
     refused("image.repository", *template)
     refused("replica", *template, image, "--set=replica=5")
@@ -278,9 +278,12 @@ def check_values():
     refused("would block scraping", *template, image, *monitor)
     refused("only one of", *template, image, "--set=restore.file=a,restore.verify=a")
     refused("Clear restore.without", *template, image, "--set=restore.without={erased.json}")
+    refused("cannot see the cluster", *template, image, "--set=restore.file=a")
+    refused("Clear restore.nodesDeleted", *template, image, "--set=restore.nodesDeleted=true")
 
     step("empty options are left out, claims are safe from pruning, and the page's upgrades keep the user's values")
-    rendered = run(*template, image, '--set-json=options={"no-a": "", "no-b": null, "no-c": [], "zero": 0, "off": false}', "--set=restore.file=a")
+    options = '--set-json=options={"no-a": "", "no-b": null, "no-c": [], "zero": 0, "off": false}'
+    rendered = run(*template, image, options, "--set=restore.file=a,restore.nodesDeleted=true")
     assert "PROFFER_NO_" not in rendered and "PROFFER_ZERO" in rendered and "PROFFER_OFF" in rendered
     assert rendered.count("kind: PersistentVolumeClaim") == rendered.count("Prune=false,Delete=false") == rendered.count("prune: disabled") == 2
     assert rendered.count("nodeTaintsPolicy: Honor") == 2

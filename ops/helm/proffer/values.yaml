@@ -76,6 +76,8 @@ restore:
   verify: ""
   # Files of the consent job that were never written, such as [opt-outs-acme.ndjson]. Any other missing file fails the job.
   without: []
+  # Confirms that the StatefulSet and its claims are gone. `file` needs it under Argo CD and `helm template`, which cannot check that.
+  nodesDeleted: false
 
 # Continuous exports of the decision log to S3, by name:
 #   lake:

@@ -3,8 +3,6 @@
 use std::fmt;
 use std::io::IsTerminal;
 
-use proffer_api::wire::history::REFUND_FAULT;
-
 use crate::cli::import::source::input::Part;
 
 /// Maximum number of faults printed for a file that is refused as a whole.
@@ -20,21 +18,17 @@ pub(super) struct Faults {
     pub is_exhaustive: bool,
     /// True if the node found more bad lines than it listed.
     pub has_more: bool,
-    /// True if a line of history is a refund.
-    pub has_refund: bool,
 }
 
 impl Faults {
     pub fn new(parts: usize, is_exhaustive: bool) -> Faults {
-        let is_bad = vec![Vec::new(); parts];
-        Faults { is_bad, pending: Vec::new(), count: 0, is_exhaustive, has_more: false, has_refund: false }
+        Faults { is_bad: vec![Vec::new(); parts], pending: Vec::new(), count: 0, is_exhaustive, has_more: false }
     }
 
     pub fn add(&mut self, part: usize, line: usize, message: String) {
         let flags = &mut self.is_bad[part];
         flags.resize(flags.len().max(line + 1), false);
         flags[line] = true;
-        self.has_refund |= message.contains(REFUND_FAULT);
         self.pending.push((part, line, message));
     }
 

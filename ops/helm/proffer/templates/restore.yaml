@@ -39,12 +39,16 @@ template:
 {{- fail "Set only one of restore.file and restore.verify." }}
 {{- else if .Values.restore.file }}
 {{- /* No node of the old cluster may run beside the restored one. Only the claim of a restore that is under way may exist, so that it can be retried. */}}
+{{- $claims := lookup "v1" "PersistentVolumeClaim" .Release.Namespace "" }}
+{{- if not (or $claims .Values.restore.nodesDeleted) }}
+{{- fail "restore.file stops all nodes, and this rendering cannot see the cluster. Delete the StatefulSet and its claims, then set restore.nodesDeleted too." }}
+{{- end }}
 {{- $nodes := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
 {{- if dig "spec" "replicas" 0 $nodes }}
 {{- fail (printf "restore.file would stop the running nodes. To replace their data, first delete the StatefulSet %s and its claims." .Release.Name) }}
 {{- end }}
 {{- $own := ternary (printf "data-%s-0" .Release.Name) "" (dig "metadata" "annotations" "proffer/restoring" "" $nodes | eq "true") }}
-{{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items }}
+{{- range $claims.items }}
 {{- if and (regexMatch (printf "^data-%s-[0-9]+$" $.Release.Name) .metadata.name) (ne .metadata.name $own) }}
 {{- fail (printf "restore.file needs empty volumes, but the claim %s exists." .metadata.name) }}
 {{- end }}
@@ -66,4 +70,6 @@ spec:
 {{ include "proffer.job" (list $ "verify" "restore" (include "proffer.restoreSpec" .)) }}
 {{- else if .Values.restore.without }}
 {{- fail "Clear restore.without too (restore.without=null), or the next restore would leave out these files." }}
+{{- else if .Values.restore.nodesDeleted }}
+{{- fail "Clear restore.nodesDeleted too, or the next restore.file would stop the running nodes." }}
 {{- end }}
