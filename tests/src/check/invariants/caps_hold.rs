@@ -30,6 +30,14 @@ struct Account {
     slots: BTreeMap<Group, Slots>,
 }
 
+impl Account {
+    /// Returns true if the observed shards hold each slot exactly once.
+    fn slots_fit(&self) -> bool {
+        let held = self.slots.values().fold(Slots::none(), |all, slots| all.union(slots));
+        held == Slots::all() && self.slots.values().map(Slots::len).sum::<u16>() == held.len()
+    }
+}
+
 /// The invariant that total spending never exceeds an account's largest limit.
 #[derive(Default)]
 pub struct CapsHold {
@@ -67,12 +75,10 @@ impl Invariant for CapsHold {
                     if newest.0 == seen.position.index {
                         account.slots.insert(seen.group, state.share().slots.clone());
                     }
-                    let held = account.slots.values().fold(Slots::none(), |all, slots| all.union(slots));
-                    let fit = held == Slots::all() && account.slots.values().map(Slots::len).sum::<u16>() == held.len();
                     let spent: i128 = account.spent.values().map(|(_, spent)| spent).sum();
                     if let Some(limit) = account.limit
-                        && fit
                         && spent > limit.into()
+                        && account.slots_fit()
                         && !account.is_refunded
                         && !account.is_soft
                         && !account.is_unsure
