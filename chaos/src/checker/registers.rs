@@ -1,6 +1,6 @@
 //! Profiles as registers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Verdict;
 use super::linearizable::{Found, Register, RegisterOp, Timed, search};
@@ -28,7 +28,8 @@ pub fn check(history: &[Operation]) -> Verdict {
         let timed = Timed { id: operation.id, invoked_us: operation.invoked_us, returned_us, op };
         customers.entry(customer).or_default().push(timed);
     }
-    for (customer, calls) in customers {
+    for (customer, mut calls) in customers {
+        drop_unseen_writes(&mut calls);
         match search(&Register, &calls, SEARCH_STEPS_MAX) {
             Found::Order => {}
             Found::None { stuck } => verdict.violated(format!("{customer}: no order explains these"), stuck),
@@ -36,6 +37,16 @@ pub fn check(history: &[Operation]) -> Verdict {
         }
     }
     verdict
+}
+
+/// Removes the unanswered writes whose value no read has returned. If an order has such a write, the order also holds without it.
+/// Each one stays open until the end of the history, so it would double the orders that the search has to rule out.
+fn drop_unseen_writes(calls: &mut Vec<Timed<RegisterOp>>) {
+    let value_read = |call: &Timed<RegisterOp>| if let RegisterOp::Read(value) = call.op { value } else { None };
+    let seen: BTreeSet<u64> = calls.iter().filter_map(value_read).collect();
+    calls.retain(|call| {
+        call.returned_us.is_some() || matches!(call.op, RegisterOp::Write(value) if seen.contains(&value))
+    });
 }
 
 #[cfg(test)]
@@ -49,6 +60,14 @@ mod tests {
 
     fn read(at: u64, value: Option<u64>) -> Operation {
         ok(at, Call::ReadProfile { customer: "a".to_owned() }, Answer::Profile { value })
+    }
+
+    #[test]
+    fn many_unanswered_writes_hide_no_stale_read() {
+        let mut history: Vec<_> = (1..=40).map(|value| unknown(20 * value, write(value))).collect();
+        history.extend([ok(1_000, write(50), Answer::Done), ok(1_020, write(51), Answer::Done), read(1_040, Some(50))]);
+        let verdict = check(&history);
+        assert_eq!((verdict.violations, verdict.undecided), (1, None));
     }
 
     #[test]
