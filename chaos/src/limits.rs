@@ -27,8 +27,10 @@ pub const WHOLE_MAX: Duration = Duration::from_secs(120);
 pub const START_MAX: Duration = Duration::from_secs(60);
 /// For a node to end in order.
 pub const STOP_MAX: Duration = Duration::from_secs(20);
-/// For a node to be emptied and removed.
+/// For a node to be emptied, and for other operations on the cluster.
 pub const DRAIN_MAX: Duration = Duration::from_secs(60);
+/// For a removal, as long as `proffer cluster remove` waits. It includes a copy of the decision log, which grows throughout a run.
+pub const REMOVAL_MAX: Duration = Duration::from_secs(600);
 /// Between two looks at what is awaited.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// After healing, until nothing may be in flight.

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::Nemesis;
+use crate::limits::REMOVAL_MAX;
 use crate::supervisor::Started;
 
 /// Number of leadership transfers in one fault.
@@ -87,7 +88,7 @@ impl Nemesis {
         self.tell_clients(Some(old));
         self.say(format!("remove {id}"));
         let path = format!("/cluster/nodes/{id}/remove");
-        self.operator.insist(&self.cluster, &path, &json!({"reduceRedundancy": false})).await?;
+        self.operator.insist_within(&self.cluster, &path, &json!({"reduceRedundancy": false}), REMOVAL_MAX).await?;
         self.operator
             .until_elsewhere(&self.cluster, old, &format!("without {id}"), |status| of(status).is_none())
             .await?;

@@ -1,5 +1,7 @@
 //! Operator requests to a cluster, sent through any node that answers.
 
+use std::time::Duration;
+
 use anyhow::{Context, bail};
 use reqwest::Method;
 use serde_json::Value;
@@ -72,7 +74,21 @@ impl Operator {
     /// # Errors
     /// The last refusal, when it is not done in time.
     pub async fn insist(&self, cluster: &Cluster, path: &str, body: &Value) -> anyhow::Result<Value> {
-        let deadline = Instant::now() + DRAIN_MAX;
+        self.insist_within(cluster, path, body, DRAIN_MAX).await
+    }
+
+    /// As [`Operator::insist`], with another time limit.
+    ///
+    /// # Errors
+    /// The last refusal, when it is not done within `limit`.
+    pub async fn insist_within(
+        &self,
+        cluster: &Cluster,
+        path: &str,
+        body: &Value,
+        limit: Duration,
+    ) -> anyhow::Result<Value> {
+        let deadline = Instant::now() + limit;
         let mut turn = 0;
         loop {
             let running = cluster.running();
@@ -81,7 +97,7 @@ impl Operator {
             match self.ask(number, &Method::POST, path, body).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) if Instant::now() > deadline => {
-                    return Err(error.context(format!("{path} is not done within {DRAIN_MAX:?}")));
+                    return Err(error.context(format!("{path} is not done within {limit:?}")));
                 }
                 Err(_) => sleep(POLL_INTERVAL).await,
             }
