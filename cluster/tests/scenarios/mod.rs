@@ -6,6 +6,7 @@ mod catalog;
 mod cluster;
 mod compiles;
 mod deaths;
+mod decision_log;
 mod disks;
 mod doctor;
 mod exclusions;

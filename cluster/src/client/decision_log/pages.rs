@@ -123,6 +123,8 @@ struct Reader<'a> {
     room: u32,
     weight: usize,
     unreachable: BTreeSet<u64>,
+    /// The unreachable voters of the shards whose other voters all lack the next records.
+    awaited: BTreeSet<u64>,
     /// The newest catalog revision of the nodes that have answered.
     revision: Revision,
     began: Instant,
@@ -134,7 +136,8 @@ impl Handle {
     /// records. It leaves out every customer whose erasure was acknowledged before the call.
     ///
     /// # Errors
-    /// A retryable error while a shard has no leader, because that shard's erasures are not known.
+    /// A retryable error while a shard has no leader, because that shard's erasures are not known, and while only
+    /// unreachable nodes may have a shard's next records.
     pub async fn read_log(
         &self,
         view: &Arc<TenantView>,
@@ -166,6 +169,7 @@ impl Handle {
             room: limit,
             weight: 0,
             unreachable: BTreeSet::new(),
+            awaited: BTreeSet::new(),
             revision: heads.values().map(|head| head.revision).max().unwrap_or_default(),
             began: Instant::now(),
             deadline,
@@ -213,7 +217,7 @@ impl Reader<'_> {
         for (_, source) in sources {
             let stop = match source {
                 Source::Shard(shard) => match heads.get(&shard) {
-                    Some(head) => self.read_shard(shard, head).await?,
+                    Some(head) => self.read_shard(shard, head, now).await?,
                     // The cursor comes from a node that knows a newer shard map.
                     None => Stop::Blocked,
                 },
@@ -224,7 +228,7 @@ impl Reader<'_> {
             is_blocked |= stop == Stop::Blocked && is_of_shard;
         }
         if is_blocked && self.entries.is_empty() {
-            return Err(Error::unavailable("the nodes that may have the next records do not answer"));
+            return Err(self.blocked());
         }
         let time = self.cursor.streams.values().map(|progress| progress.time).min().unwrap_or_default();
         let is_due = time.since_ms(self.cursor.watermark.max(self.cursor.since)) >= WATERMARK_STEP_MS;
@@ -235,6 +239,17 @@ impl Reader<'_> {
             self.entries.push(LogEntry { id, time, items: 0..1, record: None, is_committed_gap: false });
         }
         Ok(is_up_to_date)
+    }
+
+    /// Returns the error of a page that no reachable node has the next records for.
+    fn blocked(&self) -> Error {
+        if self.awaited.is_empty() {
+            return Error::unavailable("no node can read the next records yet");
+        }
+        let nodes = self.awaited.iter().map(|node| format!("n{node}")).collect::<Vec<_>>().join(", ");
+        Error::unavailable(format!(
+            "only unreachable nodes ({nodes}) may have the next records: start or remove these nodes, or read from a later time"
+        ))
     }
 
     fn id(&self, rest: impl Display) -> String {
@@ -272,7 +287,7 @@ impl Reader<'_> {
         (progress.next, progress.time) = (next, if next == ENDED { Timestamp::FOREVER } else { from });
     }
 
-    async fn read_shard(&mut self, shard: ShardId, head: &LogHead) -> Result<Stop, Error> {
+    async fn read_shard(&mut self, shard: ShardId, head: &LogHead, now: Timestamp) -> Result<Stop, Error> {
         let (source, group) = (Source::Shard(shard), Group::Shard(shard));
         let Progress { time: from, generation, .. } = *self.progress(source);
         if generation < head.generation {
@@ -290,13 +305,19 @@ impl Reader<'_> {
         let mut nodes: Vec<u64> = self.roster.nodes().map(|(node, _)| node).chain([own]).collect();
         nodes.sort_by_key(|node| (*node != own, Some(*node) != leader, !voters.contains(node), *node));
         nodes.dedup();
+        // A voter that is down is not worth waiting for if the records have expired, or the reader does not want them.
+        let wanted_since = self.filter.since.max(self.client.local.log.kept_since(now));
         while self.progress(source).next < head.end {
             if self.is_over() {
                 return Ok(Stop::Page);
             }
             let Some(missing) = self.take_from_any(&nodes, source).await? else { continue };
-            let is_lost = voters.iter().all(|voter| missing.contains_key(voter));
-            let Some((resumes, time)) = missing.into_values().min().filter(|_| is_lost) else {
+            let may_have: BTreeSet<u64> = voters.iter().copied().filter(|voter| !missing.contains_key(voter)).collect();
+            let skipped = missing.into_values().min().filter(|(_, time)| may_have.is_empty() || *time < wanted_since);
+            let Some((resumes, time)) = skipped else {
+                if may_have.is_subset(&self.unreachable) {
+                    self.awaited.extend(may_have);
+                }
                 return Ok(Stop::Blocked);
             };
             self.skip(source, resumes, time);
