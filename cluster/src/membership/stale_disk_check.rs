@@ -5,6 +5,7 @@
 //! progress is therefore detected, and a node that lost only unreported writes is never refused.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -31,12 +32,15 @@ impl Reach {
 #[derive(Default)]
 pub(crate) struct StaleDiskCheck {
     seen: Mutex<BTreeMap<u64, Reach>>,
+    /// True if a disk was refused in this round, so that `seen` is stored early and outlasts a restart. Once any node
+    /// admits an older copy, the copy's terms rise, and the other nodes can no longer detect it.
+    has_refused: AtomicBool,
 }
 
 impl StaleDiskCheck {
     /// Creates the check from the progress that this node has stored.
     pub(crate) fn new(seen: BTreeMap<u64, Reach>) -> Self {
-        StaleDiskCheck { seen: Mutex::new(seen) }
+        StaleDiskCheck { seen: Mutex::new(seen), has_refused: AtomicBool::new(false) }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Reach>> {
@@ -59,6 +63,7 @@ impl StaleDiskCheck {
         let seen = self.lock();
         let behind = |(replica, reach): &&(u64, Reach)| seen.get(replica).is_some_and(|before| reach.is_behind(before));
         let Some((replica, reach)) = reaches.iter().find(behind) else { return Ok(()) };
+        self.has_refused.store(true, Ordering::Relaxed);
         Err(format!(
             "replica {replica} there ends at {}, and had {} before: this is an older copy of its disk, or one that lost its end; \
              begin with an empty directory, and remove the node that it was",
@@ -108,7 +113,7 @@ pub(crate) async fn testify(
         if !reaches.is_empty() {
             leader_client.tell_all(&Message::Reached(reaches), Duration::from_millis(DELIVERY_MS));
         }
-        if round % REACHES_KEPT_EVERY == 0 {
+        if stale_disk_check.has_refused.swap(false, Ordering::Relaxed) || round % REACHES_KEPT_EVERY == 0 {
             stale_disk_check.forget(&roster.borrow());
             let seen = stale_disk_check.seen();
             if let Err(error) = identity_store.change(|identity| identity.notes.seen = seen).await {

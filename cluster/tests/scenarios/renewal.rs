@@ -207,6 +207,32 @@ async fn an_older_copy_of_a_disk_is_let_in_by_nobody_who_knows_better_and_the_ne
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_has_refused_an_older_copy_still_refuses_it_after_a_power_cut() {
+    let mut cluster = Cluster::of("refused", 3).await;
+    change(cluster.node(1), command(Op::CreateTenant)).await;
+    // Everything below happens before the first node's next periodic write of what it has heard.
+    let stored = |cluster: &Cluster| identity::peek(cluster.disk(1)).notes.seen;
+    let before = stored(&cluster);
+    while stored(&cluster) == before {
+        sleep(Duration::from_millis(100)).await;
+    }
+    let older = cluster.disks[2].copy();
+    cluster.write(1, 1.0).await;
+    sleep(Duration::from_secs(2)).await;
+    cluster.crash(3, true).await;
+    cluster.disks[2] = Arc::new(older);
+    let copy = cluster.begin(3, address(3)).await.unwrap();
+    sleep(Duration::from_secs(2)).await;
+
+    cluster.crash(1, false).await;
+    cluster.revive(1).await;
+    sleep(Duration::from_secs(10)).await;
+    let report = cluster.node(1).report();
+    assert!(report.nodes.iter().any(|node| node.node == copy.node() && !node.is_up), "{report:?}");
+    assert!(!copy.status().ready, "{:?}", copy.status());
+}
+
+#[tokio::test(start_paused = true)]
 async fn of_two_nodes_in_memory_the_one_that_votes_keeps_its_replica_and_the_other_follows_it_whatever_it_has_forgotten()
  {
     let mut cluster = Cluster::with("pair", 2, Durability::Memory).await;
