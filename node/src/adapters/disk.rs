@@ -54,6 +54,19 @@ impl OpenFile {
         Ok(())
     }
 
+    /// Syncs the file's data. After a failure, evicts the file from the page cache.
+    ///
+    /// Linux keeps the pages that it could not write, and marks them clean. The next process would read them, sync
+    /// without an error, and acknowledge writes behind a hole in the log.
+    fn sync(&self) -> io::Result<()> {
+        self.file.sync_data().inspect_err(|_| {
+            #[cfg(target_os = "linux")]
+            if let Err(error) = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed) {
+                tracing::error!(%error, "unwritten data stays in the page cache: reboot before you start this node");
+            }
+        })
+    }
+
     /// Writes zeros past the end of the file, unless padding is left. `fallocate` is no substitute: the first write to
     /// each of its blocks changes metadata too.
     fn pad(&self) {
@@ -186,7 +199,7 @@ impl Disk for FileDisk {
     }
 
     fn sync_data(&self, name: &str) -> Result<(), DiskError> {
-        self.file("sync", name)?.file.sync_data().map_err(|error| said("sync", name, &error))
+        self.file("sync", name)?.sync().map_err(|error| said("sync", name, &error))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
