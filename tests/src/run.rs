@@ -234,18 +234,18 @@ impl Run {
             // It has heard that it is wanted no more.
             return;
         }
-        let is_expected = self.faults.harmed.contains(&number) || self.faults.doomed.contains(&number);
+        let is_expected = self.faults.harmed.contains_key(&number) || self.faults.doomed.contains(&number);
         if !is_expected {
             self.violated(format!("h{number} ended itself: {reason}"));
             return;
         }
         let was_doomed = self.faults.doomed.remove(&number);
         if was_doomed {
-            // A disk that fails takes the machine with it, and what it had not synced.
+            // After a failed sync, a node evicts the file from the page cache. The next process reads what a power cut leaves.
             self.sim.crash(number, true, &self.draws);
         }
         // One that ends for what its disk has lost would end again.
-        if was_doomed || !self.faults.harmed.contains(&number) {
+        if was_doomed || !self.faults.harmed.contains_key(&number) {
             self.sim.restart(number, self.sim.now_ms + 500);
         }
     }
@@ -321,7 +321,7 @@ impl Run {
 
     /// Returns true if every host that can serves, and has nothing to complain of.
     fn is_whole(&self) -> bool {
-        let is_sound = |number| !self.faults.harmed.contains(number) && !self.faults.gone.contains(number);
+        let is_sound = |number| !self.faults.harmed.contains_key(number) && !self.faults.gone.contains(number);
         let mut sound = self.sim.hosts.iter().filter(|host| is_sound(&host.number));
         sound.all(|host| host.inspect(|handle| handle.status().ready).unwrap_or(false))
     }

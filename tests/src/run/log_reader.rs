@@ -65,18 +65,31 @@ impl LogReader {
 }
 
 impl Run {
-    /// Reads the rest of the log, and compares it with the report, the budgets and the clients' answers.
-    pub(super) fn check_decision_log(&mut self) {
+    /// Reads pages until the reader is up to date. Returns false if that takes too long.
+    fn read_log_to_end(&mut self) -> bool {
         let until = self.sim.now_ms + CAUGHT_UP_MS_MAX;
-        loop {
-            let Some(page) = self.insist("GET", &self.log_reader.path(5_000), &Value::Null, until) else {
-                return self.violated("the decision log cannot be read to its end".to_owned());
-            };
+        while let Some(page) = self.insist("GET", &self.log_reader.path(5_000), &Value::Null, until) {
             self.log_reader.take(&page.body);
             if page.body["upToDate"] == true {
-                break;
+                return true;
             }
         }
+        false
+    }
+
+    /// Reads the rest of the log, and compares it with the report, the budgets and the clients' answers.
+    pub(super) fn check_decision_log(&mut self) {
+        // A full disk drops the oldest log, and the only copy may be on a disk that is then lost.
+        let may_lose = self.faults.struck.contains_key(&Kind::FullDisk);
+        let mut is_read = self.read_log_to_end();
+        if !is_read && may_lose && self.faults.remove_lost_node(&self.sim) {
+            // The reader was right to wait only if no other node had the records.
+            is_read = self.read_log_to_end() && self.log_reader.export.committed_gap().is_some();
+        }
+        if !is_read {
+            return self.violated("the decision log cannot be read to its end".to_owned());
+        }
+        let until = self.sim.now_ms + CAUGHT_UP_MS_MAX;
         let Some(report) = self.insist("GET", "/reports?groupBy=offer", &Value::Null, until) else {
             return self.violated("the report is not answered".to_owned());
         };
@@ -93,8 +106,6 @@ impl Run {
             verdict.told.iter().map(|told| format!("{}: {}", verdict.invariant, told.what)).collect();
         wrong
             .extend((export.repeats > 0).then(|| format!("one cursor has delivered {} records twice", export.repeats)));
-        // A full disk drops the oldest log, and the only copy may be on a disk that is then lost.
-        let may_lose = self.faults.struck.contains_key(&Kind::FullDisk);
         wrong.extend(
             export.committed_gap().filter(|_| !may_lose).map(|gap| format!("committed records are lost: {gap}")),
         );

@@ -76,7 +76,7 @@ impl Run {
     }
 
     pub(super) fn is_scaling(&self) -> bool {
-        let mut there = self.sim.hosts.iter().filter(|host| !self.faults.harmed.contains(&host.number));
+        let mut there = self.sim.hosts.iter().filter(|host| !self.faults.harmed.contains_key(&host.number));
         there.any(|host| host.inspect(slots_to_move).is_some_and(|slots| slots > 0))
     }
 

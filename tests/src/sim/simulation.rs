@@ -132,7 +132,10 @@ impl Simulation {
             match self.hosts[number - 1].step(self.now_ms) {
                 Stepped::On => {}
                 Stepped::Up => tell!(self, "h{number} serves"),
-                Stepped::NotStarted(reason) if self.hosts[number - 1].disk.is_filled() => {
+                // A start that a failed sync has ended counts as an exit, even on a full disk.
+                Stepped::NotStarted(reason)
+                    if self.host(number).disk.is_filled() && !self.host(number).disk.has_lied() =>
+                {
                     tell!(self, "h{number} is not started while its disk is full: {reason}");
                     self.network.crash(number, false);
                     self.hosts[number - 1].kill();

@@ -64,8 +64,8 @@ pub struct Faults {
     undo: BTreeSet<(u64, Undo)>,
     /// Number of injected faults of each kind.
     pub struck: BTreeMap<Kind, u64>,
-    /// Hosts whose disk has lost something that was acknowledged: what they say at a start is no fault of theirs.
-    pub harmed: BTreeSet<usize>,
+    /// Hosts whose disk has lost acknowledged data, each with the id that its node had. Such a host may refuse to start.
+    pub harmed: BTreeMap<usize, u64>,
     /// The host whose disk was emptied, and the node that was lost with the disk.
     pub wiped: Option<(usize, u64)>,
     /// Hosts that are expected to end themselves.
@@ -105,7 +105,7 @@ impl Faults {
             next_ms: 0,
             undo: BTreeSet::new(),
             struck: BTreeMap::new(),
-            harmed: BTreeSet::new(),
+            harmed: BTreeMap::new(),
             wiped: None,
             doomed: BTreeSet::new(),
             removing: None,
@@ -406,8 +406,7 @@ impl Faults {
                     return false;
                 }
                 let Some(node) = node_of(sim, one) else { return false };
-                tell!(sim, "n{node} on h{one} is to be removed");
-                self.removing = Some(Removal { host: one, node, knew: BTreeSet::new(), next_ms: sim.now_ms });
+                self.begin_removal(sim, one, node);
             }
             Kind::Transfer => {
                 let Some(node) = node_of(sim, one) else { return false };
@@ -440,6 +439,19 @@ impl Faults {
         }
     }
 
+    fn begin_removal(&mut self, sim: &Simulation, host: usize, node: u64) {
+        tell!(sim, "n{node} on h{host} is to be removed");
+        self.removing = Some(Removal { host, node, knew: BTreeSet::new(), next_ms: sim.now_ms });
+    }
+
+    /// Has the operator remove the node that has lost data and does not serve. Returns false if there is none.
+    pub fn remove_lost_node(&mut self, sim: &Simulation) -> bool {
+        let is_ready = |host| sim.host(host).inspect(|handle| handle.status().ready) == Some(true);
+        let Some((&host, &node)) = self.harmed.iter().find(|(host, _)| !is_ready(**host)) else { return false };
+        self.begin_removal(sim, host, node);
+        true
+    }
+
     /// Takes from a disk what was acknowledged: once in a run, and never from the first host, whose disk founds a cluster.
     fn harm(&mut self, sim: &mut Simulation, kind: Kind, one: usize) -> bool {
         if one == 1 || !self.may_harm(sim) {
@@ -466,7 +478,7 @@ impl Faults {
                 return false;
             }
         }
-        self.harmed.insert(one);
+        self.harmed.insert(one, node);
         sim.restart(one, sim.now_ms + self.draws.heavy(500, 3_000));
         true
     }
