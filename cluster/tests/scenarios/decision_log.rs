@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proffer_engine::calendar::iso;
 use proffer_engine::catalog::Op;
 use proffer_engine::profile::records::RecordBody;
 use proffer_engine::time::Timestamp;
@@ -66,6 +67,11 @@ async fn a_reader_waits_for_the_only_node_that_may_have_its_records_and_is_told_
     let mut cluster = trimmed_cluster("log-waits", SMALL).await;
     let error = read(&cluster, Timestamp(0)).await.unwrap_err();
     assert!(error.retryable() && error.to_string().contains("n3"), "{error}");
+    let advised = error.to_string().rsplit(' ').next().unwrap().to_owned();
+    let mut past = (NOON..cluster.node(1).time().unwrap().0).map(Timestamp);
+    let since = past.find(|time| iso(*time) == advised).expect("the error ends with a time");
+    assert!(read(&cluster, since).await.is_ok());
+    assert!(read(&cluster, since.plus_ms(-1)).await.is_err(), "no earlier start works");
 
     cluster.revive(3).await;
     assert!(read(&cluster, Timestamp(0)).await.unwrap().iter().any(|entry| entry.is_committed_gap));

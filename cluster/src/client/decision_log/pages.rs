@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
+use proffer_engine::calendar::iso;
 use proffer_engine::keys::{Revision, ShardId, TenantId};
 use proffer_engine::limits::ERASED_KEPT_MS;
 use proffer_engine::profile::records::state::{ErasedSet, Folded};
@@ -125,6 +126,8 @@ struct Reader<'a> {
     unreachable: BTreeSet<u64>,
     /// The unreachable voters of the shards whose other voters all lack the next records.
     awaited: BTreeSet<u64>,
+    /// The latest time that those records can have.
+    awaited_through: Timestamp,
     /// The newest catalog revision of the nodes that have answered.
     revision: Revision,
     began: Instant,
@@ -170,6 +173,7 @@ impl Handle {
             weight: 0,
             unreachable: BTreeSet::new(),
             awaited: BTreeSet::new(),
+            awaited_through: Timestamp(0),
             revision: heads.values().map(|head| head.revision).max().unwrap_or_default(),
             began: Instant::now(),
             deadline,
@@ -247,8 +251,10 @@ impl Reader<'_> {
             return Error::unavailable("no node can read the next records yet");
         }
         let nodes = self.awaited.iter().map(|node| format!("n{node}")).collect::<Vec<_>>().join(", ");
+        let later = iso(self.awaited_through.plus_ms(1));
         Error::unavailable(format!(
-            "only unreachable nodes ({nodes}) may have the next records: start or remove these nodes, or read from a later time"
+            "only unreachable nodes ({nodes}) may have the next records: start or remove these nodes, \
+             or begin a new cursor or export from {later}"
         ))
     }
 
@@ -313,13 +319,14 @@ impl Reader<'_> {
             }
             let Some(missing) = self.take_from_any(&nodes, source).await? else { continue };
             let may_have: BTreeSet<u64> = voters.iter().copied().filter(|voter| !missing.contains_key(voter)).collect();
-            let skipped = missing.into_values().min().filter(|(_, time)| may_have.is_empty() || *time < wanted_since);
-            let Some((resumes, time)) = skipped else {
+            let Some((resumes, time)) = missing.into_values().min() else { return Ok(Stop::Blocked) };
+            if !may_have.is_empty() && time >= wanted_since {
                 if may_have.is_subset(&self.unreachable) {
                     self.awaited.extend(may_have);
+                    self.awaited_through = self.awaited_through.max(time);
                 }
                 return Ok(Stop::Blocked);
-            };
+            }
             self.skip(source, resumes, time);
         }
         let progress = self.progress(source);
