@@ -1,6 +1,7 @@
 //! Decides which peers may connect: nodes whose disk the roster knows and is not stale, and nodes that have not joined.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bincode::{Decode, Encode};
 use proffer_engine::codec;
@@ -10,11 +11,13 @@ use tokio::sync::watch;
 use crate::catalog::roster::Roster;
 use crate::catalog::roster::change::too_old;
 use crate::lease::LeaseHolder;
-use crate::membership::stale_disk_check::StaleDiskCheck;
+use crate::membership::stale_disk_check::{StaleDiskCheck, confirms_refusal};
+use crate::ports::{Ports, offload};
 use crate::raft::groups::RaftGroups;
-use crate::storage::identity::Reach;
+use crate::storage::identity::{self, IdentityError, Reach};
 use crate::transport::{Hello, PeerAdmission};
-use crate::types::error::REMOVED;
+use crate::types::error::{REMOVED, fewer_starts};
+use crate::types::task;
 use crate::types::timing::Timing;
 
 /// The description of a node in its hello message.
@@ -42,9 +45,27 @@ pub(crate) struct RosterAdmission {
     pub(crate) can: Level,
     /// This node's timing settings.
     pub(crate) timing: Timing,
+    pub(crate) ports: Ports,
+    /// True once a peer has shown that this node runs on an older copy of its disk.
+    pub(crate) is_stale: AtomicBool,
 }
 
 impl RosterAdmission {
+    /// Marks this node's disk as stale, and ends the node. Otherwise it could form a majority with peers that have
+    /// missed the same writes, and so cannot refuse it.
+    fn stop_as_stale(&self) {
+        if self.is_stale.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let Ports { disk, offload, fatal, .. } = self.ports.clone();
+        task::spawn(async move {
+            if let Err(error) = offload::try_call(&*offload, move || identity::mark_stale(&*disk)).await {
+                tracing::error!(error, "could not mark the data directory as an older copy: do not start a node on it");
+            }
+            fatal.stop(&IdentityError::Stale.to_string());
+        });
+    }
+
     fn judge_disk(&self, hello: &Hello) -> Result<(), String> {
         let roster = self.roster.borrow();
         if roster.removed().any(|(node, disk)| node == hello.node || disk == hello.disk) {
@@ -54,10 +75,7 @@ impl RosterAdmission {
             Some(known) if known.info.disk != hello.disk => {
                 Err(format!("node n{} has another disk than this one, which lost what that one promised", hello.node))
             }
-            Some(known) if known.info.boots > hello.boots => Err(format!(
-                "node n{} was started {} times already: this is an older copy of its disk",
-                hello.node, known.info.boots
-            )),
+            Some(known) if known.info.boots > hello.boots => Err(fewer_starts(hello.node)),
             // This node may not have heard of its joining yet.
             Some(_) | None => Ok(()),
         }
@@ -74,9 +92,15 @@ impl PeerAdmission for RosterAdmission {
         if reason.ends_with(&format!("node n{} {REMOVED}", self.node)) && self.lease_holder.note_removed() {
             tracing::error!("this node {REMOVED}");
         }
+        if reason.ends_with(&fewer_starts(self.node)) || confirms_refusal(&self.groups.reaches(), reason) {
+            self.stop_as_stale();
+        }
     }
 
     fn judge(&self, hello: &Hello, is_met: bool) -> Result<(), String> {
+        if self.is_stale.load(Ordering::Relaxed) {
+            return Err(format!("node n{} is stopping: it runs on an older copy of its disk", self.node));
+        }
         if hello.node == 0 {
             return Ok(());
         }

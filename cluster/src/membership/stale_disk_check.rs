@@ -65,9 +65,9 @@ impl StaleDiskCheck {
         let Some((replica, reach)) = reaches.iter().find(behind) else { return Ok(()) };
         self.has_refused.store(true, Ordering::Relaxed);
         Err(format!(
-            "replica {replica} there ends at {}, and had {} before: this is an older copy of its disk, or one that lost its end; \
+            "{} {} before: this is an older copy of its disk, or one that lost its end; \
              begin with an empty directory, and remove the node that it was",
-            in_words(reach),
+            refusal_prefix(*replica, reach),
             in_words(&seen[replica])
         ))
     }
@@ -89,6 +89,16 @@ impl StaleDiskCheck {
     fn forget(&self, roster: &Roster) {
         self.lock().retain(|replica, _| !roster.has_left(*replica));
     }
+}
+
+/// Returns true if `reason` refuses one of this node's replicas at its present progress, given in `reaches`. A refusal of
+/// earlier progress proves nothing, because a newer hello may have overtaken the refused one.
+pub(crate) fn confirms_refusal(reaches: &[(u64, Reach)], reason: &str) -> bool {
+    reaches.iter().any(|(replica, reach)| reason.contains(&refusal_prefix(*replica, reach)))
+}
+
+fn refusal_prefix(replica: u64, reach: &Reach) -> String {
+    format!("replica {replica} there ends at {}, and had", in_words(reach))
 }
 
 fn in_words(reach: &Reach) -> String {
@@ -153,6 +163,15 @@ mod tests {
         let words = stale_disk_check.judge(&[(7, reach(3, Some((3, 149))))]).unwrap_err();
         assert!(words.contains("older copy") && words.contains("entry 150"), "{words}");
         assert!(stale_disk_check.judge(&[(8, Reach::default())]).is_ok(), "nothing is known of it");
+    }
+
+    #[test]
+    fn a_node_believes_only_a_refusal_of_its_own_present_progress() {
+        let (older, newer) = (reach(3, Some((3, 149))), reach(3, Some((3, 150))));
+        let reason = StaleDiskCheck::new([(17, newer)].into()).judge(&[(17, older)]).unwrap_err();
+        assert!(confirms_refusal(&[(6, newer), (17, older)], &reason));
+        assert!(!confirms_refusal(&[(17, newer)], &reason), "the refused hello was overtaken");
+        assert!(!confirms_refusal(&[(1, older), (7, older)], &reason), "another node was refused");
     }
 
     #[test]

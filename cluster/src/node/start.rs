@@ -381,6 +381,8 @@ fn meet(node: &mut Built, config: &Config, ports: &Ports, standing: Standing) {
         stale_disk_check: Arc::clone(&stale_disk_check),
         can,
         timing,
+        ports: ports.clone(),
+        is_stale: false.into(),
     });
     let admission = Arc::new(Admission {
         leader_client: leader_client.clone(),

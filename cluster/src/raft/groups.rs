@@ -108,8 +108,9 @@ pub(crate) struct RaftGroups {
     /// The identity file, which records abandoned replicas; `None` if replicas cannot be abandoned.
     identity_store: Option<Arc<NodeIdentityStore>>,
     given_up: Mutex<GivenUp>,
-    /// The progress of each replica when this node started.
-    begun_at: BTreeMap<u64, Reach>,
+    /// The progress of each replica as last reported, or when this node started. A replica reports it again while it
+    /// opens its log. Anything less would make the disk look like an older copy.
+    reported: Mutex<BTreeMap<u64, Reach>>,
 }
 
 /// The status of a group hosted on this node.
@@ -137,7 +138,7 @@ impl RaftGroups {
             hosted,
             identity_store: None,
             given_up,
-            begun_at: BTreeMap::new(),
+            reported: Mutex::default(),
         }
     }
 
@@ -148,16 +149,19 @@ impl RaftGroups {
 
     /// Records each replica's progress at the time this node started.
     pub(crate) fn begun_at(self, begun_at: BTreeMap<u64, Reach>) -> Self {
-        RaftGroups { begun_at, ..self }
+        RaftGroups { reported: Mutex::new(begun_at), ..self }
     }
 
     /// Returns the durable progress of the local replicas that are synced to disk. Omits replicas whose progress is unknown.
     pub(crate) fn reaches(&self) -> Vec<(u64, Reach)> {
         let is_synced = |group: Group| group == Group::Meta || self.ports.log.durability() == Durability::Fsync;
         let (assigned, hosted) = (self.assigned(), self.hosted());
-        let reach = |group, replica| hosted.get(&group)?.running()?.reach(self.begun_at.get(&replica).copied());
+        let mut reported = self.reported.lock().expect("no holder panics");
+        let reach = |group, replica| hosted.get(&group)?.running()?.reach(reported.get(&replica).copied());
         let synced = assigned.into_iter().filter(|(group, _)| is_synced(*group));
-        synced.filter_map(|(group, replica)| Some((replica, reach(group, replica)?))).collect()
+        let reaches: Vec<_> = synced.filter_map(|(group, replica)| Some((replica, reach(group, replica)?))).collect();
+        reported.extend(reaches.iter().copied());
+        reaches
     }
 
     /// Returns the replicas assigned to this node.

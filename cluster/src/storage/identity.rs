@@ -17,6 +17,8 @@ use crate::types::limits::SHARDS_MAX;
 
 const NAME: &str = "identity";
 const TEMPORARY: &str = "identity.tmp";
+/// The empty file that marks a disk as an older copy.
+const STALE: &str = "stale";
 const BYTES_MAX: u64 = 1_024 * 1_024;
 /// The size of the checksum that starts the identity file. One format byte and the identity follow.
 const CRC_BYTES: usize = 4;
@@ -128,6 +130,12 @@ pub enum IdentityError {
     /// The directory holds data but no identity file.
     #[error("the file {NAME} is missing although {0} is there: this is not a whole data directory")]
     Missing(String),
+    /// Another node has seen a newer state of this disk.
+    #[error(
+        "this data directory is an older copy, and would undo acknowledged writes: start the node on an empty directory. \
+         Only if no node has newer data any more, delete the file `{STALE}` from this one"
+    )]
+    Stale,
 }
 
 /// Increments the disk's boot count, and assigns an id to a new disk. Blocks. Call this before any other disk access.
@@ -136,6 +144,9 @@ pub enum IdentityError {
 /// See [`IdentityError`]; the disk must then not be used.
 pub fn start(disk: &dyn Disk, entropy: &dyn Entropy) -> Result<DiskIdentity, IdentityError> {
     let names = disk.list()?;
+    if names.iter().any(|name| name == STALE) {
+        return Err(IdentityError::Stale);
+    }
     let identity = if names.iter().any(|name| name == NAME) {
         let last = read(disk)?;
         DiskIdentity { boots: last.boots + 1, ..last }
@@ -147,6 +158,12 @@ pub fn start(disk: &dyn Disk, entropy: &dyn Entropy) -> Result<DiskIdentity, Ide
     };
     remember(disk, &identity)?;
     Ok(identity)
+}
+
+/// Durably marks the disk as an older copy, so that [`start`] refuses it. Blocks.
+pub(crate) fn mark_stale(disk: &dyn Disk) -> Result<(), DiskError> {
+    disk.create(STALE)?;
+    disk.sync_dir()
 }
 
 /// Durably writes the identity file, which records the disk's write-ahead log and cluster. Blocking.

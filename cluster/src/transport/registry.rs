@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
 use super::{Hello, Lane};
+use crate::types::error::fewer_starts;
 use crate::types::limits::PEER_NODES_SEEN_MAX;
 
 /// The side that opened a connection: the peer, or this node.
@@ -112,10 +113,7 @@ impl Seen {
             return Ok(process);
         }
         if process.disk == hello.disk && hello.boots < process.boots {
-            return Err(format!(
-                "node {node} was started {} times before: this is an older copy of its disk ({} starts)",
-                process.boots, hello.boots
-            ));
+            return Err(fewer_starts(node));
         }
         if process.is_connected() {
             if process.disk != hello.disk {

@@ -286,6 +286,11 @@ impl StartError {
     }
 }
 
+/// Returns the reason for refusing a node whose disk counts fewer starts than a peer has seen. The node recognizes this text.
+pub(crate) fn fewer_starts(node: u64) -> String {
+    format!("node n{node} was started more often than its disk records: this is an older copy of its disk")
+}
+
 /// The explanation for a removed node, which follows the node's name. The node recognizes this text in a peer's refusal.
 pub(crate) const REMOVED: &str =
     "was removed from the cluster: stop it, or start it on an empty disk to join as a new node";

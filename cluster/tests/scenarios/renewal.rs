@@ -183,7 +183,7 @@ async fn an_older_copy_of_a_disk_is_let_in_by_nobody_who_knows_better_and_the_ne
     // What was heard outlives those who have heard it.
     cluster.crash(1, true).await;
     cluster.revive(1).await;
-    let newest = std::mem::replace(&mut cluster.disks[2], Arc::new(older));
+    let newest = std::mem::replace(&mut cluster.disks[2], Arc::new(older.copy()));
     let copy = cluster.begin(3, address(3)).await.unwrap();
     sleep(Duration::from_secs(10)).await;
     assert!(!copy.status().ready, "{:?}", copy.status());
@@ -192,6 +192,12 @@ async fn an_older_copy_of_a_disk_is_let_in_by_nobody_who_knows_better_and_the_ne
     cluster.add().await;
     sleep(Duration::from_secs(10)).await;
     assert_eq!(cluster.node(1).roster().replicas_of(own).count(), 1, "the new node has taken over its shards");
+    // The copy is put back once more, and reaches only the new node.
+    copy.shutdown().await;
+    cluster.disks[2] = Arc::new(older);
+    [1, 2].into_iter().for_each(|node| cluster.network.cut(&address(node), &address(3)));
+    let copy = cluster.begin(3, address(3)).await.unwrap();
+    sleep(Duration::from_secs(5)).await;
     assert!(!copy.status().ready, "{:?}", copy.status());
     for node in [1, 2, 4] {
         let report = cluster.node(node).report();
@@ -200,6 +206,7 @@ async fn an_older_copy_of_a_disk_is_let_in_by_nobody_who_knows_better_and_the_ne
         assert_eq!(boots, 1, "its start is not heard of either");
     }
     copy.shutdown().await;
+    [1, 2].into_iter().for_each(|node| cluster.network.heal(&address(node), &address(3)));
     cluster.disks[2] = newest;
     cluster.revive(3).await;
     cluster.wait_for_placement(4).await;
@@ -220,16 +227,53 @@ async fn a_node_that_has_refused_an_older_copy_still_refuses_it_after_a_power_cu
     cluster.write(1, 1.0).await;
     sleep(Duration::from_secs(2)).await;
     cluster.crash(3, true).await;
-    cluster.disks[2] = Arc::new(older);
+    cluster.disks[2] = Arc::new(older.copy());
     let copy = cluster.begin(3, address(3)).await.unwrap();
     sleep(Duration::from_secs(2)).await;
+    copy.shutdown().await;
 
     cluster.crash(1, false).await;
     cluster.revive(1).await;
+    // The copy is put back once more, and reaches only the first node.
+    cluster.disks[2] = Arc::new(older);
+    cluster.network.cut(&address(2), &address(3));
+    let copy = cluster.begin(3, address(3)).await.unwrap();
     sleep(Duration::from_secs(10)).await;
     let report = cluster.node(1).report();
     assert!(report.nodes.iter().any(|node| node.node == copy.node() && !node.is_up), "{report:?}");
     assert!(!copy.status().ready, "{:?}", copy.status());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_copy_forms_no_majority_with_a_node_that_has_missed_the_newer_writes() {
+    // After restarts of the original, the copy is refused for its number of starts instead of its log.
+    for (name, restarts) in [("behind", 0), ("fewer-starts", 2)] {
+        let mut cluster = Cluster::of(name, 3).await;
+        change(cluster.node(1), command(Op::CreateTenant)).await;
+        cluster.write(1, 1.0).await;
+        cluster.crash(2, true).await;
+        let older = cluster.disks[2].copy();
+        for _ in 0..restarts {
+            cluster.crash(3, true).await;
+            cluster.revive(3).await;
+        }
+        cluster.write(1, 2.0).await;
+        sleep(Duration::from_secs(2)).await;
+        cluster.crash(3, true).await;
+        cluster.disks[2] = Arc::new(older);
+        let copy = cluster.begin(3, address(3)).await.unwrap();
+        sleep(Duration::from_secs(2)).await;
+
+        cluster.crash(1, true).await;
+        cluster.nodes[1] = cluster.begin(2, address(2)).await.unwrap();
+        sleep(Duration::from_secs(5)).await;
+        assert!(!copy.status().ready, "{name}: the copy serves");
+        copy.shutdown().await;
+        let refusal = cluster.begin(3, address(3)).await.expect_err("the copy does not start again");
+        assert!(refusal.to_string().contains("older copy"), "{refusal}");
+        cluster.revive(1).await;
+        cluster.reads(1, 2.0).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

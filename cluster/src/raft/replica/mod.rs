@@ -388,7 +388,7 @@ impl Replica {
         self.applied.breach()
     }
 
-    /// Returns the replica's durable progress, if it is known without a read. `before` is its progress when its node started.
+    /// Returns the replica's durable progress, if it is known without a read. `before` is its last known progress.
     pub(crate) fn reach(&self, before: Option<Reach>) -> Option<Reach> {
         match self.store.get() {
             Some(store) => store.reach(before),
