@@ -241,7 +241,7 @@ impl Run {
         }
         let was_doomed = self.faults.doomed.remove(&number);
         if was_doomed {
-            // After a failed sync, a node evicts the file from the page cache. The next process reads what a power cut leaves.
+            // A starting node evicts its files from the page cache. After a failed sync, it reads what a power cut leaves.
             self.sim.crash(number, true, &self.draws);
         }
         // One that ends for what its disk has lost would end again.

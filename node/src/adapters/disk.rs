@@ -54,19 +54,6 @@ impl OpenFile {
         Ok(())
     }
 
-    /// Syncs the file's data. After a failure, evicts the file from the page cache.
-    ///
-    /// Linux keeps the pages that it could not write, and marks them clean. The next process would read them, sync
-    /// without an error, and acknowledge writes behind a hole in the log.
-    fn sync(&self) -> io::Result<()> {
-        self.file.sync_data().inspect_err(|_| {
-            #[cfg(target_os = "linux")]
-            if let Err(error) = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed) {
-                tracing::error!(%error, "unwritten data stays in the page cache: reboot before you start this node");
-            }
-        })
-    }
-
     /// Writes zeros past the end of the file, unless padding is left. `fallocate` is no substitute: the first write to
     /// each of its blocks changes metadata too.
     fn pad(&self) {
@@ -96,13 +83,35 @@ impl FileDisk {
             OpenOptions::new().create(true).truncate(false).mode(0o600).write(true).open(path.join(LOCK_NAME));
         let lock = lock_file.map_err(failed)?;
         match lock.try_lock() {
-            Ok(()) => Ok(FileDisk { path, directory, open: Mutex::default(), _lock: lock }),
+            Ok(()) => {}
             Err(TryLockError::WouldBlock) => bail!(
                 "{} is in use by another process: stop the node that runs on it, or give another directory",
                 path.display()
             ),
-            Err(TryLockError::Error(error)) => Err(failed(error)),
+            Err(TryLockError::Error(error)) => return Err(failed(error)),
         }
+        let disk = FileDisk { path, directory, open: Mutex::default(), _lock: lock };
+        #[cfg(target_os = "linux")]
+        disk.evict_cached_pages()?;
+        Ok(disk)
+    }
+
+    /// Evicts the clean pages of the directory's files from the page cache. Dirty pages stay until recovery syncs them.
+    ///
+    /// After a failed sync, Linux keeps the pages that it could not write, and marks them clean. This process would read
+    /// them, sync without an error, and acknowledge writes behind a hole in the log. The process whose sync failed
+    /// cannot be relied on to evict them: it may have been killed while it waited for the disk.
+    #[cfg(target_os = "linux")]
+    fn evict_cached_pages(&self) -> Result<(), DiskError> {
+        use rustix::fs::{Advice, fadvise};
+
+        for name in self.list()? {
+            let evict = |file| Ok(fadvise(file, 0, None, Advice::DontNeed)?);
+            if let Err(error) = File::open(self.path.join(&name)).and_then(evict) {
+                tracing::warn!(%error, file = name, "cannot evict cached pages; after a failed sync, reboot first");
+            }
+        }
+        Ok(())
     }
 
     fn file(&self, operation: &'static str, name: &str) -> Result<Arc<OpenFile>, DiskError> {
@@ -199,7 +208,7 @@ impl Disk for FileDisk {
     }
 
     fn sync_data(&self, name: &str) -> Result<(), DiskError> {
-        self.file("sync", name)?.sync().map_err(|error| said("sync", name, &error))
+        self.file("sync", name)?.file.sync_data().map_err(|error| said("sync", name, &error))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
