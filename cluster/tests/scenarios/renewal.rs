@@ -220,9 +220,12 @@ async fn a_node_that_has_refused_an_older_copy_still_refuses_it_after_a_power_cu
     // Everything below happens before the first node's next periodic write of what it has heard.
     let stored = |cluster: &Cluster| identity::peek(cluster.disk(1)).notes.seen;
     let before = stored(&cluster);
-    while stored(&cluster) == before {
-        sleep(Duration::from_millis(100)).await;
-    }
+    let next_write = async {
+        while stored(&cluster) == before {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), next_write).await.expect("the node stores what it has heard");
     let older = cluster.disks[2].copy();
     cluster.write(1, 1.0).await;
     sleep(Duration::from_secs(2)).await;
