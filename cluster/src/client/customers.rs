@@ -295,7 +295,7 @@ impl Handle {
         repeat(deadline, erase).await
     }
 
-    /// Applies an idempotent command to the profile with exactly this id, without following merges.
+    /// Applies a command to the profile with exactly this id, without following merges.
     pub(crate) async fn write_one(
         &self,
         tenant: &TenantId,
@@ -304,7 +304,8 @@ impl Handle {
         Call { deadline, trust, .. }: Call,
     ) -> Result<(), Error> {
         let request = |_: &CustomerId| write_request(tenant, op.clone(), trust);
-        self.call(&*self.known(tenant)?, customer, Retry::Idempotent, &request, deadline).await.map(drop)
+        let retry = if op.starts_merge() { Retry::IfNotApplied } else { Retry::Idempotent };
+        self.call(&*self.known(tenant)?, customer, retry, &request, deadline).await.map(drop)
     }
 
     /// Applies an idempotent command to a customer's profile, following merges. Returns the id of the final profile.

@@ -156,7 +156,8 @@ impl ShardRequest {
         matches!(self, ShardRequest::Decide(decide) if decide.call.dry_run || decide.call.idempotency.is_none())
     }
 
-    /// Returns true if the request is safe to apply twice. Only a decision without an idempotency key is not.
+    /// Returns false for a decision without an idempotency key, which is unsafe to apply twice. For the commands of a
+    /// write, see [`ShardOp::starts_merge`].
     pub(crate) fn is_idempotent(&self) -> bool {
         !matches!(self, ShardRequest::Decide(decide) if decide.call.idempotency.is_none())
     }

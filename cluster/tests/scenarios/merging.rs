@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use proffer_engine::catalog::Op;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::limits::ATTRIBUTE_BYTES;
-use proffer_engine::profile::command::{MergeStep, PutProfile, Release};
+use proffer_engine::profile::command::{Merge, MergeStep, PutProfile, Release, ShardOp};
 use proffer_engine::profile::state::merges::MergeId;
 use proffer_engine::value::Value;
 use tokio::time::{Duration, Instant, sleep, timeout};
@@ -75,6 +75,12 @@ async fn begin(cluster: &Cluster, (source, target): (usize, usize), steps: usize
     for (at, next) in rest.into_iter().take(steps - 1) {
         step(at, next).await;
     }
+}
+
+/// Returns the command that starts a merge.
+pub(super) fn expect((source, target): (usize, usize)) -> ShardOp {
+    let step = MergeStep::Expect { from: customer(source) };
+    ShardOp::Merge(Box::new(Merge { tenant: tenant(), customer: customer(target), merge: MergeId(7), step }))
 }
 
 fn leader(cluster: &Cluster, number: usize) -> usize {
@@ -234,4 +240,22 @@ async fn a_link_that_is_cut_between_two_shards_delays_a_merge_and_nobody_stays_s
         assert!(begun.elapsed() < Duration::from_secs(10), "it is opened again");
         sleep(Duration::from_millis(20)).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_lost_answer_a_merge_starts_over_instead_of_repeating_its_first_step() {
+    let cluster = open("merge-in-doubt").await;
+    let (source, target) = pair(&cluster, 1);
+    show(&cluster, 1, source, 2).await;
+    let leader = leader(&cluster, target);
+    let entry = leader % 3 + 1;
+    let (node, tenant, from, into) = (cluster.node(entry), tenant(), customer(source), customer(target));
+    let call = Call::until(Instant::now() + Duration::from_secs(30));
+    let (first_step, merged, ()) = tokio::join!(
+        node.write_one(&tenant, &into, expect((source, target)), call),
+        node.merge_profiles(&tenant, &into, &from, call),
+        async { cluster.network.cut(&address(entry), &address(leader)) },
+    );
+    assert_eq!((first_step, merged), (Err(Error::Unknown), Ok(())));
+    is_merged(&cluster, entry, (source, target), 2).await;
 }

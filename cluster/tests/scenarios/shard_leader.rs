@@ -68,6 +68,14 @@ async fn what_may_have_been_applied_is_never_said_not_to_be() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_start_of_a_merge_is_not_proposed_again_after_an_unknown_outcome() {
+    let mut bench = capped();
+    let write = bench.write(vec![super::merging::expect((1, 2))]);
+    bench.answer(Proposed::Unknown);
+    assert_eq!(write.error(), Error::Unknown);
+}
+
+#[tokio::test(start_paused = true)]
 async fn what_was_certainly_not_applied_is_said_not_to_be() {
     let mut bench = capped();
     let decision = bench.decide(1, keyed(5));

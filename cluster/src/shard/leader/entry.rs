@@ -247,8 +247,9 @@ impl ShardLeader {
             }
             Proposed::Unknown => {
                 let mut entry = entry;
-                for Proposal { pending, .. } in &mut entry {
-                    if let Some(pending) = pending.take_if(|pending| !pending.request.is_idempotent()) {
+                for Proposal { pending, command, .. } in &mut entry {
+                    let starts_merge = command.op.starts_merge();
+                    if let Some(pending) = pending.take_if(|pending| starts_merge || !pending.request.is_idempotent()) {
                         self.answer(pending, Err(Error::Unknown));
                     }
                     pending.iter_mut().for_each(|pending| pending.attempts.in_doubt = true);

@@ -1,6 +1,7 @@
 //! Merges two profiles of one person, step by step (docs/adr/0023).
 //!
 //! Each step names its merge and checks the profile's progress, so a repeated, late or reordered step changes nothing.
+//! The exception is [`MergeStep::Expect`], which callers must not repeat.
 
 use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_128;

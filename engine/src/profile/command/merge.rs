@@ -27,6 +27,9 @@ pub struct Merge {
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum MergeStep {
     /// At the target: announce that a source will be merged in.
+    ///
+    /// Unlike the other steps, this one must be applied at most once for a merge id. A repeat would revive an abandoned
+    /// merge, whose late `Reopen` or `Receive` could then leave the source's counts in both profiles.
     Expect {
         /// The customer id of the source.
         from: CustomerId,

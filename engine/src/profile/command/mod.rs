@@ -168,6 +168,11 @@ pub enum ShardOp {
 }
 
 impl ShardOp {
+    /// Returns true for [`MergeStep::Expect`], which must not be retried after an unknown outcome.
+    pub fn starts_merge(&self) -> bool {
+        matches!(self, ShardOp::Merge(merge) if matches!(merge.step, MergeStep::Expect { .. }))
+    }
+
     /// Returns true if the operation can change reports.
     pub fn is_reported(&self) -> bool {
         matches!(self, ShardOp::Take(_) | ShardOp::Respond(_) | ShardOp::Event(_) | ShardOp::Merge(_))

@@ -1,4 +1,4 @@
-//! Merges three profiles with each other. Any step may be repeated, and any shard that finds an open merge advances it.
+//! Merges three profiles with each other. Any step after `Expect` may be repeated, and any shard that finds an open merge advances it.
 
 use super::*;
 
@@ -85,7 +85,9 @@ impl Three {
         match event {
             Event3::Begin { from, into } => {
                 self.merges += 1;
-                self.say(CUSTOMERS[*into], MergeId(self.merges), expect(CUSTOMERS[*from]));
+                let (from, into) = (CUSTOMERS[*from], CUSTOMERS[*into]);
+                // The cluster retries this step under a new id, which is another `Begin`.
+                run(&mut self.shards[shard_of(into)], START, step(into, MergeId(self.merges), expect(from)));
             }
             Event3::Show(who) => {
                 let who = CUSTOMERS[*who];
