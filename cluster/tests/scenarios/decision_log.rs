@@ -67,9 +67,9 @@ async fn a_reader_waits_for_the_only_node_that_may_have_its_records_and_is_told_
     let mut cluster = trimmed_cluster("log-waits", SMALL).await;
     let error = read(&cluster, Timestamp(0)).await.unwrap_err();
     assert!(error.retryable() && error.to_string().contains("n3"), "{error}");
-    let advised = error.to_string().rsplit(' ').next().unwrap().to_owned();
+    let advised = error.to_string().split(' ').find(|word| word.ends_with('Z')).unwrap().to_owned();
     let mut past = (NOON..cluster.node(1).time().unwrap().0).map(Timestamp);
-    let since = past.find(|time| iso(*time) == advised).expect("the error ends with a time");
+    let since = past.find(|time| iso(*time) == advised).expect("the error names a time");
     assert!(read(&cluster, since).await.is_ok());
     assert!(read(&cluster, since.plus_ms(-1)).await.is_err(), "no earlier start works");
 

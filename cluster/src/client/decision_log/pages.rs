@@ -253,8 +253,8 @@ impl Reader<'_> {
         let nodes = self.awaited.iter().map(|node| format!("n{node}")).collect::<Vec<_>>().join(", ");
         let later = iso(self.awaited_through.plus_ms(1));
         Error::unavailable(format!(
-            "only unreachable nodes ({nodes}) may have the next records: start or remove these nodes, \
-             or begin a new cursor or export from {later}"
+            "only unreachable nodes ({nodes}) may have the next records: start or remove these nodes. \
+             A new cursor or export from {later} need not wait, but skips all earlier records, including erasures"
         ))
     }
 
