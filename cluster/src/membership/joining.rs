@@ -213,6 +213,8 @@ pub(crate) async fn enroll(leader_client: LeaderClient, info: NodeInfo) {
 
 #[cfg(test)]
 mod tests {
+    use proffer_engine::profile::command::Leader;
+
     use super::*;
 
     #[test]
@@ -224,9 +226,9 @@ mod tests {
         assert_eq!(codec::encode(&request), bytes);
         assert_eq!(codec::decode::<Newcomer>("request", &bytes).unwrap(), request);
         let founding = Founding::new([9; 16], 16);
-        let seen = [(5, Reach { term: 6, last: None })].into();
+        let seen = [(5, Reach { vote: Leader { term: 6, replica: 7 }, last: None })].into();
         let admitted = Admitted { founding, node: 3, replica: 11, peers: [(1, text("p"))].into(), seen };
-        let welcome = [&[0][..], &[9; 16], &[16, 0, 3, 11, 1, 1, 1, b'p', 1, 5, 6, 0]].concat();
+        let welcome = [&[0][..], &[9; 16], &[16, 0, 3, 11, 1, 1, 1, b'p', 1, 5, 6, 7, 0]].concat();
         let replies: [(Reply, &[u8]); 3] = [
             (Reply::Admitted(admitted), &welcome),
             (Reply::Barred(text("no")), &[1, 2, b'n', b'o']),

@@ -135,9 +135,9 @@ mod tests {
     #[test]
     fn golden_bytes() {
         let last = Some(Position { leader: Leader { term: 2, replica: 3 }, index: 4 });
-        let about =
-            About { reaches: vec![(1, Reach { term: 5, last })], can: Level(7), at: Level(6), timing: Timing::Slow };
-        let bytes = [1, 1, 5, 1, 2, 3, 4, 7, 6, 1];
+        let reaches = vec![(1, Reach { vote: Leader { term: 5, replica: 8 }, last })];
+        let about = About { reaches, can: Level(7), at: Level(6), timing: Timing::Slow };
+        let bytes = [1, 1, 5, 8, 1, 2, 3, 4, 7, 6, 1];
         assert_eq!(codec::encode(&about), bytes);
         assert_eq!(codec::decode::<About>("about", &bytes).unwrap(), about);
     }

@@ -1,14 +1,14 @@
 //! Tracks the durable progress that this node has seen of remote replicas. A disk whose replicas are behind that progress is an older copy, or has
 //! lost the end of its log. It would vote against its earlier promises, so it is not admitted.
 //!
-//! Nodes exchange their synced progress about once a second, and store it periodically. A copy older than the stored
+//! Nodes exchange and store their synced progress about once a second. A copy older than the stored
 //! progress is therefore detected, and a node that lost only unreported writes is never refused.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use proffer_engine::profile::command::Leader;
 use tokio::sync::watch;
 
 use crate::catalog::roster::Roster;
@@ -17,14 +17,14 @@ use crate::routing::{LeaderClient, Message};
 use crate::storage::identity::Reach;
 use crate::storage::identity_store::NodeIdentityStore;
 use crate::types::fault_injection::{InjectedFault, is};
-use crate::types::limits::{DELIVERY_MS, REACH_TELL_MS, REACHES_KEPT_EVERY, REACHES_MAX};
+use crate::types::limits::{DELIVERY_MS, REACH_TELL_MS, REACHES_MAX};
 
 impl Reach {
-    /// Returns true if this progress is impossible for a replica that was at `before`. Terms and indices only rise,
-    /// except that the leader of a later term may truncate uncommitted entries.
+    /// Returns true if this progress is impossible for a replica that was at `before`. Votes and indices only rise,
+    /// except that a later leader may truncate uncommitted entries.
     fn is_behind(&self, before: &Reach) -> bool {
         let is_shorter = self.last < before.last;
-        self.term < before.term || is_shorter && before.last.is_some_and(|last| self.term <= last.leader.term)
+        self.vote < before.vote || is_shorter && before.last.is_some_and(|last| self.vote <= last.leader)
     }
 }
 
@@ -32,15 +32,12 @@ impl Reach {
 #[derive(Default)]
 pub(crate) struct StaleDiskCheck {
     seen: Mutex<BTreeMap<u64, Reach>>,
-    /// True if a disk was refused in this round, so that `seen` is stored early and outlasts a restart. Once any node
-    /// admits an older copy, the copy's terms rise, and the other nodes can no longer detect it.
-    has_refused: AtomicBool,
 }
 
 impl StaleDiskCheck {
     /// Creates the check from the progress that this node has stored.
     pub(crate) fn new(seen: BTreeMap<u64, Reach>) -> Self {
-        StaleDiskCheck { seen: Mutex::new(seen), has_refused: AtomicBool::new(false) }
+        StaleDiskCheck { seen: Mutex::new(seen) }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Reach>> {
@@ -63,7 +60,6 @@ impl StaleDiskCheck {
         let seen = self.lock();
         let behind = |(replica, reach): &&(u64, Reach)| seen.get(replica).is_some_and(|before| reach.is_behind(before));
         let Some((replica, reach)) = reaches.iter().find(behind) else { return Ok(()) };
-        self.has_refused.store(true, Ordering::Relaxed);
         Err(format!(
             "{} {} before: this is an older copy of its disk, or one that lost its end; \
              begin with an empty directory, and remove the node that it was",
@@ -102,10 +98,10 @@ fn refusal_prefix(replica: u64, reach: &Reach) -> String {
 }
 
 fn in_words(reach: &Reach) -> String {
-    let term = reach.term;
+    let Leader { term, replica } = reach.vote;
     match reach.last {
-        Some(last) => format!("entry {} of term {} (term {term})", last.index, last.leader.term),
-        None => format!("no entry (term {term})"),
+        Some(last) => format!("entry {} of term {} (vote {term}/{replica})", last.index, last.leader.term),
+        None => format!("no entry (vote {term}/{replica})"),
     }
 }
 
@@ -117,32 +113,37 @@ pub(crate) async fn testify(
     identity_store: Arc<NodeIdentityStore>,
     roster: watch::Receiver<Arc<Roster>>,
 ) {
-    for round in 1_u64.. {
-        tokio::time::sleep(Duration::from_millis(REACH_TELL_MS)).await;
+    let mut is_failing = false;
+    let mut rounds = tokio::time::interval(Duration::from_millis(REACH_TELL_MS));
+    rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    rounds.reset();
+    loop {
+        rounds.tick().await;
         let reaches = groups.reaches();
         if !reaches.is_empty() {
             leader_client.tell_all(&Message::Reached(reaches), Duration::from_millis(DELIVERY_MS));
         }
-        if stale_disk_check.has_refused.swap(false, Ordering::Relaxed) || round % REACHES_KEPT_EVERY == 0 {
-            stale_disk_check.forget(&roster.borrow());
-            let seen = stale_disk_check.seen();
-            if let Err(error) = identity_store.change(|identity| identity.notes.seen = seen).await {
-                tracing::warn!(%error, "could not persist the progress of other nodes' replicas");
-            }
+        stale_disk_check.forget(&roster.borrow());
+        let stored = identity_store.change(|identity| identity.notes.seen = stale_disk_check.seen()).await;
+        if let Err(error) = &stored
+            && !is_failing
+        {
+            tracing::warn!(%error, "could not persist the progress of other nodes' replicas");
         }
+        is_failing = stored.is_err();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use proffer_engine::profile::command::{Leader, Position};
+    use proffer_engine::profile::command::Position;
     use proptest::prelude::*;
 
     use super::*;
 
     fn reach(term: u64, last: Option<(u64, u64)>) -> Reach {
-        let at = |(term, index)| Position { leader: Leader { term, replica: term % 3 }, index };
-        Reach { term, last: last.map(at) }
+        let leader = |term| Leader { term, replica: term % 3 };
+        Reach { vote: leader(term), last: last.map(|(term, index)| Position { leader: leader(term), index }) }
     }
 
     #[test]
@@ -193,11 +194,11 @@ mod tests {
             for (kind, by, is_reported) in steps {
                 let index = now.last.map_or(0, |last| last.index);
                 match kind {
-                    0 => now = reach(now.term, Some((now.term, index + by))),
-                    1 => now.term += by,
+                    0 => now = Reach { last: Some(Position { leader: now.vote, index: index + by }), ..now },
+                    1 => now.vote = Leader { term: now.vote.term + by, replica: by % 3 },
                     _ => {
-                        // A leader of a later term takes back, and only what it writes itself comes after.
-                        now.term += 1;
+                        // A later leader truncates the log. Its term may be the same.
+                        now.vote = Leader { term: now.vote.term + by % 2, replica: now.vote.replica + 1 };
                         let left = index.saturating_sub(by);
                         now.last = now.last.filter(|_| left > 0).map(|last| Position { index: left, ..last });
                     }

@@ -162,9 +162,8 @@ impl Store {
                 Some(known.into_iter().flatten().find(|position| position.index == index)?)
             }
         };
-        let term = head.vote.map_or(0, |vote| vote.leader_id.term).max(last.map_or(0, |last| last.leader.term));
         // Nothing was taken back meanwhile and written anew.
-        (durable() == until).then_some(Reach { term, last })
+        (durable() == until).then_some(head.reach(last))
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {

@@ -10,8 +10,9 @@ use proffer_engine::profile::command::{Leader, Position};
 
 use super::types::{
     Entry, LogId, Membership, Payload, Proposal, ReplicaNode, SnapshotMeta, StoredMembership, Vote, leader_id,
-    position_of,
+    leader_of, position_of,
 };
+use crate::storage::identity::Reach;
 
 /// The payload of a stored log entry. The leader that wrote the entry precedes it, and the log record holds the index.
 #[derive(Debug, PartialEq, Encode, BorrowDecode)]
@@ -62,6 +63,12 @@ struct MetaBytes {
 }
 
 impl Head {
+    /// Returns the progress of a replica that has this vote, and whose log ends at `last`.
+    pub(super) fn reach(&self, last: Option<Position>) -> Reach {
+        let vote = self.vote.map(|vote| leader_of(vote.leader_id)).max(last.map(|last| last.leader));
+        Reach { vote: vote.unwrap_or_default(), last }
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         codec::encode(&HeadBytes {
             vote: self.vote.as_ref().map(VoteBytes::from),

@@ -34,8 +34,7 @@ pub(crate) async fn reach(id: u64, ports: &ReplicaPorts) -> io::Result<Reach> {
         Some((_, next)) => Some(read_log_id(log, group, next - 1).await?),
         None => head.purged,
     };
-    let voted = head.vote.map_or(0, |vote| vote.leader_id.term);
-    Ok(Reach { term: voted.max(last.map_or(0, |last| last.leader_id.term)), last: last.as_ref().map(position_of) })
+    Ok(head.reach(last.as_ref().map(position_of)))
 }
 
 /// Returns true if this replica is the only voter of its group, or of either half of a joint configuration. No other

@@ -6,7 +6,7 @@ use bincode::{Decode, Encode};
 use proffer_engine::codec::{self, DecodeError};
 use proffer_engine::keys::ShardId;
 use proffer_engine::level::Level;
-use proffer_engine::profile::command::Position;
+use proffer_engine::profile::command::{Leader, Position};
 
 use crate::ports::disk::{Disk, DiskError, read_all};
 use crate::ports::entropy::Entropy;
@@ -54,8 +54,8 @@ pub struct Notes {
 /// A replica's progress: the state that is durable on its disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Reach {
-    /// The highest term that the replica has seen.
-    pub term: u64,
+    /// The latest leader that the replica has voted for or followed. One term can have several leaders.
+    pub vote: Leader,
     /// The position of the replica's last log entry.
     pub last: Option<Position>,
 }
@@ -132,7 +132,7 @@ pub enum IdentityError {
     Missing(String),
     /// Another node has seen a newer state of this disk.
     #[error(
-        "this data directory is an older copy, and would undo acknowledged writes: start the node on an empty directory. \
+        "this data directory is an older copy, and would undo acknowledged writes: start the node on an empty directory, with --join. \
          Only if no node has newer data any more, delete the file `{STALE}` from this one"
     )]
     Stale,
@@ -218,8 +218,6 @@ fn read(disk: &dyn Disk) -> Result<DiskIdentity, IdentityError> {
 
 #[cfg(test)]
 mod tests {
-    use proffer_engine::profile::command::Leader;
-
     use super::*;
     use crate::ports::memory_disk::MemoryDisk;
     use crate::ports::testing::SeededEntropy;
@@ -229,13 +227,13 @@ mod tests {
         let founding = Founding::new([9; 16], 1);
         let cluster = Some(Belonging { peers: [(2, "b".to_owned())].into(), ..Belonging::founder(founding) });
         let last = Some(Position { leader: Leader { term: 4, replica: 5 }, index: 6 });
-        let seen = [(7, Reach { term: 8, last })].into();
+        let seen = [(7, Reach { vote: Leader { term: 8, replica: 9 }, last })].into();
         let notes = Notes { unsynced: true, alone: [Group::Meta].into(), seen, level: Level(2) };
         let identity = DiskIdentity { disk_id: 0x0102, boots: 7, log: None, cluster, notes };
         let disk = MemoryDisk::new();
         remember(&disk, &identity).unwrap();
         let belongs = [1, 2, 0, 1, 1, 0, 2, 0, 0, 1, 2, 1, b'b'];
-        let noted = [1, 1, 0, 1, 7, 8, 1, 4, 5, 6, 2];
+        let noted = [1, 1, 0, 1, 7, 8, 9, 1, 4, 5, 6, 2];
         let golden = [&[FORMAT, 251, 2, 1, 7, 0, 1][..], &[9; 16], &[1, 0], &belongs, &noted].concat();
         assert_eq!(read_all(&disk, NAME, BYTES_MAX).unwrap()[CRC_BYTES..], golden);
         assert_eq!(peek(&disk), identity);

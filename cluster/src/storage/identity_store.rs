@@ -1,5 +1,4 @@
-//! The data that a running node keeps about itself on disk, besides log and snapshots. It changes rarely and is durable before anything depends on
-//! it.
+//! The data that a running node keeps about itself on disk, besides log and snapshots. A change is durable before anything depends on it.
 
 use std::sync::Arc;
 

@@ -492,10 +492,8 @@ pub const STEP_DOWN_POLL_MS: u64 = 100;
 /// Number of log entries read at a time when searching backward for a group's configuration.
 pub const SURVEY_ENTRIES: u64 = 1_024;
 
-/// Interval at which a node reports the progress of its replicas to the other nodes, in milliseconds.
+/// Interval at which a node reports the progress of its replicas to the other nodes, and stores theirs, in milliseconds.
 pub const REACH_TELL_MS: u64 = 1_000;
-/// Number of progress reporting rounds between two writes of the other nodes' reported progress to disk.
-pub const REACHES_KEPT_EVERY: u64 = 10;
 /// Maximum number of remote replicas whose reported progress is remembered.
 pub const REACHES_MAX: usize = 16_384;
 

@@ -214,10 +214,10 @@ async fn an_older_copy_of_a_disk_is_let_in_by_nobody_who_knows_better_and_the_ne
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_has_refused_an_older_copy_still_refuses_it_after_a_power_cut() {
+async fn a_node_still_refuses_an_older_copy_after_its_own_power_cut() {
     let mut cluster = Cluster::of("refused", 3).await;
     change(cluster.node(1), command(Op::CreateTenant)).await;
-    // Everything below happens before the first node's next periodic write of what it has heard.
+    // The worst moment for the copy is just after the first node has stored what it has heard.
     let stored = |cluster: &Cluster| identity::peek(cluster.disk(1)).notes.seen;
     let before = stored(&cluster);
     let next_write = async {
@@ -228,16 +228,11 @@ async fn a_node_that_has_refused_an_older_copy_still_refuses_it_after_a_power_cu
     tokio::time::timeout(Duration::from_secs(30), next_write).await.expect("the node stores what it has heard");
     let older = cluster.disks[2].copy();
     cluster.write(1, 1.0).await;
-    sleep(Duration::from_secs(2)).await;
+    sleep(Duration::from_millis(2_100)).await;
     cluster.crash(3, true).await;
-    cluster.disks[2] = Arc::new(older.copy());
-    let copy = cluster.begin(3, address(3)).await.unwrap();
-    sleep(Duration::from_secs(2)).await;
-    copy.shutdown().await;
-
     cluster.crash(1, false).await;
     cluster.revive(1).await;
-    // The copy is put back once more, and reaches only the first node.
+    // The copy reaches only the first node.
     cluster.disks[2] = Arc::new(older);
     cluster.network.cut(&address(2), &address(3));
     let copy = cluster.begin(3, address(3)).await.unwrap();

@@ -250,7 +250,7 @@ pub(crate) fn messages() -> Vec<Message> {
         Message::Relay { to: Recipient::Node(3), message: vec![1, 2] },
         Message::Relay { to: Recipient::Leader(Group::Meta), message: vec![1, 2] },
         Message::Recover(ToRecover { shard: ShardId(5), accept_loss: true, by: "me".to_owned() }),
-        Message::Reached(vec![(11, Reach { term: 2, last: Some(AT) })]),
+        Message::Reached(vec![(11, Reach { vote: AT.leader, last: Some(AT) })]),
         Message::Learn(vec![(ShardId(5), MARK)]),
         Message::Leader(Group::Meta, ToLeader::Hold { backup: 7 }),
         Message::Leader(GROUP, ToLeader::Cut { backup: 7 }),
