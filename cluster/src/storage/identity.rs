@@ -132,7 +132,7 @@ pub enum IdentityError {
     Missing(String),
     /// Another node has seen a newer state of this disk.
     #[error(
-        "this data directory is an older copy, and would undo acknowledged writes: start the node on an empty directory, with --join. \
+        "this data directory is an older copy, and would undo acknowledged writes: start the node on an empty directory, with --join or --nodes. \
          Only if no node has newer data any more, delete the file `{STALE}` from this one"
     )]
     Stale,
