@@ -151,9 +151,9 @@ impl Handle {
                 whole.applied += part.applied;
                 whole.changed += part.changed;
                 whole.refused.extend(part.refused);
-                // An unknown outcome wins, so that the caller is never told that nothing was applied.
-                whole.stopped =
-                    part.stopped.clone().filter(|error| *error == Error::Unknown).or(whole.stopped).or(part.stopped);
+                if let Some(error) = part.stopped {
+                    whole.stop(error);
+                }
                 ops.extend(postponed);
             }
             if whole.stopped.is_none() && !ops.is_empty() {
@@ -190,13 +190,18 @@ impl Written {
         let (changed, refused) = match result {
             Ok(changed) => (changed, Vec::new()),
             Err(Error::WrongShard { .. }) => return (0..places.len()).collect(),
-            Err(Error::Partial { applied, refused, .. }) => (applied, refused),
+            Err(Error::Partial { applied, refused, cause, .. }) => {
+                if *cause == Error::Unknown {
+                    self.stop(*cause);
+                }
+                (applied, refused)
+            }
             Err(error) if places.len() == 1 => {
                 self.refuse(places[0].0.clone(), &error);
                 return Vec::new();
             }
             Err(error) => {
-                self.stopped = Some(error);
+                self.stop(error);
                 return Vec::new();
             }
         };
@@ -214,9 +219,16 @@ impl Written {
         postponed
     }
 
+    /// Keeps the first error. But an unknown outcome wins, so that the caller is never told that nothing was applied.
+    fn stop(&mut self, error: Error) {
+        if self.stopped.is_none() || error == Error::Unknown {
+            self.stopped = Some(error);
+        }
+    }
+
     fn refuse(&mut self, records: Range<usize>, error: &Error) {
         if error.retryable() {
-            self.stopped.get_or_insert_with(|| error.clone());
+            self.stop(error.clone());
         } else {
             self.refused.extend(records.map(|index| (index, error.clone())));
         }
@@ -288,4 +300,20 @@ async fn write_chunks(
         }
     }
     (written, Vec::new())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::error::Outcome;
+
+    #[test]
+    fn an_earlier_refusal_does_not_hide_an_unknown_outcome() {
+        for second in [Error::Unknown, Error::Expired] {
+            let (mut written, refused) = (Written::default(), vec![(0, Error::Expired), (1, second)]);
+            let partial = Error::Partial { applied: 0, asked: 2, refused, cause: Box::new(Error::Unknown) };
+            written.count(&[(0..1, Slot::of(0)), (1..2, Slot::of(0))], Err(partial));
+            assert_eq!(written.into_result(2).unwrap_err().outcome(), Outcome::Unknown);
+        }
+    }
 }
