@@ -131,7 +131,12 @@ impl Visit {
             false => SetPatch { add: changes, ..SetPatch::default() },
         };
         let patch = ProfilePatch { opt_outs, ..ProfilePatch::default() };
-        Ok(ctx.handle().patch_profile(ctx.tenant(), customer, patch, self.call(person)).await?)
+        let write = || ctx.handle().patch_profile(ctx.tenant(), customer, patch.clone(), self.call(person));
+        match write().await {
+            // A browser does not retry, and to lose an opt-out is worse than to store it twice.
+            Err(Error::Unknown) if !is_given => Ok(write().await.map_err(|_| Error::Unknown)?),
+            written => Ok(written?),
+        }
     }
 }
 

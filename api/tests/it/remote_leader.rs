@@ -9,7 +9,7 @@ use proffer_cluster::requests::LeaderLocation;
 use proffer_cluster::transport::Lane;
 use proffer_engine::keys::{CustomerId, TenantId};
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::jwt::{Provider, call_with};
 use crate::node::{Node, Reply};
@@ -223,15 +223,81 @@ async fn lost_call_is_repeated_if_twice_is_as_good_as_once() {
     assert_eq!((&answer.json()["count"], answer.header("idempotent-replayed")), (&json!(1), "true"));
     assert_eq!(pair.reserved().await, 1);
     for (method, path, body) in [
-        ("PUT", "/api/v1/profiles/ann", r#"{"attributes": {"age": 41}}"#),
         ("GET", "/api/v1/profiles/ann", ""),
         ("POST", "/api/v1/simulate", ANN),
         ("POST", "/api/v1/events", r#"{"customerId": "ann", "type": "visit", "idempotencyKey": "1"}"#),
-        ("POST", "/api/v1/profiles/ann/merge", r#"{"from": "old"}"#),
-        ("DELETE", "/api/v1/profiles/ann/opt-outs", ""),
-        ("DELETE", "/api/v1/profiles/ann", ""),
     ] {
         pair.losing_the_answer(true, pair.asked.ok(method, path, body)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn write_whose_answer_is_lost_never_undoes_a_later_write() {
+    const PROFILE: &str = "/api/v1/profiles/ann";
+    const AGE: &str = r#"{"attributes": {"age": 41}}"#;
+    let pair = Pair::start().await;
+    let ([asked, leader], read) = (pair.hosts, async || pair.leader.call("GET", PROFILE, "").await.json());
+    let write_again = async || {
+        pair.leader.ok("PUT", PROFILE, r#"{"attributes": {"age": 42}}"#).await;
+        pair.leader.ok("PUT", "/api/v1/profiles/ann/preferences", r#"{"optOuts": [{"scope": "all"}]}"#).await;
+        read().await
+    };
+    let expected = write_again().await;
+    for (method, path, body, key) in [
+        ("PUT", PROFILE, AGE, None),
+        ("PATCH", PROFILE, AGE, None),
+        ("PATCH", PROFILE, AGE, Some("k")),
+        ("DELETE", "/api/v1/profiles/ann/opt-outs", "", None),
+        ("DELETE", PROFILE, "", None),
+    ] {
+        let mut request = Request::builder().method(method).uri(path).header("X-API-Key", "admin-key");
+        if let Some(key) = key {
+            request = request.header("Idempotency-Key", key);
+        }
+        let request = request.header("Content-Type", "application/json").body(Body::from(body)).unwrap();
+        pair.network.slow(leader, asked, Duration::from_millis(60));
+        let overtake = timeout(Duration::from_secs(2), async {
+            while read().await == expected {
+                sleep(Duration::from_millis(1)).await;
+            }
+            write_again().await;
+            pair.network.cut(asked, leader);
+            pair.network.heal(asked, leader);
+        });
+        let (reply, overtaken) = tokio::join!(pair.asked.send(request), overtake);
+        pair.heal().await;
+        assert_eq!((overtaken, &read().await), (Ok(()), &expected), "{method} {path}: {reply:?}");
+        match key {
+            Some(_) => assert_eq!(reply.status, StatusCode::OK),
+            None => assert_unavailable(&reply, "unknown"),
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_opt_out_of_a_browser_is_repeated() {
+    let pair = Pair::start().await;
+    let catalog = json!({
+        "placements": [{"name": "Hero", "channelId": "web"}],
+        "collections": [{"name": "All"}],
+        "offers": [{"name": "Hello", "status": "active", "kind": "fallback"}],
+        "creatives": [{"name": "Hello", "status": "active", "offerId": "Hello", "channelId": "web", "content": "Hello"}],
+        "activities": [{"name": "Hero", "collectionId": "All", "placementId": "Hero", "fallbackOfferId": "Hello"}],
+        "sites": [{"name": "Shop", "kind": "kevel", "siteKey": "23", "slots": [{"activityId": "Hero", "adType": 5}]}],
+    });
+    pair.asked.ok("POST", "/api/v1/import?wait=all", &catalog.to_string()).await;
+    let [asked, leader] = pair.hosts;
+    // The other node leads the shards of some of these visitors.
+    for visitor in 0..6 {
+        let pixel = Request::get(format!("/udb/23/optout/i.gif?userKey=v{visitor}")).body(Body::empty()).unwrap();
+        pair.network.slow(leader, asked, Duration::from_millis(60));
+        let (reply, ()) = tokio::join!(pair.asked.send(pixel), async {
+            // The call has read the profile by now, and waits for its write.
+            sleep(Duration::from_millis(100)).await;
+            pair.network.cut(asked, leader);
+            pair.heal().await;
+        });
+        assert_eq!(reply.status, StatusCode::OK, "{reply:?}");
     }
 }
 

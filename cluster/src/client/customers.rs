@@ -21,7 +21,7 @@ use crate::inbox::shard_request::{
     CustomerEvent, DecideRequest, RecordRequest, ShardAnswer, ShardRequest, TrafficClass,
 };
 use crate::requests::{Call, CallKey, Decided, Found, ProfileView, RespondRequest, Responded};
-use crate::routing::{CallResult, CustomerCall, Retry, is_unchanged, repeat};
+use crate::routing::{CallResult, CustomerCall, FailedStep, Retry, is_unchanged, repeat};
 use crate::types::error::Error;
 use crate::types::limits::{EXCLUDED_TRIES, MOVES_MAX, REVISION_WAIT};
 
@@ -207,7 +207,7 @@ impl Handle {
         self.write_following_merges(&write.tenant, &write.customer, &op, Call::until(deadline)).await
     }
 
-    /// Changes some attributes, segments or opt-outs of a profile. Idempotent.
+    /// Changes some attributes, segments or opt-outs of a profile.
     ///
     /// # Errors
     /// See [`Error`].
@@ -290,7 +290,8 @@ impl Handle {
             let op = ShardOp::DeleteProfile { tenant: tenant.clone(), customer: customer.clone(), unlinked };
 
             let request = |_: &CustomerId| write_request(tenant, op.clone(), trust);
-            self.call(&*self.known(tenant)?, customer, Retry::Never, &request, deadline).await.map(drop)
+            let deleted = self.call(&*self.known(tenant)?, customer, Retry::Never, &request, deadline).await;
+            deleted.map(drop).map_err(FailedStep::AtMostOnce)
         };
         repeat(deadline, erase).await
     }
@@ -304,11 +305,10 @@ impl Handle {
         Call { deadline, trust, .. }: Call,
     ) -> Result<(), Error> {
         let request = |_: &CustomerId| write_request(tenant, op.clone(), trust);
-        let retry = if op.starts_merge() { Retry::IfNotApplied } else { Retry::Idempotent };
-        self.call(&*self.known(tenant)?, customer, retry, &request, deadline).await.map(drop)
+        self.call(&*self.known(tenant)?, customer, Retry::of(&op), &request, deadline).await.map(drop)
     }
 
-    /// Applies an idempotent command to a customer's profile, following merges. Returns the id of the final profile.
+    /// Applies a command to a customer's profile, following merges. Returns the id of the final profile.
     async fn write_following_merges(
         &self,
         tenant: &TenantId,
@@ -317,7 +317,8 @@ impl Handle {
         Call { deadline, trust, .. }: Call,
     ) -> Result<CustomerId, Error> {
         let request = |id: &CustomerId| write_request(tenant, op(tenant.clone(), id.clone()), trust);
-        Ok(self.call_following_merges(&*self.known(tenant)?, customer, Retry::Idempotent, &request, deadline).await?.0)
+        let retry = Retry::of(&op(tenant.clone(), customer.clone()));
+        Ok(self.call_following_merges(&*self.known(tenant)?, customer, retry, &request, deadline).await?.0)
     }
 
     /// As [`Handle::call`], but follows a profile that was merged into another. Returns the id that answered, with the result.

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 use crate::client::handle::{Handle, Inner};
 use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest, TrafficClass};
 use crate::requests::Call;
-use crate::routing::{LeaderClient, repeat, soon};
+use crate::routing::{FailedStep, LeaderClient, repeat, soon};
 use crate::types::error::Error;
 use crate::types::limits::{MERGES_AT_ONCE, MERGES_ROUND_MS};
 
@@ -209,7 +209,7 @@ impl Handle {
             loop {
                 match self.try_to_merge(tenant, customer, from, call).await {
                     // Anybody with a token can merge a visitor into `from`. That must not block a call with a key.
-                    Err(Error::Unmergeable(why))
+                    Err(FailedStep::Repeatable(Error::Unmergeable(why)))
                         if call.trust == Trust::Key
                             && why == Unmergeable::Chained.to_string()
                             && self.end_sign_ins(tenant, from, call).await? => {}
@@ -261,29 +261,40 @@ impl Handle {
         customer: &CustomerId,
         from: &CustomerId,
         call @ Call { deadline, .. }: Call,
-    ) -> Result<(), Error> {
-        let (merge, arriving) = loop {
-            let merge = MergeId(self.local().entropy.u64());
-            let step = MergeStep::Expect { from: from.clone() };
-            let merge = Merge { tenant: tenant.clone(), customer: customer.clone(), merge, step };
-            self.write_one(tenant, customer, ShardOp::Merge(Box::new(merge)), call).await?;
-            // An earlier call may have begun the same.
-            let (_, merges) = self.links(tenant, customer, deadline).await?;
-            let is_open = |arrival: &&Arrival| arrival.from == *from && arrival.arriving != Arriving::Settled;
-            if let Some(open) = merges.arrivals().iter().find(is_open) {
-                break (open.merge, open.arriving);
+    ) -> Result<(), FailedStep> {
+        loop {
+            let (merge, step) = (MergeId(self.local().entropy.u64()), MergeStep::Expect { from: from.clone() });
+            let expect = Box::new(Merge { tenant: tenant.clone(), customer: customer.clone(), merge, step });
+            // A second merge could undo a sign-out. So the call starts over only if it knows that this one has failed.
+            self.write_one(tenant, customer, ShardOp::Merge(expect), call).await.map_err(FailedStep::AtMostOnce)?;
+            let of = Pair { tenant, source: from, target: customer, merge, trust: call.trust };
+            match repeat(deadline, || self.finish_merge(of, deadline)).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
+                // The merge stays open, and the leader of the target's shard resumes it.
+                Err(error) if error.retryable() && !matches!(error, Error::QuotaExceeded(_)) => {
+                    return Err(FailedStep::AtMostOnce(Error::Unknown));
+                }
+                Err(error) => return Err(error.into()),
             }
-            // And ended it since. Whether it came or was given up is not known any more: the next one finds out.
+        }
+    }
+
+    /// Completes this merge, or another call's open merge of the same profiles. Returns false if the target knows neither.
+    async fn finish_merge(&self, of: Pair<'_>, deadline: Instant) -> Result<bool, FailedStep> {
+        let (_, merges) = self.links(of.tenant, of.target, deadline).await?;
+        let is_same = |arrival: &&Arrival| {
+            arrival.merge == of.merge || (arrival.from == *of.source && arrival.arriving != Arriving::Settled)
         };
-        let merging = self.inner.merging();
-        let of = Pair { tenant, source: from, target: customer, merge, trust: call.trust };
-        if arriving == Arriving::Expected {
+        let Some(arrival) = merges.arrivals().iter().find(is_same) else { return Ok(false) };
+        let (merging, of) = (self.inner.merging(), Pair { merge: arrival.merge, ..of });
+        if arrival.arriving == Arriving::Expected {
             merging.bring(of, deadline).await?;
         }
         if let Err(error) = merging.part(of, deadline).await {
             tracing::debug!(%error, "the source profile of a merge is still sealed");
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Records a customer's erasure, unlinks the id from any merge target, and erases its aliases. Returns the merges.

@@ -157,7 +157,7 @@ impl ShardRequest {
     }
 
     /// Returns false for a decision without an idempotency key, which is unsafe to apply twice. For the commands of a
-    /// write, see [`ShardOp::starts_merge`].
+    /// write, see [`ShardOp::is_repeatable`].
     pub(crate) fn is_idempotent(&self) -> bool {
         !matches!(self, ShardRequest::Decide(decide) if decide.call.idempotency.is_none())
     }

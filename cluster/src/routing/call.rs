@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use proffer_engine::keys::ShardId;
+use proffer_engine::profile::command::ShardOp;
 use proffer_engine::profile::slots::Slot;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{Instrument, debug_span};
@@ -54,6 +55,13 @@ pub(crate) enum Retry {
     Idempotent,
     /// The request is repeated even after an unknown outcome. It changes nothing, so errors are reported unchanged.
     Read,
+}
+
+impl Retry {
+    /// Returns the policy for a write of one operation.
+    pub(crate) fn of(op: &ShardOp) -> Retry {
+        if op.is_repeatable() { Retry::Idempotent } else { Retry::IfNotApplied }
+    }
 }
 
 /// The event that the next attempt waits for.
@@ -115,20 +123,37 @@ pub(crate) async fn pause_before_rerouting(refusal: Error, deadline: Instant) ->
     Ok(())
 }
 
-/// Repeats an idempotent sequence of requests by the rules of [`Retry::Idempotent`].
+/// The failure of one request in the sequence that [`repeat`] runs.
+pub(crate) enum FailedStep {
+    /// The request is safe to apply twice.
+    Repeatable(Error),
+    /// The request must take effect at most once, so an unknown outcome ends the sequence.
+    AtMostOnce(Error),
+}
+
+impl From<Error> for FailedStep {
+    fn from(error: Error) -> Self {
+        FailedStep::Repeatable(error)
+    }
+}
+
+/// Repeats a sequence of requests by the rules of [`Retry::Idempotent`], as far as its [`FailedStep`] allows.
 ///
 /// # Errors
 /// As [`LeaderClient::call`].
 pub(crate) async fn repeat<T, F>(deadline: Instant, mut sequence: impl FnMut() -> F) -> Result<T, Error>
 where
-    F: Future<Output = Result<T, Error>>,
+    F: Future<Output = Result<T, FailedStep>>,
 {
     let mut attempts =
         Attempts { retry: Retry::Idempotent, waits_for_room: false, follows_slot: false, in_doubt: false };
     loop {
         match sequence().await {
             Ok(result) => return Ok(result),
-            Err(error) => attempts.failed(error, deadline.saturating_duration_since(Instant::now()))?,
+            Err(FailedStep::AtMostOnce(Error::Unknown)) => return Err(Error::Unknown),
+            Err(FailedStep::AtMostOnce(error) | FailedStep::Repeatable(error)) => {
+                attempts.failed(error, deadline.saturating_duration_since(Instant::now()))?
+            }
         };
         sleep(Duration::from_millis(LEADER_POLL_MS)).await;
     }

@@ -43,7 +43,7 @@ use crate::types::group::Group;
 use crate::types::limits::DELIVERY_MS;
 use crate::types::task;
 
-pub(crate) use call::{Request, Retry, pause_before_rerouting, repeat};
+pub(crate) use call::{FailedStep, Request, Retry, pause_before_rerouting, repeat};
 pub(crate) use carrier::PeerCarrier;
 pub(crate) use customer_call::{CallResult, CustomerCall, PeerCall, is_unchanged};
 pub(crate) use grantor::NearestGrantor;

@@ -243,7 +243,7 @@ async fn a_link_that_is_cut_between_two_shards_delays_a_merge_and_nobody_stays_s
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_lost_answer_a_merge_starts_over_instead_of_repeating_its_first_step() {
+async fn a_merge_whose_first_step_is_lost_has_an_unknown_outcome_and_can_be_sent_again() {
     let cluster = open("merge-in-doubt").await;
     let (source, target) = pair(&cluster, 1);
     show(&cluster, 1, source, 2).await;
@@ -256,6 +256,30 @@ async fn after_a_lost_answer_a_merge_starts_over_instead_of_repeating_its_first_
         node.merge_profiles(&tenant, &into, &from, call),
         async { cluster.network.cut(&address(entry), &address(leader)) },
     );
-    assert_eq!((first_step, merged), (Err(Error::Unknown), Ok(())));
+    assert_eq!((first_step, merged), (Err(Error::Unknown), Err(Error::Unknown)));
+    let again = async |node: &crate::Handle| node.merge_profiles(&tenant, &into, &from, call).await;
+    assert_eq!(cluster.at(entry, again).await, Ok(()));
     is_merged(&cluster, entry, (source, target), 2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_was_cut_off_from_its_merge_does_not_undo_a_later_sign_out() {
+    let cluster = open("merge-and-sign-out").await;
+    let (source, target) = pair(&cluster, 1);
+    show(&cluster, 1, source, 2).await;
+    let leader = leader(&cluster, target);
+    let entry = leader % 3 + 1;
+    let (others, tenant, from, into) = ([leader, entry % 3 + 1], tenant(), customer(source), customer(target));
+    cluster.network.slow(&address(leader), &address(entry), Duration::from_millis(60));
+    let call = Call::until(Instant::now() + Duration::from_secs(60));
+    let (merged, ()) = tokio::join!(cluster.node(entry).merge_profiles(&tenant, &into, &from, call), async {
+        while shown(&cluster, leader, target).await != Ok(2) {
+            sleep(Duration::from_millis(1)).await;
+        }
+        others.iter().for_each(|other| cluster.network.cut(&address(entry), &address(*other)));
+        is_merged(&cluster, leader, (source, target), 2).await;
+        cluster.node(leader).end_alias(&tenant, &from, soon()).await.unwrap();
+        others.iter().for_each(|other| cluster.network.heal(&address(entry), &address(*other)));
+    });
+    assert_eq!((merged, shown(&cluster, leader, source).await), (Ok(()), Ok(0)));
 }

@@ -45,7 +45,7 @@ async fn what_may_have_been_applied_is_never_said_not_to_be() {
         let mut bench = capped();
         let decision = bench.decide(1, keyed(5));
         let outcome = bench.respond(2, "one", 6);
-        let write = bench.write(vec![put(3, [("tier", Value::text("gold"))])]);
+        let write = bench.write(vec![ShardOp::Tick]);
         bench.answer(Proposed::Unknown);
         match ending {
             0 => bench.answer(full()),
@@ -68,11 +68,13 @@ async fn what_may_have_been_applied_is_never_said_not_to_be() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_start_of_a_merge_is_not_proposed_again_after_an_unknown_outcome() {
-    let mut bench = capped();
-    let write = bench.write(vec![super::merging::expect((1, 2))]);
-    bench.answer(Proposed::Unknown);
-    assert_eq!(write.error(), Error::Unknown);
+async fn an_overwrite_or_the_start_of_a_merge_is_not_proposed_again_after_an_unknown_outcome() {
+    for op in [put(3, [("tier", Value::text("gold"))]), super::merging::expect((1, 2))] {
+        let mut bench = capped();
+        let write = bench.write(vec![op]);
+        bench.answer(Proposed::Unknown);
+        assert_eq!(write.error(), Error::Unknown);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -89,7 +91,6 @@ async fn a_part_in_doubt_puts_the_whole_bulk_write_in_doubt() {
     let mut bench = capped();
     let write = bench.write((0..3).map(|number| put(number, [("tier", Value::text("gold"))])).collect());
     bench.answer(Proposed::Unknown);
-    bench.answer(full());
     let error = write.error();
     assert!(matches!(error, Error::Partial { applied: 0, asked: 3, .. }), "{error:?}");
     assert_eq!(error.outcome(), crate::types::error::Outcome::Unknown);

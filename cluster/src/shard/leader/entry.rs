@@ -248,11 +248,11 @@ impl ShardLeader {
             Proposed::Unknown => {
                 let mut entry = entry;
                 for Proposal { pending, command, .. } in &mut entry {
-                    let starts_merge = command.op.starts_merge();
-                    if let Some(pending) = pending.take_if(|pending| starts_merge || !pending.request.is_idempotent()) {
+                    pending.iter_mut().for_each(|pending| pending.attempts.in_doubt = true);
+                    let may_retry = |pending: &Pending| command.op.is_repeatable() && pending.request.is_idempotent();
+                    if let Some(pending) = pending.take_if(|pending| !may_retry(pending)) {
                         self.answer(pending, Err(Error::Unknown));
                     }
-                    pending.iter_mut().for_each(|pending| pending.attempts.in_doubt = true);
                 }
                 self.retry_entry(entry);
             }

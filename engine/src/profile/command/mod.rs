@@ -168,9 +168,32 @@ pub enum ShardOp {
 }
 
 impl ShardOp {
-    /// Returns true for [`MergeStep::Expect`], which must not be retried after an unknown outcome.
-    pub fn starts_merge(&self) -> bool {
-        matches!(self, ShardOp::Merge(merge) if matches!(merge.step, MergeStep::Expect { .. }))
+    /// Returns false if the cluster must not retry the operation after an unknown outcome.
+    ///
+    /// A second copy of a write that overwrites would undo the writes that were acknowledged after the first copy.
+    /// Decisions, outcomes, events and holds return true: the leader plans them again from their request.
+    pub fn is_repeatable(&self) -> bool {
+        match self {
+            ShardOp::PutProfile(_) | ShardOp::PutRow(_) | ShardOp::DeleteProfile { .. } => false,
+            ShardOp::PatchProfile { patch, .. } => patch.idempotency.is_some(),
+            ShardOp::Merge(merge) => !matches!(merge.step, MergeStep::Expect { .. } | MergeStep::Unlink),
+            ShardOp::Take(_)
+            | ShardOp::Respond(_)
+            | ShardOp::Event(_)
+            | ShardOp::Hold(_)
+            | ShardOp::Release(_)
+            | ShardOp::Past(_)
+            | ShardOp::ListErasure { .. }
+            | ShardOp::TrimHistory { .. }
+            | ShardOp::KeepUpEvidence { .. }
+            | ShardOp::Tick
+            | ShardOp::Lapse(_)
+            | ShardOp::Fence(_)
+            | ShardOp::Level(_)
+            | ShardOp::Escrow { .. }
+            | ShardOp::Handover(_)
+            | ShardOp::Log(_) => true,
+        }
     }
 
     /// Returns true if the operation can change reports.
