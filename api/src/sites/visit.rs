@@ -228,7 +228,7 @@ impl Visit {
     }
 
     /// Merges a visitor into the signed-in customer if the site has `mergeOnSignIn`. Returns the error of a
-    /// failed merge. If the error is retryable, the browser's next call tries again.
+    /// failed merge. If the error is retryable, the browser's next sign-in tries again.
     pub(super) async fn sign_in(&self, visitor: &str, person: &Person) -> Option<Error> {
         let may_store = !self.is_bot && !self.has_gpc() && self.admitted.is_ok();
         if !self.site.body.merge_on_sign_in || person.proof.is_anonymous() || !may_store {

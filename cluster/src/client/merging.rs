@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::pin::pin;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -265,10 +266,11 @@ impl Handle {
         loop {
             let (merge, step) = (MergeId(self.local().entropy.u64()), MergeStep::Expect { from: from.clone() });
             let expect = Box::new(Merge { tenant: tenant.clone(), customer: customer.clone(), merge, step });
-            // A second merge could undo a sign-out. So the call starts over only if it knows that this one has failed.
+            // A second merge could undo a sign-out. So the call never starts over after an unknown outcome.
             self.write_one(tenant, customer, ShardOp::Merge(expect), call).await.map_err(FailedStep::AtMostOnce)?;
             let of = Pair { tenant, source: from, target: customer, merge, trust: call.trust };
-            match repeat(deadline, || self.finish_merge(of, deadline)).await {
+            let in_doubt = OnceLock::new();
+            match repeat(deadline, || self.finish_merge(of, &in_doubt, deadline)).await {
                 Ok(true) => return Ok(()),
                 Ok(false) => {}
                 // The merge stays open, and the leader of the target's shard resumes it.
@@ -281,15 +283,30 @@ impl Handle {
     }
 
     /// Completes this merge, or another call's open merge of the same profiles. Returns false if the target knows neither.
-    async fn finish_merge(&self, of: Pair<'_>, deadline: Instant) -> Result<bool, FailedStep> {
+    ///
+    /// `in_doubt` keeps the id of the merge that an earlier attempt may have completed.
+    async fn finish_merge(
+        &self,
+        of: Pair<'_>,
+        in_doubt: &OnceLock<MergeId>,
+        deadline: Instant,
+    ) -> Result<bool, FailedStep> {
         let (_, merges) = self.links(of.tenant, of.target, deadline).await?;
+        let merge = in_doubt.get().copied().unwrap_or(of.merge);
         let is_same = |arrival: &&Arrival| {
-            arrival.merge == of.merge || (arrival.from == *of.source && arrival.arriving != Arriving::Settled)
+            arrival.merge == merge || (arrival.from == *of.source && arrival.arriving != Arriving::Settled)
         };
-        let Some(arrival) = merges.arrivals().iter().find(is_same) else { return Ok(false) };
+        let Some(arrival) = merges.arrivals().iter().find(is_same) else {
+            // The merge was abandoned, or an erasure has removed it.
+            return if in_doubt.get().is_some() { Err(FailedStep::AtMostOnce(Error::Unknown)) } else { Ok(false) };
+        };
         let (merging, of) = (self.inner.merging(), Pair { merge: arrival.merge, ..of });
         if arrival.arriving == Arriving::Expected {
-            merging.bring(of, deadline).await?;
+            let brought = merging.bring(of, deadline).await;
+            if brought == Err(Error::Unknown) {
+                in_doubt.get_or_init(|| of.merge);
+            }
+            brought?;
         }
         if let Err(error) = merging.part(of, deadline).await {
             tracing::debug!(%error, "the source profile of a merge is still sealed");

@@ -224,7 +224,7 @@ impl Request for ShardRequest {
             ShardRequest::Decide(_) | ShardRequest::Record(_) | ShardRequest::Code(_) | ShardRequest::Write { .. } => {
                 Retry::IfNotApplied
             }
-            // Its outcome stays unknown once the source has left. The merge then has to begin again.
+            // Its outcome stays unknown once the source has left. The merge then has to read its progress again.
             ShardRequest::Lookup(_, Lookup::Transfer { .. }) => Retry::IfNotApplied,
             ShardRequest::Profile { .. }
             | ShardRequest::Lookup(..)

@@ -263,23 +263,35 @@ async fn a_merge_whose_first_step_is_lost_has_an_unknown_outcome_and_can_be_sent
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_was_cut_off_from_its_merge_does_not_undo_a_later_sign_out() {
-    let cluster = open("merge-and-sign-out").await;
-    let (source, target) = pair(&cluster, 1);
-    show(&cluster, 1, source, 2).await;
-    let leader = leader(&cluster, target);
-    let entry = leader % 3 + 1;
-    let (others, tenant, from, into) = ([leader, entry % 3 + 1], tenant(), customer(source), customer(target));
-    cluster.network.slow(&address(leader), &address(entry), Duration::from_millis(60));
-    let call = Call::until(Instant::now() + Duration::from_secs(60));
-    let (merged, ()) = tokio::join!(cluster.node(entry).merge_profiles(&tenant, &into, &from, call), async {
-        while shown(&cluster, leader, target).await != Ok(2) {
-            sleep(Duration::from_millis(1)).await;
+async fn a_call_that_was_cut_off_from_its_merge_undoes_no_later_sign_out_or_erasure() {
+    for (name, joins, erases) in
+        [("merge-own", false, false), ("merge-joined", true, false), ("merge-erased", false, true)]
+    {
+        let cluster = open(name).await;
+        let (source, target) = pair(&cluster, 1);
+        show(&cluster, 1, source, 2).await;
+        if joins {
+            begin(&cluster, (source, target), 0).await;
         }
-        others.iter().for_each(|other| cluster.network.cut(&address(entry), &address(*other)));
-        is_merged(&cluster, leader, (source, target), 2).await;
-        cluster.node(leader).end_alias(&tenant, &from, soon()).await.unwrap();
-        others.iter().for_each(|other| cluster.network.heal(&address(entry), &address(*other)));
-    });
-    assert_eq!((merged, shown(&cluster, leader, source).await), (Ok(()), Ok(0)));
+        let leader = leader(&cluster, target);
+        let entry = leader % 3 + 1;
+        let (others, tenant, from, into) = ([leader, entry % 3 + 1], tenant(), customer(source), customer(target));
+        cluster.network.slow(&address(leader), &address(entry), Duration::from_millis(10));
+        let call = Call::until(Instant::now() + Duration::from_secs(60));
+        let (merged, ()) = tokio::join!(cluster.node(entry).merge_profiles(&tenant, &into, &from, call), async {
+            while shown(&cluster, leader, target).await != Ok(2) {
+                sleep(Duration::from_millis(1)).await;
+            }
+            others.iter().for_each(|other| cluster.network.cut(&address(entry), &address(*other)));
+            is_merged(&cluster, leader, (source, target), 2).await;
+            if erases {
+                cluster.node(leader).delete_profile(&tenant, &into, call).await.unwrap();
+            } else {
+                cluster.node(leader).end_alias(&tenant, &from, soon()).await.unwrap();
+            }
+            others.iter().for_each(|other| cluster.network.heal(&address(entry), &address(*other)));
+        });
+        let expected = if erases { Err(Error::Unknown) } else { Ok(()) };
+        assert_eq!((merged, shown(&cluster, leader, source).await), (expected, Ok(0)), "{name}");
+    }
 }

@@ -228,7 +228,10 @@ impl Sender<'_> {
             && !person.proof.is_anonymous()
         {
             self.check_not_erased(&person, at).await?;
-            page.sign_in(&browser, &person).await;
+            // The SDK repeats the message after an unknown outcome. A refused merge does not hold back the traits.
+            if page.sign_in(&browser, &person).await == Some(Error::Unknown) {
+                return Err(Error::Unknown.into());
+            }
         }
         let site = self.page.filter(|_| person.proof != Proof::Signed { has_profile_access: true });
         let may_write = |name: &str| site.is_none_or(|page| page.site.body.traits.iter().any(|listed| listed == name));
