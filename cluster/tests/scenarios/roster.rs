@@ -255,3 +255,33 @@ async fn a_leadership_that_was_transferred_stays_until_all_is_leveled() {
     assert!(bench.operate(Operation::Rebalance).unwrap().contains("even"));
     assert!(bench.operate(transfer(99)).unwrap_err().contains("no shard-99"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_joins_while_the_planner_is_due_keeps_the_replica_that_it_was_told() {
+    let mut bench = Bench::founded();
+    bench.join(102);
+    bench.join(103);
+    tokio::time::advance(Duration::from_millis(200)).await;
+    let answer = bench.ask_to_join(says(104, 1));
+    bench.run_until_idle();
+    let (node, replica) = enrolled(answer);
+
+    // The meta group reaches its target before the planner's next round.
+    let (roster, at) = (bench.roster(), Position { leader: LED, index: bench.index });
+    let meta = roster.group(Group::Meta).unwrap();
+    let report = Configured { group: Group::Meta, members: meta.meant().clone(), at, targets: meta.targets };
+    bench.inbox.send(MetaRequest::Configured(report), Instant::now()).unwrap();
+    bench.run_until_idle();
+    bench.pass(1, &[]).await;
+    assert_eq!(bench.roster().replica_on(Group::Meta, node), Some(replica));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operation_sees_the_result_of_the_one_that_was_queued_before_it() {
+    let mut bench = Bench::founded();
+    let node = bench.join(102);
+    bench.pass(2, &[]).await;
+    let _drained = bench.inbox.send(MetaRequest::Operate(Operation::Drain { node }), Instant::now()).unwrap();
+    bench.operate(Operation::Undrain { node }).unwrap();
+    assert_eq!(bench.roster().node(node).unwrap().standing, NodeStanding::Up);
+}

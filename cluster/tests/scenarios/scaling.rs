@@ -207,19 +207,17 @@ async fn an_attribute_is_never_unknown_while_its_only_profile_moves() {
 async fn a_power_cut_of_all_nodes_at_any_step_of_a_handover_loses_nothing() {
     let (mut cluster, decisions) = with_reservations("scaled-cut", 3, global_cap(LIMIT)).await;
     slow_down(&cluster);
-    scale(cluster.node(1), 9).await.unwrap();
-    let mut steps = BTreeSet::new();
-    for wait in (0..).step_by(7) {
+    // Scaling can end while the nodes restart, so each cut gets a scaling of its own.
+    let cuts = [(None, 0), (Some(false), 0), (Some(false), 7), (Some(false), 14), (Some(true), 0), (Some(true), 7)];
+    for (shards, (step, wait_ms)) in (4..).zip(cuts) {
+        scale(cluster.node(1), shards).await.unwrap();
+        let is_received = || Some(cluster.node(1).roster().scaled()?.handover()?.is_received);
+        until("the step", || is_received() == step).await;
+        sleep(Duration::from_millis(wait_ms)).await;
+        assert!(!is_scaled(cluster.node(1), shards), "the cut at {step:?} comes too late");
         cluster.restart_all().await;
-        let before = cluster.node(1).roster().scaled().cloned();
-        until("a step", || is_scaled(cluster.node(1), 9) || cluster.node(1).roster().scaled() != before.as_ref()).await;
-        if is_scaled(cluster.node(1), 9) {
-            break;
-        }
-        sleep(Duration::from_millis(wait % 20)).await;
-        steps.extend(cluster.node(1).roster().scaled().map(|map| map.handover().map(|open| open.is_received)));
+        until("scaled", || is_scaled(cluster.node(1), shards)).await;
     }
-    assert!(steps.len() > 1, "power was cut at different steps: {steps:?}");
     check_nothing_is_lost(cluster.node(1), &decisions).await;
 }
 

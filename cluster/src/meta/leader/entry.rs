@@ -196,8 +196,14 @@ impl MetaLeader {
         while space.is_left()
             && let Some(commands) = self.coordinator.next_request(&roster)
         {
+            let is_report = commands.iter().all(|(op, _)| matches!(op, MetaOp::Configured(_)));
             for (op, change) in commands {
                 self.enqueue(op, Part::Roster(change), now, leader, space);
+            }
+            // Further commands wait for the next entry, because `roster` lacks this change. A target that is planned
+            // without a node that has just joined would drop that node's replica.
+            if !is_report {
+                return;
             }
         }
         if !is_quiet && space.is_left() {
