@@ -89,8 +89,10 @@ async fn what_was_certainly_not_applied_is_said_not_to_be() {
 #[tokio::test(start_paused = true)]
 async fn a_part_in_doubt_puts_the_whole_bulk_write_in_doubt() {
     let mut bench = capped();
-    let write = bench.write((0..3).map(|number| put(number, [("tier", Value::text("gold"))])).collect());
+    // The leader retries the ticks, and then refuses them. It does not retry the overwrite.
+    let write = bench.write(vec![ShardOp::Tick, put(1, [("tier", Value::text("gold"))]), ShardOp::Tick]);
     bench.answer(Proposed::Unknown);
+    bench.answer(full());
     let error = write.error();
     assert!(matches!(error, Error::Partial { applied: 0, asked: 3, .. }), "{error:?}");
     assert_eq!(error.outcome(), crate::types::error::Outcome::Unknown);
