@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use proffer_cluster::Error;
 use proffer_cluster::requests::{Call, Found};
-use proffer_engine::keys::TenantId;
+use proffer_engine::keys::{CustomerId, TenantId};
+use proffer_engine::model::settings::quotas::ShardTable;
 use proffer_engine::profile::command::OptOut;
-use proffer_engine::profile::command::patch::{ProfilePatch, SetPatch};
+use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::time::DAY_MS;
 use tokio::time::{Instant, sleep};
@@ -65,11 +66,16 @@ impl Visit {
         if self.is_bot {
             return Err(bot_is_refused());
         }
-        let (result, meters) = (self.write_consent(person, is_given).await, &self.ctx.app.site_meters);
+        let mut patch = ProfilePatch::default();
+        match is_given {
+            true => patch.opt_outs.remove = self.opt_outs(),
+            false => (patch.opt_outs.add, patch.idempotency) = (self.opt_outs(), Some(self.retry_key())),
+        }
+        let (result, meters) = (self.write_consent(person, is_given, &patch).await, &self.ctx.app.site_meters);
         match &result {
             _ if is_given => {}
             Ok(()) => meters.opt_outs_stored.add(1),
-            Err(problem) if problem.retryable() && self.retry_opt_out(person).is_some() => {
+            Err(problem) if problem.retryable() && self.retry_opt_out(person, patch).is_some() => {
                 meters.opt_outs_retried.add(1)
             }
             Err(_) => {
@@ -81,17 +87,17 @@ impl Visit {
     }
 
     /// Starts a task that retries storing an opt-out; `None` if the caller or the tenant has reached its retry limit.
-    fn retry_opt_out(&self, person: &Person) -> Option<()> {
+    fn retry_opt_out(&self, person: &Person, patch: ProfilePatch) -> Option<()> {
         let trust = self.trust(person);
         let (app, tenant, person) = (Arc::clone(&self.ctx.app), self.ctx.tenant().clone(), person.clone());
         let held = (app.fairness.admit_opt_out_retries(&tenant)?, app.site_meters.pending_opt_outs.clone());
         self.take(Limited::Consents)?;
-        let (opt_outs, until) = (self.opt_outs(), Instant::now() + OPT_OUT_PATIENCE);
+        let until = Instant::now() + OPT_OUT_PATIENCE;
         tokio::spawn(async move {
             let _held = held;
             loop {
                 sleep(OPT_OUT_RETRY_PAUSE).await;
-                match store_opt_outs(&app, &tenant, &person, trust, opt_outs.clone()).await {
+                match store_opt_outs(&app, &tenant, &person, trust, &patch).await {
                     Ok(()) => return app.site_meters.opt_outs_stored.add(1),
                     Err(error)
                         if error.retryable() && !matches!(error, Error::QuotaExceeded(_)) && Instant::now() < until => {
@@ -108,14 +114,12 @@ impl Visit {
         Some(())
     }
 
-    async fn write_consent(&self, person: &Person, is_given: bool) -> Result<(), Problem> {
+    async fn write_consent(&self, person: &Person, is_given: bool, patch: &ProfilePatch) -> Result<(), Problem> {
         let (ctx, Person { customer, proof, .. }) = (&self.ctx, person);
         let found = self.own_profile(person).await?;
         let stored =
             found.profile.iter().flat_map(|profile| &profile.interactions).flat_map(|history| &history.opt_outs);
-        let mut changes = self.opt_outs();
-        changes.retain(|opt_out| stored.clone().any(|known| known == opt_out) == is_given);
-        if changes.is_empty() {
+        if self.opt_outs().iter().all(|opt_out| stored.clone().any(|known| known == opt_out) != is_given) {
             self.renew_opt_out(person, &found).await;
             return Ok(());
         }
@@ -126,17 +130,23 @@ impl Visit {
         if *proof == Proof::Visitor && stored.count() == 0 {
             self.take(Limited::Consents).ok_or_else(too_many_calls)?;
         }
-        let opt_outs = match is_given {
-            true => SetPatch { remove: changes, ..SetPatch::default() },
-            false => SetPatch { add: changes, ..SetPatch::default() },
-        };
-        let patch = ProfilePatch { opt_outs, ..ProfilePatch::default() };
-        let write = || ctx.handle().patch_profile(ctx.tenant(), customer, patch.clone(), self.call(person));
-        match write().await {
-            // A browser does not retry, and to lose an opt-out is worse than to store it twice.
-            Err(Error::Unknown) if !is_given => Ok(write().await.map_err(|_| Error::Unknown)?),
-            written => Ok(written?),
-        }
+        Ok(apply(&ctx.app, ctx.tenant(), customer, patch, self.call(person)).await?)
+    }
+}
+
+/// Applies a patch of opt-outs. If its idempotency key has no room, applies the patch without the key.
+async fn apply(
+    app: &App,
+    tenant: &TenantId,
+    customer: &CustomerId,
+    patch: &ProfilePatch,
+    call: Call,
+) -> Result<(), Error> {
+    let write =
+        |idempotency| app.handle.patch_profile(tenant, customer, ProfilePatch { idempotency, ..patch.clone() }, call);
+    match write(patch.idempotency).await {
+        Err(Error::QuotaExceeded(ShardTable::EventKeys)) => write(None).await,
+        written => written,
     }
 }
 
@@ -146,12 +156,11 @@ async fn store_opt_outs(
     tenant: &TenantId,
     person: &Person,
     trust: Trust,
-    add: Vec<OptOut>,
+    patch: &ProfilePatch,
 ) -> Result<(), Error> {
     let deadline = Instant::now() + app.config.request_timeout;
     if person.is_visitor() {
         app.handle.end_alias(tenant, &person.customer, deadline).await?;
     }
-    let patch = ProfilePatch { opt_outs: SetPatch { add, ..SetPatch::default() }, ..ProfilePatch::default() };
-    app.handle.patch_profile(tenant, &person.customer, patch, Call { trust, ..Call::until(deadline) }).await
+    apply(app, tenant, &person.customer, patch, Call { trust, ..Call::until(deadline) }).await
 }

@@ -14,6 +14,7 @@ use proffer_engine::limits::SITE_KEY_BYTES_MAX;
 use proffer_engine::model::Entity;
 use proffer_engine::model::site::Site;
 use proffer_engine::profile::apply::visitors::VISITOR_PREFIX as VISITOR;
+use proffer_engine::profile::command::Idempotency;
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::time::{Day, Timestamp};
 use xxhash_rust::xxh3::xxh3_128;
@@ -24,7 +25,7 @@ use crate::context::request::RequestContext;
 use crate::ids::random_bits;
 use crate::limits::{
     CONSENTS_PER_HOUR, CONSENTS_PER_HOUR_PER_ADDRESS, CUSTOMER_ID_BYTES_MAX, HOST_BYTES_MAX, NAME_BYTES_MAX,
-    OUTCOMES_PER_DECISION, SIGN_INS_PER_HOUR,
+    OPT_OUT_PATIENCE, OUTCOMES_PER_DECISION, SIGN_INS_PER_HOUR,
 };
 use crate::problem::Problem;
 use crate::tokens::site::{CustomerToken, Sealed, SiteCipher};
@@ -156,6 +157,14 @@ impl Visit {
     /// Returns the parameters of a write about `person`.
     pub(super) fn call(&self, person: &Person) -> Call {
         Call { trust: self.trust(person), ..Call::until(self.ctx.deadline) }
+    }
+
+    /// Returns a new idempotency key, so that the node can retry a write that the caller would not retry.
+    ///
+    /// A full table drops the key of a page's write. So do not use a key to retry a write that removes or replaces data.
+    pub(super) fn retry_key(&self) -> Idempotency {
+        let until = self.ctx.now().plus_ms((OPT_OUT_PATIENCE + MINUTE).as_millis() as i64);
+        Idempotency { key: random_bits(&*self.ctx.app.config.entropy), body: 0, until }
     }
 
     /// Returns the anonymous visitor of this site who has the visitor id `id`.

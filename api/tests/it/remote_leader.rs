@@ -7,6 +7,7 @@ use axum::http::{Request, StatusCode};
 use proffer_cluster::ports::testing::MemoryNetwork;
 use proffer_cluster::requests::LeaderLocation;
 use proffer_cluster::transport::Lane;
+use proffer_engine::catalog::Role;
 use proffer_engine::keys::{CustomerId, TenantId};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
@@ -14,6 +15,7 @@ use tokio::time::{sleep, timeout};
 use crate::jwt::{Provider, call_with};
 use crate::node::{Node, Reply};
 
+const PROFILE: &str = "/api/v1/profiles/ann";
 const ANN: &str = r#"{"customerId": "ann", "channel": "web"}"#;
 
 /// The node that leads Ann's shard, and the other one. The catalog has one offer with a global cap.
@@ -62,6 +64,30 @@ impl Pair {
         });
         self.heal().await;
         answer
+    }
+
+    /// Sends a write about Ann and loses its answer. Meanwhile other writes reset her profile and set `opt_outs`. Asserts that they last.
+    async fn overtaken(&self, write: Request<Body>, opt_outs: Value) -> Reply {
+        let ([asked, leader], read) = (self.hosts, async || self.leader.call("GET", PROFILE, "").await.json());
+        let reset = async || {
+            self.leader.ok("PUT", PROFILE, r#"{"attributes": {"age": 42}, "segments": []}"#).await;
+            self.leader.ok("PUT", &format!("{PROFILE}/preferences"), &json!({"optOuts": opt_outs}).to_string()).await;
+            read().await
+        };
+        let (expected, call) = (reset().await, format!("{} {}", write.method(), write.uri()));
+        self.network.slow(leader, asked, Duration::from_millis(60));
+        let overtake = timeout(Duration::from_secs(2), async {
+            while read().await == expected {
+                sleep(Duration::from_millis(1)).await;
+            }
+            reset().await;
+            self.network.cut(asked, leader);
+            self.network.heal(asked, leader);
+        });
+        let (reply, overtaken) = tokio::join!(self.asked.send(write), overtake);
+        self.heal().await;
+        assert_eq!((overtaken, read().await), (Ok(()), expected), "{call}: {reply:?}");
+        reply
     }
 
     async fn heal(&self) {
@@ -233,16 +259,8 @@ async fn lost_call_is_repeated_if_twice_is_as_good_as_once() {
 
 #[tokio::test(start_paused = true)]
 async fn write_whose_answer_is_lost_never_undoes_a_later_write() {
-    const PROFILE: &str = "/api/v1/profiles/ann";
     const AGE: &str = r#"{"attributes": {"age": 41}}"#;
     let pair = Pair::start().await;
-    let ([asked, leader], read) = (pair.hosts, async || pair.leader.call("GET", PROFILE, "").await.json());
-    let write_again = async || {
-        pair.leader.ok("PUT", PROFILE, r#"{"attributes": {"age": 42}}"#).await;
-        pair.leader.ok("PUT", "/api/v1/profiles/ann/preferences", r#"{"optOuts": [{"scope": "all"}]}"#).await;
-        read().await
-    };
-    let expected = write_again().await;
     for (method, path, body, key) in [
         ("PUT", PROFILE, AGE, None),
         ("PATCH", PROFILE, AGE, None),
@@ -255,18 +273,7 @@ async fn write_whose_answer_is_lost_never_undoes_a_later_write() {
             request = request.header("Idempotency-Key", key);
         }
         let request = request.header("Content-Type", "application/json").body(Body::from(body)).unwrap();
-        pair.network.slow(leader, asked, Duration::from_millis(60));
-        let overtake = timeout(Duration::from_secs(2), async {
-            while read().await == expected {
-                sleep(Duration::from_millis(1)).await;
-            }
-            write_again().await;
-            pair.network.cut(asked, leader);
-            pair.network.heal(asked, leader);
-        });
-        let (reply, overtaken) = tokio::join!(pair.asked.send(request), overtake);
-        pair.heal().await;
-        assert_eq!((overtaken, &read().await), (Ok(()), &expected), "{method} {path}: {reply:?}");
+        let reply = pair.overtaken(request, json!([{"scope": "all"}])).await;
         match key {
             Some(_) => assert_eq!(reply.status, StatusCode::OK),
             None => assert_unavailable(&reply, "unknown"),
@@ -275,7 +282,7 @@ async fn write_whose_answer_is_lost_never_undoes_a_later_write() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_opt_out_of_a_browser_is_repeated() {
+async fn lost_opt_out_or_pixel_is_repeated_and_applied_once() {
     let pair = Pair::start().await;
     let catalog = json!({
         "placements": [{"name": "Hero", "channelId": "web"}],
@@ -286,6 +293,21 @@ async fn lost_opt_out_of_a_browser_is_repeated() {
         "sites": [{"name": "Shop", "kind": "kevel", "siteKey": "23", "slots": [{"activityId": "Hero", "adType": 5}]}],
     });
     pair.asked.ok("POST", "/api/v1/import?wait=all", &catalog.to_string()).await;
+    let access = r#"{"customerId": "ann", "profileAccess": true}"#;
+    let token = pair.asked.ok("POST", "/api/v1/sites/23/customer-tokens", access).await["token"].take();
+    for call in ["optout/i.gif?", "interest/i.gif?interest=tea&", "rt/1/2/i.gif?"] {
+        let pixel = Request::get(format!("/udb/23/{call}userKey={}", token.as_str().unwrap()));
+        let reply = pair.overtaken(pixel.body(Body::empty()).unwrap(), json!([])).await;
+        assert_eq!(reply.status, StatusCode::OK, "{call}: {reply:?}");
+    }
+    let of_server = |user| {
+        let call = Request::get(format!("/udb/23/optout/i.gif?userKey={user}"));
+        call.header("X-Adzerk-ApiKey", "channel-key").body(Body::empty()).unwrap()
+    };
+    assert_eq!(pair.overtaken(of_server("ann"), json!([])).await.status, StatusCode::OK);
+    let quotas = "/cluster/tenants/default/quotas?wait=all";
+    assert!(pair.asked.call_as(Role::Operator, "PUT", quotas, r#"{"eventKeys": 0}"#).await.status.is_success());
+    assert_eq!(pair.asked.send(of_server("bob")).await.status, StatusCode::OK, "an opt-out needs no room for its key");
     let [asked, leader] = pair.hosts;
     // The other node leads the shards of some of these visitors.
     for visitor in 0..6 {

@@ -165,7 +165,9 @@ async fn patch(visit: &Visit, person: &Person, changes: Value) -> Result<(), Pro
     admit(visit, person)?;
     let (ctx, mut faults) = (&visit.ctx, Faults::new());
     let read = read_patch(ctx, &changes, Replaces::Nothing, &mut faults);
-    let (_, patch) = read.filter(|_| faults.is_empty()).ok_or_else(|| Problem::Invalid(faults.into_vec()))?;
+    let (_, mut patch) = read.filter(|_| faults.is_empty()).ok_or_else(|| Problem::Invalid(faults.into_vec()))?;
+    // Segments come from pixels, whose errors a page does not see.
+    patch.idempotency = (!visit.has_key() && !patch.segments.add.is_empty()).then(|| visit.retry_key());
     visit.check_token(person).await?;
     if person.is_visitor() {
         visit.own_profile(person).await?;
