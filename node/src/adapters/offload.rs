@@ -87,7 +87,7 @@ impl Offload for Threads {
         let job = Job { steps, done };
         match lane {
             Pool::Log => {
-                // If the thread is gone the job is dropped unrun, which ends the wait below.
+                // The thread lives as long as this sender.
                 let _gone = self.log.send(job);
             }
             Pool::Background => {
@@ -98,7 +98,10 @@ impl Offload for Threads {
             }
         }
         Box::pin(async move {
-            let _ended = ended.await;
+            // A runtime that shuts down drops its jobs unrun. The caller must not take that for a panic, and abort the process.
+            if ended.await.is_err() {
+                std::future::pending().await
+            }
         })
     }
 }
@@ -115,6 +118,15 @@ mod tests {
     #[tokio::test]
     async fn threads_keep_the_contract() {
         offload_conformance(|| Arc::new(Threads::start(tokio::runtime::Handle::current()).unwrap())).await;
+    }
+
+    #[tokio::test]
+    async fn a_shutdown_does_not_look_like_a_failed_job() {
+        let runtime = Builder::new_current_thread().build().unwrap();
+        let threads = Threads::start(runtime.handle().clone()).unwrap();
+        runtime.shutdown_background();
+        let result = tokio::time::timeout(Duration::from_millis(1), call(&threads, Pool::Bulk, || 7)).await;
+        assert_eq!(result.ok(), None);
     }
 
     #[tokio::test]
