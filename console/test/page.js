@@ -42,7 +42,12 @@ export const choose = (scope, label, option) => scope.getByLabel(label, { exact:
 export const sees = (page, text) => page.locator("main").getByText(text).filter({ visible: true }).first().waitFor();
 export const confirm = (page, verb) => click(page.getByRole("dialog"), "button", verb);
 export const menu = (page, name) => page.getByRole("navigation", { name: "Menu" }).getByRole("link", { name }).click();
-export const settled = (page) => page.waitForFunction(() => !document.querySelector("[aria-busy]"));
+
+/** Waits until nothing on the page is loading. The timeout allows for other tests that share the machine. */
+export const settled = (page) =>
+  page
+    .waitForFunction(() => !document.querySelector("[aria-busy]"), null, { timeout: 60_000 })
+    .catch((cause) => Promise.reject(new Error(`${page.url()} is still loading`, { cause })));
 
 /** Waits until the page has loaded. Then it looks for markup from outside, runs axe, and writes a picture if it has a name. */
 export async function inspect(page, picture) {
