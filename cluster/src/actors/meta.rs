@@ -230,7 +230,7 @@ impl MetaBody {
                             let _filled = offload::call(&*offload, Pool::Background, fill).await;
                         }
                     }
-                    // The thread is gone: no later catalog can be put in force.
+                    // The compiler has panicked: no later catalog can be put in force.
                     Err(error) => fatal.stop(&format!("compiling the catalog: {error}")),
                 }
             });

@@ -54,7 +54,7 @@ pub trait Offload: Send + Sync + 'static {
     fn pause(&self, _time: Duration) {}
 }
 
-/// The error of an offloaded job that panicked, or whose thread has stopped.
+/// The error of an offloaded job that panicked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("off-thread work ended without a result")]
 pub struct Lost;
@@ -62,7 +62,7 @@ pub struct Lost;
 /// Runs a closure in a thread pool, and returns its result.
 ///
 /// # Errors
-/// [`Lost`] if the closure panicked or its thread has stopped.
+/// [`Lost`] if the closure panicked.
 pub async fn call<T: Send + 'static>(
     offload: &dyn Offload,
     lane: Pool,
