@@ -11,6 +11,9 @@ pub const EXPOSURES_PER_PROFILE: usize = 4_096;
 /// Maximum number of entries in each of a profile's other lists: outcomes, reservations, holds, decisions, opt-outs,
 /// ghosts, cap uses and idempotency keys. profile/state/room.rs handles a full list.
 pub const INTERACTIONS_PER_PROFILE: usize = 4_096;
+/// Maximum number of entries to which a merge may add up the orders of two profiles. Pages may have filled half of each
+/// profile, so the rest stays free for the orders that servers report.
+pub const MERGED_ORDER_ITEMS: usize = INTERACTIONS_PER_PROFILE / 4 * 3;
 /// Maximum number of hashes of imported history in one profile: one for each impression or outcome, and one for each
 /// record that each metric has counted.
 pub const PAST_RECORDS_PER_PROFILE: usize = 32_768;

@@ -418,3 +418,56 @@ async fn the_opt_out_of_a_browser_holds_whoever_is_signed_in() {
         assert_eq!(shop.profile(visitor).await["status"], 404);
     }
 }
+
+#[tokio::test]
+async fn a_page_must_retry_a_message_whose_key_has_no_room_and_it_then_counts_once() {
+    for (keys, memory) in [(0, 0), (1_000, 85)] {
+        let shop = Shop::tracking(json!([{"scope": "profile", "limit": 9}])).await;
+        // Only Eve's impression uses a reservation.
+        shop.node.ok("POST", "/api/v1/recommend", r#"{"customerId": "visitor:web:eve", "channel": "web"}"#).await;
+        let messages = [("eve", "Promotion Viewed"), ("joe", "Promotion Viewed"), ("sam", "Promotion Clicked")]
+            .map(|(user, event)| track(user, event, json!({"promotion_id": "Bike"})));
+        let others =
+            [track("sam", "Order Completed", json!({"total": 9})), identify("sam", 1, json!({"color": "red"}))];
+
+        for (keys, memory, status) in [(keys, memory, 429), (1_000, 0, 200), (keys, memory, 200)] {
+            shop.set_quotas(json!({"siteOutcomeKeys": keys})).await;
+            shop.node.handle.memory().set(memory, 100);
+            for message in messages.iter().chain(&others) {
+                let body = json!({"writeKey": "web", "batch": [message]});
+                assert_eq!(browse(&shop.node, "POST", "/v1/b", &[], &body).await.status, status, "{message}");
+            }
+        }
+        for visitor in ["visitor:web:eve", "visitor:web:joe", "visitor:web:sam"] {
+            assert_eq!(shop.history(visitor).await.0, 1, "{visitor}");
+        }
+        assert_eq!(shop.profile("visitor:web:sam").await["metrics"]["spent"], 9);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_page_cannot_push_an_order_out_of_a_profile() {
+    let shop = Shop::tracking(json!([])).await;
+    let token = shop.token("Web", json!({})).await;
+    let order = |user: &str, id: u32| track(user, "Order Completed", json!({"order_id": id, "total": 1}));
+    // Each order takes 3 of the 4,096 entries. The server fills half of them, and then all.
+    for ids in [1..=682, 683..=1_365] {
+        let last = *ids.end();
+        assert_eq!(shop.as_server(&ids.map(|id| order("ann", id)).collect::<Vec<_>>()).await, ALL_ACCEPTED);
+        assert!(shop.as_page(&[order(&token, 9_000)]).await.concat().contains("half of each limit"), "{last}");
+        let visitor = format!("v{last}");
+        let sign_in = message("alias", &token, json!({"previousId": visitor}));
+        assert_eq!(shop.as_page(&[order(&visitor, 9_001), sign_in]).await.len(), 1);
+
+        let harmless = [order(&token, 1), identify(&token, 1, json!({"color": "red"}))];
+        assert_eq!(shop.as_page(&harmless).await, ALL_ACCEPTED);
+        assert_eq!(shop.profile("ann").await["metrics"]["spent"], last);
+    }
+    assert_eq!(shop.as_page(&[identify("w", 1, json!({"color": "red"}))]).await, ALL_ACCEPTED);
+    for (visitor, status) in [("visitor:web:v682", 409), ("visitor:web:w", 200)] {
+        let merge = json!({"from": visitor}).to_string();
+        assert_eq!(shop.node.call("POST", "/api/v1/profiles/ann/merge", &merge).await.status, status, "{visitor}");
+    }
+    assert_eq!(shop.profile("visitor:web:v682").await["metrics"]["spent"], 1);
+    assert_eq!(shop.as_server(&[track("ann", "Order Refunded", json!({"order_id": 1}))]).await, ALL_ACCEPTED);
+}

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::codec::encoded_len;
 use crate::keys::{CustomerId, Symbol, TenantId};
-use crate::limits::{MERGED_MS, MERGES_PER_PROFILE, PROFILE_TRANSFER_BYTES};
+use crate::limits::{MERGED_MS, MERGED_ORDER_ITEMS, MERGES_PER_PROFILE, PROFILE_TRANSFER_BYTES};
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::Trust;
@@ -284,6 +284,8 @@ impl<L: StateReader> Draft<'_, L> {
         profile.inherit_buckets(&other, &from);
         let stored: Vec<&str> = profile.attributes.iter().map(|(symbol, _)| names.name(*symbol)).collect();
         profile.inherit_write_times(&other, &stored);
+        let order_items = |of: &Profile| of.interactions.as_ref().map_or(0, |history| history.orders.items());
+        let room_for_orders = MERGED_ORDER_ITEMS.max(order_items(profile)).max(order_items(&other));
         profile.take_in(other, key_scope(&from))?;
         names.check_bytes(profile)?;
         let fresh = names.fresh();
@@ -292,6 +294,9 @@ impl<L: StateReader> Draft<'_, L> {
         self.log(&id, RecordBody::Merge(from.clone()));
         if let Some(history) = &mut profile.interactions {
             self.unite_orders(&id, history);
+        }
+        if order_items(profile) > room_for_orders {
+            return Err(Refusal::ProfileTooLarge);
         }
 
         for (id, terms) in &transfer.accounts {

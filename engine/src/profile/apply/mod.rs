@@ -133,8 +133,8 @@ pub enum Refusal {
     QuotaExceeded(ShardTable),
     /// The profile would have too many or too large attributes, segments, columns or rows.
     #[error(
-        "the profile would exceed a limit: 1,000 attributes or segments, 64 KiB of either, or the size of its rows or \
-         opt-outs. Calls from web pages may use half of each limit"
+        "the profile would exceed a limit: 1,000 attributes or segments, 64 KiB of either, or the size of its rows, \
+         orders or opt-outs. Calls from web pages may use half of each limit"
     )]
     ProfileTooLarge,
     /// The command contradicts itself.

@@ -13,6 +13,7 @@ use crate::profile::command::trust::{Evictions, Trust};
 use crate::profile::command::{MergeStep, ShardOp};
 use crate::profile::slots::SLOTS;
 use crate::profile::state::Profile;
+use crate::profile::state::orders::OrderRecord;
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::overlay::View;
 
@@ -78,6 +79,14 @@ pub enum Pressure {
 }
 
 impl ShardOp {
+    /// Returns true if only the idempotency key tells a page's retry of this operation from a new one. That holds for
+    /// tracking messages: all of a page's events, and those of its outcomes and patches that carry their own time.
+    fn needs_site_key(&self) -> bool {
+        matches!(self, ShardOp::Event(_))
+            || matches!(self, ShardOp::Respond(respond) if respond.client_time.is_some())
+            || matches!(self, ShardOp::PatchProfile { patch, .. } if patch.as_of.is_some())
+    }
+
     /// Returns the tenant whose tables the operation may fill, and the priority of the write.
     pub fn growth(&self) -> Option<(&TenantId, Priority)> {
         let or_opt_out = |other, is_opt_out| if is_opt_out { Priority::OptOut } else { other };
@@ -139,6 +148,7 @@ impl Allowance<'_> {
     /// while no table is full.
     pub(crate) fn check(
         &self,
+        op: &ShardOp,
         tenant: &TenantId,
         priority: Priority,
         draft: &Draft<'_, View<'_>>,
@@ -162,9 +172,12 @@ impl Allowance<'_> {
 
         let mut after = before;
         writes.keys.iter().for_each(|(_, kind, _)| after[kind.table()] += 1);
-        // A page's outcome must count against caps even if its key has no room. The profile still recognizes a repeat.
+        // A page's write counts even if its key has no room, unless its retry would then count again.
         let keeps_keys = self.has_room_for_site_keys(reader, tenant);
         let drops_key = !keeps_keys && after[SiteOutcomeKeys] > before[SiteOutcomeKeys];
+        if drops_key && op.needs_site_key() {
+            return Err(Refusal::QuotaExceeded(SiteOutcomeKeys));
+        }
         after[SiteOutcomeKeys] = before[SiteOutcomeKeys];
         for (id, profile) in &writes.profiles {
             after.replace(&id.customer.0, reader.profile(id), profile);
@@ -283,6 +296,17 @@ fn check_half_of_profile(
     let (old, mut names) = (draft.reader().profile(id), Names::of(draft.reader(), &id.tenant));
     for fresh in draft.writes.names.iter().flat_map(|(_, fresh)| fresh) {
         names.symbol(fresh)?;
+    }
+    // A full list of orders drops its oldest instead of growing, so its length cannot tell whether the write adds to it.
+    let orders = [old, Some(new)].map(|profile| {
+        let history = profile.and_then(|profile| profile.interactions.as_deref());
+        history.into_iter().flat_map(|of| of.orders.records()).filter(|order| draft.now() < order.until)
+    });
+    let is_crowded =
+        orders.iter().any(|of| of.clone().map(OrderRecord::items).sum::<usize>() > INTERACTIONS_PER_PROFILE / 2);
+    let [old_orders, new_orders] = orders;
+    if is_crowded && old_orders.ne(new_orders) {
+        return Err(Refusal::ProfileTooLarge);
     }
     let before = |part: usize| old.map_or(0, |old| lengths(old, priority, &names)[part].0);
     let mut parts = lengths(new, priority, &names).into_iter().enumerate();

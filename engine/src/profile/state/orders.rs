@@ -300,7 +300,8 @@ impl OrderRecord {
             && offers.all(|known| known.shown.offer != source.shown.offer)
     }
 
-    fn items(&self) -> usize {
+    /// Returns how much of [`INTERACTIONS_PER_PROFILE`] the order takes.
+    pub(crate) fn items(&self) -> usize {
         1 + self.refunds.len() + self.entries.len()
     }
 }
@@ -345,10 +346,15 @@ impl Orders {
         source.proposition.is_some() && orders.peek().is_some() && orders.all(OrderRecord::is_refunded)
     }
 
+    /// Returns the number of orders, entries and refunds together. O(orders).
+    pub(crate) fn items(&self) -> usize {
+        self.0.iter().map(OrderRecord::items).sum()
+    }
+
     /// Drops the oldest orders until orders, entries and refunds together fit [`INTERACTIONS_PER_PROFILE`]. O(orders).
     /// The newest redemptions are spared, up to half of that room.
     pub(crate) fn make_room(&mut self) {
-        let mut items: usize = self.0.iter().map(OrderRecord::items).sum();
+        let mut items = self.items();
         if items <= INTERACTIONS_PER_PROFILE {
             return;
         }

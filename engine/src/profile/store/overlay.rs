@@ -101,7 +101,7 @@ impl Overlay {
         let checked = prepare(&view, position, command).and_then(|(mut draft, outcome)| {
             if let Some((tenant, priority)) = command.op.growth()
                 && let Some(evictions) =
-                    allowance.check(tenant, priority, &draft).map_err(|why| priority.refusal(why))?
+                    allowance.check(&command.op, tenant, priority, &draft).map_err(|why| priority.refusal(why))?
             {
                 draft.evict(tenant, &evictions);
                 command.caller.evictions = Some(Box::new(evictions));
