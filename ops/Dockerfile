@@ -14,7 +14,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
     target=$(uname -m)-unknown-linux-musl \
     && ops/build "$target" \
     && ops/licenses "$target" >THIRD-PARTY-LICENSES \
-    && cp target/dist/proffer / && mkdir -m 700 /data
+    && cp target/dist/proffer / && mkdir /empty
 
 FROM scratch
 LABEL org.opencontainers.image.title=Proffer org.opencontainers.image.version=0.1.0 org.opencontainers.image.licenses=Apache-2.0
@@ -23,10 +23,14 @@ COPY --from=build /source/LICENSE /source/NOTICE /source/THIRD-PARTY-LICENSES /u
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /usr/share/doc/ca-certificates/copyright /usr/share/doc/ca-certificates/
 COPY --from=build /proffer /usr/bin/proffer
-COPY --from=build --chown=65532:65532 /data /data
+COPY --from=build --chown=65532:65532 /empty /data
+# An import of history sorts its lines in temporary files.
+COPY --from=build --chown=65532:65532 /empty /tmp
 USER 65532:65532
 VOLUME /data
-ENV PROFFER_LISTEN=0.0.0.0:7070 PROFFER_DATA=/data
+# The node creates its private data directory here. Setting the option `data` instead would conflict with --ephemeral.
+WORKDIR /data
+ENV PROFFER_LISTEN=0.0.0.0:7070
 EXPOSE 7070 7170
 # With TLS or another port, set PROFFER_URL and PROFFER_CA for this check.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=5m CMD ["/usr/bin/proffer", "ready"]
