@@ -471,3 +471,18 @@ async fn a_page_cannot_push_an_order_out_of_a_profile() {
     assert_eq!(shop.profile("visitor:web:v682").await["metrics"]["spent"], 1);
     assert_eq!(shop.as_server(&[track("ann", "Order Refunded", json!({"order_id": 1}))]).await, ALL_ACCEPTED);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_may_fill_three_quarters_of_the_room_for_orders() {
+    let shop = Shop::tracking(json!([])).await;
+    let order = |(user, id)| track(user, "Order Completed", json!({"order_id": id, "total": 1}));
+    // Each order takes 3 entries, so 1,024 orders reach the limit of 3,072.
+    let orders = (1..=1_023).map(|id| ("ann", id)).chain([("bob", 1_024), ("eve", 1_025)]);
+    assert_eq!(shop.as_server(&orders.map(order).collect::<Vec<_>>()).await, ALL_ACCEPTED);
+
+    for (from, status) in [("bob", 200), ("eve", 409)] {
+        let merge = json!({"from": from}).to_string();
+        assert_eq!(shop.node.call("POST", "/api/v1/profiles/ann/merge", &merge).await.status, status, "{from}");
+        assert_eq!(shop.profile("ann").await["metrics"]["spent"], 1_024);
+    }
+}
