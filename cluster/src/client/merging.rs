@@ -88,9 +88,9 @@ impl Merging {
             Err(Error::Moved { into }) => {
                 Err(Error::Unmergeable(format!("{:?} was merged into {:?} already", of.source.0, into.0)))
             }
-            Err(Error::Invalid(_)) => {
-                Err(Error::Unmergeable("together they are more than one profile may be".to_owned()))
-            }
+            Err(Error::Invalid(_)) => Err(Error::Unmergeable(
+                "together they exceed a profile's limit on attributes, segments, rows, orders or opt-outs".to_owned(),
+            )),
             moved => moved,
         }
     }

@@ -2,7 +2,7 @@
 
 /// The number of the binary format. All releases have the same one: a release that changes an encoding still reads
 /// the old one, and raises the [feature level](proffer_engine::level::Level) instead (docs/adr/0073).
-pub(crate) const FORMAT: u8 = 38;
+pub(crate) const FORMAT: u8 = 39;
 
 /// The instructions that an error gives for a data directory, a backup or a peer of a build from before 0.1.0.
 pub(crate) const MIGRATION: &str = "run `proffer catalog export` and `proffer export profiles` with the older build. \

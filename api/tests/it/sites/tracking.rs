@@ -486,3 +486,21 @@ async fn a_merge_may_fill_three_quarters_of_the_room_for_orders() {
         assert_eq!(shop.profile("ann").await["metrics"]["spent"], 1_024);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_full_profile_forgets_the_orders_that_only_pages_reported_first() {
+    let shop = Shop::tracking(json!([])).await;
+    let order = |user: &str, id: u32| track(user, "Order Completed", json!({"order_id": id, "total": 1}));
+    // Both report order 2. The page's total is higher, so the merge keeps the page's record.
+    let higher = track("v", "Order Completed", json!({"order_id": 2, "total": 2}));
+    assert_eq!(shop.as_server(&[order("ann", 1), order("ann", 2)]).await, ALL_ACCEPTED);
+    assert_eq!(shop.as_page(&[higher, order("v", 3), order("v", 9_000), order("v", 9_001)]).await, ALL_ACCEPTED);
+    shop.node.ok("POST", "/api/v1/profiles/ann/merge", r#"{"from": "visitor:web:v"}"#).await;
+    // The profile has room for 1,365 orders, so it must forget one.
+    assert_eq!(shop.as_server(&(3..=1_364).map(|id| order("ann", id)).collect::<Vec<_>>()).await, ALL_ACCEPTED);
+
+    for (id, rejections) in [(9_000, 1), (1, 0), (2, 0), (3, 0)] {
+        let refund = track("ann", "Order Refunded", json!({"order_id": id}));
+        assert_eq!(shop.as_server(&[refund]).await.len(), rejections, "{id}");
+    }
+}

@@ -3,6 +3,7 @@
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::Event;
+use crate::profile::command::trust::Trust;
 use crate::profile::state::metrics::{Feed, MetricUpdates, Trigger};
 use crate::profile::state::orders::{Counter, Entry, Order};
 use crate::profile::state::{InteractionHistory, Profile};
@@ -24,7 +25,8 @@ impl<L: StateReader> Draft<'_, L> {
                 answer = self.refund(&id, history, (order, refund), &event.metrics.feeds, None)?.answer;
             }
             Some(order) => {
-                profile.interactions.get_or_insert_default().orders.open(order, self.now());
+                let record = profile.interactions.get_or_insert_default().orders.open(order, self.now());
+                record.is_confirmed |= self.trust == Trust::Key;
                 profile.update_metrics(&event.metrics, Trigger::Itself, Some(order), at);
             }
             None => profile.update_metrics(&event.metrics, Trigger::Itself, None, at),

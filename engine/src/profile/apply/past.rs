@@ -23,7 +23,7 @@ impl<L: StateReader> Draft<'_, L> {
             let updates = MetricUpdates { feeds: history.new_feeds(record, at, now)?, deleted: Vec::new() };
             if has_entry || !updates.feeds.is_empty() {
                 if let Some(order) = &record.order {
-                    history.orders.open(order, at);
+                    history.orders.open(order, at).is_confirmed = true;
                 }
                 profile.update_metrics(&updates, Trigger::Itself, record.order.as_deref(), at);
                 records += 1;

@@ -11,6 +11,7 @@ use crate::model::settings::currency::{Amount, Currency};
 use crate::profile::apply::Responded;
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::TakeAccount;
+use crate::profile::command::trust::Trust;
 use crate::profile::records::{LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::metrics::{Feed, Metrics, Tally, Trigger};
 use crate::profile::state::orders::{Counter, Entry, Order, OrderRecord, Refund, RefundRecord, Source, share};
@@ -79,6 +80,7 @@ impl<L: StateReader> Draft<'_, L> {
         let value_before = record.net(total.value);
         let is_known_way = record.entries.iter().any(|entry| entry.counter == Counter::Report(order.reporter));
         let reporter = (refund.is_keyed && is_known_way).then_some(order.reporter);
+        record.is_confirmed |= self.trust == Trust::Key;
         record.refunds.push(RefundRecord { id: refund.id, at: now, amount: asked, reporter });
         let after = record.left();
         if after == before && !record.is_refunded() {
@@ -151,6 +153,8 @@ impl<L: StateReader> Draft<'_, L> {
                 history.orders.0.push(other);
                 continue;
             };
+            let is_confirmed = kept.is_confirmed || other.is_confirmed;
+            (kept.is_confirmed, other.is_confirmed) = (is_confirmed, is_confirmed);
             // Each profile was granted the discount, so both keep their units. The record of an order that stands is kept.
             if kept.is_redemption() {
                 if kept.is_refunded() {

@@ -93,6 +93,7 @@ impl<L: StateReader> Draft<'_, L> {
             // The refunds have returned the proposition's units, so its next order must take units again.
             is_answered &= !orders.are_all_refunded(respond.source());
             let (order, entry) = (orders.open(order, now), respond.entry(Counter::Offer, now));
+            order.is_confirmed |= self.trust == Trust::Key;
             if !respond.withheld {
                 order.forget_withheld(&entry);
             }

@@ -87,6 +87,8 @@ pub struct OrderRecord {
     pub refunds: Vec<RefundRecord>,
     /// The caps, metrics and experiments that counted the order.
     pub entries: Vec<Entry>,
+    /// True if a call with an API key has reported or refunded the order. Anybody may have invented the other orders.
+    pub is_confirmed: bool,
 }
 
 /// One refund of an order.
@@ -325,7 +327,8 @@ impl Orders {
     pub(crate) fn open(&mut self, order: &Order, now: Timestamp) -> &mut OrderRecord {
         let Order { hash, until, reporter, amount, .. } = *order;
         let place = self.0.iter().position(|record| record.hash == hash).unwrap_or_else(|| {
-            self.0.push(OrderRecord { hash, until, amount: None, refunds: Vec::new(), entries: Vec::new() });
+            let (refunds, entries) = Default::default();
+            self.0.push(OrderRecord { hash, until, amount: None, refunds, entries, is_confirmed: false });
             self.0.len() - 1
         });
         let record = &mut self.0[place];
@@ -352,12 +355,19 @@ impl Orders {
     }
 
     /// Drops the oldest orders until orders, entries and refunds together fit [`INTERACTIONS_PER_PROFILE`]. O(orders).
-    /// The newest redemptions are spared, up to half of that room.
+    /// Unconfirmed orders go first. The newest redemptions are spared, up to half of that room.
     pub(crate) fn make_room(&mut self) {
         let mut items = self.items();
         if items <= INTERACTIONS_PER_PROFILE {
             return;
         }
+        // A page's new order must stay here: the leader refuses the write only if it sees that the list has changed.
+        let newest = self.0.last().map(|record| record.hash);
+        self.0.retain(|record| {
+            let stays = record.is_confirmed || Some(record.hash) == newest || items <= INTERACTIONS_PER_PROFILE;
+            items -= if stays { 0 } else { record.items() };
+            stays
+        });
         let redemption_items = |record: &OrderRecord| if record.is_redemption() { record.items() } else { 0 };
         let mut redeemed: usize = self.0.iter().map(redemption_items).sum();
         self.0.retain(|record| {
@@ -394,7 +404,8 @@ mod tests {
         let record = |hash, outcome| {
             let source = Source { shown: Dimensions::default(), withheld: false, outcome, proposition: None };
             let entry = Entry { counter: Counter::Offer, source: Some(source), at: Timestamp(0), value: Micros(0) };
-            OrderRecord { hash, until: Timestamp(1), amount: None, refunds: Vec::new(), entries: vec![entry] }
+            let (refunds, entries) = (Vec::new(), vec![entry]);
+            OrderRecord { hash, until: Timestamp(1), amount: None, refunds, entries, is_confirmed: true }
         };
         let room = INTERACTIONS_PER_PROFILE as u64 / 2;
         let outcome = |hash| if hash < room { REDEMPTION } else { CONVERSION };
