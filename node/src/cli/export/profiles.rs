@@ -148,7 +148,7 @@ impl Export<'_> {
         let targets = merge_targets(self.client, from, until).await?;
         if self.has_history && !targets.is_empty() {
             eprintln!(
-                "warning: customers with a merge during the export: {}. Their history may be incomplete",
+                "warning: customers with a merge during or just before the export: {}. Their history may be incomplete",
                 targets.len()
             );
         }
