@@ -226,6 +226,10 @@ pub const TRACKING_MESSAGES_MAX: usize = 2_500;
 pub const TRACKING_PERSONS_AT_ONCE: usize = 32;
 /// Time limit for a batch from a tracking SDK. It outlasts a failover, and ends before the SDKs stop waiting.
 pub const TRACKING_TIMEOUT: Duration = Duration::from_secs(8);
+/// Maximum number of tracking batches whose progress a node keeps for a tenant's servers, and again for its pages.
+pub const UNFINISHED_BATCHES_MAX: usize = 64;
+/// Time for which a node keeps the progress of an unfinished tracking batch.
+pub const UNFINISHED_BATCH_LIFETIME: Duration = Duration::from_secs(600);
 /// Time for which a refund from a tracking SDK waits for its unknown order.
 pub const OVERTAKEN_ORDER_WAIT: Duration = Duration::from_millis(500);
 /// Maximum number of events in one call of Adobe's Web SDK (alloy), which itself sends one.

@@ -16,6 +16,7 @@ use crate::auth::key::Pepper;
 use crate::context::config::Config;
 use crate::context::fairness::Fairness;
 use crate::context::request_meters::{Meters, Requests};
+use crate::context::unfinished::UnfinishedBatches;
 
 /// State shared by all handlers.
 pub struct App {
@@ -36,6 +37,8 @@ pub struct App {
     pub(crate) evidence_quota: EvidenceQuota,
     /// Counts of the calls to sites.
     pub(crate) site_meters: SiteMeters,
+    /// The tracking batches that wait for a retry.
+    pub(crate) unfinished_batches: UnfinishedBatches,
     /// Metrics for monitoring the node.
     pub(crate) meters: Meters,
 }
@@ -47,7 +50,7 @@ impl App {
         let (panics, accepted_events, rejected_events, backup_time) = Default::default();
         let meters = Meters { requests: Requests::new(routes), panics, accepted_events, rejected_events, backup_time };
         let throttle = Throttle::new(config.rates, &config.clock, config.issuer.clone());
-        let (load, site_rates, shares, evidence_quota, site_meters) = Default::default();
+        let (load, site_rates, shares, evidence_quota, site_meters, unfinished_batches) = Default::default();
         App {
             handle,
             config,
@@ -59,6 +62,7 @@ impl App {
             shares,
             evidence_quota,
             site_meters,
+            unfinished_batches,
             meters,
         }
     }

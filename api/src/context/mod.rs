@@ -5,4 +5,5 @@ pub mod config;
 pub(crate) mod fairness;
 pub(crate) mod request;
 pub(crate) mod request_meters;
+pub(crate) mod unfinished;
 mod unread;

@@ -1,6 +1,7 @@
 //! Applies the messages of a batch: `identify` patches a profile, `track` records an event, and `alias` merges.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::Hash;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -19,8 +20,10 @@ use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
+use xxhash_rust::xxh3::Xxh3;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
+use crate::context::unfinished::{BatchId, Failure};
 use crate::handlers::customers::profiles::{Replaces, read_patch};
 use crate::handlers::decisions::events;
 use crate::handlers::warnings;
@@ -55,8 +58,8 @@ struct Rejected {
     reason: String,
 }
 
-/// A message that failed, and its problem.
-type Failure<'m> = (&'m Message, Problem);
+/// A message with its index in the batch.
+type Indexed<'m> = (usize, &'m Message);
 
 /// Returns the profile id for an `anonymousId` that a server sends: that of a visitor without a site.
 fn servers_visitor(id: &str) -> Arc<str> {
@@ -75,33 +78,78 @@ fn in_message(pointer: &str) -> String {
     .to_owned()
 }
 
+fn is_refund(message: &Message) -> bool {
+    ShopEvent::of(message.name()).is_some_and(ShopEvent::is_refund)
+}
+
 impl Sender<'_> {
     /// Applies the messages of the request. Answers 200 unless a retry can help one of them.
     pub(super) async fn receive(self, action: Action) -> HandlerResult {
         let messages = body::read(self.ctx, action, self.page.is_some())?;
         let is_ignored = self.page.is_some_and(|page| page.is_bot || page.has_gpc());
-        let mut failures = if is_ignored { Vec::new() } else { self.apply_batch(&messages).await };
-        if let Some(place) = failures.iter().position(|(_, problem)| problem.retryable()) {
-            return Err(failures.swap_remove(place).1);
-        }
+        let failures = if is_ignored { Vec::new() } else { self.attempt(&messages).await? };
         let meters = &self.ctx.app.meters;
         meters.accepted_events.add((messages.len() - failures.len()) as u64);
         meters.rejected_events.add(failures.len() as u64);
         let mut rejected = Vec::with_capacity(failures.len());
         for some in failures.chunks(TRACKING_PERSONS_AT_ONCE) {
-            rejected.extend(join_all(some.iter().map(|(message, problem)| self.reject(message, problem))).await);
+            let logged = some.iter().map(|(index, problem)| self.reject(&messages[*index], problem));
+            rejected.extend(join_all(logged).await);
         }
         Ok(json_ok(&Answer { success: true, rejected }))
     }
 
-    /// Applies different persons' messages side by side. An `alias` concerns two persons, so it runs alone.
-    async fn apply_batch(self, messages: &[Message]) -> Vec<Failure<'_>> {
-        let is_alias = |message: &Message| &*message.kind == "alias";
+    /// Applies the messages that no earlier attempt at this node has settled. Returns all rejections of the batch.
+    ///
+    /// # Errors
+    /// A retry can help one of the messages.
+    async fn attempt(self, messages: &[Message]) -> Result<Vec<Failure>, Problem> {
+        let first_retryable = |failures: &[Failure]| failures.iter().position(|(_, problem)| problem.retryable());
+        let (id, unfinished) = (self.batch_id(messages), &self.ctx.app.unfinished_batches);
+        let mut failures = unfinished.take(id).unwrap_or_default();
+        let mut remaining: BTreeSet<usize> = match first_retryable(&failures) {
+            // A later rejection is tried again too, because the message that is missing may have caused it.
+            Some(place) => failures.drain(place..).map(|(index, _)| index).collect(),
+            None => (0..messages.len()).collect(),
+        };
+        // The order of a rejected refund may have arrived in another batch since.
+        remaining.extend(failures.extract_if(.., |(index, _)| is_refund(&messages[*index])).map(|(index, _)| index));
+        failures.extend(self.apply_batch(messages, &remaining).await);
+
+        let Some(place) = first_retryable(&failures) else { return Ok(failures) };
+        let (problem, has_progress) = (failures[place].1.clone(), failures.len() - place < messages.len());
+        if has_progress {
+            unfinished.keep(id, failures);
+        }
+        Err(problem)
+    }
+
+    /// Identifies a batch by the members that the SDKs leave unchanged in a retry.
+    fn batch_id(self, messages: &[Message]) -> BatchId {
+        let mut hasher = Xxh3::new();
+        self.page.map(|page| &page.site.id).hash(&mut hasher);
+        for message in messages {
+            match message.json.at("messageId").as_id().filter(|id| !id.is_empty()) {
+                Some(id) => (id, message.name(), message.person_id()).hash(&mut hasher),
+                None => call_key("", "", &message.json).body.hash(&mut hasher),
+            }
+        }
+        let sender = (self.ctx.view.number, self.page.is_some());
+        BatchId { sender, messages: messages.len(), hash: hasher.digest128() }
+    }
+
+    /// Applies the messages whose index is in `remaining`, and those of different persons side by side.
+    /// An `alias` concerns two persons, so it runs alone.
+    async fn apply_batch(self, messages: &[Message], remaining: &BTreeSet<usize>) -> Vec<Failure> {
+        let messages: Vec<Indexed<'_>> = messages.iter().enumerate().collect();
+        let is_alias = |(_, message): &Indexed<'_>| &*message.kind == "alias";
         let runs: Vec<_> = messages.chunk_by(|earlier, later| !is_alias(earlier) && !is_alias(later)).collect();
         let mut failures = Vec::new();
         for run in runs {
-            let mut by_person = BTreeMap::<_, Vec<&Message>>::new();
-            run.iter().for_each(|message| by_person.entry(message.person_id()).or_default().push(message));
+            let mut by_person = BTreeMap::<_, Vec<Indexed<'_>>>::new();
+            for &(index, message) in run.iter().filter(|(index, _)| remaining.contains(index)) {
+                by_person.entry(message.person_id()).or_default().push((index, message));
+            }
             let mut waiting: Vec<_> = by_person.into_values().map(|own| self.apply_in_order(own)).collect();
             while !waiting.is_empty() {
                 let next = waiting.split_off(waiting.len().saturating_sub(TRACKING_PERSONS_AT_ONCE));
@@ -112,17 +160,16 @@ impl Sender<'_> {
     }
 
     /// Applies one person's messages in the order of their time, so that a refund follows its order.
-    async fn apply_in_order(self, mut messages: Vec<&Message>) -> Vec<Failure<'_>> {
-        let is_refund = |message: &Message| ShopEvent::of(message.name()).is_some_and(ShopEvent::is_refund);
-        messages.sort_by_cached_key(|message| (message.time.as_ref().ok(), is_refund(message)));
-        let mut failures = Vec::new();
-        for message in messages {
-            let Err(problem) = self.apply(message).await else { continue };
-            let is_retried = problem.retryable();
-            failures.push((message, problem));
-            if is_retried {
-                break;
-            }
+    /// After a failure that a retry can help, the remaining messages fail with the same problem.
+    async fn apply_in_order(self, mut messages: Vec<Indexed<'_>>) -> Vec<Failure> {
+        messages.sort_by_cached_key(|&(_, message)| (message.time.as_ref().ok(), is_refund(message)));
+        let mut failures: Vec<Failure> = Vec::new();
+        for (index, message) in messages {
+            let problem = match failures.last() {
+                Some((_, earlier)) if earlier.retryable() => Some(earlier.clone()),
+                _ => self.apply(message).await.err(),
+            };
+            failures.extend(problem.map(|problem| (index, problem)));
         }
         failures
     }

@@ -8,12 +8,13 @@ use axum::body::Body;
 use axum::http::Request;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use proffer_cluster::ports::testing::MemoryNetwork;
 use proffer_engine::catalog::Role;
 use proffer_engine::keys::ShardId;
 use serde_json::{Value, json};
 
 use super::{Shop, browse, with};
-use crate::node::{Reply, key_of};
+use crate::node::{Node, Reply, key_of};
 
 const ALL_ACCEPTED: [&str; 0] = [];
 
@@ -502,5 +503,36 @@ async fn a_full_profile_forgets_the_orders_that_only_pages_reported_first() {
     for (id, rejections) in [(9_000, 1), (1, 0), (2, 0), (3, 0)] {
         let refund = track("ann", "Order Refunded", json!({"order_id": id}));
         assert_eq!(shop.as_server(&[refund]).await.len(), rejections, "{id}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn retries_finish_a_batch_that_takes_longer_than_its_time_limit() {
+    let network = MemoryNetwork::new();
+    let [first, second] = Node::cluster(&network, ["one:1", "two:1"]).await;
+    let metric = json!({"name": "spent", "aggregation": "sum", "events": ["Order Completed"]});
+    first.ok("POST", "/api/v1/behavioral-metrics?wait=all", &metric.to_string()).await;
+    network.slow("one:1", "two:1", Duration::from_millis(50));
+    let shop = Shop { node: second };
+
+    // An order with an unknown offer counts, and is rejected in part.
+    for (user, offer, rejections) in [("ann", Value::Null, 0), ("bob", json!("Unknown"), 200)] {
+        let order = |_| track(user, "Order Completed", json!({"total": 1, "promotion_id": offer}));
+        // The alias makes the refund run first. Its order arrives only after the first attempt.
+        let refund = track("eve", "Order Refunded", json!({"order_id": user}));
+        let without_id = json!({"type": "alias", "userId": "joe", "previousId": "joe"});
+        let batch: Vec<_> = [refund, without_id].into_iter().chain((0..200).map(order)).collect();
+        let body = json!({"batch": batch}).to_string();
+        let send = async || shop.send_bytes(&key_of(Role::Channel), &[], body.clone().into()).await;
+        let mut reply = send().await;
+        assert_eq!(reply.status, 503);
+        shop.as_server(&[track("eve", "Order Completed", json!({"order_id": user, "total": 1}))]).await;
+        for _ in 0..4 {
+            if reply.status == 503 {
+                reply = send().await;
+            }
+        }
+        assert_eq!(reasons(&reply).len(), rejections);
+        assert_eq!(shop.profile(user).await["metrics"]["spent"], 200);
     }
 }
