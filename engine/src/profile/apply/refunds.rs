@@ -24,7 +24,9 @@ use crate::time::{Day, Timestamp};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 pub enum OrderError {
     /// The profile has no record of the order.
-    #[error("this customer has no such order within the outcome window; report an order before its refund")]
+    #[error(
+        "this customer has no such order, or its record has expired; reporting an expired order again counts it twice"
+    )]
     UnknownOrder,
     /// The refund has an amount, so it may be partial, but the order has no amount to compare it with.
     #[error("the order was reported without a value; to cancel the order, send a refundId and no value")]
