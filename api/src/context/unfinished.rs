@@ -58,3 +58,29 @@ impl UnfinishedBatches {
         batches.remove(place).map(|batch| batch.failures)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SERVER: BatchId = BatchId { sender: (1, false), messages: 1, hash: 0 };
+
+    #[tokio::test(start_paused = true)]
+    async fn pages_push_out_only_their_own_oldest_batch() {
+        let batches = UnfinishedBatches::default();
+        let page = |number: usize| BatchId { sender: (1, true), hash: number as u128, ..SERVER };
+        batches.keep(SERVER, Vec::new());
+        (0..=UNFINISHED_BATCHES_MAX).for_each(|number| batches.keep(page(number), Vec::new()));
+        assert_eq!([page(0), page(1), SERVER].map(|id| batches.take(id).is_some()), [false, true, true]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_is_forgotten_at_the_end_of_its_lifetime() {
+        let batches = UnfinishedBatches::default();
+        for (wait, is_kept) in [(UNFINISHED_BATCH_LIFETIME / 2, true), (UNFINISHED_BATCH_LIFETIME, false)] {
+            batches.keep(SERVER, Vec::new());
+            tokio::time::advance(wait).await;
+            assert_eq!(batches.take(SERVER).is_some(), is_kept);
+        }
+    }
+}
