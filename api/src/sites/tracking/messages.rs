@@ -118,10 +118,12 @@ impl Sender<'_> {
 
         let Some(place) = first_retryable(&failures) else { return Ok(failures) };
         let (problem, has_progress) = (failures[place].1.clone(), failures.len() - place < messages.len());
-        if has_progress {
-            unfinished.keep(id, failures);
+        if !has_progress {
+            return Err(problem);
         }
-        Err(problem)
+        let applied = messages.len() - failures.len();
+        unfinished.keep(id, failures);
+        Err(Problem::Partial { cause: Box::new(problem), applied, asked: messages.len(), lines: Vec::new() })
     }
 
     /// Identifies a batch by the members that the SDKs leave unchanged in a retry.

@@ -526,6 +526,7 @@ async fn retries_finish_a_batch_that_takes_longer_than_its_time_limit() {
         let send = async || shop.send_bytes(&key_of(Role::Channel), &[], body.clone().into()).await;
         let mut reply = send().await;
         assert_eq!(reply.status, 503);
+        assert!(reply.json()["message"].as_str().unwrap().contains(" of 202 applied: "), "{}", reply.json());
         shop.as_server(&[track("eve", "Order Completed", json!({"order_id": user, "total": 1}))]).await;
         for _ in 0..4 {
             if reply.status == 503 {
