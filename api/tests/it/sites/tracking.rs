@@ -526,7 +526,11 @@ async fn retries_finish_a_batch_that_takes_longer_than_its_time_limit() {
         let send = async || shop.send_bytes(&key_of(Role::Channel), &[], body.clone().into()).await;
         let mut reply = send().await;
         assert_eq!(reply.status, 503);
-        assert!(reply.json()["message"].as_str().unwrap().contains(" of 202 applied: "), "{}", reply.json());
+        let (error, stored) = (reply.json(), shop.profile(user).await["metrics"]["spent"].as_u64().unwrap());
+        let (applied, _) = error["message"].as_str().unwrap().split_once(" of 202 applied: ").unwrap();
+        // The count includes the alias. The last stored order may have had no answer in time.
+        let expected = if rejections == 0 { stored..=stored + 1 } else { 1..=1 };
+        assert!(expected.contains(&applied.parse::<u64>().unwrap()), "{stored} stored: {error}");
         shop.as_server(&[track("eve", "Order Completed", json!({"order_id": user, "total": 1}))]).await;
         for _ in 0..4 {
             if reply.status == 503 {
