@@ -8,7 +8,7 @@ use bincode::{Decode, Encode};
 pub struct Level(pub u32);
 
 impl Level {
-    /// The initial level of every group: the behavior of 0.1.0.
+    /// The initial level of every group: the behavior of 0.2.0, the first release.
     pub const FIRST: Level = Level(1);
     /// The highest feature level that this release supports.
     pub const NEWEST: Level = Level::FIRST;

@@ -122,7 +122,7 @@ pub enum IdentityError {
     #[error("the file {NAME} cannot be read: {0}")]
     Unreadable(#[from] DecodeError),
     /// An older build wrote the data directory. Holds its format number. Nothing was changed.
-    #[error("the data has format {0}, and this build reads format {FORMAT}: {MIGRATION}")]
+    #[error("the data has format {0}, and this build reads format {FORMAT}. Nothing was changed. {MIGRATION}")]
     Older(u8),
     /// A newer build wrote the data directory. Holds its format number. Nothing was changed.
     #[error("the data has format {0}, and this build reads format {FORMAT}: start the newer build that wrote it")]

@@ -164,7 +164,7 @@ fn check_identity(common: &Common, hello: &Hello) -> Result<(), String> {
     let (lowest, highest) = PROTOCOLS;
     if hello.lowest > highest || hello.highest < lowest {
         return Err(format!(
-            "protocol {lowest} to {highest} is spoken here, {} to {} there: these builds cannot share a cluster. To move the data, {MIGRATION}",
+            "protocol {lowest} to {highest} is spoken here, {} to {} there: these builds cannot share a cluster. {MIGRATION}",
             hello.lowest, hello.highest
         ));
     }

@@ -6,7 +6,7 @@ pub mod config;
 pub mod error;
 pub(crate) mod failed_tries;
 pub mod fault_injection;
-pub(crate) mod format;
+pub mod format;
 pub mod founding;
 pub mod group;
 pub mod invariants;

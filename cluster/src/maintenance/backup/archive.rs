@@ -57,9 +57,15 @@ pub enum ArchiveError {
     /// The groups' snapshots are inconsistent with each other: leaders changed, or a profile was being merged.
     #[error("the parts of this backup do not fit together: {0}")]
     Torn(String),
-    /// The file was written by a build with another format number.
-    #[error("this backup is not of format {FORMAT}, which this build reads: {MIGRATION}")]
-    OtherFormat,
+    /// An older build wrote the file. Holds its format number.
+    #[error(
+        "this backup has format {0}, and this build reads format {FORMAT}. \
+         Restore it with the older build that wrote it. {MIGRATION}"
+    )]
+    OlderFormat(u8),
+    /// A newer build wrote the file. Holds its format number.
+    #[error("this backup has format {0}, and this build reads format {FORMAT}: use the newer build that wrote it")]
+    NewerFormat(u8),
     /// The cluster had a higher feature level than this release supports.
     #[error("this backup is of feature level {0}: restore it with the release that wrote it, or a newer one")]
     Newer(Level),
@@ -127,8 +133,12 @@ impl<R: Read> Reader<R> {
         let mut hash = Xxh3::new();
         hash.update(&magic);
         let block = next_block(&mut from, &mut hash)?.ok_or_else(|| corrupt("it says nothing of itself"))?;
-        let manifest = block.strip_prefix(&[FORMAT]).ok_or(ArchiveError::OtherFormat)?;
-        let manifest = codec::decode("a backup's manifest", manifest)?;
+        let manifest = match block.as_slice() {
+            [FORMAT, manifest @ ..] => codec::decode("a backup's manifest", manifest)?,
+            [format @ ..FORMAT, ..] => return Err(ArchiveError::OlderFormat(*format)),
+            [format, ..] => return Err(ArchiveError::NewerFormat(*format)),
+            [] => return Err(corrupt("its first block is empty")),
+        };
         Ok(Reader { from, hash, manifest })
     }
 
@@ -199,9 +209,11 @@ mod tests {
 
     #[test]
     fn a_backup_of_another_format_is_refused_with_the_remedy() {
-        let file = [&MAGIC[..], &Writer { hash: Xxh3::new() }.block(&[0, 1, 2])].concat();
-        let error = Reader::open(&file[..]).err().unwrap().to_string();
-        assert!(error.contains("export") && error.contains("import"), "{error}");
+        for (format, remedy) in [(FORMAT - 1, MIGRATION), (FORMAT + 1, "use the newer build")] {
+            let file = [&MAGIC[..], &Writer { hash: Xxh3::new() }.block(&[format, 1, 2])].concat();
+            let error = Reader::open(&file[..]).err().unwrap().to_string();
+            assert!(error.contains(remedy), "{error}");
+        }
     }
 
     const POSITION: Position = Position { leader: Leader { term: 4, replica: 5 }, index: 300 };

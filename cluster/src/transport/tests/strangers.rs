@@ -158,10 +158,11 @@ async fn another_protocol_is_refused_in_words() {
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).await.unwrap();
     let reason = &format!(
-        "protocol {FORMAT} to {FORMAT} is spoken here, 1 to 2 there: these builds cannot share a cluster. To move the data, {MIGRATION}"
+        "protocol {FORMAT} to {FORMAT} is spoken here, 1 to 2 there: these builds cannot share a cluster. {MIGRATION}"
     );
     assert_eq!(answer, [&MAGIC[..], &refusal(reason)].concat());
     assert!(answer.len() > MAGIC.len() + LENGTH_BYTES);
+    assert!(answer.ends_with(MIGRATION.as_bytes()), "the instructions are too long for a refusal");
 }
 
 #[tokio::test(start_paused = true)]
