@@ -211,7 +211,7 @@ fn instrument(state: &str) {
     }
 }
 
-/// Marks the run that counts. `ops/compare` has callgrind count the instructions inside this function.
+/// Marks the run that counts. `tests/bench/compare` has callgrind count the instructions inside this function.
 #[inline(never)]
 fn measured(run: &mut dyn FnMut()) {
     run();

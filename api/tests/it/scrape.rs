@@ -276,7 +276,7 @@ async fn every_alert_asks_for_what_there_is_and_has_a_runbook_and_test_cases() {
         assert!(["critical", "warning"].contains(&&*text(&rule["labels"]["severity"])), "{name}");
         alerts.push(name);
     }
-    let cases = YamlLoader::load_from_str(&read("ops/alerts.test.yaml")).unwrap();
+    let cases = YamlLoader::load_from_str(&read("tests/external/alerts.test.yaml")).unwrap();
     let checks = cases[0]["tests"].as_vec().unwrap().iter().flat_map(|case| case["alert_rule_test"].as_vec().unwrap());
     let checked: BTreeSet<(&str, bool)> =
         checks.map(|check| (check["alertname"].as_str().unwrap(), check["exp_alerts"].is_array())).collect();

@@ -77,7 +77,7 @@ impl InjectedFault {
     ];
 }
 
-/// The active injected fault, or 0 for none. Set it with `PROFFER_PLANTED=SyncSkipped` (see `ops/planted-faults`).
+/// The active injected fault, or 0 for none. Set it with `PROFFER_PLANTED=SyncSkipped` (see `tests/scripts/planted-faults`).
 #[cfg(feature = "planted")]
 static PLANTED: std::sync::LazyLock<std::sync::atomic::AtomicU8> = std::sync::LazyLock::new(|| {
     let named = |name| {

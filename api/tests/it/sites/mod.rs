@@ -1,4 +1,4 @@
-//! The routes that browsers call without a key. `clients/sdks` runs the real SDKs against them.
+//! The routes that browsers call without a key. `tests/external/sdks` runs the real SDKs against them.
 
 mod bots;
 mod codes;

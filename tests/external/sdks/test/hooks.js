@@ -1,4 +1,4 @@
-// Starts the cluster, its load balancer and the browser before the first test, and stops them after the last. `clients/tracking` uses them too.
+// Starts the cluster, its load balancer and the browser before the first test, and stops them after the last. `tests/external/tracking` uses them too.
 
 import { after, afterEach, before, beforeEach } from "node:test";
 

@@ -2,7 +2,7 @@
 import os, pathlib, re, subprocess, sys, tempfile
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-sys.path.append(str(ROOT / "ops/export"))
+sys.path.append(str(ROOT / "tests/external/export"))
 from node import serve
 
 binary = pathlib.Path(sys.argv[1]).resolve()
