@@ -17,7 +17,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
     && cp target/dist/proffer / && mkdir /empty
 
 FROM scratch
-LABEL org.opencontainers.image.title=Proffer org.opencontainers.image.version=0.1.0 org.opencontainers.image.licenses=Apache-2.0
+LABEL org.opencontainers.image.title=Proffer org.opencontainers.image.version=0.2.0-dev org.opencontainers.image.licenses=Apache-2.0
 COPY --from=build /source/LICENSE /source/NOTICE /source/THIRD-PARTY-LICENSES /usr/share/doc/proffer/
 # Exports to S3 and to webhooks verify their servers with the public authorities.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/

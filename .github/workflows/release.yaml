@@ -1,4 +1,4 @@
-# A tag such as v0.1.0 publishes the packages, their checksums, the image and the Helm chart (docs/operations/install.md).
+# A tag such as v0.2.0 publishes the packages, their checksums, the image and the Helm chart (docs/operations/install.md).
 name: release
 
 on:

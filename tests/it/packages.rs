@@ -31,6 +31,22 @@ fn the_chart_and_the_image_have_the_version_of_the_binary() {
 }
 
 #[test]
+fn the_clients_have_the_version_of_the_binary() {
+    let version = env!("CARGO_PKG_VERSION");
+    // PEP 440 has its own spelling for a development version.
+    let python_version = version.replace("-dev", ".dev0");
+    for (file, label, expected) in [
+        ("python/pyproject.toml", "\nversion = ", python_version.as_str()),
+        ("typescript/package.json", "\"version\": ", version),
+        ("typescript/package-lock.json", "\"version\": ", version),
+    ] {
+        let text = std::fs::read_to_string(root().join("clients").join(file)).expect("the file is there");
+        let found = text.split_once(label).and_then(|(_, rest)| rest.split('"').nth(1));
+        assert_eq!(found, Some(expected), "{file}");
+    }
+}
+
+#[test]
 fn only_a_package_with_the_right_checksum_is_installed() {
     let script = root().join("tests/scripts/install.sh");
     let output = Command::new("bash").arg(script).arg(root().join("ops/install")).output().expect("there is a bash");
