@@ -5,11 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 const ARCHITECTURE: &str = include_str!("../../ARCHITECTURE.md");
+const RECIPES: &str = include_str!("../../docs/recipes.md");
+const GLOSSARY: &str = include_str!("../../docs/glossary.md");
+const RECORD_INDEX: &str = include_str!("../../docs/adr/README.md");
 const FILE_LINES_MAX: usize = 600;
 const FOLDER_FILES_MAX: usize = 20;
 const PROSE_CHARS_MAX: usize = 160;
 
-/// Private words that once named items. The glossary in ARCHITECTURE.md has the terms to use.
+/// Private words that once named items. docs/glossary.md has the terms to use.
 const RETIRED_WORDS: &str = "assortment bell bequeath courier dealings deed deeds door doors errand facade foresee
     gatekeeper hush keeper knot leaning leasing luggage porter remnant salvage seat seats shelf silences spot
     surrender surroundings taker telling tenure told witness world";
@@ -112,7 +115,7 @@ fn inline_code(text: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
-fn every_item_that_the_architecture_names_is_in_the_code() {
+fn every_item_that_the_architecture_recipes_and_glossary_name_is_in_the_code() {
     let is_in_name = |letter: char| letter.is_alphanumeric() || letter == '_';
     let sources = files("rs");
     let code = sources.iter().flat_map(|(_, text)| text.lines()).filter(|line| !line.trim_start().starts_with("//"));
@@ -121,7 +124,8 @@ fn every_item_that_the_architecture_names_is_in_the_code() {
     let mut known: BTreeSet<&str> = code.flat_map(|part| part.split(|letter| !is_in_name(letter))).collect();
     known.extend(sources.iter().flat_map(|(path, _)| path.split('/')));
     known.extend(["recommendationId", "callsPerSecond", "_total"]);
-    let items = inline_code(ARCHITECTURE).filter(|span| span.chars().all(|letter| is_in_name(letter) || letter == ':'));
+    let spans = [ARCHITECTURE, RECIPES, GLOSSARY].into_iter().flat_map(inline_code);
+    let items = spans.filter(|span| span.chars().all(|letter| is_in_name(letter) || letter == ':'));
     let unknown: Vec<_> = items.flat_map(|item| item.split("::")).filter(|name| !known.contains(name)).collect();
     assert!(unknown.is_empty(), "{unknown:?}");
 }
@@ -161,10 +165,35 @@ fn code_and_documents_use_american_spelling() {
     assert!(faults.is_empty(), "{faults:#?}");
 }
 
+/// Returns the path and the text of each decision record.
+fn decision_records() -> Vec<(String, String)> {
+    files("md").into_iter().filter(|(path, _)| path.starts_with("docs/adr/") && !path.ends_with("README.md")).collect()
+}
+
+/// Returns the row that the index must have for a decision record.
+fn index_row(path: &str, text: &str) -> Option<String> {
+    let file = path.strip_prefix("docs/adr/")?;
+    let (number, title) = text.lines().next()?.strip_prefix("# ")?.split_once(' ')?;
+    let (_, sentences) = text.lines().nth(2)?.split_once("Status: ")?;
+    let status = sentences.split(". ").next()?.trim_end_matches('.');
+    Some(format!("| [{number}]({file}) | {title} | {status} |"))
+}
+
+#[test]
+fn the_index_lists_every_decision_record_once_with_its_title_and_status() {
+    let rows: Vec<&str> = RECORD_INDEX.lines().filter(|line| line.starts_with("| [")).collect();
+    let records = decision_records();
+    for (path, text) in &records {
+        let row = index_row(path, text).unwrap_or_else(|| panic!("{path} has no title or no status"));
+        assert!(rows.contains(&row.as_str()), "docs/adr/README.md lacks this row:\n{row}");
+    }
+    assert_eq!(rows.len(), records.len(), "the index repeats a record, or lists one that does not exist");
+}
+
 #[test]
 fn every_decision_record_has_a_date_and_a_status_below_its_title() {
     let mut faults = Vec::new();
-    for (path, text) in files("md").into_iter().filter(|(path, _)| path.starts_with("docs/adr/")) {
+    for (path, text) in decision_records() {
         let line = text.lines().nth(2).unwrap_or_default().replace(|letter: char| letter.is_ascii_digit(), "0");
         let status = line.strip_prefix("Date: 0000-00-00. Status: ").unwrap_or_default();
         if !status.starts_with("accepted") && !status.starts_with("superseded by") {

@@ -1,5 +1,5 @@
 //! The table of entity kinds. One row declares a kind everywhere: its variant of [`EntityKind`], its words, its table
-//! in a tenant's catalog, its stored record and its arm in `for_kind!`. ARCHITECTURE.md explains how to add a row.
+//! in a tenant's catalog, its stored record and its arm in `for_kind!`. docs/recipes.md explains how to add a row.
 
 use std::sync::Arc;
 
