@@ -10,7 +10,7 @@ use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use proffer_engine::budget::pacing::Pacer;
-use proffer_engine::decide::explain::comparisons::Comparison;
+use proffer_engine::decide::analysis::comparisons::Comparison;
 use proffer_engine::keys::{
     CapKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OutcomeKey, PlacementKey, Revision, SchemaKey, ShardId,
     TenantId,

@@ -1,24 +1,37 @@
-//! Finds the imports between the top-level modules of a crate, from its sources.
+//! Finds the imports between the modules of a crate or of one of its folders, from the sources.
 
 use std::collections::BTreeMap;
 
-/// Returns the faults of a crate: modules without a place in `order`, and paths into a later module. Test code is exempt.
+/// Returns the faults of a folder: modules without a place in `order`, paths into a later module, and calls on `self` of a
+/// method that only later modules define. Test code is exempt.
 ///
+/// `folder` is a path below `src`, or empty for the whole crate, whose calls are not checked.
 /// `read` returns the text of a file, given its path below `src`.
-pub fn faults(order: &[&str], read: &dyn Fn(&str) -> Option<String>) -> Vec<String> {
-    let mut found = Found::default();
-    found.read_module(&[], read);
+pub fn faults(folder: &str, order: &[&str], read: &dyn Fn(&str) -> Option<String>) -> Vec<String> {
+    let root: Vec<String> = folder.split_terminator('/').map(str::to_owned).collect();
+    let mut found = Found { root: root.clone(), ..Found::default() };
+    found.read_module(&root, read);
     let rank = |name: &str| order.iter().position(|known| *known == name);
     let unplaced = found.top.iter().filter(|name| rank(name).is_none());
     let mut faults: Vec<String> = unplaced.map(|name| format!("{name} has no place in the order")).collect();
     let absent = order.iter().filter(|name| !found.top.iter().any(|top| top == *name));
     faults.extend(absent.map(|name| format!("{name} is no module")));
     for (module, path) in &found.paths {
-        let Some(own) = rank(&module[0]) else { continue };
-        let target = rank(&path[0]).or_else(|| rank(found.root_names.get(&path[0])?));
-        // A name without a module is an item of lib.rs, which stands after everything.
+        let Some(own) = rank(&module[root.len()]) else { continue };
+        let Some(inside) = path.strip_prefix(&root[..]) else { continue };
+        let target = inside.first().and_then(|name| rank(name).or_else(|| rank(found.root_names.get(name)?)));
+        // A name without a module is an item of lib.rs or mod.rs, which stands after everything.
         if target.is_none_or(|target| target > own) {
             faults.push(format!("{} imports {}", module.join("::"), path.join("::")));
+        }
+    }
+    // An `impl` block in a later file needs no import, so it could hide a cycle.
+    // Methods are matched by name, which is too ambiguous across a whole crate.
+    let place = |module: &[String]| module.get(root.len()).and_then(|name| rank(name)).unwrap_or(order.len());
+    for (module, method) in found.calls.iter().filter(|_| !root.is_empty()) {
+        let homes = found.functions.get(method);
+        if homes.is_some_and(|homes| homes.iter().all(|home| place(home) > place(module))) {
+            faults.push(format!("{} calls {method}, a method of a later module", module.join("::")));
         }
     }
     faults
@@ -26,12 +39,18 @@ pub fn faults(order: &[&str], read: &dyn Fn(&str) -> Option<String>) -> Vec<Stri
 
 #[derive(Default)]
 struct Found {
-    /// The top-level modules.
+    /// The folder's own module; empty for a crate.
+    root: Vec<String>,
+    /// The modules directly below `root`.
     top: Vec<String>,
-    /// The top-level module behind each name that lib.rs imports, and behind each macro.
+    /// The module in `top` behind each name that `root` imports, and behind each macro.
     root_names: BTreeMap<String, String>,
     /// Each module with a path that it names, both from the crate's root.
     paths: Vec<(Vec<String>, Vec<String>)>,
+    /// Each module with a method that it calls on `self`.
+    calls: Vec<(Vec<String>, String)>,
+    /// The modules that define a function of each name.
+    functions: BTreeMap<String, Vec<Vec<String>>>,
 }
 
 impl Found {
@@ -42,6 +61,7 @@ impl Found {
     }
 
     fn scan<'a>(&mut self, module: &[String], mut rest: &'a [&'a str], read: &dyn Fn(&str) -> Option<String>) {
+        let is_root = module == self.root;
         loop {
             rest = match rest {
                 [] => return,
@@ -51,7 +71,7 @@ impl Found {
                 }
                 ["mod", name, ";" | "{", ..] => {
                     let (inner, end) = ([module, &[(*name).to_owned()]].concat(), item_length(rest));
-                    if module.is_empty() {
+                    if is_root {
                         self.top.push((*name).to_owned());
                     }
                     match rest[2] {
@@ -60,19 +80,26 @@ impl Found {
                     }
                     &rest[end..]
                 }
-                ["macro_rules", "!", name, after @ ..] if !module.is_empty() => {
-                    self.root_names.insert((*name).to_owned(), module[0].clone());
+                ["macro_rules", "!", name, after @ ..] if !is_root => {
+                    self.root_names.insert((*name).to_owned(), module[self.root.len()].clone());
                     after
                 }
-                ["use", tree @ ..] if module.is_empty() => expand(tree, Vec::new(), &mut |path, name| {
-                    self.root_names.insert(name.to_owned(), path.into_iter().next().unwrap_or_default());
-                }),
-                ["crate" | "super" | "self", "::", ..] if !module.is_empty() => {
-                    expand(rest, module.to_vec(), &mut |path, _| {
-                        self.paths
-                            .push((module.to_vec(), if path.is_empty() { vec!["crate".to_owned()] } else { path }));
-                    })
+                ["fn", name, after @ ..] => {
+                    self.functions.entry((*name).to_owned()).or_default().push(module.to_vec());
+                    after
                 }
+                ["self", ".", method, "(", after @ ..] => {
+                    self.calls.push((module.to_vec(), (*method).to_owned()));
+                    after
+                }
+                ["use", tree @ ..] if is_root => expand(tree, module.to_vec(), &mut |path, name| {
+                    if let Some([top, ..]) = path.strip_prefix(module) {
+                        self.root_names.insert(name.to_owned(), top.clone());
+                    }
+                }),
+                ["crate" | "super" | "self", "::", ..] if !is_root => expand(rest, module.to_vec(), &mut |path, _| {
+                    self.paths.push((module.to_vec(), if path.is_empty() { vec!["crate".to_owned()] } else { path }));
+                }),
                 [_, after @ ..] => after,
             };
         }
@@ -177,7 +204,7 @@ fn faults_of(inner: &str) -> Vec<String> {
         ("low/mod.rs", "pub(crate) mod inner;"),
         ("low/inner.rs", inner),
     ]);
-    faults(&["low", "high"], &|path| files.get(path).map(|text| (*text).to_owned()))
+    faults("", &["low", "high"], &|path| files.get(path).map(|text| (*text).to_owned()))
 }
 
 #[test]
@@ -212,7 +239,29 @@ fn downward_imports_comments_texts_and_tests_are_no_faults() {
 }
 
 #[test]
+fn a_file_of_a_folder_may_use_neither_later_files_nor_items_of_mod_rs() {
+    for (source, expected) in [
+        ("use crate::outside::high::Top;", 0),
+        ("fn early(&self) { self.early(); self.clone(); }", 0),
+        ("use crate::folder::high::Top;", 1),
+        ("use super::Top;", 1),
+        ("use super::Own;", 1),
+        ("use crate::folder;", 1),
+        ("fn early(&self) { self.late(); }", 1),
+        ("fn early(&self) { self.last(); }", 1),
+    ] {
+        let files = BTreeMap::from([
+            ("folder/mod.rs", "mod high; mod low; pub use high::Top; struct Own; impl low::Base { fn last(&self) {} }"),
+            ("folder/high.rs", "impl super::low::Base { pub fn late(&self) { self.early(); } }"),
+            ("folder/low.rs", source),
+        ]);
+        let read = |path: &str| files.get(path).map(|text| (*text).to_owned());
+        assert_eq!(faults("folder", &["low", "high"], &read).len(), expected, "{source}");
+    }
+}
+
+#[test]
 fn the_order_names_exactly_the_modules_that_exist() {
     let read = |path: &str| Some(if path == "lib.rs" { "mod new;" } else { "" }.to_owned());
-    assert_eq!(faults(&["gone"], &read), ["new has no place in the order", "gone is no module"]);
+    assert_eq!(faults("", &["gone"], &read), ["new has no place in the order", "gone is no module"]);
 }

@@ -75,6 +75,22 @@ fn folders_of_the_engine_import_only_earlier_ones() {
 }
 
 #[test]
+fn stages_of_a_decision_import_only_earlier_ones() {
+    assert_order(
+        "engine/decide",
+        "request context holdout slots qualify screen variant candidates suppress contact pools rank explain filling
+         degraded compute effects logging kernel trace situation retry redemption analysis",
+    );
+    assert_order("engine/decide/contact", "check history choices");
+    assert_order("engine/decide/pools", "funnel paced");
+    assert_order("engine/decide/rank", "arrivals scorer ties scan pacing");
+    assert_order("engine/decide/explain", "reasons factors");
+    assert_order("engine/decide/filling", "mandatory state exploring picking assignment sharing probability");
+    assert_order("engine/decide/analysis", "comparisons audience certificate counterfactual what_if forecast");
+    assert_order("engine/decide/analysis/forecast", "visitor pools run");
+}
+
+#[test]
 fn the_engine_is_pure() {
     let engine = &dependencies()["proffer-engine"];
     for impure in ["tokio", "ractor", "axum", "serde", "serde_json", "getrandom", "rand", "tracing", "arc-swap"] {
@@ -153,12 +169,14 @@ fn serde_lives_at_the_edges() {
     }
 }
 
-/// Fails unless each top-level module of the crate imports only those before it in `order`.
-fn assert_order(name: &str, order: &str) {
+/// Fails unless each module directly in `parent` imports only those before it in `order`. `parent` is a crate (`engine`), or a
+/// crate and a folder below its `src` (`engine/decide`).
+fn assert_order(parent: &str, order: &str) {
+    let (name, folder) = parent.split_once('/').unwrap_or((parent, ""));
     let sources = root().join(name).join("src");
     let order: Vec<&str> = order.split_whitespace().collect();
-    let faults = imports::faults(&order, &|path| std::fs::read_to_string(sources.join(path)).ok());
-    assert!(faults.is_empty(), "{name}: {faults:#?}");
+    let faults = imports::faults(folder, &order, &|path| std::fs::read_to_string(sources.join(path)).ok());
+    assert!(faults.is_empty(), "{parent}: {faults:#?}");
 }
 
 /// Source files under `folder` that contain `word` outside comments.

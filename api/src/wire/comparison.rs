@@ -1,7 +1,7 @@
 //! Compared values in explanations.
 
 use proffer_engine::codec::decoded_size;
-use proffer_engine::decide::explain::comparisons::{Comparison, Test};
+use proffer_engine::decide::analysis::comparisons::{Comparison, Test};
 use proffer_engine::expr::Name;
 use proffer_engine::profile::store::attributes::AttributeType;
 use proffer_engine::value::Value;

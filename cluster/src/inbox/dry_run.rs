@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proffer_engine::decide::analysis::certificate::Missed;
-use proffer_engine::decide::explain::comparisons::Comparison;
+use proffer_engine::decide::analysis::comparisons::Comparison;
 use proffer_engine::decide::request::{Explain, Request};
 use proffer_engine::decide::trace::{Contention, Noting, Read, Trace};
 use proffer_engine::decide::{Scratch, Situation, decide};

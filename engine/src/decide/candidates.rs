@@ -2,6 +2,7 @@
 
 use crate::decide::context::{DecisionContext, SlotScope};
 use crate::decide::qualify::FlowEvaluation;
+use crate::decide::slots::CandidateSet;
 use crate::decide::variant;
 use crate::keys::{ChannelKey, CreativeKey, PlacementKey};
 use crate::model::flow::PlacementMatchMode;
@@ -19,46 +20,6 @@ pub(crate) struct SlotContext<'a, 'b> {
     pub(crate) candidate_set: CandidateSet,
     /// The content types that the placement accepts; `None` accepts all.
     types: Option<&'b [Box<str>]>,
-}
-
-/// The set of offers that may compete for a slot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CandidateSet {
-    /// Every offer competes.
-    All,
-    /// Only the offers of the collection with this index compete.
-    Collection(usize),
-    /// No offer competes, because the slot's collection no longer exists.
-    None,
-}
-
-impl CandidateSet {
-    /// Fills the empty buffer `into` with the offers in the bitset `of` that belong to this set.
-    pub(crate) fn copy_admitted(self, ctx: &DecisionContext<'_>, of: &[u64], into: &mut Vec<u64>) {
-        match self {
-            CandidateSet::All => into.extend_from_slice(of),
-            CandidateSet::Collection(collection) => {
-                for part in &ctx.snapshot.parts {
-                    bitset::extend_both(into, &of[part.range()], &part.block.collections[collection].0);
-                }
-            }
-            CandidateSet::None => into.resize(of.len(), 0),
-        }
-    }
-
-    /// Adds to the bitset `into` the offers in `of` that belong to this set.
-    pub(crate) fn or_admitted(self, ctx: &DecisionContext<'_>, of: &[u64], into: &mut [u64]) {
-        match self {
-            CandidateSet::All => bitset::or(into, of),
-            CandidateSet::Collection(collection) => {
-                for part in &ctx.snapshot.parts {
-                    let collected = &part.block.collections[collection].0;
-                    bitset::or_both(&mut into[part.range()], &of[part.range()], collected);
-                }
-            }
-            CandidateSet::None => {}
-        }
-    }
 }
 
 /// The content that an offer would show in a slot.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::catalog::ReferenceRow;
-use crate::decide::analysis::counterfactual::{Counterfactual, Question};
 use crate::decide::request::Request;
 use crate::keys::{
     CategoryKey, ChannelKey, CreativeKey, CustomerId, ModelKey, OfferKey, PlacementKey, SchemaKey, Slot, SubCategoryKey,
@@ -66,6 +65,26 @@ pub enum TauRead {
     None,
     /// The decision read the strata of this uplift model; `None` stands for flows without an uplift model.
     Of(Option<ModelKey>),
+}
+
+/// The offer whose chance a decision is to work out.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Question {
+    /// The slot of the offer; `None` in a request without slots.
+    pub(crate) slot: Option<u16>,
+    pub(crate) offer: OfferKey,
+    pub(crate) reward_model: Option<ModelKey>,
+}
+
+/// The choice of a candidate policy in the slot where a traced decision made its first ranked pick.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Counterfactual {
+    /// The chance that the candidate ranks the traced offer first. Where that has no closed form, it is 1 or 0 by an
+    /// independent draw, which has the same mean.
+    pub chance: f64,
+    /// The reward model's values of the traced offer, and of the candidate's own pick. A value is 0 if there is no
+    /// reward model, or if it cannot score.
+    pub predicted: [f64; 2],
 }
 
 impl Scratch {

@@ -7,8 +7,8 @@ use smallvec::SmallVec;
 
 use crate::decide::compute::{compute, compute_without_profile};
 use crate::decide::context::{DecisionContext, Scratch, StrataRead, TauRead, measured, recent_history};
+use crate::decide::degraded::is_degraded;
 use crate::decide::explain::Reasons;
-use crate::decide::explain::degraded::is_degraded;
 use crate::decide::filling::{Filled, Filling, Pick};
 use crate::decide::holdout::is_held_out;
 use crate::decide::logging::note_features;

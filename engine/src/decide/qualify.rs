@@ -9,7 +9,6 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::catalog::ReferenceRow;
-use crate::decide::contact::Contact;
 use crate::decide::context::{DecisionContext, LazyBitset, Scratch, SlotScope};
 use crate::decide::request::{Readable, Request};
 use crate::expr::{Meter, Spender};
@@ -17,6 +16,7 @@ use crate::keys::{ChannelKey, PlacementKey, RuleKey, SchemaKey, Slot, Symbol};
 use crate::profile::state::view::Subject;
 use crate::snapshot::flows::{Flow, Loading};
 use crate::snapshot::logic::facts::{NULL, OfferFacts, RequestFacts};
+use crate::snapshot::logic::policies::Policy;
 use crate::snapshot::logic::predicate::Predicate;
 use crate::snapshot::logic::rules::{Effect, Rule, Scopes, Selector};
 use crate::snapshot::logic::screens::Screen;
@@ -24,6 +24,33 @@ use crate::snapshot::models::Models;
 use crate::snapshot::slots::{ATTRIBUTES, CONTEXT, CUSTOMER, UNREAD};
 use crate::snapshot::{Binding, Part, Snapshot, bitset};
 use crate::value::Value;
+
+/// The contact policies of a request's flow, and the offers that they block in every slot.
+#[derive(Default)]
+pub(crate) struct Contact<'a> {
+    /// The policies that the flow selects and that can bar anything, ordered by priority, then key.
+    pub(super) policies: SmallVec<[&'a Policy; 16]>,
+    pub(super) blocked: LazyBitset,
+    pub(super) lifted: LazyBitset,
+    /// The policies whose scope depends on the slot.
+    pub(super) by_slot: SmallVec<[&'a Policy; 8]>,
+    /// The policies that consider earlier choices of the same response.
+    pub(super) counting: SmallVec<[&'a Policy; 8]>,
+    /// True if any selected policy is an override, which can lift the blocks of other policies.
+    pub(super) overrides: bool,
+}
+
+impl Contact<'_> {
+    fn recycle(self, scratch: &mut Scratch) {
+        scratch.give(self.blocked.into_buffer());
+        scratch.give(self.lifted.into_buffer());
+    }
+
+    /// Returns true if any selected policy counts the offers chosen earlier in the same response.
+    pub(crate) fn counts_choices(&self) -> bool {
+        !self.counting.is_empty()
+    }
+}
 
 /// The evaluation of a request under its flow, shared by all of the request's slots.
 pub(crate) struct FlowEvaluation<'a> {

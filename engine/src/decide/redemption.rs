@@ -4,8 +4,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::catalog::TenantCatalog;
 use crate::catalog::outcomes::REDEMPTION;
-use crate::decide::Situation;
 use crate::decide::context::SlotScope;
+use crate::decide::situation::Situation;
 use crate::decide::suppress::expiry;
 use crate::expr::Spender;
 use crate::keys::{ChannelKey, CreativeKey, OfferKey, PlacementKey};

@@ -1,11 +1,11 @@
 //! Retries: a retry repeats the first answer, without the offers that may no longer be shown (docs/adr/0042).
 
 use crate::catalog::outcomes::IMPRESSION;
-use crate::decide::analysis::situation::Situation;
 use crate::decide::candidates::{Show, SlotContext};
 use crate::decide::context::{DecisionContext, Scratch};
 use crate::decide::filling::mandatory;
 use crate::decide::pools::Pools;
+use crate::decide::situation::Situation;
 use crate::decide::slots::{self, OpenSlot};
 use crate::decide::{contact, explain, qualify, suppress};
 use crate::expr::Spender;

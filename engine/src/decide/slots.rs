@@ -2,10 +2,10 @@
 
 use smallvec::{SmallVec, smallvec};
 
-use crate::decide::candidates::CandidateSet;
 use crate::decide::context::{DecisionContext, SlotScope};
 use crate::decide::request::{Request, SlotTarget};
 use crate::keys::{ActivityKey, ChannelKey, OfferKey, PlacementKey};
+use crate::snapshot::bitset;
 use crate::snapshot::flows::Flow;
 use crate::snapshot::shared::Shared;
 
@@ -24,6 +24,46 @@ pub(crate) struct OpenSlot {
     pub(crate) atomic: bool,
     pub(crate) candidate_set: CandidateSet,
     pub(crate) fallback: Option<OfferKey>,
+}
+
+/// The set of offers that may compete for a slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CandidateSet {
+    /// Every offer competes.
+    All,
+    /// Only the offers of the collection with this index compete.
+    Collection(usize),
+    /// No offer competes, because the slot's collection no longer exists.
+    None,
+}
+
+impl CandidateSet {
+    /// Fills the empty buffer `into` with the offers in the bitset `of` that belong to this set.
+    pub(crate) fn copy_admitted(self, ctx: &DecisionContext<'_>, of: &[u64], into: &mut Vec<u64>) {
+        match self {
+            CandidateSet::All => into.extend_from_slice(of),
+            CandidateSet::Collection(collection) => {
+                for part in &ctx.snapshot.parts {
+                    bitset::extend_both(into, &of[part.range()], &part.block.collections[collection].0);
+                }
+            }
+            CandidateSet::None => into.resize(of.len(), 0),
+        }
+    }
+
+    /// Adds to the bitset `into` the offers in `of` that belong to this set.
+    pub(crate) fn or_admitted(self, ctx: &DecisionContext<'_>, of: &[u64], into: &mut [u64]) {
+        match self {
+            CandidateSet::All => bitset::or(into, of),
+            CandidateSet::Collection(collection) => {
+                for part in &ctx.snapshot.parts {
+                    let collected = &part.block.collections[collection].0;
+                    bitset::or_both(&mut into[part.range()], &of[part.range()], collected);
+                }
+            }
+            CandidateSet::None => {}
+        }
+    }
 }
 
 /// Returns the flow for a request. In order of precedence: the request's flow, the first slot's activity's flow,

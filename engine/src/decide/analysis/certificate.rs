@@ -5,11 +5,11 @@
 use bincode::{Decode, Encode};
 
 use crate::budget::worth::Worth;
-use crate::decide::analysis::situation::Situation;
 use crate::decide::context::Scratch;
 use crate::decide::kernel::decide;
 use crate::decide::rank::pacing::{score_before, worth_of};
 use crate::decide::request::{Explain, Request};
+use crate::decide::situation::Situation;
 use crate::keys::CapKey;
 use crate::limits::EXPLANATION_BUDGETS;
 use crate::model::flow::Arbitration;

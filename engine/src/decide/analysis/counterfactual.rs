@@ -1,32 +1,13 @@
 //! Decides a traced request again under a candidate policy, for off-policy evaluation (docs/adr/0067).
 
-use crate::decide::context::Scratch;
+pub use crate::decide::context::Counterfactual;
+use crate::decide::context::{Question, Scratch};
 use crate::decide::request::Request;
 use crate::decide::trace::Trace;
-use crate::keys::{FlowKey, ModelKey, OfferKey};
+use crate::keys::{FlowKey, ModelKey};
 use crate::primitives::stable_hash::mix;
 use crate::profile::command::decision::{Decision, PropositionKind};
 use crate::snapshot::Snapshot;
-
-/// The offer whose chance a decision is to work out.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Question {
-    /// The slot of the offer; `None` in a request without slots.
-    pub(crate) slot: Option<u16>,
-    pub(crate) offer: OfferKey,
-    pub(crate) reward_model: Option<ModelKey>,
-}
-
-/// The choice of a candidate policy in the slot where a traced decision made its first ranked pick.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Counterfactual {
-    /// The chance that the candidate ranks the traced offer first. Where that has no closed form, it is 1 or 0 by an
-    /// independent draw, which has the same mean.
-    pub chance: f64,
-    /// The reward model's values of the traced offer, and of the candidate's own pick. A value is 0 if there is no
-    /// reward model, or if it cannot score.
-    pub predicted: [f64; 2],
-}
 
 impl Trace {
     /// Decides the traced request under `snapshot`, by `flow` if it is given. Offers that were created later

@@ -2,7 +2,7 @@
 
 pub mod audience;
 pub mod certificate;
+pub mod comparisons;
 pub mod counterfactual;
 pub mod forecast;
-pub(super) mod situation;
 pub mod what_if;

@@ -1,6 +1,6 @@
 //! Determines what the earlier choices of a response bar from its later slots.
 
-use super::{Candidate, blocks, is_lifted, is_reached_after};
+use super::check::{Candidate, blocks, is_lifted, is_reached_after};
 use crate::decide::context::{Chosen, DecisionContext};
 use crate::decide::qualify::FlowEvaluation;
 use crate::profile::command::Counted;

@@ -1,6 +1,6 @@
 //! Determines what a profile's history bars, as bitsets over the snapshot.
 
-use super::{Candidate, blocks, is_any_reached, lifts, recent_outcomes, shown_of};
+use super::check::{Candidate, blocks, is_any_reached, lifts, recent_outcomes, shown_of};
 use crate::decide::candidates::SlotContext;
 use crate::decide::context::{DecisionContext, LazyBitset, Scratch, SlotScope};
 use crate::decide::qualify::{FlowEvaluation, covers_slot};

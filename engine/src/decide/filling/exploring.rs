@@ -2,10 +2,8 @@
 
 use smallvec::SmallVec;
 
-use crate::decide::filling::Filling;
-use crate::decide::filling::probability::Step;
+use crate::decide::filling::state::Filling;
 use crate::decide::rank::{Ranked, Scorer};
-use crate::decide::slots::OpenSlot;
 use crate::learn::{Draws, Purpose};
 use crate::snapshot::bitset;
 
@@ -31,32 +29,5 @@ impl Filling<'_, '_> {
             bitset::ones(left).map(|offer_index| (draw(offer_index), offer_index)).collect();
         order.sort_unstable_by(|left, right| left.0.total_cmp(&right.0));
         order.into_iter().filter_map(|(_, offer_index)| scorer.rank_one(offer_index)).take(want).collect()
-    }
-
-    /// Turns the chances of a slot's picks without exploration into their chances with it. `belief` is the chance that
-    /// the decision explores, given the picks so far; each pick updates it by Bayes' rule.
-    pub(super) fn mix_in_exploration(
-        &self,
-        (lane, scorer, left): (&OpenSlot, &Scorer, &[u64]),
-        steps: &[Step],
-        chances: &mut [f64],
-        belief: &mut f64,
-    ) {
-        let mut open = left.to_vec();
-        scorer.each_paced_out(left, None, |offer_index, _| bitset::clear(&mut open, offer_index));
-        for (Step { ranked, before }, chance) in steps.iter().zip(chances) {
-            // Without a policy that counts choices, only offers that the answer already has can be ruled out.
-            let suspects: Vec<u32> = match self.evaluation.contact.counts_choices() && !before.is_empty() {
-                true => bitset::ones(&open).collect(),
-                false => before.iter().map(|chosen| chosen.offer_index).collect(),
-            };
-            let out = suspects.into_iter().filter(|offer| self.is_ruled_out(lane, scorer.slot, *offer, before));
-            out.for_each(|offer| bitset::clear(&mut open, offer));
-            let by_exploring = *belief / f64::from(bitset::count(&open).max(1));
-            // After a pick that only exploration makes, the other chances are 0 / 0.
-            *chance = by_exploring + (1.0 - *belief) * if chance.is_nan() { 0.0 } else { *chance };
-            *belief = by_exploring / *chance;
-            bitset::clear(&mut open, ranked.offer_index);
-        }
     }
 }

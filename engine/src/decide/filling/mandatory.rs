@@ -3,7 +3,7 @@
 use crate::decide::candidates::{Show, SlotContext};
 use crate::decide::contact::{self, Candidate};
 use crate::decide::context::{Chosen, DecisionContext};
-use crate::decide::suppress;
+use crate::decide::{explain, suppress};
 use crate::keys::{CreativeKey, OfferKey};
 use crate::profile::command::decision::RemovalReason;
 use crate::snapshot::bitset;
@@ -35,7 +35,7 @@ pub(crate) fn admit(
 ) -> Result<CreativeKey, RemovalReason> {
     let (ctx, evaluation) = (slot.ctx, slot.evaluation);
     if !bitset::has(available, offer_index) {
-        return Err(unavailable(ctx, offer_index));
+        return Err(explain::unavailable(ctx, offer_index));
     }
     if !slot.admits(offer_index) {
         return Err(RemovalReason::Inventory);
@@ -62,18 +62,6 @@ pub(crate) fn admit(
     match contact::blocker(ctx, evaluation, &candidate, chosen, true) {
         Some(policy) => Err(RemovalReason::Policy(policy)),
         None => Ok(creative),
-    }
-}
-
-/// Returns the reason why an offer is not available at all.
-pub(crate) fn unavailable(ctx: &DecisionContext<'_>, offer_index: u32) -> RemovalReason {
-    let (part, position) = ctx.locate(offer_index);
-    if !part.live.has(position) {
-        RemovalReason::Status
-    } else if !part.block.hours[position as usize].are_open(ctx.at.now, ctx.tenant_frame) {
-        RemovalReason::Schedule
-    } else {
-        RemovalReason::EmergencyExcluded
     }
 }
 

@@ -6,11 +6,10 @@
 
 use smallvec::SmallVec;
 
-use crate::decide::analysis::counterfactual::{Counterfactual, Question};
 use crate::decide::candidates::SlotContext;
 use crate::decide::contact::Candidate;
-use crate::decide::context::Chosen;
-use crate::decide::filling::{Filled, Filling, Pick};
+use crate::decide::context::{Chosen, Counterfactual, Question};
+use crate::decide::filling::state::{Filled, Filling, Pick};
 use crate::decide::rank::{Ranked, Scorer, ties};
 use crate::decide::slots::OpenSlot;
 use crate::decide::{contact, suppress};
@@ -34,9 +33,9 @@ const LOG_SCORE_RANGE: f64 = 40.0;
 const NEGLIGIBLE: f64 = 1e-18;
 
 /// A regular pick, with the choices that the answer had before it.
-pub(super) struct Step<'p> {
-    pub(super) ranked: Ranked,
-    pub(super) before: &'p [Chosen],
+struct Step<'p> {
+    ranked: Ranked,
+    before: &'p [Chosen],
 }
 
 /// A range of the decision's exploration draw within which the same epsilon-greedy models explore.
@@ -133,6 +132,33 @@ impl Filling<'_, '_> {
         chances
     }
 
+    /// Turns the chances of a slot's picks without exploration into their chances with it. `belief` is the chance that
+    /// the decision explores, given the picks so far; each pick updates it by Bayes' rule.
+    fn mix_in_exploration(
+        &self,
+        (lane, scorer, left): (&OpenSlot, &Scorer, &[u64]),
+        steps: &[Step],
+        chances: &mut [f64],
+        belief: &mut f64,
+    ) {
+        let mut open = left.to_vec();
+        scorer.each_paced_out(left, None, |offer_index, _| bitset::clear(&mut open, offer_index));
+        for (Step { ranked, before }, chance) in steps.iter().zip(chances) {
+            // Without a policy that counts choices, only offers that the answer already has can be ruled out.
+            let suspects: Vec<u32> = match self.evaluation.contact.counts_choices() && !before.is_empty() {
+                true => bitset::ones(&open).collect(),
+                false => before.iter().map(|chosen| chosen.offer_index).collect(),
+            };
+            let out = suspects.into_iter().filter(|offer| self.is_ruled_out(lane, scorer.slot, *offer, before));
+            out.for_each(|offer| bitset::clear(&mut open, offer));
+            let by_exploring = *belief / f64::from(bitset::count(&open).max(1));
+            // After a pick that only exploration makes, the other chances are 0 / 0.
+            *chance = by_exploring + (1.0 - *belief) * if chance.is_nan() { 0.0 } else { *chance };
+            *belief = by_exploring / *chance;
+            bitset::clear(&mut open, ranked.offer_index);
+        }
+    }
+
     fn select(
         &self,
         lanes: &[OpenSlot],
@@ -164,13 +190,7 @@ impl Filling<'_, '_> {
     }
 
     /// Returns true if the choices in `before` keep an offer out of a slot. Mirrors [`Filling::consider`].
-    pub(super) fn is_ruled_out(
-        &self,
-        lane: &OpenSlot,
-        slot: &SlotContext<'_, '_>,
-        offer_index: u32,
-        before: &[Chosen],
-    ) -> bool {
+    fn is_ruled_out(&self, lane: &OpenSlot, slot: &SlotContext<'_, '_>, offer_index: u32, before: &[Chosen]) -> bool {
         let (ctx, slot_scope) = (self.ctx, lane.slot_scope);
         let mut earlier = before.iter().filter(|chosen| chosen.offer_index == offer_index).peekable();
         let is_again = earlier.peek().is_some();

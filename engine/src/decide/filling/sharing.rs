@@ -4,7 +4,7 @@
 use crate::decide::context::Scratch;
 use crate::decide::explain;
 use crate::decide::filling::assignment::{self, CHOSEN_MAX, Candidate, RankedSlot};
-use crate::decide::filling::{Filled, Filling};
+use crate::decide::filling::state::{Filled, Filling};
 use crate::decide::request::Duplicates;
 use crate::decide::slots::OpenSlot;
 use crate::expr::Spender;

@@ -4,55 +4,21 @@
 //! They are scored in the order of their bounds after pacing, whether the cache has sorted them or not.
 //! So the cache never changes which rules a decision evaluates, and a replay spends the same work.
 
-use std::cell::RefCell;
 use std::collections::BinaryHeap;
 
 use smallvec::SmallVec;
 
 use crate::budget::worth::Worth;
-use crate::decide::context::{Scratch, SlotScope};
-use crate::decide::rank::{Ranked, Scorer};
+use crate::decide::context::Scratch;
+use crate::decide::pools::paced::ShortList;
+use crate::decide::rank::scorer::{Ranked, Scorer};
 use crate::primitives::score;
 use crate::profile::command::decision::{PacedScore, Proposition};
 use crate::profile::state::view::{EscrowView, Free};
 use crate::snapshot::offers::columns::BOUND_SLACK;
-use crate::snapshot::offers::stock::{Bounded, Stock, Stocked};
+use crate::snapshot::offers::stock::{Bounded, Stocked};
 use crate::snapshot::{Part, Snapshot, bitset};
 use crate::time::Timestamp;
-
-/// The remaining offers whose scores pacing reduces, because their cap units have a worth (price) above 0.
-pub(crate) struct ShortLists<'b> {
-    /// The stock caches of the snapshot's base block and delta block.
-    pub(crate) stock: &'b RefCell<[Option<Stock>; 2]>,
-    pub(crate) lists: Vec<ShortList>,
-}
-
-/// The paced offers that remain in one part of the snapshot, for one channel and placement.
-pub(crate) struct ShortList {
-    pub(crate) slot_scope: SlotScope,
-    pub(crate) part: usize,
-    /// True if the list also includes the remaining offers that the stock cache marks as paced.
-    pub(crate) has_cached: bool,
-    /// The list's offers that are not in the cache, ordered by position.
-    pub(crate) uncached: Vec<(u32, Stocked)>,
-}
-
-impl ShortList {
-    /// Returns the part's stock cache and its bitset of paced offers; `None` if this list does not use the cache.
-    fn cached<'s>(&self, stocks: &'s [Option<Stock>; 2]) -> Option<(&'s Stock, &'s [u64])> {
-        let stock = stocks[self.part].as_ref().filter(|_| self.has_cached)?;
-        Some((stock, stock.paced()?))
-    }
-
-    /// Returns a paced offer's most expensive cap and total unit worth, or `None` if the offer is not paced.
-    fn find(&self, stocks: &[Option<Stock>; 2], part: &Part, position: u32) -> Option<Stocked> {
-        if let Some((stock, _)) = self.cached(stocks).filter(|(_, paced)| bitset::has(paced, position)) {
-            return Some(stock.get(&part.block, position));
-        }
-        let index = self.uncached.binary_search_by_key(&position, |(position, _)| *position).ok()?;
-        Some(self.uncached[index].1)
-    }
-}
 
 impl Scorer<'_, '_, '_> {
     /// Returns the short lists of this slot scope, each with its part.

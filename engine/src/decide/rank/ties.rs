@@ -1,16 +1,13 @@
 //! Ties: offers of equal score, priority and business value rank by their arrival time divided by their split (docs/adr/0054-ties-and-calibration.md).
 
-use std::cell::{OnceCell, RefCell};
 use std::cmp::Ordering;
-use std::ops::{ControlFlow, Range};
 
 use smallvec::SmallVec;
 
-use crate::decide::rank::{Ranked, Scorer, survivors};
-use crate::keys::OfferKey;
-use crate::primitives::arrivals::{Arrivals, Point, ROUNDS, Round};
-use crate::snapshot::offers::block::Positions;
-use crate::snapshot::offers::columns::{BOUND_SLACK, PlanColumns};
+use crate::decide::rank::arrivals::cells;
+use crate::decide::rank::scorer::{Ranked, Scorer};
+use crate::primitives::arrivals::{Arrivals, ROUNDS};
+use crate::snapshot::offers::columns::{BOUND_SLACK, CHUNK, PlanColumns};
 use crate::snapshot::{Part, bitset};
 
 /// The lower bound applied to splits, so that arrival time divided by split stays finite.
@@ -21,12 +18,11 @@ const HEAVY_MAX: usize = 64;
 /// The number of cells (ranges of offer keys) that the search by arrival time can scan for about the cost of scoring
 /// one offer and computing its arrival time.
 const CELLS_PER_OFFER: usize = 18;
-/// Maximum number of cells (ranges of offer keys) for which a round of the search by arrival time is done in one step.
-/// A larger round takes two steps, and the first often suffices.
-const CELLS_AT_ONCE: usize = 64;
 /// Maximum number of tied offers that are scored one by one. A larger tie may be broken by a search for the offers with
 /// the earliest arrival times.
 const FEW: usize = 8;
+/// The number of bitset words in a chunk.
+pub(super) const WORDS: usize = CHUNK / 64;
 
 /// The candidates that the ranking skipped because they can at best tie with the last of the best offers found so far.
 #[derive(Default)]
@@ -92,87 +88,10 @@ impl Tie<'_> {
     }
 }
 
-/// The offers' pseudo-random arrival times for this customer, which break ties. Cached for all slots of a decision.
-#[derive(Default)]
-pub(crate) struct KnownArrivals {
-    customer: OnceCell<Arrivals>,
-    /// The earliest arrivals in the snapshot's base part and in its delta part.
-    early: RefCell<[EarlyArrivals; 2]>,
-}
-
-/// The earliest arrivals among the offers of one part of the snapshot.
-#[derive(Default)]
-struct EarlyArrivals {
-    /// The number of rounds (consecutive time intervals of the search) whose arrivals are all in `arrivals`.
-    rounds: usize,
-    /// True if the first step of the next search round, up to `Point::DOUBLED`, is already listed.
-    is_begun: bool,
-    /// All arrivals before this time are listed.
-    end: f64,
-    /// The listed arrivals as (offer position, search round, point within the round), earliest first.
-    arrivals: Vec<(u32, u8, Point)>,
-}
-
-impl EarlyArrivals {
-    /// Appends the arrivals of the next search round, or of one step of that round. Skips the offers in `failed`.
-    fn extend(&mut self, customer: Arrivals, part: &Part, failed: Option<&[u64]>) {
-        let (round, known) = (ROUNDS[self.rounds], self.arrivals.len());
-        let cells = cells(part, round);
-        let is_last_step = self.is_begun || cells.len() <= CELLS_AT_ONCE;
-        let from = if self.is_begun { Point::DOUBLED } else { Point::START };
-        let until = if is_last_step { Point::END } else { Point::DOUBLED };
-        match (&part.block.positions, failed) {
-            // The usual case has a loop of its own. A key without an offer has a position beyond `failed`.
-            (Positions::Dense(positions), Some(failed)) => {
-                let positions = &positions[..];
-                self.list(customer, cells, from..until, move |key| {
-                    let position = *positions.get(key.0 as usize)?;
-                    (failed.get(position as usize / 64)? >> (position % 64) & 1 == 0).then_some(position)
-                });
-            }
-            (positions, _) => self.list(customer, cells, from..until, |key| {
-                positions.get(key).filter(|position| failed.is_none_or(|failed| !bitset::has(failed, *position)))
-            }),
-        }
-        self.arrivals[known..].sort_unstable_by_key(|(_, _, point)| point.order());
-        self.end = if is_last_step { round.end() } else { round.time(until) };
-        self.rounds += usize::from(is_last_step);
-        self.is_begun = !is_last_step;
-    }
-
-    // Not inlined, so that the loop keeps its values in registers.
-    #[inline(never)]
-    fn list(
-        &mut self,
-        customer: Arrivals,
-        cells: Range<u32>,
-        span: Range<Point>,
-        find: impl Fn(OfferKey) -> Option<u32>,
-    ) {
-        let round = ROUNDS[self.rounds];
-        for cell in cells {
-            _ = customer.in_cell((round, cell), span.end, |key, point| {
-                if !point.is_before(span.start)
-                    && let Some(position) = find(key)
-                {
-                    self.push(position, point);
-                }
-                ControlFlow::<()>::Continue(())
-            });
-        }
-    }
-
-    #[cold]
-    #[inline(never)]
-    fn push(&mut self, position: u32, point: Point) {
-        self.arrivals.push((position, self.rounds as u8, point));
-    }
-}
-
-/// Returns the cells of a search round that cover the offer keys of `part`.
-fn cells(part: &Part, round: Round) -> Range<u32> {
-    let cells = round.cells(&part.block.key_range);
-    *cells.start()..*cells.end() + 1
+/// Returns the positions of a chunk that are set in `words`.
+fn survivors(words: &[u64], chunk: u32) -> impl Iterator<Item = u32> {
+    let first = chunk as usize * WORDS;
+    (first..(first + WORDS).min(words.len())).flat_map(|index| bitset::ones_of(words[index], index as u32 * 64))
 }
 
 pub(crate) fn split(part: &Part, position: u32) -> f64 {
@@ -218,10 +137,27 @@ impl Scorer<'_, '_, '_> {
         }
     }
 
+    /// Inserts an offer into the sorted list `best` if it ranks among the top `want`.
+    #[inline(always)]
+    pub(super) fn insert(&self, best: &mut SmallVec<[Ranked; 8]>, want: usize, ranked: Ranked) {
+        let full = best.len() == want;
+        if full && ranked.compare(&best[want - 1]).is_gt() {
+            return;
+        }
+        let place = best.partition_point(|other| other.compare(&ranked).is_lt());
+        if best.get(place).is_some_and(|other| other.ties_with(&ranked)) {
+            return self.insert_tied(best, want, place, ranked);
+        }
+        if full {
+            best.pop();
+        }
+        best.insert(place, ranked);
+    }
+
     /// Inserts `ranked`, which ties with `best[first]`, into `best`, the list of at most `want` best offers. Does
     /// nothing if the offer ranks too low or is already listed.
     #[inline(never)]
-    pub(crate) fn insert_tied(&self, best: &mut SmallVec<[Ranked; 8]>, want: usize, first: usize, mut ranked: Ranked) {
+    fn insert_tied(&self, best: &mut SmallVec<[Ranked; 8]>, want: usize, first: usize, mut ranked: Ranked) {
         // The turns of a tie are known once it has two members.
         self.turn(&mut best[first], f64::INFINITY);
         let last = best.get(want - 1).filter(|last| last.ties_with(&ranked));

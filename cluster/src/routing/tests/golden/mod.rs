@@ -17,7 +17,7 @@ use proffer_engine::catalog::write::probes::Probe;
 use proffer_engine::catalog::{Actor, Changed as Effect, Command, Op, Refusal};
 use proffer_engine::codec::{decode, encode};
 use proffer_engine::decide::analysis::audience::{AudienceCount, AudienceRule};
-use proffer_engine::decide::explain::comparisons::{Comparison, Test};
+use proffer_engine::decide::analysis::comparisons::{Comparison, Test};
 use proffer_engine::decide::request::Request;
 use proffer_engine::expr::{Name, Namespace};
 use proffer_engine::keys::{

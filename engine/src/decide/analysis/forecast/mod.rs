@@ -4,6 +4,7 @@
 
 mod pools;
 mod run;
+mod visitor;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,54 +12,19 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use self::pools::Balance;
+pub use self::run::Outcome;
 use self::run::{Run, Visit};
+use self::visitor::USUAL_PROPOSITIONS;
+pub use self::visitor::Visitor;
 use crate::codec;
 use crate::decide::analysis::what_if::Under;
-use crate::decide::request::Request;
-use crate::decide::trace::Trace;
 use crate::keys::{CapKey, CustomerId, OfferKey};
 use crate::limits::{FORECAST_BYTES, FORECAST_DAY_VISITS, FORECAST_EXPLAINED, FORECAST_VISITS};
-use crate::profile::command::decision::RemovalReason;
-use crate::profile::state::Profile;
 use crate::profile::store::access::ProfileId;
-use crate::profile::store::symbols::Symbols;
 use crate::time::{DAY_MS, Span, Timestamp};
 
 /// The number of simulated decisions between updates of the pacers.
 const VISITS_PER_STEP: u64 = 4;
-/// The number of propositions per answer that the limits on simulated decisions assume. If answers are larger, a
-/// forecast simulates fewer decisions.
-const USUAL_PROPOSITIONS: u64 = 5;
-
-/// A recorded decision with its request and profile, prepared for replay in a forecast.
-#[derive(Debug)]
-pub struct Visitor {
-    trace: Trace,
-    request: Request,
-    profile: Profile,
-    symbols: Symbols,
-}
-
-impl Visitor {
-    /// Prepares `trace` for replay. O(profile).
-    pub fn new(trace: Trace) -> Self {
-        let (profile, symbols) = trace.customer();
-        let mut request = Request { counters: false, ..trace.recorded.request.clone() };
-        request.exclude_offers.retain(|offer| !trace.recorded.refused.contains(offer));
-        Visitor { request, profile: profile.unwrap_or_default(), symbols, trace }
-    }
-
-    /// Returns the maximum number of propositions that the recorded request allows.
-    fn most_propositions(&self) -> u64 {
-        let in_slots = self.request.slots.iter().map(|slot| u64::from(slot.limit)).reduce(|sum, limit| sum + limit);
-        in_slots.into_iter().chain(self.request.limit.map(u64::from)).min().unwrap_or(USUAL_PROPOSITIONS)
-    }
-
-    /// Returns true if the customer had seen an offer on an earlier day.
-    pub fn is_returning(&self) -> bool {
-        self.profile.exposures.first().is_some_and(|first| first.at() < self.trace.recorded.frame.day.from)
-    }
-}
 
 /// The daily traffic that a forecast simulates.
 #[derive(Clone, Debug)]
@@ -87,18 +53,6 @@ impl Demand {
         }
         day.from.plus_ms((hours / 24.0 * day.until.since_ms(day.from) as f64) as i64).min(day.until.plus_ms(-1))
     }
-}
-
-/// The forecast result for one offer. Counts are scaled up to real traffic.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Outcome {
-    /// The offer's propositions on each day. Trailing days without any are omitted.
-    pub by_day: Vec<u64>,
-    /// The first time that one of the offer's global caps has no unit left.
-    pub exhausted_at: Option<Timestamp>,
-    /// For each removal reason, the number of simulated decisions that removed the offer for that reason. Only a sample
-    /// of the decisions is explained and counted here.
-    pub lost: BTreeMap<RemovalReason, u64>,
 }
 
 /// A running forecast of the current catalog and, optionally, a changed catalog.

@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 
 use super::pools::{Balance, Pools};
-use super::{Outcome, Visitor};
+use super::visitor::Visitor;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::decide::analysis::what_if::Under;
+use crate::decide::context::Scratch;
+use crate::decide::effects::{Taking, take_of};
+use crate::decide::kernel::decide;
 use crate::decide::request::{Explain, Request};
-use crate::decide::{Scratch, Taking, decide, take_of};
 use crate::keys::{CapKey, OfferKey};
 use crate::limits::EXPLANATION_BUDGETS;
 use crate::model::settings::Sentiment;
 use crate::profile::apply::apply;
-use crate::profile::command::decision::{Proposition, PropositionKind};
+use crate::profile::command::decision::{Proposition, PropositionKind, RemovalReason};
 use crate::profile::command::planning::{Proposed, RespondRequest, plan_respond};
 use crate::profile::command::{DecisionId, Idempotency, Position, ShardCommand, ShardOp, Take, TakeAccount};
 use crate::profile::state::Profile;
@@ -42,6 +44,18 @@ impl Visit<'_> {
     fn request(&self) -> Request {
         Request { customer: self.id.customer.clone(), ..self.visitor.request.clone() }
     }
+}
+
+/// The forecast result for one offer. Counts are scaled up to real traffic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outcome {
+    /// The offer's propositions on each day. Trailing days without any are omitted.
+    pub by_day: Vec<u64>,
+    /// The first time that one of the offer's global caps has no unit left.
+    pub exhausted_at: Option<Timestamp>,
+    /// For each removal reason, the number of simulated decisions that removed the offer for that reason. Only a sample
+    /// of the decisions is explained and counted here.
+    pub lost: BTreeMap<RemovalReason, u64>,
 }
 
 pub(super) struct Run {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bincode::{Decode, Encode};
 
 use crate::catalog::TenantCatalog;
-use crate::decide::analysis::situation::Situation;
+use crate::decide::situation::Situation;
 use crate::expr::meter::condition_steps;
 use crate::expr::operator::Operator;
 use crate::expr::{

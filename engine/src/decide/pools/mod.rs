@@ -1,15 +1,20 @@
 //! The offers that survive the stages. They are computed once per slot scope (channel and placement), because slots
 //! of one scope differ only in their collection, which is applied last.
+//!
+//! `funnel` counts the survivors of each step, and `paced` lists the survivors whose scores pacing reduces.
+
+pub(super) mod funnel;
+pub(super) mod paced;
 
 use smallvec::SmallVec;
 
 use crate::budget::worth::Worth;
-use crate::decide::candidates::{CandidateSet, Show, SlotContext};
+use crate::decide::candidates::{Show, SlotContext};
 use crate::decide::context::{DecisionContext, Scratch, SlotScope};
-use crate::decide::explain::funnel::Counters;
+use crate::decide::pools::funnel::Counters;
+use crate::decide::pools::paced::{ShortList, ShortLists};
 use crate::decide::qualify::FlowEvaluation;
-use crate::decide::rank::pacing::{ShortList, ShortLists};
-use crate::decide::slots::OpenSlot;
+use crate::decide::slots::{CandidateSet, OpenSlot};
 use crate::decide::suppress::{self, Suppression};
 use crate::decide::{contact, screen};
 use crate::primitives::score::uplift_base;
