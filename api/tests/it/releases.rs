@@ -2,6 +2,9 @@
 //!
 //! A folder in `tests/releases` has both, and the answers that the release itself gave just after writing them.
 //! [`record_this_release`] makes such a folder from the scripts beside it.
+//!
+//! The promise starts with 0.2.0, so 0.1.0 is read only while it has this build's format number.
+//! After that, `node/tests/it/older_builds.rs` checks that its data is refused.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,6 +23,7 @@ use proffer_cluster::ports::clock::Clock;
 use proffer_cluster::ports::disk::{Disk, read_all};
 use proffer_cluster::ports::memory_disk::MemoryDisk;
 use proffer_cluster::ports::testing::{ManualClock, MemoryNetwork};
+use proffer_cluster::types::format::FORMAT;
 use proffer_engine::catalog::{EntityKind, Role};
 use proffer_engine::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -81,13 +85,17 @@ fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases")
 }
 
-/// Returns the folder and the recording of each release.
-fn releases() -> Vec<(PathBuf, Recording)> {
+/// Returns the folder of each version whose data this build must read.
+fn releases() -> Vec<PathBuf> {
+    let unreleased = folder().join("0.1.0");
+    // The format number follows a checksum of four bytes.
+    let is_readable = fs::read(unreleased.join("data/identity")).unwrap()[4] == FORMAT;
     let folders = fs::read_dir(folder()).unwrap().map(|entry| entry.unwrap().path()).filter(|path| path.is_dir());
-    let read = |path: &Path| serde_json::from_slice(&fs::read(path.join("answers.json")).unwrap()).unwrap();
-    let releases: Vec<_> = folders.map(|path| (path.clone(), read(&path))).collect();
-    assert!(releases.iter().any(|(path, _)| path.ends_with("0.1.0")));
-    releases
+    folders.filter(|path| is_readable || *path != unreleased).collect()
+}
+
+fn read_recording(release: &Path) -> Recording {
+    serde_json::from_slice(&fs::read(release.join("answers.json")).unwrap()).unwrap()
 }
 
 /// Lets background work finish: the ledger, the decision log and moves between shards.
@@ -137,28 +145,49 @@ async fn assert_same_answers(disk: Arc<MemoryDisk>, time: i64, calls: impl Itera
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
+async fn assert_directory_is_read(release: &Path) {
+    let recording = read_recording(release);
+    let disk = Arc::new(MemoryDisk::new());
+    for file in fs::read_dir(release.join("data")).unwrap().map(Result::unwrap) {
+        let name = file.file_name().into_string().unwrap();
+        disk.create(&name).and_then(|()| disk.append(&name, &fs::read(file.path()).unwrap())).unwrap();
+    }
+    assert_same_answers(disk, recording.time, recording.calls.iter()).await;
+}
+
+async fn assert_backup_is_restored(release: &Path) {
+    let recording = read_recording(release);
+    let disk = Arc::new(MemoryDisk::new());
+    let clock = Arc::new(ManualClock::new(Timestamp(recording.time)));
+    let backup = Cursor::new(fs::read(release.join("backup")).unwrap());
+    restore(ports(&disk, &clock, &MemoryNetwork::new(), "restoring"), backup, None, Vec::new(), None).await.unwrap();
+    assert_same_answers(disk, recording.time, recording.calls.iter().filter(|call| call.is_in_backup)).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_node_starts_on_the_data_directory_of_each_release() {
-    for (path, recording) in releases() {
-        let disk = Arc::new(MemoryDisk::new());
-        for file in fs::read_dir(path.join("data")).unwrap().map(Result::unwrap) {
-            let name = file.file_name().into_string().unwrap();
-            disk.create(&name).and_then(|()| disk.append(&name, &fs::read(file.path()).unwrap())).unwrap();
-        }
-        assert_same_answers(disk, recording.time, recording.calls.iter()).await;
+    for release in releases() {
+        assert_directory_is_read(&release).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_backup_of_each_release_is_restored() {
-    for (path, recording) in releases() {
-        let (disk, clock) = (Arc::new(MemoryDisk::new()), Arc::new(ManualClock::new(Timestamp(recording.time))));
-        let backup = Cursor::new(fs::read(path.join("backup")).unwrap());
-        restore(ports(&disk, &clock, &MemoryNetwork::new(), "restoring"), backup, None, Vec::new(), None)
-            .await
-            .unwrap();
-        assert_same_answers(disk, recording.time, recording.calls.iter().filter(|call| call.is_in_backup)).await;
+    for release in releases() {
+        assert_backup_is_restored(&release).await;
     }
+}
+
+/// Keeps the scripts and the checks working, even while no committed folder has this build's format.
+#[tokio::test(start_paused = true)]
+async fn this_build_reads_its_own_recording() {
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("recording-{}", std::process::id()));
+    // A failed run with the same process id may have left the folder behind.
+    let _ = fs::remove_dir_all(&path);
+    record(&path).await;
+    assert_directory_is_read(&path).await;
+    assert_backup_is_restored(&path).await;
+    fs::remove_dir_all(&path).unwrap();
 }
 
 #[test]
@@ -225,12 +254,19 @@ impl Script {
     }
 }
 
-/// Writes the folder of this version. One tenant's state is in snapshots, and another's only in the write-ahead log.
+/// Writes the folder of this version.
 #[tokio::test(start_paused = true)]
 #[ignore = "run by hand, once for each release (CONTRIBUTING.md)"]
 async fn record_this_release() {
-    let path = folder().join(env!("CARGO_PKG_VERSION"));
+    let version = env!("CARGO_PKG_VERSION");
+    assert!(!version.contains('-'), "{version} is a development version: set the version of the release first");
+    let path = folder().join(version);
     assert!(!path.exists(), "{} exists, and the data of a release never changes", path.display());
+    record(&path).await;
+}
+
+/// Runs the scripts, and writes a folder. One tenant's state is in snapshots, and another's only in the write-ahead log.
+async fn record(path: &Path) {
     let [mut first, mut second] =
         ["snapshot", "log"].map(|tenant| Script { named: serde_json::json!({"tenant": tenant}) });
     let node = Node::start().await;
@@ -248,6 +284,7 @@ async fn record_this_release() {
     let (disk, time) = (node.disk.copy(), node.clock.wall().0);
     settle(&node).await;
     let calls = [first.run(&node, "questions.http").await, second.run(&node, "questions.http").await].concat();
+    node.stop().await;
 
     fs::create_dir_all(path.join("data")).unwrap();
     for name in disk.list().unwrap() {

@@ -23,6 +23,7 @@ mod log_export;
 mod malformed;
 mod minority;
 mod nodes;
+mod older_builds;
 mod open_bandit;
 mod pages;
 mod process;
