@@ -1,5 +1,5 @@
 # Alert rules for Prometheus: `rule_files: [alerts.yaml]`, with a scrape job called `proffer` (docs/reference/metrics.md).
-# Each alert has a section in docs/operations/runbooks.md, and a test case in alerts.test.yaml (`ops/test-long alerts`).
+# Each alert has a section in docs/operations/runbooks.md, and a test case in tests/external/alerts.test.yaml (`ops/test-long alerts`).
 groups:
   - name: proffer
     rules:

@@ -1,5 +1,5 @@
-# Test cases for alerts.yaml. `ops/test-long alerts` runs them with `promtool test rules`.
-rule_files: [alerts.yaml]
+# Test cases for ops/alerts.yaml. `ops/test-long alerts` runs them with `promtool test rules`.
+rule_files: [../../ops/alerts.yaml]
 
 tests:
   - name: a scrape fails for a minute

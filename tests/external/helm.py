@@ -1,6 +1,6 @@
 """Checks the chart against a real API server, and runs its pods as real processes: `ops/test-long helm`.
 
-    check.py BINARY
+    helm.py BINARY
 
 Helm installs the chart, and Kubernetes' own controllers create the pods. This script stands in for the scheduler, the kubelet and DNS.
 It starts each container with the arguments and the environment of its pod. Only these differ: volumes are directories, and
@@ -22,8 +22,9 @@ import urllib.request
 from pathlib import Path
 
 BINARY = os.path.realpath(sys.argv[1])
-CHART = str(Path(__file__).resolve().parent / "proffer")
-PAGE = Path(__file__).resolve().parents[2] / "docs/operations/kubernetes.md"
+ROOT = Path(__file__).resolve().parents[2]
+CHART = str(ROOT / "ops/helm/proffer")
+PAGE = ROOT / "docs/operations/kubernetes.md"
 ADMIN_URL = "https://offers-admin.shop.svc:7071"
 NAMES = "offers.shop.svc,offers-admin.shop.svc,*.offers-nodes.shop.svc"
 PATIENCE_SECONDS = 180

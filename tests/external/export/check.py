@@ -6,10 +6,10 @@ from decimal import Decimal
 import boto3, duckdb, pandas, pyarrow.fs, pyarrow.parquet
 from standardwebhooks import Webhook
 
-from node import free_port, running, serve, wait_for
+from nodes import ROOT, TIMEOUT_SECONDS, Process, free_port, serve
 
 BINARY = str(pathlib.Path(sys.argv[1]).resolve())
-GUIDE = pathlib.Path(__file__).resolve().parents[2] / "docs/guide/click-rate-in-duckdb.md"
+GUIDE = ROOT / "docs/guide/click-rate-in-duckdb.md"
 S3_PORT = free_port()
 AWS = {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test-secret", "AWS_REGION": "us-east-1",
        "AWS_ENDPOINT": f"http://127.0.0.1:{S3_PORT}", "AWS_ALLOW_HTTP": "true"}
@@ -24,19 +24,20 @@ def seaweed(ports=[free_port() for _ in range(7)]):
     names = ["master.port", "master.port.grpc", "volume.port", "volume.port.grpc", "filer.port", "filer.port.grpc", "s3.port.grpc"]
     command = ["weed", "server", "-dir=weed", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-s3", f"-s3.port={S3_PORT}", "-s3.port.iceberg=0",
                "-volume.max=100", "-master.volumeSizeLimitMB=64", "-volume.preStopSeconds=0", *(f"-{name}={port}" for name, port in zip(names, ports))]
-    with running(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL):
-        wait_for("SeaweedFS did not start", lambda: not socket.create_connection(("127.0.0.1", S3_PORT)).close())
+    with Process(*command) as server:
+        server.wait_until("the S3 port", lambda: not socket.create_connection(("127.0.0.1", S3_PORT)).close())
         yield
+        server.terminate()
 
 
 def traffic(node, customers):
     for number in customers:
         who = {"customerId": f'c"{number}'}
-        answer = node.call("POST", "/recommend", who | {"channel": "web", "limit": 2, "context": {"page": number}})
+        answer = node.call("POST", "/api/v1/recommend", who | {"channel": "web", "limit": 2, "context": {"page": number}})
         who |= {"recommendationId": answer["recommendationId"], "rank": 1}
-        node.call("POST", "/respond", who | {"outcome": "impression" if number % 3 else "click", "idempotencyKey": "seen"})
+        node.call("POST", "/api/v1/respond", who | {"outcome": "impression" if number % 3 else "click", "idempotencyKey": "seen"})
         if number % 10 == 0:
-            node.call("POST", "/respond", who | {"outcome": "conversion", "conversionValue": 0.1, "orderId": f"o{number}", "idempotencyKey": "paid"})
+            node.call("POST", "/api/v1/respond", who | {"outcome": "conversion", "conversionValue": 0.1, "orderId": f"o{number}", "idempotencyKey": "paid"})
 
 
 def export(node, *options):
@@ -60,15 +61,15 @@ def check_s3(node):
             for process in jobs:
                 process.kill()
                 process.wait()
-        wrong_key = subprocess.run(job, env=os.environ | {"AWS_SECRET_ACCESS_KEY": "wrong"}, capture_output=True, timeout=30)
+        wrong_key = subprocess.run(job, env=os.environ | {"AWS_SECRET_ACCESS_KEY": "wrong"}, capture_output=True, timeout=TIMEOUT_SECONDS)
         assert wrong_key.returncode == 1, wrong_key
     traffic(node, range(160, 200))
-    node.call("POST", "/profiles/c%221/merge", {"from": 'c"2'})
-    node.call("DELETE", "/profiles/nobody")
-    with running(job, stderr=subprocess.PIPE) as waiting:
-        assert any(b"retrying" in line for line in waiting.stderr), "the job waits for the server"
+    node.call("POST", "/api/v1/profiles/c%221/merge", {"from": 'c"2'})
+    node.call("DELETE", "/api/v1/profiles/nobody")
+    with Process(*job) as waiting:
+        waiting.wait_for_output("retrying")
         with seaweed():
-            assert waiting.wait(120) == 0
+            assert waiting.wait() == 0
             files = pyarrow.fs.S3FileSystem(endpoint_override=AWS["AWS_ENDPOINT"])
             frame = pandas.read_parquet("lake/proffer", filesystem=files)
             pathlib.Path("copy").mkdir()
@@ -79,7 +80,7 @@ def check_s3(node):
 
     assert sorted(frame[frame.type.isin(["proposition", "outcome", "merge"])].id) == expected_ids(node, "proposition,outcome,merge")
     assert frame.time.dt.tz is not None and frame.revenue.sum() == Decimal(2)
-    report = node.call("GET", "/reports?groupBy=day,offer")["items"]
+    report = node.call("GET", "/api/v1/reports?groupBy=day,offer")["items"]
     columns = ["day", "offerId", "proposed", "impressions", "clicks", "revenue", "spend"]
     rows = duckdb.sql("""
         SELECT day::TEXT, offerId, count_if(type = 'proposition'), count(*) FILTER (counted AND outcome = 'impression'),
@@ -106,10 +107,10 @@ def check_webhook(node):
 
     port, env = free_port(), os.environ | {"PROFFER_WEBHOOK_SECRET": secret}
     job = export(node, "--to", f"http://127.0.0.1:{port}/hook", "--types", "outcome", "--cursor-file", "hook.cursor")
-    with running(job, env=env, stderr=subprocess.PIPE) as waiting:
-        assert any(b"retrying" in line for line in waiting.stderr), "the job waits for the receiver"
+    with Process(*job, env=env) as waiting:
+        waiting.wait_for_output("retrying")
         threading.Thread(target=http.server.HTTPServer(("127.0.0.1", port), Receiver).serve_forever, daemon=True).start()
-        assert waiting.wait(60) == 0
+        assert waiting.wait() == 0
     traffic(node, range(200, 210))
     answers.append(410)
     assert [subprocess.run(job, env=env, capture_output=True).returncode for _ in range(2)] == [1, 0]
@@ -119,9 +120,9 @@ def check_webhook(node):
 def check_formats(node):
     """Compares each value of a Parquet file that has several row groups with the NDJSON export."""
     offers = [{"name": f'{number} "\\ é', "status": "active", "priority": 1 + number % 7} for number in range(50)]
-    node.call("POST", "/import", {"offers": offers})
+    node.call("POST", "/api/v1/import", {"offers": offers})
     for number in range(700):
-        node.call("POST", "/recommend", {"customerId": f"c{number // 2}", "channel": "web", "limit": 50, "context": {"page": number % 120}})
+        node.call("POST", "/api/v1/recommend", {"customerId": f"c{number // 2}", "channel": "web", "limit": 50, "context": {"page": number % 120}})
     subprocess.run(export(node, "--to", "formats", "--format", "parquet"), check=True)
     files = list(map(pyarrow.parquet.ParquetFile, pathlib.Path("formats").glob("day=*/*")))
     assert sum(file.num_row_groups for file in files) > 1
@@ -154,8 +155,8 @@ def check_guide():
 with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder):
     with serve(BINARY, "--ephemeral", "--shards", "2") as node:
         tea = {"name": "Tea", "status": "active", "priority": 90, "budget": {"maxDailyBudget": 1000, "costPerAction": 0.07}}
-        node.call("POST", "/import", {"channels": [{"name": "web"}], "offers": [tea, {"name": "Coffee", "status": "active"}]})
-        node.call("PUT", "/settings", {"loggedAttributes": ["context.page"]})
+        node.call("POST", "/api/v1/import", {"channels": [{"name": "web"}], "offers": [tea, {"name": "Coffee", "status": "active"}]})
+        node.call("PUT", "/api/v1/settings", {"loggedAttributes": ["context.page"]})
         check_s3(node)
         print("S3: each record once, and DuckDB and pandas agree with the report")
         check_webhook(node)

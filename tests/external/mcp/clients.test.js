@@ -5,9 +5,9 @@ import { basename } from "node:path";
 import { test } from "node:test";
 import { promisify } from "node:util";
 
-import { ENDPOINT, start } from "./node.js";
+import { start } from "./node.js";
 
-const key = await start();
+const { endpoint, key } = await start();
 const changes = [{ kind: "offers", set: { name: "Lounge pass", status: "active", priority: 90 } }];
 const adults = { ruleType: "expression", config: { expression: "customer.age >= 18" } };
 
@@ -52,7 +52,7 @@ for (const [title, { Client, StreamableHTTPClientTransport }, options, expectedP
 ]) {
   test(title, async () => {
     const [client, errors, results] = [new Client({ name: "check", version: "1" }, options), [], []];
-    const transport = new StreamableHTTPClientTransport(new URL(ENDPOINT), { requestInit: { headers: { "X-API-Key": key } } });
+    const transport = new StreamableHTTPClientTransport(new URL(endpoint), { requestInit: { headers: { "X-API-Key": key } } });
     client.onerror = (error) => errors.push(error);
     await client.connect(transport);
     const tools = (await client.listTools()).tools.map((tool) => tool.name);
@@ -65,7 +65,7 @@ for (const [title, { Client, StreamableHTTPClientTransport }, options, expectedP
 
 for (const folder of process.env.PYTHONS.split(":").filter(Boolean)) {
   test(`mcp for ${basename(folder)}`, async () => {
-    const { stdout } = await promisify(execFile)(`${folder}/bin/python`, ["-B", "client.py", ENDPOINT, key, JSON.stringify(calls)]);
+    const { stdout } = await promisify(execFile)(`${folder}/bin/python`, ["-B", "client.py", endpoint, key, JSON.stringify(calls)]);
     check(JSON.parse(stdout), basename(folder).startsWith("python-1.") ? "2025-11-25" : "2026-07-28");
   });
 }

@@ -6,7 +6,7 @@ import { createServer, request } from "node:http";
 import { after, test } from "node:test";
 import { promisify } from "node:util";
 
-import { PORT, start } from "./node.js";
+import { start } from "./node.js";
 
 const APPLICABLE = {
   "2025-11-25": ["server-initialize", "ping", "tools-list", "dns-rebinding-protection"],
@@ -21,21 +21,21 @@ const NOT_APPLICABLE = [
 ];
 
 const conformance = (...options) => promisify(execFile)("node_modules/.bin/conformance", options);
-const key = await start();
+const { endpoint, key } = await start();
 
 // The suite cannot send a key. This proxy adds one, and changes nothing else.
 const proxy = createServer((from, to) => {
-  const options = { host: "127.0.0.1", port: PORT, method: from.method, path: from.url, headers: { ...from.headers, "x-api-key": key } };
-  from.pipe(request(options, (answer) => answer.pipe(to.writeHead(answer.statusCode, answer.headers))).on("error", () => to.destroy()));
+  const options = { method: from.method, path: from.url, headers: { ...from.headers, "x-api-key": key } };
+  from.pipe(request(endpoint, options, (answer) => answer.pipe(to.writeHead(answer.statusCode, answer.headers))).on("error", () => to.destroy()));
 });
-await once(proxy.listen(PORT + 2, "127.0.0.1"), "listening");
+await once(proxy.listen(0, "127.0.0.1"), "listening");
 after(() => proxy.close());
 
 for (const [version, scenarios] of Object.entries(APPLICABLE)) {
   for (const scenario of scenarios) {
     test(`${scenario}, ${version}`, async (context) => {
       const options = ["--scenario", scenario, "--spec-version", version, "--expected-failures", "untestable.yaml"];
-      const running = conformance("server", "--url", `http://127.0.0.1:${PORT + 2}/mcp`, ...options);
+      const running = conformance("server", "--url", `http://127.0.0.1:${proxy.address().port}/mcp`, ...options);
       const { stdout } = await running.catch((error) => assert.fail(error.stdout + error.stderr));
       context.diagnostic(stdout.match(/Passed: [1-9].*/)[0]);
     });

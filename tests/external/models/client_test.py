@@ -4,11 +4,9 @@ It needs lightgbm, xgboost, pandas, scikit-learn and urllib3.
 """
 
 import os
-import subprocess
 import sys
 import unittest
 import warnings
-from pathlib import Path
 
 import lightgbm
 import numpy as np
@@ -16,7 +14,8 @@ import pandas as pd
 import scipy.sparse
 import xgboost
 
-ROOT = Path(__file__).resolve().parents[2]
+from nodes import KEY, ROOT, TIMEOUT_SECONDS, serve
+
 sys.path.insert(0, str(ROOT / "clients/python"))
 
 from proffer import Client, Problem
@@ -46,11 +45,8 @@ EXPRESSIONS = [f"customer.x{index}" for index in range(ARRAY.shape[1])]
 class UploadModel(unittest.TestCase):
     def setUp(self):
         binary = os.environ.get("PROFFER_BIN", ROOT / "target/debug/proffer")
-        command = [binary, "serve", "--dev", "--ephemeral", "--listen", "127.0.0.1:0"]
-        node = self.enterContext(subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True))
-        self.addCleanup(node.terminate)
-        url = next(line.split()[-1] for line in node.stdout if line.startswith("listening on"))
-        self.client = Client(url, "proffer-dev-key", timeout=60)
+        node = self.enterContext(serve(binary, "--ephemeral"))
+        self.client = Client(node.url, KEY, timeout=TIMEOUT_SECONDS)
         self.enterContext(warnings.catch_warnings(action="ignore"))
 
     def models(self):

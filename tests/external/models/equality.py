@@ -5,11 +5,10 @@ from functools import partial
 from typing import Callable
 
 os.environ["OMP_NUM_THREADS"] = "1"
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "export"))
 
 import lightgbm, numpy, pandas, xgboost
 
-from node import serve
+from nodes import Refused, serve
 from trainers import (AGE, DEVICE, DEVICES, MARGIN, PRIORITY, TIER, TIERS, XGBOOST_VERSION, Model, codes, hard_rows, lightgbm_classifier,
                       logistic_loss, squared_error, table, train_lightgbm, train_xgboost, xgboost_classifier)
 
@@ -202,15 +201,20 @@ def as_json(value):
 
 
 def check_use_as_propensity(node, model):
-    stored = node.call("GET", f"/model-files/{model['config']['file']}")
+    stored = node.call("GET", f"/api/v1/model-files/{model['config']['file']}")
     is_probability = bool(re.match(PROBABILITIES, stored["objective"])) and stored["objective"] != "binary:logitraw"
     assert stored["isProbability"] == is_probability, stored
     nodes = [{"id": "all", "type": "inventory", "phase": 1, "position": 0, "config": {}},
              {"id": "score", "type": "score", "phase": 2, "position": 1, "config": {"method": "propensity", "modelKey": model["key"]}}]
-    flow = node.call("POST", "/decision-flows", {"key": model["key"], "name": "P", "draftConfig": {"version": 2, "nodes": nodes}})
-    status, text = node.request("POST", f"/api/v1/decision-flows/{flow['id']}/publish")
-    node.call("DELETE", f"/decision-flows/{flow['id']}")
-    assert status < 300 if is_probability else b"probability" in text, text
+    flow = node.call("POST", "/api/v1/decision-flows", {"key": model["key"], "name": "P", "draftConfig": {"version": 2, "nodes": nodes}})
+    path = f"/api/v1/decision-flows/{flow['id']}"
+    try:
+        node.call("POST", f"{path}/publish")
+        assert is_probability, "a score that is no probability was published as a propensity"
+    except Refused as refusal:
+        assert not is_probability and "probability" in refusal.text, refusal
+    finally:
+        node.call("DELETE", path)
 
 
 def run(binary, node, library, case, count):
@@ -230,7 +234,7 @@ def run(binary, node, library, case, count):
             assert result.returncode and re.search(case.refusal, result.stderr, re.S), f"{file}: {result.stdout}{result.stderr}"
             continue
         assert result.returncode == 0, f"{file}: {result.stderr}"
-        path = "/algorithm-models/" + re.search(r'by the key "(.*)"', result.stdout)[1]
+        path = "/api/v1/algorithm-models/" + re.search(r'by the key "(.*)"', result.stdout)[1]
         try:
             assert re.search(case.says, result.stdout), f"{file}: {result.stdout}"
             imported = node.call("GET", path)

@@ -1,15 +1,13 @@
 """Runs docs/guide/train-a-model.md against a node: its `shell` blocks in order, each checked by the `text` block after it."""
 import os, pathlib, re, subprocess, sys, tempfile
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
-sys.path.append(str(ROOT / "tests/external/export"))
-from node import serve
+from nodes import ROOT, serve
 
 binary = pathlib.Path(sys.argv[1]).resolve()
 blocks = re.findall(r"^```(shell|text)\n(.*?)^```$", (ROOT / "docs/guide/train-a-model.md").read_text(), re.M | re.S)
 with serve(binary, "--ephemeral") as node, tempfile.TemporaryDirectory() as folder:
     pathlib.Path(folder, "proffer").symlink_to(binary)
-    script = "".join(text for kind, text in blocks if kind == "shell").replace("127.0.0.1:7070", node.url.removeprefix("http://"))
+    script = "".join(text for kind, text in blocks if kind == "shell").replace("127.0.0.1:7070", node.address)
     environment = {**os.environ, "PATH": f"{folder}:{os.environ['PATH']}", "PROFFER_URL": node.url}
     run = subprocess.run(["bash", "-euo", "pipefail", "-c", script], cwd=folder, env=environment, text=True,
                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT)

@@ -11,7 +11,8 @@ import { fileURLToPath } from "node:url";
 
 import { buildSync } from "esbuild";
 
-import { BINARY, folder, nextNode } from "./cluster.js";
+import { BINARY } from "../../../harness/nodes.mjs";
+import { folder, nextNode } from "./cluster.js";
 
 const PACKAGES = fileURLToPath(new URL("../node_modules", import.meta.url));
 const PAGE = `<!doctype html><title>Shop</title><link rel="icon" href="data:,"><div id="hero">Nothing yet</div><div id="side">Nothing yet</div>`;

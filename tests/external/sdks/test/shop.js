@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 
 import { api, eventually, nextNode } from "./cluster.js";
 
-export const readPage = (path) => readFileSync(new URL(`../../../docs/${path}`, import.meta.url), "utf8");
+export const readPage = (path) => readFileSync(new URL(`../../../../docs/${path}`, import.meta.url), "utf8");
 const GUIDES = { alloy: readPage("guide/switch-from-adobe-web-sdk.md"), kevel: readPage("guide/switch-from-kevel.md") };
 export const ORIGIN = "https://www.shop.example";
 

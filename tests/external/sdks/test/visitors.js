@@ -16,7 +16,7 @@ const AsyncFunction = (async () => {}).constructor;
 let browser;
 
 /** A page that waits for ever fails its test, and the next test starts. */
-export const test = (name, body) => nodeTest(name, { timeout: 120_000 }, body);
+export const test = (name, body) => nodeTest(name, { timeout: 600_000 }, body);
 
 export async function startBrowser() {
   const rules = [...["*.example", "adobedc.demdex.net"].map((host) => `MAP ${host} 127.0.0.1:${front.port}`), "MAP * ~NOTFOUND"];

@@ -1,16 +1,16 @@
 """Compares a whole decision over 1,000 offers with the trainers' own prediction of the same 1,000 rows, in processor time.
 
-    python tests/bench/tree-models BINARY      BINARY is a `dist` build. `ops/test-long models` installs the packages.
+    python tests/bench/tree-models.py BINARY      BINARY is a `dist` build. `ops/test-long models` installs the packages.
 
 The model has 500 trees of 63 leaves, and 30 features, 20 of them the customer's.
 Proffer has two figures: the elapsed time of the decision on its thread, and the processor time of the whole process, with HTTP.
 """
-import http.client, json, os, pathlib, re, statistics, subprocess, sys, tempfile, time
+import json, os, pathlib, re, statistics, subprocess, sys, tempfile, time
 
 os.environ["OMP_NUM_THREADS"] = "1"
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "export"))
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "harness"))
 import lightgbm, numpy, xgboost
-from node import serve
+from nodes import serve
 
 OFFERS, CUSTOMERS, ROUNDS = 1000, 50, 5
 NAMES = [f"customer.c{number}" for number in range(20)] + [f"offer.o{number}" for number in range(10)]
@@ -32,14 +32,8 @@ def train():
 
 
 with serve(pathlib.Path(sys.argv[1]).resolve(), "--ephemeral") as node, tempfile.NamedTemporaryFile() as file:
-    models, connection = train(), http.client.HTTPConnection(node.url.removeprefix("http://"))
-
-    def call(method, path, body=None):
-        connection.request(method, path, body and json.dumps(body), {"X-API-Key": "proffer-dev-key", "Content-Type": "application/json"})
-        answer = connection.getresponse()
-        text = answer.read().decode()
-        assert answer.status < 300, text
-        return text
+    models = train()
+    call = node.connect().fetch
 
     def decide(customer, flow):
         return call("POST", "/api/v1/recommend", {"customerId": f"c{customer}", "channel": "web", "decisionFlowKey": flow})
