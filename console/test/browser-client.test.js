@@ -9,6 +9,7 @@ import { after, afterEach, before, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { eventually, startBrowser } from "./demo.js";
+import { STEP_TIMEOUT_MS } from "./page.js";
 
 const CLIENT = readFileSync(new URL("../../clients/typescript/src/browser.js", import.meta.url));
 const HERO = `<div data-proffer="hero"><em>Own</em></div>`;
@@ -58,6 +59,7 @@ afterEach(async () => {
 /** Loads a page of another origin than the node's, with the globals `connect` and `proffer`. */
 async function open(markup = HERO, options = {}, page = undefined) {
   page ??= (await browser.newPage({ viewport: { width: 800, height: 600 } })).on("pageerror", (error) => faults.push(error.stack));
+  page.setDefaultTimeout(STEP_TIMEOUT_MS);
   await page.goto(`http://localhost:${port}/`);
   await page.evaluate(
     async ([markup, options, script]) => {
@@ -65,7 +67,7 @@ async function open(markup = HERO, options = {}, page = undefined) {
       globalThis.connect = (await import(script)).connect;
       globalThis.proffer = connect({ site: "shop", ...options });
     },
-    [markup, options, `http://127.0.0.1:${port}/web/v1/proffer.js`],
+    [markup, { timeout: STEP_TIMEOUT_MS, ...options }, `http://127.0.0.1:${port}/web/v1/proffer.js`],
   );
   return page;
 }
@@ -74,6 +76,29 @@ async function open(markup = HERO, options = {}, page = undefined) {
 const decide = (page, names = ["hero"], request = {}) =>
   page.evaluate(async ([names, request]) => (await proffer.decide(names, request)).error?.toString(), [names, request]);
 const shown = (page, slot = "hero") => page.locator(`[data-proffer="${slot}"]`).textContent();
+
+/** Stops the clock by which the client times a view, so that the speed of the machine does not matter. */
+const stopClock = (page) =>
+  page.evaluate(() => {
+    globalThis.clock = { now: performance.now(), readings: 0 };
+    Object.defineProperty(IntersectionObserverEntry.prototype, "time", {
+      get() {
+        clock.readings += 1;
+        return clock.now;
+      },
+    });
+  });
+
+/** Waits until the client has measured the page as it is now. The first readings may belong to an earlier frame. */
+async function measured(page) {
+  await page.evaluate(() => (clock.readings = 0));
+  await page.waitForFunction(() => clock.readings >= 3);
+}
+
+async function advanceClock(page, ms) {
+  await measured(page);
+  await page.evaluate((ms) => (clock.now += ms), ms);
+}
 
 test("HTML is shown as HTML, text as text, and an object as a card that runs nothing", async () => {
   const markup = "<b>Bold</b>";
@@ -97,7 +122,7 @@ test("a render hook draws an offer, leaves it to the default, hides it, or fails
   const page = await open();
   await page.evaluate(() => {
     const render = ({ token }, slot) => (token === "fail" ? null.fails : { draw: new Text(`${slot}:`), hide: null }[token]);
-    proffer = connect({ site: "shop", render });
+    proffer = connect({ site: "shop", render, timeout: 120_000 });
   });
   await decide(page, [{ name: "hero", limit: 4 }]);
   assert.equal(await shown(page), "hero:default");
@@ -128,12 +153,16 @@ test("an impression needs half of the content for a second, and is reported once
 test("content that is taller than the window must fill half of it, without a break", async () => {
   slots = { hero: [block("tall", "height: 9000px")] };
   const page = await open(`<div style="height: 400px"></div>${HERO}`);
+  await stopClock(page);
   await decide(page);
-  await page.evaluate(async () => {
-    for (const top of [200, 0, 200, 0, 200, 0]) await new Promise((resume) => (scrollTo(0, top), setTimeout(resume, 400)));
-  });
+  for (const top of [200, 0, 200, 0]) {
+    await page.evaluate((top) => scrollTo(0, top), top);
+    await advanceClock(page, 900);
+    await measured(page);
+  }
   assert.deepEqual(outcomes(), []);
   await page.evaluate(() => scrollTo(0, 200));
+  await advanceClock(page, LONGER_THAN_A_VIEW);
   await reported("impression tall");
 });
 
@@ -159,6 +188,7 @@ test("a hidden tab counts no time", async () => {
 test("an offer that is replaced or removed has no impression, and an empty slot gets its own content back", async () => {
   slots = { hero: [offer("replaced")], side: [offer("removed")] };
   const page = await open(`${HERO}<div data-proffer="side"></div>`);
+  await stopClock(page);
   await page.evaluate(async () => {
     globalThis.own = document.querySelector("em");
     await proffer.decide(["hero", "side"]);
@@ -166,6 +196,7 @@ test("an offer that is replaced or removed has no impression, and an empty slot 
   });
   slots = { hero: [offer("new")] };
   await decide(page);
+  await advanceClock(page, LONGER_THAN_A_VIEW);
   await reported("impression new");
   assert.deepEqual(outcomes(), ["impression new"]);
   slots = { hero: [] };
@@ -219,13 +250,13 @@ test("clicks on links and buttons are reported, also if they leave the page", as
 
 test("a page that draws an offer itself has it watched, and a lost report is sent again", async () => {
   slots = { hero: [offer("a")], side: [offer("b")] };
+  mishaps = [(response, answer) => response.end(answer), status(503)];
   const page = await open("<p>Mine</p>");
   await page.evaluate(async () => {
     const { slots } = await proffer.decide(["hero", "side"]);
     proffer.watch(document.querySelector("p"), slots.side[0])();
     proffer.watch(document.querySelector("p"), slots.hero[0]);
   });
-  mishaps = [status(503)];
   await eventually("the second try", async () => outcomes().length >= 2);
   assert.deepEqual(outcomes(), ["impression a", "impression a"]);
 });
@@ -258,7 +289,8 @@ test("no fault reaches the page, which keeps its own content", async () => {
 test("a decision ends at its time limit, also in the middle of an answer", async () => {
   const page = await open(HERO, { timeout: 400 });
   for (const mishap of [() => {}, (response) => response.write("{")]) {
-    mishaps = [mishap];
+    // On a busy machine, the call of the previous turn can arrive in this one.
+    mishaps = [mishap, mishap];
     assert.match(await decide(page), /Timeout|Abort/);
     assert.equal(await shown(page), "Own");
   }

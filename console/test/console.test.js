@@ -12,11 +12,17 @@ const ROLES = ["channel", "viewer", "editor", "admin", "operator", "monitor", "c
 const READERS = ["viewer", "editor", "admin", "drafter", "approver"];
 const CUSTOMER_READERS = ["channel", "admin", "customer-reader"];
 
+// With the default timing, unoptimized nodes on a busy machine miss heartbeats, and keep electing new leaders.
+process.env.PROFFER_TIMING = "slow";
+// A call to a paused node must end at the real time limit.
+delete process.env.PROFFER_TEST_PATIENT;
+
 let browser, demo, origin, hostile;
 const keys = {};
 
 before(async () => {
-  [demo, browser] = await Promise.all([startDemo("demo-cluster", "--port", "0"), startBrowser()]);
+  browser = await startBrowser();
+  demo = await startDemo("demo-cluster", "--port", "0");
   origin = demo.nodes[0].url;
   for (const role of ROLES) {
     const path = ["operator", "monitor"].includes(role) ? "/cluster/tenants/default/api-keys" : "/api/v1/api-keys";
@@ -192,7 +198,7 @@ test("a draft is tried, published and rolled back", async () => {
   const page = await open("decision-flows?id=Rewards");
   const count = async () => (await api(origin, "/api/v1/simulate", { customerId: "member-1", channel: "web" })).count;
   await click(page, "button", "Review and publish");
-  await page.getByText(/decisions would change/).waitFor({ timeout: 120_000 });
+  await page.getByText(/decisions would change/).waitFor();
   assert.equal(await count(), 3);
   await click(page, "button", "Publish now");
   await sees(page, "Published on");

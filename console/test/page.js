@@ -6,6 +6,8 @@ import axe from "axe-core";
 
 import { DEV_KEY } from "./demo.js";
 
+export const STEP_TIMEOUT_MS = 120_000;
+
 /** What no test may cause: a violation of the policy, an error of a script, a dialog, or a request to a host that is not allowed. */
 const faults = [];
 
@@ -15,10 +17,19 @@ export async function closePages(browser) {
   assert.deepEqual(faults.splice(0), []);
 }
 
+/** Gives each step of a test, and each call of the page itself, enough time for a slow or busy machine. */
+export async function extendTimeouts(page) {
+  page.setDefaultTimeout(STEP_TIMEOUT_MS);
+  await page.addInitScript((leastMs) => {
+    const timeout = AbortSignal.timeout.bind(AbortSignal);
+    AbortSignal.timeout = (ms) => timeout(Math.max(ms, leastMs));
+  }, STEP_TIMEOUT_MS / 2);
+}
+
 /** Returns a page that may call only `origins`. */
 export async function newPage(browser, origins, options = {}) {
   const page = await (await browser.newContext({ viewport: { width: 1280, height: 900 }, ...options })).newPage();
-  page.setDefaultTimeout(15_000);
+  await extendTimeouts(page);
   await page.exposeFunction("reportViolation", (violation) => faults.push(violation));
   await page.addInitScript(() =>
     addEventListener("securitypolicyviolation", (event) => self === top && reportViolation(`${event.violatedDirective}: ${event.sourceFile}`)),
@@ -43,10 +54,10 @@ export const sees = (page, text) => page.locator("main").getByText(text).filter(
 export const confirm = (page, verb) => click(page.getByRole("dialog"), "button", verb);
 export const menu = (page, name) => page.getByRole("navigation", { name: "Menu" }).getByRole("link", { name }).click();
 
-/** Waits until nothing on the page is loading. The timeout allows for other tests that share the machine. */
+/** Waits until nothing on the page is loading. */
 export const settled = (page) =>
   page
-    .waitForFunction(() => !document.querySelector("[aria-busy]"), null, { timeout: 60_000 })
+    .waitForFunction(() => !document.querySelector("[aria-busy]"))
     .catch((cause) => Promise.reject(new Error(`${page.url()} is still loading`, { cause })));
 
 /** Waits until the page has loaded. Then it looks for markup from outside, runs axe, and writes a picture if it has a name. */

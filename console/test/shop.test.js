@@ -1,38 +1,31 @@
 // Clicks through the demo's shop, and runs the page of the guide, against real nodes. The shop's tests run in order.
 
 import assert from "node:assert/strict";
-import { execFileSync, spawn } from "node:child_process";
+import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
-import { createInterface } from "node:readline";
 import { after, afterEach, before, test } from "node:test";
 
 import axe from "axe-core";
 
-import { BINARY, api, eventually, startBrowser } from "./demo.js";
+import { api, eventually, launch, startBrowser, startNode } from "./demo.js";
+import { extendTimeouts } from "./page.js";
 
 const [COLD_BREW, TEA, PASTRIES] = ["Cold brew, buy one get one", "Afternoon tea, buy one get one", "2 off pastries"];
 const [VOUCHER, FALLBACK] = ["A free coffee", "Meet our roaster"];
 
-let browser, shopUrl, origin;
-const [processes, faults] = [[], []];
-
-/** Runs `proffer` on a free port until it prints an address that matches. */
-async function start(args, address) {
-  const child = spawn(BINARY, [...args, "--listen", "127.0.0.1:0"], { stdio: ["ignore", "pipe", "ignore"] });
-  processes.push(child);
-  for await (const line of createInterface({ input: child.stdout })) if (address.test(line)) return address.exec(line)[0];
-  throw new Error(`proffer ${args} ended before it named its address`);
-}
+let browser, demo, shopUrl, origin;
+const faults = [];
 
 before(async () => {
-  [shopUrl, browser] = await Promise.all([start(["demo"], /^http.*\/demo\/shop$/), startBrowser()]);
+  demo = launch(["demo", "--listen", "127.0.0.1:0"]);
+  browser = await startBrowser();
+  shopUrl = await demo.waitForOutput(/^http.*\/demo\/shop$/m);
   origin = new URL(shopUrl).origin;
 });
 
-process.on("exit", () => processes.forEach((child) => child.kill()));
-after(() => Promise.all([browser?.close(), ...processes.map((child) => child.kill() && once(child, "exit"))]));
+after(() => Promise.all([browser?.close(), demo?.stop()]));
 
 afterEach(async () => {
   await Promise.all(browser.contexts().map((context) => context.close()));
@@ -41,7 +34,7 @@ afterEach(async () => {
 
 async function newPage(viewport = { width: 1280, height: 800 }) {
   const page = await (await browser.newContext({ viewport })).newPage();
-  page.setDefaultTimeout(15_000);
+  await extendTimeouts(page);
   page.on("pageerror", (error) => faults.push(error.stack));
   page.on("console", (message) => message.text().includes("Content Security Policy") && faults.push(message.text()));
   return page;
@@ -151,7 +144,8 @@ test("the shop shows its own content if the node does not answer", async () => {
 });
 
 test("the page of the guide shows what the guide says", async (t) => {
-  const node = await start(["serve", "--dev", "--ephemeral", "--shards", "2"], /http.*/);
+  const { url: node, kill } = await startNode("--shards", "2");
+  t.after(kill);
   assert.equal((await fetch(`${node}/demo/shop`)).ok, false);
   const server = createServer((_, response) => response.setHeader("Content-Type", "text/html").end(blocks("html"))).listen(0, "127.0.0.1");
   t.after(() => (server.close(), server.closeAllConnections()));

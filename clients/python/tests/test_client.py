@@ -7,12 +7,13 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from threading import Thread
 
 import pytest
+from nodes import KEY, TIMEOUT_SECONDS
 from proffer import Client, Problem, types
 
 
 @pytest.fixture
 def proffer() -> Client:
-    return Client(os.environ["PROFFER_URL"], "proffer-dev-key")
+    return Client(os.environ["PROFFER_URL"], KEY, timeout=TIMEOUT_SECONDS)
 
 
 def test_an_offer_is_authored_decided_for_and_responded_to(proffer: Client) -> None:

@@ -8,6 +8,7 @@ from threading import Thread
 
 import pytest
 from proffer import Client, Problem
+from urllib3 import Timeout
 
 PROBLEM = {"Content-Type": "application/problem+json"}
 
@@ -127,12 +128,19 @@ def test_what_is_no_http_url_is_refused_at_once(url: str) -> None:
         Client(["http://node", url], "key")
 
 
-def test_a_hung_node_leaves_time_for_another(monkeypatch: pytest.MonkeyPatch) -> None:
-    urls = [Server(delay=60).url, Server().url]
-    assert Client(urls, "key", timeout=1).call("GET", "/") == "ok"
-    monkeypatch.setattr("proffer.TRY_FOR", 0.5)
+@pytest.mark.parametrize("longest_try, expected", [(3, 3), (6000, 300)])
+def test_a_hung_node_leaves_time_for_another(monkeypatch: pytest.MonkeyPatch, longest_try: float, expected: float) -> None:
+    limits: list[float] = []
+
+    def expire_only_the_first_try(total: float) -> Timeout:
+        limits.append(total)
+        return Timeout(total=0.05 if len(limits) == 1 else None)
+
+    monkeypatch.setattr("proffer.TRY_FOR", longest_try)
+    monkeypatch.setattr("urllib3.Timeout", expire_only_the_first_try)
+    urls = [Server(body='"late"', delay=600).url, Server().url]
     assert Client(urls, "key", timeout=600).call("GET", "/") == "ok"
-    assert Server.running[1].calls == 2, "the second node answered both"
+    assert limits[0] <= expected
 
 
 def test_a_call_that_is_long_or_cannot_go_elsewhere_has_all_the_time(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,47 +2,24 @@
 
 import os
 import re
-import subprocess
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
-from pathlib import Path
 from typing import get_args, get_type_hints
 
 import pytest
+from nodes import KEY, TIMEOUT_SECONDS, Node, serve
 from proffer import Accepted, Client, Problem, Refused, Verdict, types
-
-KEY = "proffer-dev-key"
-
-
-class Node:
-    """A process that keeps its data and its address over a restart."""
-
-    def __init__(self, data: Path) -> None:
-        self.data = data
-        self.url = "http://127.0.0.1:0"
-        self.start()
-
-    def start(self) -> None:
-        options = ["--dev", "--shards", "2", "--data", str(self.data), "--listen", self.url.removeprefix("http://")]
-        self.process = subprocess.Popen([os.environ["PROFFER_BIN"], "serve", *options], stdout=subprocess.PIPE, text=True)
-        assert self.process.stdout
-        self.url = next(line for line in self.process.stdout if line.startswith("listening on ")).split()[-1]
-
-    def kill(self) -> None:
-        with self.process:
-            self.process.kill()
 
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    node = Node(tmp_path_factory.mktemp("node"))
-    yield node
-    node.kill()
+    with serve(os.environ["PROFFER_BIN"], "--shards", 2, "--data", tmp_path_factory.mktemp("node")) as node:
+        yield node
 
 
 @pytest.fixture(scope="module")
 def proffer(node: Node) -> Client:
-    proffer = Client(node.url, KEY, timeout=60)
+    proffer = Client(node.url, KEY, timeout=TIMEOUT_SECONDS)
     proffer.call("POST", "/api/v1/offers", {"name": "Sale", "status": "active", "caps": [{"scope": "global", "limit": 1, "countOn": "redemption"}]})
     proffer.call("POST", "/api/v1/code-pools", {"name": "Sale", "offerId": "Sale", "kind": "shared", "code": "SALE", "terms": {"percent": 20}})
     return proffer
@@ -138,6 +115,7 @@ def test_a_follower_sees_new_records_an_erasure_and_the_gap_of_a_crash(node: Nod
     node.kill()
     with pytest.raises(Problem):
         list(Client(node.url, KEY, timeout=0.1).decision_log(follow=True))
-    node.start()
+    node.spawn()
+    node.wait_until_ready()
     assert any(record["type"] == "gap" for record in records)
     assert any(record["type"] == "gap" for record in proffer.decision_log())

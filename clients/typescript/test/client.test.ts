@@ -6,7 +6,7 @@ import type { AddressInfo } from "node:net";
 import { test } from "node:test";
 import { Client, Problem } from "../src/index.js";
 
-const proffer = new Client(process.env.PROFFER_URL!, "proffer-dev-key");
+const proffer = new Client(process.env.PROFFER_URL!, "proffer-dev-key", { timeout: 600 });
 
 test("an offer is authored, decided for and responded to", async () => {
   await proffer.call("post", "/api/v1/channels", { body: { name: "typescript" } });

@@ -8,6 +8,8 @@ import { afterEach, test } from "node:test";
 import { Client } from "../src/index.js";
 
 const PROBLEM = { "Content-Type": "application/problem+json" };
+/** In seconds. The client gives a try three seconds if it can repeat the call at another node. */
+const LONGER_THAN_A_TRY = 3.2;
 
 const running: Server[] = [];
 afterEach(() => running.splice(0).forEach((server) => server.close().closeAllConnections()));
@@ -103,15 +105,23 @@ test("what is no HTTP URL is refused at once", () => {
   }
 });
 
-test("a hung node leaves time for another", { timeout: 20_000 }, async () => {
-  const urls = [(await serve(200, "", {}, 60)).url, (await serve()).url];
-  const calls = [1, 600].map((timeout) => new Client(urls, "key", { timeout }).call("get", "/api/v1/offers"));
-  assert.deepEqual(await Promise.all(calls), ["ok", "ok"]);
+test("a hung node leaves time for another", async (context) => {
+  const urls = [(await serve(200, '"late"', {}, 600)).url, (await serve()).url];
+  const now = Date.now();
+  context.mock.method(Date, "now", () => now);
+  for (const [timeout, expectedMs] of [[1, 500], [600, 3000]]) {
+    // Only the first try expires.
+    const signals = [AbortSignal.timeout(50), new AbortController().signal];
+    const { mock } = context.mock.method(AbortSignal, "timeout", (_: number) => signals.shift());
+    assert.equal(await new Client(urls, "key", { timeout }).call("get", "/api/v1/offers"), "ok");
+    assert.deepEqual(mock.calls[0].arguments, [expectedMs]);
+    mock.restore();
+  }
 });
 
 test("a call that is long or cannot go elsewhere has all the time", async () => {
-  const [slow, other] = [await serve(200, '"ok"', {}, 1.1), await serve()];
-  const client = (urls = [slow.url, other.url]) => new Client(urls, "key", { timeout: 2 });
+  const [slow, other] = [await serve(200, '"ok"', {}, LONGER_THAN_A_TRY), await serve()];
+  const client = (urls = [slow.url, other.url]) => new Client(urls, "key", { timeout: 600 });
   await Promise.all([
     post(client()),
     client().call("get", "/api/v1/attributes"),
@@ -137,8 +147,8 @@ test("redemptions and merges are repeated without a key, and other writes are no
 test("a log that ends without the records of a node warns", async (context) => {
   const warn = context.mock.method(console, "warn", () => {});
   // A node waits for its unreachable peer for as long as a short try lasts.
-  const waiting = await serve(200, JSON.stringify({ items: [], nextCursor: "next", upToDate: true, unreachableNodes: ["n2"] }), {}, 1.1);
-  const log = new Client([waiting.url, (await serve()).url], "key", { timeout: 2 }).decisionLog();
+  const waiting = await serve(200, JSON.stringify({ items: [], nextCursor: "next", upToDate: true, unreachableNodes: ["n2"] }), {}, LONGER_THAN_A_TRY);
+  const log = new Client([waiting.url, (await serve()).url], "key", { timeout: 600 }).decisionLog();
   for await (const record of log) assert.fail(record.id);
   assert.match(warn.mock.calls[0].arguments[0], /n2/);
   assert.equal(log.cursor, "next");

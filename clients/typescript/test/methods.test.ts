@@ -1,37 +1,19 @@
 /** The typed methods, against a node of their own. Its binary is in `PROFFER_BIN`. */
 
 import assert from "node:assert/strict";
-import { type ChildProcess, spawn } from "node:child_process";
-import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { createInterface } from "node:readline";
 import { after, test } from "node:test";
 import { type Accepted, Client, type DecisionLog, Problem, type Refused, type Schema, type Verdict } from "../src/index.js";
 
-const KEY = "proffer-dev-key";
+// This file runs from dist/test, so a static import would have another path for the compiler than for Node.js.
+const { DEV_KEY, startNode } = await import(new URL("../../../../tests/harness/nodes.mjs", import.meta.url).href);
+
 const data = mkdtempSync(join(tmpdir(), "proffer-"));
-let node: ChildProcess;
-
-/** Starts the node, which keeps its data over a restart, and returns its URL. */
-async function start(address: string): Promise<string> {
-  const options = ["--dev", "--shards", "2", "--data", data, "--listen", address];
-  node = spawn(process.env.PROFFER_BIN!, ["serve", ...options], { stdio: ["ignore", "pipe", "ignore"] });
-  for await (const line of createInterface(node.stdout!)) {
-    if (line.startsWith("listening on ")) return line.slice("listening on ".length);
-  }
-  throw new Error("the node does not start");
-}
-
-async function kill(): Promise<void> {
-  if (node.kill("SIGKILL")) await once(node, "exit");
-}
-
-const url = await start("127.0.0.1:0");
-process.on("exit", () => node.kill("SIGKILL"));
-after(() => kill().then(() => rmSync(data, { recursive: true })));
-const proffer = new Client(url, KEY, { timeout: 60 });
+const node = await startNode("--shards", "2", "--data", data);
+after(() => node.kill().then(() => rmSync(data, { recursive: true })));
+const proffer = new Client(node.url, DEV_KEY, { timeout: 600 });
 await proffer.call("post", "/api/v1/offers", { body: { name: "Sale", status: "active", caps: [{ scope: "global", limit: 1, countOn: "redemption" }] } });
 await proffer.call("post", "/api/v1/code-pools", { body: { name: "Sale", offerId: "Sale", kind: "shared", code: "SALE", terms: { percent: 20 } } });
 
@@ -94,7 +76,7 @@ test("a verdict has the members and reasons of the document", async () => {
   // The compiler checks that a verdict lacks no member of the generated type.
   const reason = "reason" as keyof Schema<"RedemptionAnswer"> satisfies keyof Accepted | keyof Refused;
   const reasons = { invalid: 0, expired: 0, already_applied: 0, minimum_not_met: 0, user_ineligible: 0, usage_limit_reached: 0 };
-  const document = await (await fetch(`${url}/api/v1/openapi.json`)).json();
+  const document = await (await fetch(`${node.url}/api/v1/openapi.json`)).json();
   const description: string = document.components.schemas.RedemptionAnswer.properties[reason].description;
   assert.deepEqual(new Set(description.match(/(?<=`)\w+(?=`)/g)), new Set(Object.keys(reasons satisfies Record<Refused["reason"], number>)));
 });
@@ -134,9 +116,9 @@ test("a follower sees new records, an erasure and the gap of a crash", async () 
   const erasure = await next("erasure");
   assert(clicked.type === "outcome" && erasure.type === "erasure" && erasure.customerHash === clicked.customerHash);
 
-  await kill();
-  await assert.rejects(clickers(new Client(url, KEY, { timeout: 0.1 }).decisionLog({ follow: true })), Problem);
-  await Promise.all([next("gap"), start(new URL(url).host)]);
+  await node.kill();
+  await assert.rejects(clickers(new Client(node.url, DEV_KEY, { timeout: 0.1 }).decisionLog({ follow: true })), Problem);
+  await Promise.all([next("gap"), node.start()]);
   const types = [];
   for await (const record of proffer.decisionLog()) types.push(record.type);
   assert(types.includes("gap") && types.includes("erasure"));

@@ -63,7 +63,7 @@ async function start(context, audience, { hasRefreshTokens = false } = {}) {
   provider.on("grant.success", ({ oidc }) => grants.push(oidc.params.grant_type + (oidc.params.code_verifier ? " with PKCE" : "")));
   server.on("request", provider.callback());
   context.after(async () => {
-    await closePages(browser).finally(() => Promise.all([node.stop(), server.close().closeAllConnections(), rm(folder, { recursive: true })]));
+    await closePages(browser).finally(() => Promise.all([node.kill(), server.close().closeAllConnections(), rm(folder, { recursive: true })]));
   });
   await api(node.url, "/api/v1/import", { offers: [{ id: "tea", name: "Tea", status: "active" }] });
 

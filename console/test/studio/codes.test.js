@@ -21,7 +21,7 @@ beforeEach(async () => {
   await signIn(page);
 });
 
-afterEach(() => closePages(browser).finally(node.stop));
+afterEach(() => closePages(browser).finally(node.kill));
 
 async function publish() {
   await click(page, "button", "Review changes");

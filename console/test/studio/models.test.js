@@ -21,7 +21,7 @@ beforeEach(async () => {
   await call("import", { profiles: [{ customerId: "ann", attributes: { age: 34, tier: "gold" } }], offers });
 });
 
-afterEach(() => closePages(browser).finally(node.stop));
+afterEach(() => closePages(browser).finally(node.kill));
 
 async function open(view, key = DEV_KEY) {
   const page = await newPage(browser, [node.url]);

@@ -19,7 +19,7 @@ beforeEach(async () => {
   await signIn(page);
 });
 
-afterEach(() => closePages(browser).finally(node.stop));
+afterEach(() => closePages(browser).finally(node.kill));
 
 const stored = async (kind) => (await api(node.url, `/api/v1/${kind}`)).items;
 const pick = (object, ...names) => Object.fromEntries(names.map((name) => [name, object[name]]));

@@ -26,7 +26,7 @@ beforeEach(async () => {
   await call("import", { profiles, channels: [{ name: "web" }], offers: [{ id: "tea", name: "Tea", status: "active" }] });
 });
 
-afterEach(() => closePages(browser).finally(node.stop));
+afterEach(() => closePages(browser).finally(node.kill));
 
 async function open(view, key = DEV_KEY) {
   const page = await newPage(browser, [node.url, PICTURES]);
