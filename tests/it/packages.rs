@@ -52,3 +52,10 @@ fn only_a_package_with_the_right_checksum_is_installed() {
     let output = Command::new("bash").arg(script).arg(root().join("ops/install")).output().expect("there is a bash");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
+
+#[test]
+fn the_long_tests_are_selected_by_changed_paths_that_exist() {
+    let script = root().join("tests/scripts/test-long.sh");
+    let output = Command::new("bash").arg(script).output().expect("there is a bash");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
