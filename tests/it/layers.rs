@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use cargo_metadata::{DependencyKind, MetadataCommand};
+use serde_json::Value;
 
+use crate::builds::cargo;
 use crate::imports;
 
 fn root() -> PathBuf {
@@ -13,12 +14,15 @@ fn root() -> PathBuf {
 
 /// Normal dependencies of each of our crates.
 fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
-    let metadata = MetadataCommand::new().current_dir(root()).no_deps().exec().expect("cargo metadata runs");
-    let normal = |package: &cargo_metadata::Package| {
-        let normal = package.dependencies.iter().filter(|dependency| dependency.kind == DependencyKind::Normal);
-        normal.map(|dependency| dependency.name.clone()).collect()
+    let metadata = cargo(&["metadata", "--no-deps", "--format-version=1"]);
+    let metadata: Value = serde_json::from_str(&metadata).expect("cargo prints JSON");
+    let name = |item: &Value| item["name"].as_str().expect("a name").to_owned();
+    let normal = |package: &Value| {
+        let all = package["dependencies"].as_array().expect("a list");
+        all.iter().filter(|dependency| dependency["kind"].is_null()).map(name).collect()
     };
-    metadata.packages.iter().map(|package| (package.name.to_string(), normal(package))).collect()
+    let packages = metadata["packages"].as_array().expect("a list");
+    packages.iter().map(|package| (name(package), normal(package))).collect()
 }
 
 #[test]
@@ -34,6 +38,7 @@ fn arrows_point_from_node_through_api_and_cluster_to_engine() {
         ("proffer-console", vec![]),
         ("proffer-launcher", vec![]),
         ("proffer-chaos", vec!["proffer-launcher"]),
+        ("proffer-features", vec![]),
         ("proffer-fuzz", vec![]),
         ("proffer-model", vec!["proffer-cluster", "proffer-engine"]),
         ("proffer-oracle", vec!["proffer-engine"]),

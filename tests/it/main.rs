@@ -1,5 +1,6 @@
 //! Tests of the whole product, one file a subject.
 
+mod builds;
 mod coverage;
 mod imports;
 mod layers;

@@ -92,7 +92,7 @@ fn run_clean(seeds: &[u64], seconds: u64, more: &[&str]) -> Vec<Value> {
 }
 
 #[test]
-#[ignore = "slow: ops/test-long runs it"]
+#[ignore = "needs the feature `planted`: ops/test-long runs it"]
 fn planted_faults_are_found() {
     two_at_a_time(&FOUND_SOON, |bug| {
         let found = (1..=FEW).find_map(|seed| {

@@ -12,7 +12,6 @@ pub mod network;
 pub mod offload;
 pub mod propose;
 pub mod spans;
-#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 
 use std::sync::Arc;

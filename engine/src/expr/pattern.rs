@@ -1,6 +1,8 @@
 //! Regular expressions of filters. Matching takes time linear in the text, whatever the pattern.
 
-use regex::{Regex, RegexBuilder};
+use std::sync::Arc;
+
+use regex_automata::meta::{Config, Regex};
 use regex_syntax::ast::{self, Ast, ClassSetItem, ClassUnicodeKind, Flag, GroupKind};
 use regex_syntax::hir::{Class, Hir, HirKind};
 
@@ -9,8 +11,6 @@ use crate::value::Value;
 
 /// Maximum size in bytes of one compiled regular expression.
 const COMPILED_BYTES_MAX: usize = 256 * 1_024;
-/// Maximum size in bytes of the cache that a regular expression uses while matching.
-const CACHE_BYTES_MAX: usize = 256 * 1_024;
 
 /// Maximum number of characters in the classes of a case-insensitive pattern.
 /// Compiling looks up the cases of each character, and `[\w.]` has about 145,000.
@@ -148,6 +148,7 @@ impl ast::Visitor for Folding<'_> {
 /// A compiled regular expression. Two patterns are equal if their source texts are equal.
 #[derive(Clone, Debug)]
 pub struct Pattern {
+    text: Arc<str>,
     regex: Regex,
     positions: u64,
 }
@@ -166,6 +167,25 @@ fn count_positions(hir: &Hir) -> u64 {
     }
 }
 
+/// Turns off every optional matching engine. Any other crate in the build can enable them through Cargo features,
+/// and they change which patterns fit the size limit. All replicas must accept the same patterns.
+fn compiler_config() -> Config {
+    Config::new()
+        .nfa_size_limit(Some(COMPILED_BYTES_MAX))
+        .auto_prefilter(false)
+        .backtrack(false)
+        .dfa(false)
+        .hybrid(false)
+        .onepass(false)
+}
+
+fn describe_invalid(error: &dyn std::error::Error) -> String {
+    // The message shows the pattern over several lines; the last one says what is wrong.
+    let message = error.to_string();
+    let what = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
+    format!("is no regular expression: {what}")
+}
+
 impl Pattern {
     /// Compiles `text`, in the syntax of the crate `regex`: no look-around and no back-references.
     ///
@@ -179,17 +199,13 @@ impl Pattern {
                 return Err(format!("has too large classes to ignore case: {SMALLER}, or match case"));
             }
         }
-        let built = RegexBuilder::new(text).size_limit(COMPILED_BYTES_MAX).dfa_size_limit(CACHE_BYTES_MAX).build();
-        let positions = || regex_syntax::parse(text).map_or(u64::MAX, |hir| count_positions(&hir));
-        built.map(|regex| Pattern { regex, positions: positions() }).map_err(|error| {
-            if matches!(error, regex::Error::CompiledTooBig(_)) {
-                return format!("is too large a regular expression: {SMALLER}, or repeat less");
-            }
-            // The message shows the pattern over several lines; the last one says what is wrong.
-            let message = error.to_string();
-            let what = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
-            format!("is no regular expression: {what}")
-        })
+        let hir = regex_syntax::parse(text).map_err(|error| describe_invalid(&error))?;
+        let built = Regex::builder().configure(compiler_config()).build_from_hir(&hir);
+        let regex = built.map_err(|error| match error.size_limit() {
+            Some(_) => format!("is too large a regular expression: {SMALLER}, or repeat less"),
+            None => describe_invalid(&error),
+        })?;
+        Ok(Pattern { text: text.into(), regex, positions: count_positions(&hir) })
     }
 
     pub(super) fn positions(&self) -> u64 {
@@ -204,7 +220,7 @@ impl Pattern {
 
 impl PartialEq for Pattern {
     fn eq(&self, other: &Self) -> bool {
-        self.regex.as_str() == other.regex.as_str()
+        self.text == other.text
     }
 }
 
@@ -227,6 +243,14 @@ mod tests {
         assert_eq!(Pattern::new("(").unwrap_err(), "is no regular expression: unclosed group");
         assert!(Pattern::new(r"(a)\1").unwrap_err().contains("backreferences"));
         assert!(Pattern::new(r"(\w{1000}){1000}").unwrap_err().contains("too large"));
+    }
+
+    #[test]
+    fn the_size_limit_does_not_depend_on_cargo_features() {
+        // Tests are built with the lazy DFA, whose reverse automaton for this pattern exceeds the limit.
+        let pattern = r"\w{10}";
+        assert!(regex::RegexBuilder::new(pattern).size_limit(COMPILED_BYTES_MAX).build().is_err());
+        assert!(Pattern::new(pattern).is_ok());
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Test doubles for the ports, and the conformance suites that every adapter must pass.
 //!
-//! The simulator and the tests of other crates enable the feature `testing`. The default build leaves this module out.
+//! The module is always compiled, so that the product and its tests share one build.
+//! No product code uses it, so the linker leaves it out of the binary.
 
 pub mod disk_conformance;
 pub mod hostile_propose;

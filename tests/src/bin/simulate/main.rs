@@ -15,6 +15,8 @@ use clap::Parser;
 use proffer_cluster::types::fault_injection::{CAN_INJECT, InjectedFault, inject};
 use proffer_tests::run::{Plan, run};
 use proffer_tests::sim::trace::{Keep, Trace};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
 
 use crate::batch::Runs;
 
@@ -98,8 +100,9 @@ fn main() -> anyhow::Result<ExitCode> {
     if let Some(seeds) = arguments.seeds {
         return runs.many(seeds, arguments.kept);
     }
-    let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "off".into());
-    tracing_subscriber::fmt().with_env_filter(filter).without_time().with_writer(std::io::stderr).init();
+    let filter: Targets = std::env::var("RUST_LOG").as_deref().unwrap_or("off").parse()?;
+    let output = tracing_subscriber::fmt::layer().without_time().with_writer(std::io::stderr);
+    tracing_subscriber::registry().with(filter).with(output).init();
     if let Some(bug) = arguments.bug {
         anyhow::ensure!(CAN_INJECT, UNPLANTABLE);
         inject(bug);

@@ -1,0 +1,1 @@
+//! This crate has no code. Its `Cargo.toml` gives each dependency the same features in all development builds.
