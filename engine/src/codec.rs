@@ -3,11 +3,12 @@
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
-use bincode::config::{Config, Configuration, Fixint, Limit, LittleEndian, Varint};
+use bincode::config::{Configuration, Fixint, Limit, LittleEndian, Varint};
 use bincode::de::Decoder;
 use bincode::de::read::Reader;
-use bincode::enc::write::SizeWriter;
+use bincode::enc::write::{SizeWriter, Writer};
 use bincode::enc::{Encode, EncoderImpl};
+use bincode::error::EncodeError;
 use bincode::{BorrowDecode, Decode};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -43,7 +44,9 @@ impl DecodeError {
 
 /// Encodes `value`. Encoding cannot fail for any of Proffer's types.
 pub fn encode<T: Encode>(value: &T) -> Vec<u8> {
-    bincode::encode_to_vec(value, bincode::config::standard()).expect("all stored types are encodable")
+    let mut bytes = Vec::with_capacity(encoded_len(value));
+    encode_onto(value, &mut bytes);
+    bytes
 }
 
 /// Like [`encode`], for a large value. It copies the bytes to their exact size afterward, instead of measuring `value` first.
@@ -55,12 +58,36 @@ pub(crate) fn encode_in_one_pass<T: Encode>(value: &T) -> Vec<u8> {
 
 /// Appends the encoding of `value` to `bytes`.
 pub fn encode_onto<T: Encode>(value: &T, bytes: &mut Vec<u8>) {
-    bincode::encode_into_std_write(value, bytes, bincode::config::standard()).expect("all stored types are encodable");
+    write(value, Some(bytes));
 }
 
 /// Returns the length of the bytes that [`encode`] gives for `value`. O(size), without allocating.
 pub fn encoded_len<T: Encode>(value: &T) -> usize {
-    size_with(value, bincode::config::standard())
+    write(value, None)
+}
+
+/// Appends the encoding of `value` to `bytes`, if there are any, and returns its length.
+fn write<T: Encode>(value: &T, bytes: Option<&mut Vec<u8>>) -> usize {
+    let mut encoder = EncoderImpl::new(Output { bytes, length: 0 }, CONFIG);
+    value.encode(&mut encoder).expect("all stored types are encodable");
+    encoder.into_writer().length
+}
+
+/// The one writer for encoding and measuring. Each further type of writer would compile every `Encode` again.
+struct Output<'a> {
+    bytes: Option<&'a mut Vec<u8>>,
+    length: usize,
+}
+
+impl Writer for Output<'_> {
+    #[inline]
+    fn write(&mut self, part: &[u8]) -> Result<(), EncodeError> {
+        self.length += part.len();
+        if let Some(bytes) = &mut self.bytes {
+            bytes.extend_from_slice(part);
+        }
+        Ok(())
+    }
 }
 
 /// Encodes a piece of stored state, and checks that it can be decoded again.
@@ -82,11 +109,7 @@ pub fn encode_stored<T: Encode + Decode<()>>(what: &'static str, value: &T) -> V
 
 /// Returns the bytes that [`decode`] counts against its size limit for `value`. O(size), without allocating.
 pub fn decoded_size<T: Encode>(value: &T) -> usize {
-    size_with(value, FULL_WIDTH)
-}
-
-fn size_with<T: Encode>(value: &T, config: impl Config) -> usize {
-    let mut encoder = EncoderImpl::new(SizeWriter::default(), config);
+    let mut encoder = EncoderImpl::new(SizeWriter::default(), FULL_WIDTH);
     value.encode(&mut encoder).expect("all stored types are encodable");
     encoder.into_writer().bytes_written
 }
