@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bincode::{Decode, Encode};
+use proffer_engine::collections::{CollectByInsert, SortDyn};
 use proffer_engine::keys::{ShardId, TenantId};
 use proffer_engine::learn::{Learned, Tallies};
 use proffer_engine::profile::store::access::StateReader;
@@ -65,7 +66,7 @@ impl Counted {
             return counted;
         }
         let mut largest: Vec<&mut Tallies> = counted.tenants.values_mut().collect();
-        largest.sort_by_key(|tallies| Reverse(size_of_groups(tallies)));
+        largest.sort_dyn_by_key(|tallies| Reverse(size_of_groups(tallies)));
         for tallies in largest {
             if size <= room {
                 break;
@@ -182,7 +183,7 @@ impl Learning {
 
     /// Returns up to `room` bytes of tallies that are newer than `marks`, and true if more remain.
     pub(crate) fn later_than(&self, marks: &[(ShardId, Mark)], room: usize) -> (Vec<Counted>, bool) {
-        let marks: BTreeMap<ShardId, Mark> = marks.iter().copied().collect();
+        let marks: BTreeMap<ShardId, Mark> = marks.iter().copied().collect_by_insert();
         let is_later = |counted: &&Arc<Counted>| marks.get(&counted.shard).is_none_or(|mark| *mark < counted.mark);
         let later: Vec<Arc<Counted>> = self.board().shards.iter().flatten().filter(is_later).cloned().collect();
         let mut left = room;
@@ -203,7 +204,8 @@ impl Learning {
     fn merge(&self) {
         let fresh = std::mem::take(&mut self.board().fresh);
         for (shard, Fresh { mark, tenants }) in fresh {
-            let tenants = tenants.into_iter().map(|(tenant, counts)| (tenant, Tallies::weighted(&counts))).collect();
+            let tenants =
+                tenants.into_iter().map(|(tenant, counts)| (tenant, Tallies::weighted(&counts))).collect_by_insert();
             let counted = Counted::new(shard, mark, tenants, LEARN_BULK_BYTES_MAX);
             self.board().put(counted);
         }

@@ -4,7 +4,7 @@
 //!
 //! | Module | Responsibility |
 //! |---|---|
-//! | [`time`], [`keys`], [`limits`], [`level`], [`codec`], [`value`] | what all others use |
+//! | [`collections`], [`time`], [`keys`], [`limits`], [`level`], [`codec`], [`value`] | what all others use |
 //! | [`fields`] | readers, writers and shapes of authored records |
 //! | [`forest`] | boosted trees, lowered from LightGBM's and XGBoost's files |
 //! | [`calendar`] | a tenant's days, weeks and months |
@@ -27,6 +27,7 @@ pub mod calendar;
 pub mod catalog;
 #[deny(clippy::wildcard_enum_match_arm)]
 pub mod codec;
+pub mod collections;
 pub mod decide;
 pub mod expr;
 pub mod fields;

@@ -15,6 +15,7 @@ use proffer_cluster::ports::offload::{self, Pool};
 use proffer_cluster::storage::identity;
 use proffer_cluster::transport::{Hello, PeerAdmission, PeersConfig, ask_address};
 use proffer_cluster::{Begin, Ports};
+use proffer_engine::collections::SortDyn;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
@@ -90,7 +91,7 @@ impl Discovery {
             let round = join_all(others.iter().map(|node| self.ask(node, own, ports))).await;
             let mut answers: Vec<_> = others.iter().copied().zip(&round).collect();
             if round.contains(&Found::Member) {
-                answers.sort_by_key(|(_, found)| **found != Found::Member);
+                answers.sort_dyn_by_key(|(_, found)| **found != Found::Member);
                 return Begin::Join(answers.into_iter().map(|(node, _)| node.clone()).collect());
             }
             let unknown = answers.into_iter().filter_map(|(node, found)| match found {

@@ -74,7 +74,7 @@ fn folders_of_the_api_import_only_earlier_ones() {
 fn folders_of_the_engine_import_only_earlier_ones() {
     assert_order(
         "engine",
-        "time keys limits level codec value fields forest calendar expr model primitives budget catalog profile
+        "collections time keys limits level codec value fields forest calendar expr model primitives budget catalog profile
          learn snapshot decide",
     );
 }

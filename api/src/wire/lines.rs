@@ -1,5 +1,6 @@
 //! NDJSON: one JSON object a line, blank lines skipped, faults collected by line.
 
+use proffer_engine::collections::SortDyn;
 use proffer_engine::fields::fault::{Fault, Faults};
 use proffer_engine::value::{Members, Value};
 
@@ -59,7 +60,7 @@ impl BadLines {
 
     /// Returns the invalid lines that an error response lists.
     pub fn into_listed(mut self) -> Vec<BadLine> {
-        self.listed.sort_by(|a, b| (&a.kind, a.line).cmp(&(&b.kind, b.line)));
+        self.listed.sort_dyn_by(|a, b| (&a.kind, a.line).cmp(&(&b.kind, b.line)));
         self.listed
     }
 

@@ -8,6 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use proffer_engine::catalog::{TenantCatalog, Touched};
+use proffer_engine::collections::SortDyn;
 use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::snapshot::Snapshot;
 
@@ -156,7 +157,7 @@ fn site_names(view: &TenantView) -> impl Iterator<Item = (SiteName, &String)> {
 /// Maps each `siteKey` and host to its tenant. If a name has moved between tenants, the newest view wins. O(sites).
 fn index_sites(tenants: &BTreeMap<TenantId, Arc<TenantView>>) -> [BTreeMap<String, TenantId>; 2] {
     let mut views: Vec<_> = tenants.values().filter(|view| !view.catalog.sites().is_empty()).collect();
-    views.sort_by_key(|view| view.revision);
+    views.sort_dyn_by_key(|view| view.revision);
     let mut index = [BTreeMap::new(), BTreeMap::new()];
     for view in views {
         site_names(view).for_each(|(kind, name)| _ = index[kind as usize].insert(name.clone(), view.tenant.clone()));

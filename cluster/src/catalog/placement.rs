@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use proffer_engine::collections::CollectByInsert;
 use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
 
@@ -80,7 +81,8 @@ impl Members<'_> {
     }
 
     fn loads(&self) -> BTreeMap<u64, usize> {
-        let mut loads: BTreeMap<u64, usize> = self.nodes.iter().map(|candidate| (candidate.node, 0)).collect();
+        let mut loads: BTreeMap<u64, usize> =
+            self.nodes.iter().map(|candidate| (candidate.node, 0)).collect_by_insert();
         for node in self.of_group.values().flatten() {
             *loads.entry(*node).or_default() += 1;
         }
@@ -167,7 +169,8 @@ fn lead(members: &Members<'_>, now: &Placement) -> Placement {
         placed.leader = placed.leader.filter(|leader| placed.voters.contains(leader));
         plan.insert(*group, placed);
     }
-    let mut leaders: BTreeMap<u64, usize> = members.nodes.iter().map(|candidate| (candidate.node, 0)).collect();
+    let mut leaders: BTreeMap<u64, usize> =
+        members.nodes.iter().map(|candidate| (candidate.node, 0)).collect_by_insert();
     for placed in plan.values() {
         if let Some(leader) = placed.leader {
             *leaders.entry(leader).or_default() += 1;

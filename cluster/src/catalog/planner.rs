@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use proffer_engine::collections::{CollectByInsert, SortDyn};
 use proffer_engine::keys::ShardId;
 
 use crate::catalog::command::MetaOp;
@@ -45,7 +46,7 @@ pub fn next(roster: &Roster, silent: &BTreeSet<u64>) -> Vec<MetaOp> {
         }
     }
     // Targets that are open already need no room; then those that lack something go first.
-    differing.sort_by_key(|(is_new, is_whole, group, _)| (*is_new, *is_whole, *group));
+    differing.sort_dyn_by_key(|(is_new, is_whole, group, _)| (*is_new, *is_whole, *group));
     let is_moving = !differing.iter().all(|(.., group, _)| *group == Group::Meta);
     let open = roster.groups().filter(|(group, record)| *group != Group::Meta && record.target.is_some()).count();
     let mut room = SHARDS_MOVING_MAX.saturating_sub(open);
@@ -209,7 +210,7 @@ fn shards(roster: &Roster, silent: &BTreeSet<u64>) -> Wanted {
     lead_by_fit(&mut plan, is_fit, |node| silent.contains(node));
     plan.into_iter()
         .filter_map(|(number, placed)| Some((Group::Shard(ShardId(u16::try_from(number).ok()?)), placed)))
-        .collect()
+        .collect_by_insert()
 }
 
 /// Moves leaderships away from unfit nodes, in each group that has a fit member.
@@ -400,7 +401,7 @@ fn shards_with(groups: &Wanted, is_one: impl Fn(&Placed) -> bool) -> usize {
 }
 
 fn now(roster: &Roster) -> Wanted {
-    roster.groups().map(|(group, record)| (group, on_nodes(roster, &record.now))).collect()
+    roster.groups().map(|(group, record)| (group, on_nodes(roster, &record.now))).collect_by_insert()
 }
 
 /// Returns the final placement that would result if a node had the given intended state.

@@ -7,6 +7,7 @@ use proffer_engine::budget::ledger::{Account, Ledger};
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::catalog::Catalog;
 use proffer_engine::codec::{self, DecodeError};
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::limits::PIECE_BYTES;
 use proffer_engine::time::Timestamp;
@@ -33,7 +34,7 @@ struct StoredHead {
 impl MetaState {
     /// Encodes the state as pieces of bounded size, which must be decoded in order. Equal states give equal pieces.
     pub fn encode_chunks(&self) -> impl Iterator<Item = Vec<u8>> + '_ {
-        let numbers = self.numbers().map(|(tenant, number)| (tenant.clone(), number)).collect();
+        let numbers = self.numbers().map(|(tenant, number)| (tenant.clone(), number)).collect_by_insert();
         let head = StoredHead {
             founding: self.founding(),
             log_time: self.log_time(),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::message::AccountId;
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::keys::ShardId;
 
 use crate::inbox::meta_request::LedgerRow;
@@ -63,7 +64,8 @@ impl Sides {
     pub(crate) fn straddles_handover(&self) -> bool {
         let is_unbalanced = |row: &LedgerRow| {
             // A shard that has forgotten a closed account has reported its loans.
-            let mut loans: BTreeMap<_, _> = row.reports.iter().map(|(shard, last)| (*shard, last.net_loans)).collect();
+            let mut loans: BTreeMap<_, _> =
+                row.reports.iter().map(|(shard, last)| (*shard, last.net_loans)).collect_by_insert();
             loans.extend(self.held_of(row.account).map(|(shard, held)| (shard, held.net_loans)));
             loans.values().sum::<i128>() != 0
         };

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use proffer_engine::catalog::write::probes::Probe;
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::decide::analysis::audience::{AudienceCount, AudienceRule};
 use proffer_engine::keys::TenantId;
 use proffer_engine::profile::store::attributes::{AttributeCounts, ValueCounts};
@@ -37,7 +38,7 @@ impl Handle {
             }
         }
         let has_more = all.len() >= ATTRIBUTES_PAGE;
-        Ok((all.into_iter().take(ATTRIBUTES_PAGE).collect(), has_more))
+        Ok((all.into_iter().take(ATTRIBUTES_PAGE).collect_by_insert(), has_more))
     }
 
     /// Counts the values of an attribute, or without one the segments, in a sample of each shard's customers.

@@ -8,6 +8,7 @@ use std::ops::Range;
 use bincode::Encode;
 use proffer_engine::catalog::{Command, Op, ReferenceRow};
 use proffer_engine::codec;
+use proffer_engine::collections::SortDyn;
 use proffer_engine::keys::{CustomerId, Revision, ShardId, TenantId};
 use proffer_engine::profile::command::past::PastRecords;
 use proffer_engine::profile::command::patch::ProfilePatch;
@@ -237,7 +238,7 @@ impl Written {
     /// Returns the number of changes, or [`Error::Partial`] unless all `asked` were applied.
     fn into_result(self, asked: usize) -> Result<usize, Error> {
         let Written { applied, changed, mut refused, stopped } = self;
-        refused.sort_by_key(|(index, _)| *index);
+        refused.sort_dyn_by_key(|(index, _)| *index);
         match stopped.or_else(|| refused.first().map(|(_, error)| error.clone())) {
             None => Ok(changed),
             Some(cause) => Err(Error::Partial { applied, asked, refused, cause: Box::new(cause) }),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use proffer_engine::catalog::change_sets::{ChangeSet, SetAction, Subject, When};
 use proffer_engine::catalog::{Actor, Command, EntityKind, Op};
+use proffer_engine::collections::SortDyn;
 use proffer_engine::profile::command::OptOut;
 use tokio::time::{Instant, sleep};
 
@@ -80,7 +81,7 @@ impl Handle {
         let Ok(now) = self.time() else { return };
         let scheduled = view.catalog.change_sets().filter_map(|set| Some((set.schedule.as_ref()?.0, set)));
         let mut due: Vec<_> = scheduled.filter(|(at, _)| *at <= now).collect();
-        due.sort_by_key(|(at, _)| *at);
+        due.sort_dyn_by_key(|(at, _)| *at);
         for (_, set) in due {
             let publish = async {
                 let op =

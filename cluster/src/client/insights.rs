@@ -1,6 +1,7 @@
 //! Cluster-wide queries for reports: samples, budgets and consoles.
 
 use futures_util::future::join_all;
+use proffer_engine::collections::SortDyn;
 use proffer_engine::keys::{OfferKey, TenantId};
 use proffer_engine::profile::tallies::counts::Counter;
 use proffer_engine::profile::tallies::evidence::PeriodTally;
@@ -63,7 +64,7 @@ impl Handle {
             periods.extend(of_shard);
         }
         // Shards have evidence of different days, so their months overlap without being equal.
-        periods.sort_by_key(|period| (period.source, period.weight, period.from));
+        periods.sort_dyn_by_key(|period| (period.source, period.weight, period.from));
         periods.dedup_by(|later, kept| {
             let overlaps = (later.source, later.weight) == (kept.source, kept.weight) && later.from <= kept.to;
             if overlaps {

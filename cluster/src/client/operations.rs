@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::keys::ShardId;
 use tokio::time::Instant;
 
@@ -92,7 +93,7 @@ impl Handle {
         // The meta group goes first: a move that it calls finished has added its replicas before their lag is read.
         let meta = ask(Group::Meta).await;
         let shards: Vec<_> = self.local().shard_map().all().map(|shard| ask(Group::Shard(shard))).collect();
-        join_all(shards).await.into_iter().chain([meta]).flatten().collect()
+        join_all(shards).await.into_iter().chain([meta]).flatten().collect_by_insert()
     }
 
     /// Performs an operator's request. Returns a description of the effect, or the reason for a refusal. Long

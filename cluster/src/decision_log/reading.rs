@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use bincode::{Decode, Encode};
+use proffer_engine::collections::SortDyn;
 use proffer_engine::keys::TenantId;
 use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::records::LogOffset;
@@ -169,7 +170,7 @@ impl DecisionLog {
     pub(crate) fn traces(&self, request: &TraceRead) -> Vec<KeptTrace> {
         let streams = request.removed.iter().copied().map(Stream::TracesOf).chain([Stream::Traces]);
         let mut traces: Vec<_> = streams.flat_map(|stream| self.traces_in(&self.stream(stream), request)).collect();
-        traces.sort_by_key(|trace| Reverse(trace.at));
+        traces.sort_dyn_by_key(|trace| Reverse(trace.at));
         let mut size = 0;
         let fits = |trace: &KeptTrace| {
             size += trace.record.len();

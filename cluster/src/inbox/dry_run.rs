@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::decide::analysis::certificate::Missed;
 use proffer_engine::decide::analysis::comparisons::Comparison;
 use proffer_engine::decide::request::{Explain, Request};
@@ -163,7 +164,7 @@ impl Inputs {
         let Some(explanation) = &decision.explanation else { return BTreeMap::new() };
         let removed = &explanation.removed[..explanation.removed.len().min(COMPARED_OFFERS_MAX)];
         let compared = self.in_situation(|situation| situation.comparisons(&self.view.catalog, removed));
-        removed.iter().map(|removed| removed.offer).zip(compared).collect()
+        removed.iter().map(|removed| removed.offer).zip(compared).collect_by_insert()
     }
 
     /// Sets attributes in this copy of the profile.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use proffer_engine::budget::holdings::{Grants, Unseen};
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::keys::ShardId;
 use tokio::time::{Instant, sleep_until};
 
@@ -58,7 +59,7 @@ impl Comparison {
     /// Returns the nodes whose state differs from the majority's, or all nodes if no state has a majority.
     pub fn deviating(&self) -> BTreeSet<u64> {
         let known: BTreeMap<u64, u128> =
-            self.hashes.iter().filter_map(|(node, hash)| Some((*node, (*hash)?))).collect();
+            self.hashes.iter().filter_map(|(node, hash)| Some((*node, (*hash)?))).collect_by_insert();
         let holders = |hash: &u128| known.values().filter(|other| *other == hash).count();
         known.iter().filter(|(_, hash)| holders(hash) * 2 <= known.len()).map(|(node, _)| *node).collect()
     }
@@ -126,7 +127,7 @@ impl Handle {
             };
             (node.node, condition)
         });
-        let nodes: BTreeMap<u64, Option<Condition>> = join_all(nodes).await.into_iter().collect();
+        let nodes: BTreeMap<u64, Option<Condition>> = join_all(nodes).await.into_iter().collect_by_insert();
         let compared: Vec<_> = report.groups.iter().map(|group| self.compare(group, &nodes, deadline)).collect();
         let groups = stream::iter(compared).buffered(COMPARED_AT_ONCE).collect().await;
         let unlike_flows = self.unlike_flows(deadline).await;
@@ -169,7 +170,7 @@ impl Handle {
             };
             (node, hash)
         });
-        Comparison { group, index: Some(mark.index), hashes: join_all(hashes).await.into_iter().collect() }
+        Comparison { group, index: Some(mark.index), hashes: join_all(hashes).await.into_iter().collect_by_insert() }
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::keys::ShardId;
 use proffer_engine::level::Level;
 use proffer_engine::profile::store::access::StateReader;
@@ -114,7 +115,8 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
     let recovery = roster.recovery(Group::Meta).expect("it was begun anew just now");
     let (heir, term_floor) = (recovery.founder, recovery.term_floor());
     groups.force_recover_catalog(source, heir, term_floor, catalog).await.map_err(unread)?;
-    let heirs: BTreeMap<Group, u64> = roster.recoveries().map(|(group, recovery)| (group, recovery.founder)).collect();
+    let heirs: BTreeMap<Group, u64> =
+        roster.recoveries().map(|(group, recovery)| (group, recovery.founder)).collect_by_insert();
     let settled = identity_store.change_belonging(|belonging| {
         belonging.leaving.extend(assigned.values());
         belonging.left.extend(&assigned);

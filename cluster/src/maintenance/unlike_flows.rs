@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use proffer_engine::collections::SortDyn;
 use proffer_engine::keys::{FlowKey, OfferKey};
 use proffer_engine::model::offer::Pacing;
 use tokio::time::Instant;
@@ -42,7 +43,7 @@ fn describe(view: &TenantView, day: &Day) -> Vec<String> {
         None => Some("the base flow".to_owned()),
     };
     let finding = |(offer, mut means): (OfferKey, Vec<(f64, Option<FlowKey>)>)| {
-        means.sort_by(|left, right| left.0.total_cmp(&right.0));
+        means.sort_dyn_by(|left, right| left.0.total_cmp(&right.0));
         let ((low, lowest), (high, highest)) = (*means.first()?, *means.last()?);
         let is_paced = catalog.caps(offer).iter().any(|cap| cap.pacing != Pacing::Asap);
         (is_paced && means.len() > 1 && high >= UNLIKE_FACTOR * low).then_some(())?;

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::keys::ShardId;
 use proffer_engine::profile::store::access::StateReader;
 use tokio::time::{Instant, sleep};
@@ -50,9 +51,12 @@ impl History {
         // A node that leads no shard has idle cores too.
         let has_idle_cores = round.used_cores < IDLE_BELOW * f64::from(round.cores) || round.shards < round.nodes;
         let busy = round.led.iter().filter(|(_, (_, busy))| *busy >= BUSY_SHARE && has_idle_cores);
-        self.busy = busy.map(|(shard, _)| (*shard, self.busy.get(shard).map_or(1, |rounds| rounds + 1))).collect();
-        let before =
-            std::mem::replace(&mut self.bytes, round.led.iter().map(|(shard, (bytes, _))| (*shard, *bytes)).collect());
+        self.busy =
+            busy.map(|(shard, _)| (*shard, self.busy.get(shard).map_or(1, |rounds| rounds + 1))).collect_by_insert();
+        let before = std::mem::replace(
+            &mut self.bytes,
+            round.led.iter().map(|(shard, (bytes, _))| (*shard, *bytes)).collect_by_insert(),
+        );
         let large = || self.bytes.iter().filter(|(_, bytes)| **bytes >= AUTOSCALE_BYTES);
         let grows_fast = large()
             .any(|(shard, bytes)| before.get(shard).is_some_and(|was| was + AUTOSCALE_FAST_GROWTH_BYTES <= *bytes));

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::level::Level;
 use proffer_engine::profile::store::shard::ShardState;
 use tokio::sync::watch;
@@ -218,7 +219,7 @@ impl Hosting {
             // One that was started elsewhere since has said so itself.
             .filter(|(node, record)| self.leader_client.directory.heard_boots(*node) <= record.info.boots)
             .map(|(node, record)| (node, record.info.peer_address.clone()))
-            .collect();
+            .collect_by_insert();
         for (node, address) in &addresses {
             self.peers.set_route(*node, address);
         }

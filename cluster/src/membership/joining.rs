@@ -7,6 +7,7 @@ use std::time::Duration;
 use bincode::{Decode, Encode};
 use proffer_engine::catalog::WELL_KNOWN_KEY;
 use proffer_engine::codec;
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::level::Level;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -112,8 +113,8 @@ impl Admission {
             Ok(MetaAnswer::Enrolled { node, replica }) => {
                 let roster = self.roster.borrow();
                 let others = roster.nodes().filter(|(other, _)| *other != node);
-                let peers = others.map(|(other, record)| (other, record.info.peer_address.clone())).collect();
-                let seen = self.stale_disk_check.seen().into_iter().chain(self.groups.reaches()).collect();
+                let peers = others.map(|(other, record)| (other, record.info.peer_address.clone())).collect_by_insert();
+                let seen = self.stale_disk_check.seen().into_iter().chain(self.groups.reaches()).collect_by_insert();
                 Reply::Admitted(Admitted { founding: self.founding, node, replica, peers, seen })
             }
             Ok(MetaAnswer::Barred(reason)) => Reply::Barred(reason),

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::profile::command::Position;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
@@ -112,8 +113,11 @@ impl LeaderClient {
     }
 
     async fn survey(&self, group: Group, roster: &Roster, deadline: Instant) -> Survey {
-        let placed: BTreeMap<u64, u64> =
-            roster.replicas().filter(|(_, of)| of.group == group).map(|(replica, of)| (of.node, replica)).collect();
+        let placed: BTreeMap<u64, u64> = roster
+            .replicas()
+            .filter(|(_, of)| of.group == group)
+            .map(|(replica, of)| (of.node, replica))
+            .collect_by_insert();
         let until = deadline.min(Instant::now() + Duration::from_millis(SURVEY_MS));
         let mut asked = JoinSet::new();
         for (node, replica) in placed.clone() {
@@ -125,7 +129,7 @@ impl LeaderClient {
                 remains.filter(|remains| remains.replica == replica).map(|remains| (node, remains))
             });
         }
-        let found = asked.join_all().await.into_iter().flatten().collect();
+        let found = asked.join_all().await.into_iter().flatten().collect_by_insert();
         Survey { group, placed, found }
     }
 }

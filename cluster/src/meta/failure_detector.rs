@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use proffer_engine::collections::CollectByInsert;
 use tokio::time::Instant;
 
 use crate::types::limits::{NODE_GONE_MS, REPLACE_AFTER_MS, SILENCE_STEP_MS_MAX};
@@ -68,7 +69,7 @@ impl FailureDetector {
         let silence = |node| {
             if heard.contains(&node) { Duration::ZERO } else { before.get(&node).map_or(step, |so_far| *so_far + step) }
         };
-        self.of = nodes.map(|node| (node, silence(node))).collect();
+        self.of = nodes.map(|node| (node, silence(node))).collect_by_insert();
     }
 
     /// Returns the nodes that are currently unreachable.

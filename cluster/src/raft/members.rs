@@ -6,6 +6,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant as _, Precondition};
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::profile::command::{Leader, Position};
 use tokio::time::{Instant, sleep};
 
@@ -63,7 +64,7 @@ impl Replica {
     /// Starts the log of a new group with its first `voters`, each a replica and its node. Every voter does this, so that
     /// any majority can elect a leader. Does nothing once the replica has a log or has voted.
     pub(crate) async fn found(&self, voters: impl Iterator<Item = (u64, u64)>) {
-        let voters: BTreeMap<_, _> = voters.map(|(replica, node)| (replica, ReplicaNode { node })).collect();
+        let voters: BTreeMap<_, _> = voters.map(|(replica, node)| (replica, ReplicaNode { node })).collect_by_insert();
         if let Some(raft) = self.raft()
             && let Err(error) = raft.initialize(voters).await
         {
@@ -91,12 +92,12 @@ impl Replica {
             is_joint: stored.get_joint_config().len() > 1,
             voters: stored.voter_ids().collect(),
             next_voters: stored.get_joint_config().last().cloned().unwrap_or_default(),
-            nodes: stored.nodes().map(|(replica, host)| (*replica, *host)).collect(),
+            nodes: stored.nodes().map(|(replica, host)| (*replica, *host)).collect_by_insert(),
             behind: replication
                 .iter()
                 .filter(|(replica, _)| is_there(replica))
                 .map(|(replica, matching)| (*replica, lacks(matching)))
-                .collect(),
+                .collect_by_insert(),
         })
     }
 
@@ -107,7 +108,8 @@ impl Replica {
         loop {
             let (members, newer) = (self.members()?, self.log_end()?.saturating_sub(end));
             let lag = |replica| members.behind.get(replica).map(|behind: &u64| behind.saturating_sub(newer));
-            let lags: BTreeMap<_, _> = members.nodes.iter().map(|(replica, host)| (host.node, lag(replica))).collect();
+            let lags: BTreeMap<_, _> =
+                members.nodes.iter().map(|(replica, host)| (host.node, lag(replica))).collect_by_insert();
             if lags.values().flatten().all(|lag| *lag == 0) || Instant::now() >= until {
                 return Some(lags);
             }

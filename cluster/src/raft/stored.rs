@@ -6,6 +6,7 @@ use bincode::{BorrowDecode, Decode, Encode};
 use openraft::entry::RaftEntry;
 use openraft::impls::leader_id_adv::LeaderId;
 use proffer_engine::codec::{self, DecodeError};
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::profile::command::{Leader, Position};
 
 use super::types::{
@@ -99,7 +100,7 @@ impl From<&Membership> for Members {
     fn from(membership: &Membership) -> Self {
         Members {
             voters: membership.get_joint_config().clone(),
-            nodes: membership.nodes().map(|(replica, host)| (*replica, *host)).collect(),
+            nodes: membership.nodes().map(|(replica, host)| (*replica, *host)).collect_by_insert(),
         }
     }
 }

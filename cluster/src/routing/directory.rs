@@ -8,6 +8,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::keys::Revision;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -195,7 +196,7 @@ impl Directory {
 
     /// Returns the number of groups that each node leads.
     pub(crate) fn counts(&self) -> BTreeMap<u64, usize> {
-        self.lock_gossip().iter().map(|(node, heard)| (*node, heard.claim.leads.len())).collect()
+        self.lock_gossip().iter().map(|(node, heard)| (*node, heard.claim.leads.len())).collect_by_insert()
     }
 
     /// Returns a receiver that wakes at each change of the directory.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bincode::{Decode, Encode};
 use proffer_engine::codec::{self, DecodeError};
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::keys::ShardId;
 use proffer_engine::level::Level;
 use proffer_engine::profile::command::{Leader, Position};
@@ -84,7 +85,7 @@ impl Belonging {
         Belonging {
             founding,
             node: FOUNDER,
-            assigned: first_replicas(founding.shards).collect(),
+            assigned: first_replicas(founding.shards).collect_by_insert(),
             left: BTreeMap::new(),
             leaving: BTreeSet::new(),
             peers: BTreeMap::new(),

@@ -8,6 +8,7 @@ use crate::budget::escrow::units;
 use crate::budget::ledger::{Account, AccountState, Ledger};
 use crate::budget::message::AccountId;
 use crate::budget::pacing::Verdict;
+use crate::collections::CollectByInsert;
 use crate::keys::ShardId;
 use crate::time::Timestamp;
 
@@ -103,7 +104,7 @@ impl Grants {
     pub fn of(ledger: &Ledger, most: usize) -> Self {
         let mut grants = Grants::default();
         for (id, account) in ledger.accounts().filter(|(_, account)| account.state() != AccountState::Closed) {
-            let reports: BTreeMap<_, _> = account.reports().collect();
+            let reports: BTreeMap<_, _> = account.reports().collect_by_insert();
             for (shard, totals) in account.totals() {
                 let (seen, at_hand) =
                     reports.get(&shard).map_or((0, 0), |last| (last.granted_seen, last.free + last.reserved));

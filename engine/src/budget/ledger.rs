@@ -13,6 +13,7 @@ use bincode::{Decode, Encode};
 use crate::budget::escrow::{EscrowAccount, EscrowReport, units};
 use crate::budget::message::{AccountId, EscrowMessage, Recall, SoftTerms, UnitKind};
 use crate::budget::pacing::Pacer;
+use crate::collections::SortDyn;
 use crate::keys::{CapKey, ShardId};
 use crate::limits::STARVING_MS;
 use crate::time::{Span, Timestamp};
@@ -512,7 +513,7 @@ impl Ledger {
             })
             .filter(|(free, _)| *free > 0)
             .collect();
-        holders.sort_by_key(|(free, shard)| (std::cmp::Reverse(*free), *shard));
+        holders.sort_dyn_by_key(|(free, shard)| (std::cmp::Reverse(*free), *shard));
         holders.into_iter().map(|(_, shard)| shard).collect()
     }
 

@@ -4,6 +4,7 @@
 //! the caller says in those phases, which is therefore what counts where a node replaces another.
 
 use crate::catalog::TenantCatalog;
+use crate::collections::SortDyn;
 use crate::keys::FlowKey;
 use crate::limits;
 use crate::model::flow::branch::Conditional;
@@ -181,7 +182,7 @@ impl<'a> Unrolling<'a, '_> {
 
     fn take(&mut self, flow: FlowKey, nodes: &'a [FlowNode], phase: u8) -> Result<(), UnrollError> {
         let mut nodes: Vec<&FlowNode> = nodes.iter().filter(|node| node.phase >= phase).collect();
-        nodes.sort_by_key(|node| (node.phase, node.position));
+        nodes.sort_dyn_by_key(|node| (node.phase, node.position));
         for node in nodes {
             match &node.node {
                 Node::Conditional(conditional) => match self.choices.next() {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use super::index::Index;
 use super::online_regression::log_odds;
 use super::{Draws, Purpose};
+use crate::collections::CollectByInsert;
 use crate::keys::{ModelKey, OfferKey};
 use crate::profile::tallies::evidence::Tally;
 use crate::profile::tallies::receptions::{Level, OTHER_OFFERS, Reception};
@@ -60,7 +61,7 @@ impl Calibrations {
             let shifts: Vec<_> = offers.into_iter().map(|(offer, counted)| (offer, fit(&counted))).collect();
             (model, Index::new(shifts.into_iter()))
         });
-        Calibrations(fitted.collect())
+        Calibrations(fitted.collect_by_insert())
     }
 
     /// Returns the calibration shift of an offer's log-odds. An offer without counts gets the shift that is shared by

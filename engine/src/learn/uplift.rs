@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use super::index::Index;
 use super::statistics::{Interval, NORMAL_975};
+use crate::collections::SortDyn;
 use crate::keys::{ModelKey, OfferKey};
 use crate::model::algorithm::Learner;
 use crate::profile::tallies::strata::{Cohort, Cohorts, StratumKey};
@@ -236,7 +237,7 @@ impl Column {
     fn new(taus: &[(OfferKey, f64)]) -> Self {
         let mut harmful: Vec<_> =
             taus.iter().filter(|(_, tau)| *tau < 0.0).map(|(offer, tau)| (*tau, *offer)).collect();
-        harmful.sort_by(|left, right| left.0.total_cmp(&right.0).then(left.1.cmp(&right.1)));
+        harmful.sort_dyn_by(|left, right| left.0.total_cmp(&right.0).then(left.1.cmp(&right.1)));
         Column {
             by_offer: Index::new(taus.iter().copied()),
             highest: taus.iter().fold(0.0, |highest, (_, tau)| highest.max(*tau)),

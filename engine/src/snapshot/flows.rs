@@ -9,6 +9,7 @@ use super::references::ReferenceSource;
 use super::slots::{CUSTOMER, Names};
 use crate::catalog::TenantCatalog;
 use crate::catalog::unroll::{InForce, Unrolled};
+use crate::collections::CollectByInsert;
 use crate::expr::Program;
 use crate::keys::{
     CategoryKey, ChannelKey, FlowKey, ModelKey, OfferKey, PolicyKey, RuleKey, SchemaKey, Slot, SubCategoryKey,
@@ -381,7 +382,7 @@ impl Compiler<'_> {
         let overrides = score.map_or(&[][..], |score| &score.overrides).iter();
         let named = overrides.filter_map(|other| catalog.channels().key_of(&other.channel.as_ref()?.0));
         flow.plan = number(None);
-        flow.channel_plans = named.map(|channel| (channel, number(Some(channel)))).collect();
+        flow.channel_plans = named.map(|channel| (channel, number(Some(channel)))).collect_by_insert();
         let of_score = score.map(Score::model_keys).into_iter().flatten();
         let of_formula = formula
             .map_or(Vec::new(), |formula| formula.models_read().into_iter().chain(formula.model_key.clone()).collect());

@@ -8,6 +8,7 @@ use super::models::{self, Model, TrainingFeatures};
 use super::slots::Names;
 use crate::calendar::Calendar;
 use crate::catalog::TenantCatalog;
+use crate::collections::{CollectByInsert, SortDyn};
 use crate::expr::Program;
 use crate::keys::{
     ActivityKey, CategoryKey, ChannelKey, CollectionKey, FlowKey, MetricKey, ModelKey, OfferKey, PlacementKey, RuleKey,
@@ -179,7 +180,7 @@ impl Shared {
                 scopes.is_wide().then(|| Some(((Rule::new(catalog, names, rule)?, scopes), Arc::clone(rule))))?
             })
             .collect();
-        wide.sort_by_key(|((rule, _), _)| rule.order());
+        wide.sort_dyn_by_key(|((rule, _), _)| rule.order());
         let (wide_rules, wide_sources) = wide.into_iter().unzip();
         let (computed, computed_of) = compute(catalog, names);
         let guardrails = Guardrails::new(catalog, names, &mut parts);
@@ -203,12 +204,16 @@ impl Shared {
             channels: channels(catalog),
             placements: placements(catalog),
             activities: activities(catalog, &collections, by_key),
-            categories: catalog.categories().iter().map(|category| (category.key, Arc::clone(category))).collect(),
+            categories: catalog
+                .categories()
+                .iter()
+                .map(|category| (category.key, Arc::clone(category)))
+                .collect_by_insert(),
             sub_categories: catalog
                 .sub_categories()
                 .iter()
                 .map(|sub_category| (sub_category.key, sub_category.body.status == Status::Active))
-                .collect(),
+                .collect_by_insert(),
             priority_plan: parts.plans.number(Plan::priority_only()),
             calendar,
             collections,
@@ -297,7 +302,7 @@ fn channels(catalog: &TenantCatalog) -> BTreeMap<ChannelKey, Channel> {
         };
         (channel.key, compiled)
     };
-    catalog.channels().iter().map(compile).collect()
+    catalog.channels().iter().map(compile).collect_by_insert()
 }
 
 fn placements(catalog: &TenantCatalog) -> BTreeMap<PlacementKey, Placement> {
@@ -307,7 +312,7 @@ fn placements(catalog: &TenantCatalog) -> BTreeMap<PlacementKey, Placement> {
         let content_types = placement.body.content_types.iter().map(|fits| fits.as_str().into()).collect();
         Some((placement.key, Placement { active, channel, content_types }))
     };
-    catalog.placements().iter().filter_map(compile).collect()
+    catalog.placements().iter().filter_map(compile).collect_by_insert()
 }
 
 fn activities(
@@ -328,7 +333,7 @@ fn activities(
         };
         Some((activity.key, compiled))
     };
-    catalog.activities().iter().filter_map(compile).collect()
+    catalog.activities().iter().filter_map(compile).collect_by_insert()
 }
 
 fn compute(catalog: &TenantCatalog, names: &mut Names) -> (Vec<ComputedField>, BTreeMap<CategoryKey, Vec<u32>>) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 
 use crate::catalog::TenantCatalog;
+use crate::collections::CollectByInsert;
 use crate::expr::compare::fold_case;
 use crate::expr::{Name, Namespace, Resolver, Source};
 use crate::keys::{MetricKey, Slot};
@@ -90,8 +91,9 @@ impl Names {
     /// Updates the mapping from names to metrics. Call this before compiling anything that reads metrics.
     pub(crate) fn know_metrics(&mut self, catalog: &TenantCatalog) {
         let metrics = catalog.metrics().iter();
-        let metrics =
-            metrics.map(|row| (row.body.name.as_str().into(), (row.key, row.body.is_by_candidate()))).collect();
+        let metrics = metrics
+            .map(|row| (row.body.name.as_str().into(), (row.key, row.body.is_by_candidate())))
+            .collect_by_insert();
         if self.0.metrics != metrics {
             Arc::make_mut(&mut self.0).metrics = metrics;
         }

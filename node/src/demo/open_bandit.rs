@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, ensure};
+use proffer_engine::collections::CollectByInsert;
 use serde_json::{Value, json};
 
 use super::{create, import, propositions, publish, respond};
@@ -131,11 +132,15 @@ pub async fn load(client: &Client) -> anyhow::Result<()> {
     let profiles: BTreeMap<String, Value> = visits()?
         .into_iter()
         .map(|visit| {
-            let attributes: BTreeMap<String, String> =
-                visit.features.into_iter().enumerate().map(|(index, feature)| (format!("f{index}"), feature)).collect();
+            let attributes: BTreeMap<String, String> = visit
+                .features
+                .into_iter()
+                .enumerate()
+                .map(|(index, feature)| (format!("f{index}"), feature))
+                .collect_by_insert();
             (visit.customer.clone(), json!({"customerId": visit.customer, "attributes": attributes}))
         })
-        .collect();
+        .collect_by_insert();
     import(client, "profiles", &profiles.into_values().collect::<Vec<_>>()).await
 }
 

@@ -11,6 +11,7 @@ use proffer_cluster::requests::{ClusterReport, GroupReport, NodeReport, Operatio
 use proffer_cluster::types::group::Group;
 use proffer_cluster::types::limits::SHARDS_MAX;
 use proffer_engine::calendar::iso;
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::keys::{CustomerId, ShardId};
 use proffer_engine::{bounded, record};
 
@@ -189,7 +190,7 @@ impl Shard {
             voters: names(report.voters),
             learners: names(report.learners),
             renewing: names(report.renewing),
-            lag: lags.map(|(node, lag)| (NodeName(*node).to_string(), *lag)).collect(),
+            lag: lags.map(|(node, lag)| (NodeName(*node).to_string(), *lag)).collect_by_insert(),
             target,
             recovered: report.recovery.map(|RecoveryReport { generation, by, at }| Recovered {
                 generation,

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::keys::FlowKey;
 use proffer_engine::value::Value;
 
@@ -79,10 +80,10 @@ fn compare<'a>(at: &str, before: Option<&'a Value>, after: Option<&'a Value>, ch
 /// Returns an object's members by name, or a list's items by id. Returns `None` for a list without unique ids.
 fn parts(value: &Value) -> Option<BTreeMap<&str, &Value>> {
     match value {
-        Value::Map(members) => Some(members.iter().map(|(name, value)| (&**name, value)).collect()),
+        Value::Map(members) => Some(members.iter().map(|(name, value)| (&**name, value)).collect_by_insert()),
         Value::List(items) => {
             let named = items.iter().filter_map(|item| Some((item.as_map()?.get("id")?.as_text()?, item)));
-            let named: BTreeMap<&str, &Value> = named.collect();
+            let named: BTreeMap<&str, &Value> = named.collect_by_insert();
             (!items.is_empty() && named.len() == items.len()).then_some(named)
         }
         _ => None,

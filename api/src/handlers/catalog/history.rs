@@ -6,6 +6,7 @@ use std::sync::Arc;
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::tables::trail::Action;
 use proffer_engine::catalog::{EntityKind, TenantCatalog, TrailEntry};
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::fields::record::Field;
 use proffer_engine::record;
 use proffer_engine::value::Value;
@@ -76,7 +77,7 @@ fn changes_of(catalog: &TenantCatalog, offer: &str, limit: usize) -> Vec<OfferCh
         last_names.extend(name_in(&entry.before).map(|name| (&entry.id, name)));
     }
     let sets: BTreeMap<_, _> =
-        catalog.change_sets().filter_map(|set| Some((set.publication.as_ref()?.1, &set.id))).collect();
+        catalog.change_sets().filter_map(|set| Some((set.publication.as_ref()?.1, &set.id))).collect_by_insert();
     let change = |entry: &Arc<TrailEntry>| {
         let kind = kind_of(entry).filter(|kind| own.contains(&(*kind, entry.id.clone())))?;
         let name =

@@ -7,6 +7,7 @@ use axum::body::Bytes;
 use axum::http::header::CONTENT_TYPE;
 use proffer_cluster::Outcome;
 use proffer_engine::catalog::{Catalog, EntityKind, FilePiece, Op, Refusal};
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::expr::{self, Ast, Namespace};
 use proffer_engine::fields::fault::{Fault, Faults};
 use proffer_engine::fields::record::Field;
@@ -108,7 +109,7 @@ impl ModelFile {
             trees: trees.len(),
             leaves: trees.iter().map(|tree| tree.leaves.len()).max().unwrap_or(0),
             feature_names: head.features.iter().map(|feature| feature.name.clone()).collect(),
-            categories: categories.collect(),
+            categories: categories.collect_by_insert(),
         }
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proffer_engine::catalog::{EntityKind, Op, ReferenceRow, Row, TenantCatalog};
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::{CustomerId, SchemaKey};
 use proffer_engine::model::Entity;
@@ -88,7 +89,8 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         && bytes < LISTED_BYTES_MAX
         && let Some((name, row)) = rows.next()
     {
-        let item: BTreeMap<_, _> = fields.iter().map(|field| field.name.as_str()).zip(row.iter().map(Json)).collect();
+        let item: BTreeMap<_, _> =
+            fields.iter().map(|field| field.name.as_str()).zip(row.iter().map(Json)).collect_by_insert();
         bytes += serde_json::to_vec(&item).map_or(0, |json| json.len());
         items.push(item);
         last = name;
@@ -206,7 +208,7 @@ fn completed<'l>(
     let Some(name) = name else { return line.value.clone() };
     let row = earlier.entry(name).or_insert_with(|| {
         let stored = catalog.reference_rows(schema.key).and_then(|rows| rows.get(name)).map_or(&[][..], |row| row);
-        Arc::new(fields.iter().map(|field| field.name.as_str().into()).zip(stored.iter().cloned()).collect())
+        Arc::new(fields.iter().map(|field| field.name.as_str().into()).zip(stored.iter().cloned()).collect_by_insert())
     });
     Arc::make_mut(row).extend(line.members().clone());
     Value::Map(Arc::clone(row))

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::limits::HINT_VALUES_MAX;
 use proffer_engine::profile::store::attributes::most_frequent;
 
@@ -31,7 +32,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let next_cursor = counts.keys().next_back().filter(|_| has_more).cloned();
     let items = counts.into_iter().map(|(name, types)| Attribute {
         name,
-        types: types.into_iter().map(|(of_type, count)| (of_type.as_str().into(), count)).collect(),
+        types: types.into_iter().map(|(of_type, count)| (of_type.as_str().into(), count)).collect_by_insert(),
     });
     Ok(json_ok(&Attributes(PageOf { items: items.collect(), next_cursor })))
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::decide::analysis::audience::{Audience, AudienceRule, Unjudged};
 use proffer_engine::fields::fault::Fault;
 use proffer_engine::fields::shape::Limit::Items;
@@ -67,6 +68,6 @@ pub async fn count(ctx: Arc<RequestContext>) -> HandlerResult {
         count: counted.passing.last().copied().unwrap_or(counted.total),
         total: counted.total,
         rules: counted.passing.iter().zip(audience.unjudged()).map(step).collect(),
-        missing: audience.attributes().zip(counted.missing).collect(),
+        missing: audience.attributes().zip(counted.missing).collect_by_insert(),
     }))
 }

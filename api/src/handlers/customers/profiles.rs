@@ -5,6 +5,7 @@ use proffer_cluster::Outcome;
 use proffer_cluster::requests::{Call, CallKey, Found, ProfileView};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::collections::{CollectByInsert, SortDyn};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::keys::CustomerId;
@@ -93,7 +94,8 @@ impl<'a> Given<'a> {
         let attributes = write.attributes.as_deref();
         Given {
             customer_id: &write.customer.0,
-            attributes: attributes.map(|of| of.iter().map(|(name, value)| (name.as_str(), Json(value))).collect()),
+            attributes: attributes
+                .map(|of| of.iter().map(|(name, value)| (name.as_str(), Json(value))).collect_by_insert()),
             segments: write.segments.as_deref(),
         }
     }
@@ -344,7 +346,7 @@ pub(super) struct Values<'a>(pub(super) &'a [(Arc<str>, Value)]);
 impl Serialize for Values<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut named: Vec<_> = self.0.iter().map(|(name, value)| (name, Json(value))).collect();
-        named.sort_by_key(|(name, _)| *name);
+        named.sort_dyn_by_key(|(name, _)| *name);
         serializer.collect_map(named)
     }
 }

@@ -8,6 +8,7 @@ use proffer_cluster::traces::TraceSummary;
 use proffer_cluster::types::limits::LISTED_TRACES_MAX;
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::collections::SortDyn;
 use proffer_engine::decide::request::SlotTarget;
 use proffer_engine::profile::command::DecisionId;
 use proffer_engine::record;
@@ -191,7 +192,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let Gathered { answers, unreachable } = ctx.handle().list_traces(ctx.tenant(), ctx.deadline).await;
     let mut all: Vec<_> =
         answers.iter().flat_map(|(node, kept)| kept.iter().map(move |summary| (*node, summary))).collect();
-    all.sort_by_key(|(_, summary)| Reverse(summary.at));
+    all.sort_dyn_by_key(|(_, summary)| Reverse(summary.at));
     let newest = all.into_iter().take(LISTED_TRACES_MAX);
     let items = newest.map(|(node, summary)| ListedTrace::new(&ctx.view.catalog, node, summary)).collect();
     Ok(json_ok(&List { items, unreachable_nodes: unreachable.into_iter().map(NodeName).collect() }))

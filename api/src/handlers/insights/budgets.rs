@@ -10,6 +10,7 @@ use proffer_cluster::requests::Spending;
 use proffer_engine::budget::pacing::{self, Pacer, Verdict};
 use proffer_engine::calendar::{Calendar, iso};
 use proffer_engine::catalog::{CapDefinition, CapOrigin};
+use proffer_engine::collections::{CollectByInsert, SortDyn};
 use proffer_engine::model::Status;
 use proffer_engine::model::offer::CapScope;
 use proffer_engine::time::{Period, Timestamp};
@@ -235,14 +236,14 @@ fn most_spent<'a>(
             budget,
         }));
     }
-    all.sort_by(|one, other| other.budget.share_spent().total_cmp(&one.budget.share_spent()));
+    all.sort_dyn_by(|one, other| other.budget.share_spent().total_cmp(&one.budget.share_spent()));
     all.truncate(limit);
     all
 }
 
 fn entries<'a>(view: &'a TenantView, accounts: &[Spending], now: Timestamp) -> Vec<BudgetEntry<'a>> {
     let current = accounts.iter().filter(|account| account.span.contains(now));
-    let current: BTreeMap<_, _> = current.map(|account| (account.cap, account)).collect();
+    let current: BTreeMap<_, _> = current.map(|account| (account.cap, account)).collect_by_insert();
     let mut ranked = Vec::new();
     for offer in view.catalog.offers().iter().filter(|offer| offer.body.status == Status::Active) {
         for cap in view.catalog.caps(offer.key).iter().filter(|cap| cap.scope == CapScope::Global) {
@@ -278,7 +279,7 @@ fn entries<'a>(view: &'a TenantView, accounts: &[Spending], now: Timestamp) -> V
             ranked.push((off_plan, entry));
         }
     }
-    ranked.sort_by(|(left_off, left), (right_off, right)| {
+    ranked.sort_dyn_by(|(left_off, left), (right_off, right)| {
         left.state.cmp(&right.state).then(right_off.total_cmp(left_off))
     });
     ranked.into_iter().map(|(_, entry)| entry).collect()
@@ -315,7 +316,7 @@ fn certify(view: &TenantView, day: &Day, accounts: &[Spending]) -> Option<Certif
         .proposed
         .iter()
         .flat_map(|(offer, count)| view.catalog.caps(*offer).iter().map(move |cap| (cap.cap, (count, cap.cost))));
-    let offered: BTreeMap<_, _> = offered.collect();
+    let offered: BTreeMap<_, _> = offered.collect_by_insert();
     let left_over = paced().map(|(account, pacer)| {
         // The worth is paid for each proposition. If only some of them are counted, a unit that is left allows several.
         let per_unit = offered

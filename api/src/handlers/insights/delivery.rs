@@ -8,6 +8,7 @@ use proffer_cluster::requests::{AccountReport, Spending};
 use proffer_engine::budget::escrow::units;
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::collections::{CollectByInsert, SortDyn};
 use proffer_engine::keys::OfferKey;
 use proffer_engine::profile::command::decision::{RemovalReason, Removed};
 use proffer_engine::time::Timestamp;
@@ -89,7 +90,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
         ctx.handle().budget(ctx.tenant(), offer.key, false, ctx.deadline)
     );
     let mut accounts: Vec<_> = budget?.accounts.iter().map(spending).collect();
-    accounts.sort_by_key(|account| account.cap);
+    accounts.sort_dyn_by_key(|account| account.cap);
     let reports = || gathered.answers.iter().map(|(_, report)| report);
     let window = |window| {
         let buckets = reports().flat_map(|report| &report.buckets).filter(|bucket| bucket.window == window);
@@ -122,7 +123,7 @@ fn describe(
     now: Timestamp,
 ) -> DeliveryWindow {
     let starts = (window.start(now).0..=now.0).step_by(window.bucket_ms() as usize);
-    let mut series: BTreeMap<_, _> = starts.map(|start| (Timestamp(start), 0.0)).collect();
+    let mut series: BTreeMap<_, _> = starts.map(|start| (Timestamp(start), 0.0)).collect_by_insert();
     for bucket in buckets {
         let proposed = sum(bucket.of(offer), |fate| fate == Fate::Proposed);
         *series.entry(window.bucket_start(bucket.since)).or_default() += proposed.decisions;
@@ -182,6 +183,6 @@ pub(super) fn reasons(catalog: &TenantCatalog, counts: &[((OfferKey, Fate), Coun
         })
     };
     let mut reasons: Vec<_> = counts.iter().filter_map(describe).collect();
-    reasons.sort_by_key(|reason| std::cmp::Reverse(reason.decisions));
+    reasons.sort_dyn_by_key(|reason| std::cmp::Reverse(reason.decisions));
     reasons
 }

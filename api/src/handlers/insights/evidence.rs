@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use proffer_engine::collections::SortDyn;
 use proffer_engine::profile::tallies::evidence_rules::{FULL_WEIGHT, Source};
 
 use crate::context::request::{HandlerResult, RequestContext};
@@ -41,7 +42,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = &*ctx.view.catalog;
     let offer = offer_in_query(&ctx, "offerId")?;
     let mut periods = ctx.handle().evidence(ctx.tenant(), offer, ctx.deadline).await?;
-    periods.sort_by_key(|period| Reverse(period.from));
+    periods.sort_dyn_by_key(|period| Reverse(period.from));
     let items = periods.iter().map(|period| EvidencePeriod {
         from: period.from.date().to_string(),
         to: period.to.date().to_string(),

@@ -8,6 +8,7 @@ use proffer_cluster::requests::ExperimentReport;
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::IMPRESSION;
+use proffer_engine::collections::SortDyn;
 use proffer_engine::keys::OutcomeKey;
 use proffer_engine::learn::statistics::Interval;
 use proffer_engine::learn::{ArmResult, ExperimentResult};
@@ -348,7 +349,7 @@ fn phases(report: &ExperimentReport, current: &BTreeSet<Phase>, by_model: bool) 
     let known = &report.tally.0;
     let total: f64 = known.values().map(|tally| tally.arms.weight()).sum();
     let mut phases: Vec<_> = known.iter().map(|(phase, tally)| (phase, Some(tally))).collect();
-    phases.sort_by_key(|(phase, tally)| (tally.map(|tally| tally.first), current.contains(phase)));
+    phases.sort_dyn_by_key(|(phase, tally)| (tally.map(|tally| tally.first), current.contains(phase)));
     let unused = current.iter().filter(|phase| !known.is_empty() && !known.contains_key(phase));
     let results = phases.into_iter().chain(unused.map(|phase| (phase, None))).map(|(phase, tally)| {
         let arms = tally.map(|tally| tally.arms).unwrap_or_default();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use proffer_cluster::TenantView;
 use proffer_cluster::delivery::{Bucket, Count, DeliveryQuery, DeliveryReport, Fate, Window};
 use proffer_cluster::requests::{Gathered, Spending};
+use proffer_engine::collections::SortDyn;
 use proffer_engine::keys::OfferKey;
 use proffer_engine::model::offer::{Offer, OfferKind};
 use proffer_engine::model::{Entity, Status};
@@ -81,7 +82,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
             troubles_of(&ctx.view, offer, &accounts, &last_day, now).map(|(kind, budget)| (kind, offer, budget)),
         );
     }
-    found.sort_by_key(|(kind, ..)| *kind);
+    found.sort_dyn_by_key(|(kind, ..)| *kind);
     let total = found.len();
     let items = found.into_iter().take(limit).map(|(kind, offer, budget)| {
         let counts: Vec<_> =

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderValue, Method, StatusCode};
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::value::Value;
 use serde_json::json;
@@ -154,7 +155,7 @@ async fn read(visit: &Visit, person: &Person, key: &str) -> HandlerResult {
     let found = visit.own_profile(person).await?;
     let is_opted_out = visit.is_opted_out(&found);
     let (is_new, profile) = (found.profile.is_none(), found.profile.unwrap_or_default());
-    let custom: BTreeMap<_, _> = profile.attributes.iter().map(|(name, value)| (name, Json(value))).collect();
+    let custom: BTreeMap<_, _> = profile.attributes.iter().map(|(name, value)| (name, Json(value))).collect_by_insert();
     let user =
         json!({"key": key, "isNew": is_new, "custom": custom, "interests": profile.segments, "optOut": is_opted_out});
     Ok(json(StatusCode::OK, &user))

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use proffer_cluster::Error;
 use proffer_cluster::requests::{Call, CallKey};
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::metric::PROPERTIES;
@@ -286,7 +287,7 @@ impl Sender<'_> {
         let may_write = |name: &str| site.is_none_or(|page| page.site.body.traits.iter().any(|listed| listed == name));
         // RudderStack's SDKs put the traits into the context.
         let given = members(json.at("context").at("traits")).chain(members(json.at("traits")));
-        let traits: BTreeMap<_, _> = given.filter(|(name, _)| may_write(name)).collect();
+        let traits: BTreeMap<_, _> = given.filter(|(name, _)| may_write(name)).collect_by_insert();
         if traits.is_empty() {
             return Ok(());
         }

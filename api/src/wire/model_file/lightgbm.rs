@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::forest::{Categories, Head, Inputs, Library, LinearLeaf, Link, Test};
 use proffer_engine::limits::{MODEL_FEATURES_MAX, TREE_LEAVES_MAX};
 use proffer_engine::value::Value;
@@ -25,7 +26,8 @@ impl<'a> Section<'a> {
     fn new(text: &'a str) -> Result<Self, String> {
         // A real section has about 20 lines.
         let mut lines = text.lines().filter(|line| !line.is_empty());
-        let section = lines.by_ref().take(100).map(|line| line.split_once('=').unwrap_or((line, ""))).collect();
+        let section =
+            lines.by_ref().take(100).map(|line| line.split_once('=').unwrap_or((line, ""))).collect_by_insert();
         lines.next().map_or(Ok(Section(section)), |_| Err(damaged("a section has too many lines")))
     }
 

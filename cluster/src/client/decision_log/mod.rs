@@ -12,6 +12,7 @@ pub(crate) mod upkeep;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::{join_all, try_join_all};
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
 use proffer_engine::profile::records::state::Folded;
 use proffer_engine::profile::records::{LogOffset, LogRecord};
@@ -74,7 +75,7 @@ impl LeaderClient {
         deadline: Instant,
     ) -> Result<Option<BTreeMap<ShardId, LogHead>>, Error> {
         let ask = |shard| async move { Ok::<_, Error>((shard, self.log_head(shard, ticks, deadline).await?)) };
-        let heads: BTreeMap<_, _> = try_join_all(map.holders().map(ask)).await?.into_iter().collect();
+        let heads: BTreeMap<_, _> = try_join_all(map.holders().map(ask)).await?.into_iter().collect_by_insert();
         match heads.values().map(|head| head.epoch).max().filter(|epoch| *epoch > map.epoch()) {
             Some(epoch) => pause_before_rerouting(Error::WrongShard { epoch }, deadline).await.map(|()| None),
             None => Ok(Some(heads)),

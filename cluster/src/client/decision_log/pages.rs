@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use proffer_engine::calendar::iso;
+use proffer_engine::collections::SortDyn;
 use proffer_engine::keys::{Revision, ShardId, TenantId};
 use proffer_engine::limits::ERASED_KEPT_MS;
 use proffer_engine::profile::records::state::{ErasedSet, Folded};
@@ -309,7 +310,7 @@ impl Reader<'_> {
         // A node that has lost its replica keeps the records, so it is asked too, after the likelier ones.
         let (own, leader) = (self.client.directory.own(), self.client.leader(group).map(|(node, _)| node));
         let mut nodes: Vec<u64> = self.roster.nodes().map(|(node, _)| node).chain([own]).collect();
-        nodes.sort_by_key(|node| (*node != own, Some(*node) != leader, !voters.contains(node), *node));
+        nodes.sort_dyn_by_key(|node| (*node != own, Some(*node) != leader, !voters.contains(node), *node));
         nodes.dedup();
         // A voter that is down is not worth waiting for if the records have expired, or the reader does not want them.
         let wanted_since = self.filter.since.max(self.client.local.log.kept_since(now));

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use proffer_engine::collections::SortDyn;
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::command::DecisionId;
 use proffer_engine::time::{Span, Timestamp};
@@ -76,7 +77,7 @@ impl Handle {
         let (tenant, customers) = (&found.view.tenant, self.logged_ids(found));
         let (mut traces, _) =
             self.search_traces(tenant, ToNode::ExportTraces { tenant: tenant.clone(), customers }, deadline).await;
-        traces.sort_by_key(|trace| Reverse(trace.at));
+        traces.sort_dyn_by_key(|trace| Reverse(trace.at));
         limit_export(traces)
     }
 

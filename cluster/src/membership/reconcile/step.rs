@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use proffer_engine::collections::CollectByInsert;
+
 use crate::catalog::roster::{self, Configured, GroupRecord, Roster};
 use crate::raft::{Members, ReplicaNode, Step};
 use crate::types::group::Group;
@@ -97,7 +99,7 @@ impl Seen<'_> {
         let missing = target.all().filter(|replica| !members.nodes.contains_key(replica));
         let missing: BTreeMap<u64, ReplicaNode> = missing
             .filter_map(|replica| Some((replica, ReplicaNode { node: self.roster.node_of(replica)? })))
-            .collect();
+            .collect_by_insert();
         if !missing.is_empty() {
             return Some(Doing::Step(Step::AddLearners(missing)));
         }

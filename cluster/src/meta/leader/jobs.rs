@@ -8,6 +8,7 @@ use proffer_engine::budget::holdings::{Grants, Holdings};
 use proffer_engine::budget::ledger::{Account, AccountState};
 use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::{self, Op, Touched};
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::keys::{OfferKey, Revision, TenantId};
 use proffer_engine::model::offer::Pacing;
 use proffer_engine::profile::command::Leader;
@@ -70,7 +71,7 @@ impl MetaLeader {
                 let fenced = fence.map(|fence| self.lease_granter.update(|leases| leases.fenced(fence)));
                 let shards = duties.notices.iter().map(|(shard, _)| *shard);
                 let generations = shards.map(|shard| (shard, self.state.roster().generation(Group::Shard(shard))));
-                let generations = generations.collect();
+                let generations = generations.collect_by_insert();
                 Acknowledgment { answers, reply, duties, generations, fence, fenced }
             })
             .collect()
@@ -241,8 +242,8 @@ impl MetaLeader {
                 limit: account.limit(),
                 pool: i64::try_from(account.pool()).unwrap_or(i64::MIN),
                 pacer: account.pacer().cloned(),
-                totals: account.totals().collect(),
-                reports: account.reports().map(|(shard, report)| (shard, *report)).collect(),
+                totals: account.totals().collect_by_insert(),
+                reports: account.reports().map(|(shard, report)| (shard, *report)).collect_by_insert(),
             })
             .collect()
     }

@@ -35,6 +35,7 @@ use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use proffer_engine::collections::CollectByInsert;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 pub use error::{Corruption, LogError, OpenError};
@@ -216,7 +217,7 @@ impl Log {
             return Err(OpenError::Missing { expected, found: recovered.log_id });
         }
         let recovery = Recovery {
-            groups: recovered.index.groups.iter().map(|(id, group)| (*id, group.bounds)).collect(),
+            groups: recovered.index.groups.iter().map(|(id, group)| (*id, group.bounds)).collect_by_insert(),
             dropped: recovered.dropped,
             corruptions: recovered.corruptions,
         };

@@ -12,6 +12,7 @@ use crate::catalog::refusal::{Changed, Refusal, shown};
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
 use crate::codec::decoded_size;
+use crate::collections::SortDyn;
 use crate::fields::fault::Faults;
 use crate::keys::TenantId;
 use crate::limits::{CHANGE_SET_BYTES_MAX, CHANGE_SET_BYTES_MIN, CHANGES_MAX, COMMENT_CHARS_MAX};
@@ -90,7 +91,7 @@ impl TenantCatalog {
             let reverted = reverted.map(|old| ChangeSet { reverted_by: Some(set.id.clone()), ..ChangeSet::clone(old) });
             reverted.into_iter().for_each(|old| self.put_change_set(old, stamp));
             let mut older: Vec<_> = self.change_sets().filter(|set| is_published(set)).cloned().collect();
-            older.sort_by_key(|set| set.publication.as_ref().map(|(_, revision)| *revision));
+            older.sort_dyn_by_key(|set| set.publication.as_ref().map(|(_, revision)| *revision));
             let mut bytes = self.change_set_bytes(is_published) + set.bytes;
             for oldest in older {
                 if bytes <= self.quotas().change_set_bytes / 2 {

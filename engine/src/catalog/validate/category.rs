@@ -10,6 +10,7 @@ use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::{formula, text};
 use crate::catalog::validate::offer::custom_fields;
 use crate::catalog::value_kind::Kind;
+use crate::collections::SortDyn;
 use crate::keys::{CategoryKey, SubCategoryKey};
 use crate::model::Entity;
 use crate::model::category::{Category, CustomFieldType, SubCategory};
@@ -56,7 +57,7 @@ impl Authored for Category {
     fn computed_members(row: &Entity<CategoryKey, Self>, tenant: &TenantCatalog) -> Vec<(&'static str, Value)> {
         let users = tenant.index.users_of_kind(EntityRef::new(EntityKind::Category, row.key), EntityKind::SubCategory);
         let mut rows: Vec<_> = users.filter_map(|user| tenant.sub_categories.get(user.key())).collect();
-        rows.sort_by_key(|row| (row.body.ordinal, row.key));
+        rows.sort_dyn_by_key(|row| (row.body.ordinal, row.key));
         vec![("subCategories", Value::list(rows.into_iter().map(|row| tenant.show(row))))]
     }
 }

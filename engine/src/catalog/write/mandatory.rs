@@ -8,6 +8,7 @@ use crate::catalog::entity::Authored;
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::refusal::Refusal;
 use crate::catalog::tenant::TenantCatalog;
+use crate::collections::CollectByInsert;
 use crate::fields::fault::Faults;
 use crate::fields::record::Field;
 use crate::keys::OfferKey;
@@ -234,7 +235,7 @@ impl<'a> Reach<'a> {
         }
         let channels_of = |key| tenant.creatives_of(key).map(|row| &row.body.channel_id).collect();
         let mut open: BTreeMap<&str, BTreeSet<&Ref>> =
-            self.protected.iter().map(|offer| (offer.id.as_str(), channels_of(offer.key))).collect();
+            self.protected.iter().map(|offer| (offer.id.as_str(), channels_of(offer.key))).collect_by_insert();
         let tags = self.tags();
         for (collection, channels) in collections {
             let Some(collection) = tenant.collections.by_id(&collection.0) else { continue };
@@ -281,7 +282,11 @@ impl<'a> Reach<'a> {
     }
 
     fn tags(&self) -> Tags<'a> {
-        self.protected.iter().copied().map(|offer| (offer.id.as_str(), offer.body.tags.iter().collect())).collect()
+        self.protected
+            .iter()
+            .copied()
+            .map(|offer| (offer.id.as_str(), offer.body.tags.iter().collect()))
+            .collect_by_insert()
     }
 
     /// Returns true if the command affects `offer`. At most O(the offer's creatives).

@@ -16,6 +16,7 @@ use crate::catalog::validate::common::text;
 use crate::catalog::validate::flow::{self, node};
 use crate::catalog::write::compile_cost::CostError;
 use crate::codec::decoded_size;
+use crate::collections::{CollectByInsert, SortDyn};
 use crate::fields::fault::Faults;
 use crate::fields::record::{Field, known_members};
 use crate::keys::FlowKey;
@@ -267,7 +268,7 @@ fn drop_old_version(tenant: &mut TenantCatalog, flow: FlowKey) {
         return;
     };
     let experiments = versions.iter().map(|version| Some(&version.config.flow_config.experiment.as_ref()?.key));
-    let last: BTreeMap<_, _> = experiments.clone().zip(0..).collect();
+    let last: BTreeMap<_, _> = experiments.clone().zip(0..).collect_by_insert();
     let mut older_half = experiments.zip(0..versions.len() / 2);
     let spare = older_half.find(|(experiment, index)| experiment.is_none() || last[experiment] != *index);
     let dropped = versions.remove(spare.map_or(0, |(_, index)| index));
@@ -318,7 +319,7 @@ fn check(tenant: &TenantCatalog, draft: &Value, faults: &mut Faults) -> Option<F
         let lookups = &Lookups::new(tenant);
         let mut read = Vec::with_capacity(nodes.len());
         faults.each(nodes, |node, faults| read.extend(read_node(lookups, node, faults)));
-        read.sort_by_key(|node| node.position);
+        read.sort_dyn_by_key(|node| node.position);
         Some(read)
     });
     Some(FlowConfig { version: 2, flow_config: settings?, nodes: nodes? })
@@ -397,7 +398,7 @@ fn check_structure(nodes: &[Value], ids: &mut BTreeSet<String>, nested: bool, fa
         faults.add("must hold an inventory node");
     }
     let mut in_order: Vec<&(usize, RawNode)> = outlines.iter().collect();
-    in_order.sort_by_key(|(_, node)| node.position);
+    in_order.sort_dyn_by_key(|(_, node)| node.position);
     if let Some((index, first)) = in_order.first()
         && first.node_type != "inventory"
     {

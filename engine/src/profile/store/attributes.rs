@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::calendar::IsoDate;
+use crate::collections::CollectByInsert;
 use crate::fields::record::choice;
 use crate::keys::TenantId;
 use crate::limits::{HINT_PROFILES_MAX, HINT_VALUES_MAX, HINT_VALUES_READ_MAX, WORD_CHARS_MAX};
@@ -75,8 +76,8 @@ impl ShardState {
         for text in texts.take(HINT_VALUES_READ_MAX).filter(|text| (1..=WORD_CHARS_MAX).contains(&text.len())) {
             *counts.entry(text).or_default() += 1;
         }
-        let counts = counts.into_iter().map(|(text, count)| (text.to_owned(), count)).collect();
-        most_frequent(counts, HINT_VALUES_MAX).into_iter().collect()
+        let counts = counts.into_iter().map(|(text, count)| (text.to_owned(), count)).collect_by_insert();
+        most_frequent(counts, HINT_VALUES_MAX).into_iter().collect_by_insert()
     }
 
     /// Counts profiles by attribute, for the first `limit` names that sort after `after`. O(all attributes).
@@ -93,7 +94,8 @@ impl ShardState {
             }
         }
         let named = symbols.names().iter().map(ToString::to_string).zip(counts);
-        let all: AttributeCounts = named.filter(|(name, types)| name.as_str() > after && !types.is_empty()).collect();
-        all.into_iter().take(limit).collect()
+        let all: AttributeCounts =
+            named.filter(|(name, types)| name.as_str() > after && !types.is_empty()).collect_by_insert();
+        all.into_iter().take(limit).collect_by_insert()
     }
 }

@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::budget::escrow::{EscrowAccount, units};
 use crate::budget::ledger::Ledger;
 use crate::budget::message::AccountId;
+use crate::collections::CollectByInsert;
 use crate::keys::{Revision, ShardId, Symbol};
 use crate::limits::PARCEL_BYTES;
 use crate::profile::command::TakeAccount;
@@ -118,7 +119,7 @@ impl ShardState {
             tenant.evidence = Arc::new(self.evidence(&tenant.id).map(Evidence::without_counts).unwrap_or_default());
         }
         let mut borrowers: BTreeMap<AccountId, EscrowAccount> =
-            self.accounts().map(|(id, account)| (id, account.for_another_shard())).collect();
+            self.accounts().map(|(id, account)| (id, account.for_another_shard())).collect_by_insert();
         part.change_holders(|history| {
             for held in history.reservations.iter_mut() {
                 if let TakeAccount::Global { account: id, amount } = &mut held.account

@@ -7,6 +7,7 @@ use bincode::{Decode, Encode};
 
 use crate::calendar::UTC;
 use crate::catalog::write::probes::Probe;
+use crate::collections::CollectByInsert;
 use crate::expr::Condition;
 use crate::expr::compare::fold_case;
 use crate::keys::{Symbol, TenantId};
@@ -110,8 +111,9 @@ impl ShardState {
             }
         }
         let named = symbols.names().iter().zip(0..).take_while(|_| !by_segment.is_empty());
-        let of_segments: BTreeMap<Symbol, &Vec<usize>> =
-            named.filter_map(|(name, symbol)| Some((Symbol(symbol), by_segment.get(&*fold_case(name))?))).collect();
+        let of_segments: BTreeMap<Symbol, &Vec<usize>> = named
+            .filter_map(|(name, symbol)| Some((Symbol(symbol), by_segment.get(&*fold_case(name))?)))
+            .collect_by_insert();
         // A name without a symbol is absent, however many profiles there are.
         let sought = of_values.values().flatten().map(|(index, _)| *index);
         let sought: Vec<usize> = sought.chain(of_segments.values().copied().flatten().copied()).collect();

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bincode::{Decode, Encode};
 
 use crate::catalog::TenantCatalog;
+use crate::collections::CollectByInsert;
 use crate::keys::SiteRowKey;
 use crate::limits::EVIDENCE_DAYS_DEFAULT;
 use crate::model::settings::DayRange;
@@ -73,7 +74,7 @@ impl Rules {
         Rules {
             days: catalog.settings().evidence_days,
             dropped: catalog.settings().dropped_evidence.clone(),
-            sites: sites.collect(),
+            sites: sites.collect_by_insert(),
             next_site: catalog.sites().next_key().unwrap_or(SiteRowKey(u32::MAX)),
         }
     }

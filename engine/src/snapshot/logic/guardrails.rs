@@ -4,6 +4,7 @@ use super::lower::lower_expression;
 use super::predicate::Predicate;
 use super::screens::Screen;
 use crate::catalog::TenantCatalog;
+use crate::collections::SortDyn;
 use crate::keys::GuardrailKey;
 use crate::model::Status;
 use crate::model::guardrail::GuardrailMode;
@@ -25,7 +26,7 @@ impl Guardrails {
     pub(crate) fn new(catalog: &TenantCatalog, names: &mut Names, parts: &mut Parts) -> Self {
         let in_force = catalog.guardrails().iter().filter(|row| row.body.status == Status::Active);
         let mut rows: Vec<_> = in_force.collect();
-        rows.sort_by_key(|row| (std::cmp::Reverse(row.body.priority), row.key));
+        rows.sort_dyn_by_key(|row| (std::cmp::Reverse(row.body.priority), row.key));
         let mut found = Guardrails::default();
         for row in rows {
             let predicate = lower_expression(names, &row.body.expression);

@@ -6,6 +6,7 @@ use super::lower::{ALWAYS, lower_comparison};
 use super::predicate::Predicate;
 use super::rules::Scopes;
 use crate::catalog::TenantCatalog;
+use crate::collections::SortDyn;
 use crate::keys::{OfferKey, OutcomeKey, PolicyKey};
 use crate::model::offer::{CapWindow, Enforcement};
 use crate::model::policy::{ContactPolicy, OutcomeAction, PolicyConfig, TotalPeriod};
@@ -176,7 +177,7 @@ impl Policy {
 pub(crate) fn compile(catalog: &TenantCatalog, names: &mut Names) -> Arc<[Policy]> {
     let active = catalog.policies().iter().filter(|policy| policy.body.status == Status::Active);
     let mut policies: Vec<_> = active.filter_map(|policy| Policy::new(catalog, names, policy)).collect();
-    policies.sort_by_key(|policy| (std::cmp::Reverse(policy.priority), policy.key));
+    policies.sort_dyn_by_key(|policy| (std::cmp::Reverse(policy.priority), policy.key));
     policies.into()
 }
 

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use proffer_engine::collections::SortDyn;
 use serde::{Serialize, Serializer};
 
 use super::line::{Compared, Kind, Reason};
@@ -150,7 +151,7 @@ struct NamedGroup<'a> {
 /// Returns the groups by kind, and the largest of a kind first.
 fn sorted(groups: &BTreeMap<Reason, Group>) -> Vec<NamedGroup<'_>> {
     let mut sorted: Vec<_> = groups.iter().map(|(reason, group)| NamedGroup { reason, group }).collect();
-    sorted.sort_by_key(|named| (named.reason.kind, Reverse(named.group.requests)));
+    sorted.sort_dyn_by_key(|named| (named.reason.kind, Reverse(named.group.requests)));
     sorted
 }
 
@@ -187,7 +188,7 @@ impl fmt::Display for Report {
 impl fmt::Display for Group {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut offers: Vec<_> = self.offers.iter().collect();
-        offers.sort_by_key(|(_, count)| Reverse(**count));
+        offers.sort_dyn_by_key(|(_, count)| Reverse(**count));
         let others = if offers.len() > OFFERS_PRINTED { " and others" } else { "" };
         let named: Vec<_> =
             offers.iter().take(OFFERS_PRINTED).map(|(name, count)| format!("{name:?} ({count})")).collect();

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::io::IsTerminal;
 
+use proffer_engine::collections::SortDyn;
+
 use crate::cli::import::source::input::Part;
 
 /// Maximum number of faults printed for a file that is refused as a whole.
@@ -47,7 +49,7 @@ impl Faults {
 
     /// Prints the new faults in the order of the file.
     pub fn print(&mut self, parts: &[Part]) {
-        self.pending.sort_by_key(|(part, line, _)| (*part, *line));
+        self.pending.sort_dyn_by_key(|(part, line, _)| (*part, *line));
         let erase_bar = if std::io::stderr().is_terminal() { "\r\x1b[K" } else { "" };
         for (part, line, message) in self.pending.drain(..) {
             self.count += 1;

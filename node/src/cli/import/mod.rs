@@ -28,6 +28,7 @@ mod upload;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
+use proffer_engine::collections::SortDyn;
 
 use self::advice::{Unclear, command_with};
 use self::declared::Earlier;
@@ -152,7 +153,7 @@ async fn read<'a>(
             all.answers().map(|flags| format!("\nIf each first choice is right, run:\n  {}", command_with(&flags)));
         bail!("nothing was written{refusal}{}", advice.unwrap_or_default());
     }
-    input.parts.sort_by_key(|part| part.kind.place());
+    input.parts.sort_dyn_by_key(|part| part.kind.place());
     Ok(input.parts)
 }
 

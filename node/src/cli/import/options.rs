@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{anyhow, bail, ensure};
 use clap::{Args, FromArgMatches, ValueEnum};
 use encoding_rs::Encoding;
+use proffer_engine::collections::SortDyn;
 
 use super::advice::Flag;
 use super::cell::{Type, answer};
@@ -178,7 +179,7 @@ impl Options {
             ensure!(!columns.is_empty(), "there is no column {name:?}: only CSV files have columns");
             if !columns.contains(name) {
                 let mut nearest: Vec<_> = columns.iter().collect();
-                nearest.sort_by_key(|column| !plain(column).contains(&plain(name)));
+                nearest.sort_dyn_by_key(|column| !plain(column).contains(&plain(name)));
                 bail!("there is no column {name:?}; the columns are {}", quoted_few(&nearest));
             }
         }

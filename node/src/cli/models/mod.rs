@@ -14,6 +14,7 @@ use clap::Subcommand;
 use hyper::{Method, StatusCode};
 use proffer_api::answers::models::{Checked, Uploaded};
 use proffer_api::limits::MODEL_FORM_BYTES_MAX;
+use proffer_engine::collections::CollectByInsert;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -106,7 +107,7 @@ pub async fn run(ModelArgs { command: ModelCommand::Import(args), target }: Mode
         _ => {}
     }
     let old = existing.as_ref().map_or(&Value::Null, |model| &model["config"]);
-    let given: BTreeMap<String, String> = args.features.iter().cloned().collect();
+    let given: BTreeMap<String, String> = args.features.iter().cloned().collect_by_insert();
     ensure!(given.len() == args.features.len(), "--feature names a feature twice");
     // A retrained model keeps the expressions that the command line does not give again.
     let mut kept: BTreeMap<String, String> = typed(&old["features"]).unwrap_or_default();
@@ -116,10 +117,10 @@ pub async fn run(ModelArgs { command: ModelCommand::Import(args), target }: Mode
             .downcast_ref::<Problem>()
             .is_some_and(|problem| problem.faults().iter().any(|fault| fault.starts_with("/file")))
     };
-    let mut uploaded = match upload(&client, &args, kept.iter().chain(&given).collect()).await {
+    let mut uploaded = match upload(&client, &args, kept.iter().chain(&given).collect_by_insert()).await {
         // The new file may lack one of the old features.
         Err(error) if !kept.is_empty() && is_file_refused(&error) => {
-            upload(&client, &args, given.iter().collect()).await?
+            upload(&client, &args, given.iter().collect_by_insert()).await?
         }
         uploaded => uploaded?,
     };
@@ -171,7 +172,7 @@ async fn upload(client: &Client, args: &ImportArgs, features: BTreeMap<&String, 
     };
 
     let categories: BTreeMap<_, Vec<_>> =
-        args.categories.iter().map(|(name, list)| (name, list.split(',').collect())).collect();
+        args.categories.iter().map(|(name, list)| (name, list.split(',').collect())).collect_by_insert();
     let options = json!({
         "features": features, "categories": categories, "categoryCodes": args.category_codes,
         "categoryColumns": args.category_columns, "missing": args.missing, "allTrees": args.all_trees,

@@ -18,6 +18,7 @@ use self::settings::SettingsImport;
 use futures_util::future::join_all;
 use proffer_engine::catalog::write::probes::CustomerReads;
 use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, TenantCatalog, TrailEntry};
+use proffer_engine::collections::SortDyn;
 use proffer_engine::fields::fault::{Fault, Faults};
 use proffer_engine::keys::{CustomerId, Revision};
 use proffer_engine::model::algorithm::ModelType;
@@ -240,7 +241,7 @@ pub(crate) fn read_catalog(body: &[u8], bad: &mut BadLines) -> Result<Vec<Batch>
     if batches.iter().map(|batch| batch.lines.len()).sum::<usize>() > BULK_LINES_MAX {
         faults.add(format!("must have at most {BULK_LINES_MAX} lines"));
     }
-    batches.sort_by_key(|batch| batch.kind.place());
+    batches.sort_dyn_by_key(|batch| batch.kind.place());
     Problem::check(faults).map(|()| batches)
 }
 
@@ -292,7 +293,7 @@ impl Plan {
                 bad.of_kind(&batch.name);
             }
             if batch.kind == Kind::Entity(EntityKind::Model) {
-                batch.lines.sort_by_key(|line| scratch.leaves_scoring(line));
+                batch.lines.sort_dyn_by_key(|line| scratch.leaves_scoring(line));
             }
             let mut tried =
                 Imported { kind: batch.name.clone(), dry_run, lines: batch.lines.len(), ..Imported::default() };

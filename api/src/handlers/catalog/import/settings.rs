@@ -3,6 +3,7 @@
 //! Entities and settings refer to each other: a site names a custom outcome, and a route names a flow. So the settings are written in parts.
 
 use proffer_engine::catalog::{Command, Op};
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::fields::record::Field;
 use proffer_engine::value::{Members, Value};
 
@@ -89,7 +90,7 @@ impl SettingsImport {
 
     fn part(&self, is_wanted: impl Fn(&str) -> bool) -> Members {
         let wanted = self.line.members().iter().filter(|(name, _)| is_wanted(name));
-        wanted.map(|(name, value)| (name.clone(), value.clone())).collect()
+        wanted.map(|(name, value)| (name.clone(), value.clone())).collect_by_insert()
     }
 
     /// Applies some settings to the scratch catalog. Returns the command if it is valid and changes something.

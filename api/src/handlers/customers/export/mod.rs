@@ -12,6 +12,7 @@ use std::sync::Arc;
 use proffer_cluster::requests::{Found, ProfileView};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::{CapDefinition, CapOrigin, TenantCatalog};
+use proffer_engine::collections::{CollectByInsert, SortDyn};
 use proffer_engine::keys::{CapKey, ChannelKey, Micros, OfferKey, OutcomeKey};
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::model::settings::currency::Amount;
@@ -75,7 +76,7 @@ impl<'a> Names<'a> {
                 let of_offer = catalog.caps(offer.key).iter().filter(|cap| wanted.contains(&cap.cap));
                 of_offer.map(|cap| (cap.cap, (offer.id.as_str(), cap)))
             });
-            names.caps = caps.collect();
+            names.caps = caps.collect_by_insert();
         }
         if !interactions.experiments.participations().is_empty() {
             names.experiments.insert(ExperimentId::of(GLOBAL_HOLDOUT), GLOBAL_HOLDOUT);
@@ -318,7 +319,7 @@ fn contact_counts<'a>(names: &Names<'a>, profile: &ProfileView, now: Timestamp) 
 fn exposures<'a>(names: &Names<'a>, profile: &ProfileView) -> Vec<Shown<'a>> {
     let crowds = profile.interactions.iter().flat_map(|interactions| interactions.crowds.iter().copied());
     let mut seen: Vec<(Exposure, u32)> = profile.exposures.iter().map(|seen| (*seen, 1)).chain(crowds).collect();
-    seen.sort_by_key(|(seen, _)| seen.at());
+    seen.sort_dyn_by_key(|(seen, _)| seen.at());
     seen.iter().map(|(seen, times)| names.exposure(seen, *times)).collect()
 }
 

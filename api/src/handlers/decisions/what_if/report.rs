@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_engine::catalog::{CapOrigin, TenantCatalog};
+use proffer_engine::collections::SortDyn;
 use proffer_engine::decide::analysis::what_if::{Comparison, Totals};
 use proffer_engine::keys::OfferKey;
 
@@ -92,9 +93,9 @@ impl Report {
             });
             caps.extend(caps_of(key, &offer.id, [(before, &found.before), (after, &found.after)]));
         }
-        offers.sort_by_key(|moved| std::cmp::Reverse(moved.before.abs_diff(moved.after)));
+        offers.sort_dyn_by_key(|moved| std::cmp::Reverse(moved.before.abs_diff(moved.after)));
         offers.truncate(WHAT_IF_OFFERS_MAX);
-        caps.sort_by(|one: &CapMoved, other| other.by().total_cmp(&one.by()));
+        caps.sort_dyn_by(|one: &CapMoved, other| other.by().total_cmp(&one.by()));
         caps.truncate(WHAT_IF_OFFERS_MAX);
         Report {
             decisions: found.decisions,

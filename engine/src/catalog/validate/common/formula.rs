@@ -6,6 +6,7 @@ use crate::catalog::refusal::shown;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::lookups::Lookups;
 use crate::catalog::validate::common::metric;
+use crate::collections::CollectByInsert;
 use crate::expr::{self, Ast, Name, Namespace, NodeKind, Type};
 use crate::fields::fault::Faults;
 use crate::fields::record::Record;
@@ -17,7 +18,8 @@ use crate::value::Value;
 
 /// Checks a category's formulas: syntax, types, field names and cycles. `faults` must point at the list of fields.
 pub(crate) fn check_fields(tenant: &TenantCatalog, fields: &[CustomField], faults: &mut Faults) {
-    let types: BTreeMap<&str, Type> = fields.iter().map(|field| (field.name.as_str(), type_of(field))).collect();
+    let types: BTreeMap<&str, Type> =
+        fields.iter().map(|field| (field.name.as_str(), type_of(field))).collect_by_insert();
     let known = |name: &Name| match name.namespace {
         Namespace::Offer if is_built_in(&name.path) => Type::Any,
         Namespace::Bare | Namespace::Offer => types.get(name.path.as_str()).copied().unwrap_or(Type::Any),

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::catalog::refusal::shown;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::{formula, text};
+use crate::collections::CollectByInsert;
 use crate::fields::fault::{Fault, Faults};
 use crate::fields::moment::Moment;
 use crate::fields::record::Field;
@@ -88,7 +89,8 @@ pub(crate) fn check_values<K>(
             }
             return;
         };
-        let by_name: BTreeMap<&String, &CustomField> = schema.iter().map(|field| (&field.name, field)).collect();
+        let by_name: BTreeMap<&String, &CustomField> =
+            schema.iter().map(|field| (&field.name, field)).collect_by_insert();
         for (name, value) in &offer.custom_fields {
             match by_name.get(name) {
                 None => faults.add_at(name, "is no custom field of the category"),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::pools::{Balance, Pools};
 use super::visitor::Visitor;
 use crate::catalog::outcomes::IMPRESSION;
+use crate::collections::CollectByInsert;
 use crate::decide::analysis::what_if::Under;
 use crate::decide::context::Scratch;
 use crate::decide::effects::{Taking, take_of};
@@ -71,7 +72,7 @@ impl Run {
         let pools = Pools::new(under, balances, weight, now);
         let exhausted =
             pools.exhausted(under).map(|offer| (offer, Outcome { exhausted_at: Some(now), ..Outcome::default() }));
-        Run { offers: exhausted.collect(), pools, histories: ShardState::new(), scratch: Scratch::new() }
+        Run { offers: exhausted.collect_by_insert(), pools, histories: ShardState::new(), scratch: Scratch::new() }
     }
 
     /// Clears a simulated customer's history, so that the next visit starts from the recorded profile.

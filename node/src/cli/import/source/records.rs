@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::io::BufRead;
 
 use anyhow::{anyhow, bail, ensure};
+use proffer_engine::collections::SortDyn;
 
 use crate::cli::import::cell::number::is_digits;
 use crate::cli::import::options::{Condition, Options, parse_separator};
@@ -49,7 +50,7 @@ impl Header {
             Some(separator) => vec![read(separator)?],
             None => SEPARATORS.into_iter().rev().filter_map(|separator| read(separator).ok()).collect(),
         };
-        found.sort_by_key(Header::fit);
+        found.sort_dyn_by_key(Header::fit);
         let header = found.pop().map_or_else(|| read(b','), Ok)?;
         if let Some(other) = found.pop().filter(|other| other.fit() == header.fit() && other.names.len() > 1) {
             let marks = [header.separator, other.separator].map(char::from);

@@ -9,6 +9,7 @@ use axum::body::Bytes;
 use proffer_cluster::TenantView;
 use proffer_cluster::delivery::Day;
 use proffer_cluster::requests::Spending;
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::decide::analysis::forecast::{Balance, Demand, Forecast, Visitor};
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::keys::CapKey;
@@ -163,7 +164,7 @@ impl Setting {
     fn balances(&self, at: Timestamp, later: &[&Day]) -> BTreeMap<CapKey, Balance> {
         let catalog = self.variant.both()[0].catalog;
         let current = self.accounts.iter().filter(|account| account.span.contains(at));
-        let current: BTreeMap<_, _> = current.map(|account| (account.cap, account)).collect();
+        let current: BTreeMap<_, _> = current.map(|account| (account.cap, account)).collect_by_insert();
         let mut balances = BTreeMap::new();
         for offer in catalog.offers().iter() {
             let since = |span: Span| -> u64 {

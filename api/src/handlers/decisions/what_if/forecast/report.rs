@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_engine::calendar::iso;
+use proffer_engine::collections::SortDyn;
 use proffer_engine::decide::analysis::forecast::{Forecast, Outcome};
 use proffer_engine::keys::OfferKey;
 use proffer_engine::profile::command::decision::Removed;
@@ -178,6 +179,6 @@ impl OfferForecast {
 
 fn largest<T>(counts: impl IntoIterator<Item = (T, u64)>) -> impl Iterator<Item = (T, u64)> {
     let mut counts: Vec<_> = counts.into_iter().collect();
-    counts.sort_by_key(|(_, count)| Reverse(*count));
+    counts.sort_dyn_by_key(|(_, count)| Reverse(*count));
     counts.into_iter().take(FORECAST_REASONS_MAX)
 }
