@@ -9,6 +9,9 @@ use fastrand::Rng;
 /// The running time of each target, in milliseconds, unless `PROFFER_FUZZ_MS` says otherwise.
 pub const BUDGET_MS: u64 = 200;
 
+/// The fewest inputs that a target gets, however slow the machine is.
+const INPUTS_MIN: u64 = 16;
+
 /// Longest input.
 pub const INPUT_BYTES_MAX: usize = 1_024;
 
@@ -38,7 +41,7 @@ pub fn run(path: &str, target: impl Fn(&[u8]) + RefUnwindSafe) {
     )]
     let begun = std::time::Instant::now();
     let mut inputs = 0_u64;
-    while begun.elapsed() < budget {
+    while inputs < INPUTS_MIN || begun.elapsed() < budget {
         let input = draw(&mut random);
         inputs += 1;
         if fails(&input) {
@@ -127,7 +130,8 @@ mod tests {
         let fails = |bytes: &[u8]| bytes.contains(&7) && bytes.len() >= 3;
         assert_eq!(shrink((0..200).collect(), fails).iter().filter(|byte| **byte > 0).count(), 1);
         assert_eq!(shrink((0..200).collect(), fails).len(), 3);
-        let found = std::panic::catch_unwind(|| run("none", |bytes| assert!(!fails(bytes))));
+        // Over nine in ten inputs fail, so the fewest inputs are enough.
+        let found = std::panic::catch_unwind(|| run("none", |bytes| assert!(bytes.len() < 3)));
         let message = found.expect_err("such bytes are drawn").downcast::<String>().expect("it is told in words");
         assert!(message.contains("PROFFER_FUZZ_INPUT=") && message.contains("seed"), "{message}");
     }
