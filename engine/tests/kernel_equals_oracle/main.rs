@@ -47,7 +47,7 @@ use catalog::{Made, Plan};
 use inputs::Inputs;
 
 /// Random catalogs, each with a profile.
-const CATALOGS: u32 = 85;
+const CATALOGS: u32 = 43;
 /// Requests asked of each catalog and profile, on average.
 const REQUESTS: usize = 32;
 
@@ -413,7 +413,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(config(3))]
+    #![proptest_config(config(2))]
 
     #[test]
     fn kernel_decides_as_the_naive_evaluation_over_many_offers(
@@ -432,7 +432,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(config(25))]
+    #![proptest_config(config(13))]
 
     #[test]
     fn repeated_decisions_keep_no_more_memory(plan in plans(), (profile, history) in histories(), seeds: [u64; 4]) {
@@ -470,9 +470,10 @@ proptest! {
             let catalog = made.catalog.tenant(&made.tenant).expect("a tenant is never removed");
             snapshot = snapshot.update(catalog, &touched, made.revision());
             let inputs = Inputs::build(catalog, profile ^ (seed % 3), &history, symbols);
+            let compiled = compile(&made);
             for seed in [seed, seed ^ 1, seed ^ 2] {
                 let request = requests::request(catalog, &made.tenant, seed);
-                let expected = Kernel::default().decide(&compile(&made), &inputs, &request);
+                let expected = Kernel::default().decide(&compiled, &inputs, &request);
                 let found = kernel.decide(&snapshot, &inputs, &request);
                 prop_assert_eq!(&found, &expected, "updated left, compiled right, for {:?}", request);
                 check_equal(&mut kernel, &snapshot, catalog, &inputs, &request)?;

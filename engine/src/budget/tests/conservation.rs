@@ -251,9 +251,15 @@ proptest! {
         fixture.heal();
         fixture.check();
         let limit = fixture.ledger.account(ACCOUNT).unwrap().limit();
+        let mut refusals_in_a_row = 0;
         for _ in 0..400 {
             let before = fixture.sold;
             fixture.run(Step::Spend(buyer));
+            refusals_in_a_row = if fixture.sold == before { refusals_in_a_row + 1 } else { 0 };
+            // Some attempts follow the last unit, to show that no more is sold.
+            if refusals_in_a_row >= 10 && (fixture.sold + fixture.held.iter().sum::<u64>()) * unit >= limit {
+                break;
+            }
             if fixture.sold == before {
                 fixture.request_units(buyer);
                 fixture.heal();

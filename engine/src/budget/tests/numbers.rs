@@ -67,6 +67,8 @@ impl Accounts {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(64)))]
+
     #[test]
     fn every_number_is_given_exactly_once(steps in prop::collection::vec((0..12_u8, 0..SHARDS, 0..4_usize), 0..300)) {
         let (mut world, mut limit) = (Accounts::new(40), 40);

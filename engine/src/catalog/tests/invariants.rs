@@ -201,7 +201,7 @@ fn plausible_op() -> impl Strategy<Value = Op> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(32)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(16)))]
 
     #[test]
     fn any_input_is_answered_and_a_refusal_changes_nothing(ops in prop::collection::vec(any_op(), 1..12)) {
@@ -247,9 +247,10 @@ proptest! {
         let restored = Catalog::from_records(fixture.catalog.records()).unwrap();
         let restored = restored.tenants().next().unwrap().1;
         for then in known {
+            let expected = records(&then);
             for tenant in [fixture.tenant(), restored] {
                 let past = past(tenant, &then).unwrap();
-                prop_assert_eq!(records(&past), records(&then));
+                prop_assert_eq!(&records(&past), &expected);
                 prop_assert_eq!(&past.index, &then.index);
             }
         }

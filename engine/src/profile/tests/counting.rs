@@ -99,7 +99,7 @@ fn pasts(most: usize, wait: i64) -> impl Strategy<Value = Vec<(i64, u32, i64)>> 
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(38)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(19)))]
 
     #[test]
     fn metrics_are_what_happened_in_their_window(

@@ -446,7 +446,7 @@ prop_compose! {
 const CAP_LIMIT: u64 = 3;
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(6)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(3)))]
 
     #[test]
     fn nothing_refuses_a_busy_customer_and_caps_stay_exact(

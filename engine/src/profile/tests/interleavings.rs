@@ -385,7 +385,7 @@ impl Fixture {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(50)))]
 
     #[test]
     fn no_cap_is_exceeded_and_the_pending_view_foresees_the_commit(

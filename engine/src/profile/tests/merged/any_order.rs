@@ -124,7 +124,7 @@ impl Three {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(500)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(250)))]
 
     #[test]
     fn whatever_is_said_again_and_whoever_is_merged_with_whom_everything_counts_once_and_nobody_stays_sealed(

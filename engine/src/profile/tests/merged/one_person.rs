@@ -137,7 +137,7 @@ impl Fixture {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(75)))]
 
     #[test]
     fn a_merged_profile_is_what_one_would_be_to_which_everything_happened(
