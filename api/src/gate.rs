@@ -483,7 +483,7 @@ pub(crate) mod tests {
         Interface::new(Arc::clone(app), routes).answer(request.body(Body::empty()).unwrap()).await
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_panic_is_counted_and_answered_with_a_problem() {
         let app = app(Duration::from_secs(2)).await;
         let routes = Routes::default().on(route("GET", "/api/v1/tags", READ), |_| async { panic!("on purpose") });
@@ -494,7 +494,7 @@ pub(crate) mod tests {
         assert_eq!(app.meters.panics.get(), 1);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_handler_that_takes_too_long_is_answered_with_a_problem() {
         let app = app(Duration::from_millis(20)).await;
         let routes = Routes::default().on(route("GET", "/api/v1/tags", READ), |_| std::future::pending());
@@ -504,7 +504,7 @@ pub(crate) mod tests {
         assert_eq!(response.headers()["retry-after"], "1");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn unread_answers_fill_only_their_tenants_share_and_small_ones_still_pass() {
         let app = app(Duration::from_secs(10)).await;
         let ask = async |bytes: usize| {
@@ -529,7 +529,7 @@ pub(crate) mod tests {
         assert_eq!(ask(large).await.status(), StatusCode::OK);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn bulk_requests_beyond_the_places_are_refused_before_their_body_is_read_and_leave_theirs_when_done() {
         let app = app(Duration::from_secs(3)).await;
         let answer = |length: usize| {

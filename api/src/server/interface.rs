@@ -157,7 +157,7 @@ mod tests {
     use crate::admission::load::tests::overwhelm;
     use crate::gate::tests::app;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_node_that_has_too_much_to_do_refuses_customers_and_nobody_else() {
         let app = app(Duration::from_secs(2)).await;
         let interface = Interface::new(Arc::clone(&app), crate::server::routes::all());

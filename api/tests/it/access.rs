@@ -17,7 +17,7 @@ fn path_of(pattern: &str) -> String {
     parts.collect::<Vec<_>>().join("/")
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_route_lets_in_the_roles_of_the_golden_table_and_nobody_without_a_key() {
     let node = Node::start().await;
     let mut table = String::new();
@@ -43,7 +43,7 @@ async fn every_route_lets_in_the_roles_of_the_golden_table_and_nobody_without_a_
     insta::assert_snapshot!(table);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn probes_need_no_key() {
     let node = Node::start().await;
     for path in ["/livez", "/readyz", "/readyz?verbose"] {
@@ -52,7 +52,7 @@ async fn probes_need_no_key() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_mandatory_offer_needs_an_admin() {
     let node = Node::start().await;
     let body = r#"{"name": "Notice", "mandatory": true, "mandatoryReason": "law", "mandatoryApprovedBy": "jane",

@@ -49,7 +49,7 @@ async fn recommended(node: &Node, more: Value) -> Vec<String> {
     offers(&answer).into_iter().map(str::to_owned).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_collection_is_all_of_its_tags_any_of_them_or_a_list() {
     let node = shop(&[("both", &["A", "B"], 90), ("a", &["A"], 80), ("b", &["B"], 70), ("none", &[], 60)]).await;
     fallback(&node).await;
@@ -71,7 +71,7 @@ async fn a_collection_is_all_of_its_tags_any_of_them_or_a_list() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn thirty_activities_share_no_offer_unless_they_may_and_always_have_an_answer() {
     const NONE: &[&str] = &[];
     let named: Vec<String> = (0..28).map(|number| format!("o{number}")).collect();
@@ -96,7 +96,7 @@ async fn thirty_activities_share_no_offer_unless_they_may_and_always_have_an_ans
     assert_eq!(offers(&decide(json!({"allowDuplicates": true})).await), ["o27"; 30]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn eligibility_sees_the_profile_and_what_the_channel_tells_of_the_world() {
     let node = shop(&[("umbrella", &[], 50)]).await;
     let rule = json!({"name": "rain", "ruleType": "expression", "scope": "offer", "scopeId": "umbrella", "config":
@@ -117,7 +117,7 @@ async fn eligibility_sees_the_profile_and_what_the_channel_tells_of_the_world() 
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_rule_on_the_channel_takes_one_offer_off_it() {
     let node = Node::start().await;
     for channel in ["web", "email"] {
@@ -138,7 +138,7 @@ async fn a_rule_on_the_channel_takes_one_offer_off_it() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_profile_cap_on_decisions_counts_each_proposition() {
     let node = shop(&[]).await;
     let caps = json!([{"scope": "profile", "limit": 2, "countOn": "decision"}]);
@@ -152,7 +152,7 @@ async fn a_profile_cap_on_decisions_counts_each_proposition() {
     assert_eq!(recommended(&node, json!({})).await.len(), 0, "a lifetime does not end");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn channels_categories_and_product_types_have_weights_of_their_own() {
     let node = shop(&[]).await;
     node.create("channels", r#"{"name": "in_app"}"#).await;
@@ -193,7 +193,7 @@ async fn channels_categories_and_product_types_have_weights_of_their_own() {
     assert_eq!(recommended(&node, json!({})).await, ["C"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_activity_is_a_collection_a_placement_and_a_fallback() {
     let node = shop(&[("A", &[], 50)]).await;
     let reply = node.call("POST", "/api/v1/activities", r#"{"name": "n"}"#).await;
@@ -213,7 +213,7 @@ async fn an_activity_is_a_collection_a_placement_and_a_fallback() {
     node.ok("POST", "/api/v1/activities", &bare).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn four_contacts_a_month_leave_room_for_other_messages() {
     let node = shop(&[("A", &[], 50)]).await;
     let policy = json!({"name": "cross-sell pressure", "ruleType": "customer_total_cap",

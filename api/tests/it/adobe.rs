@@ -76,7 +76,7 @@ fn contents(answer: &Value) -> Vec<Vec<String>> {
     answer["xdm:propositions"].as_array().unwrap().iter().map(options).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_answer_names_activity_placement_and_options_and_can_be_responded_to() {
     let node = shop().await;
     let metadata = json!({"xdm:activity": ["name"], "xdm:option": ["name", "characteristics"], "xdm:placement": ["name", "channel"]});
@@ -108,7 +108,7 @@ async fn an_answer_names_activity_placement_and_options_and_can_be_responded_to(
     assert!(option.get("xdm:content").is_none() && option.get("xdm:name").is_none(), "{option}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_flags_for_duplicates_are_separate() {
     let node = shop().await;
     let slots = [("top", "hero"), ("next", "hero"), ("edge", "side")];
@@ -123,7 +123,7 @@ async fn the_flags_for_duplicates_are_separate() {
     assert_eq!(flags(true, true).await, [["A"], ["A"], ["A"]]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_slot_that_nobody_qualifies_for_has_its_fallback_and_no_options() {
     let node = shop().await;
     let said = answer(&node, &body(&[("top", "hero"), ("next", "hero"), ("edge", "side")], json!({}))).await;
@@ -138,7 +138,7 @@ async fn a_slot_that_nobody_qualifies_for_has_its_fallback_and_no_options() {
     assert_eq!((&last["xdm:options"], last.get("xdm:fallback")), (&json!([]), None), "{said}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_decision_request_id_is_an_idempotency_key_and_a_dry_run_takes_nothing() {
     let node = shop().await;
     let capped = json!({"name": "C", "status": "active", "category": "x", "priority": 90,
@@ -164,7 +164,7 @@ async fn the_decision_request_id_is_an_idempotency_key_and_a_dry_run_takes_nothi
     assert_eq!(ask(&node, &keyed).await.status, StatusCode::CONFLICT);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn sampled_decisions_are_kept_as_traces_that_replay_and_dry_runs_are_not() {
     let node = shop().await;
     let asked = body(&[("top", "hero"), ("edge", "side")], json!({}));
@@ -181,7 +181,7 @@ async fn sampled_decisions_are_kept_as_traces_that_replay_and_dry_runs_are_not()
     assert_eq!((&again["same"], again["offers"].as_array().unwrap().len()), (&json!(true), 2), "{again}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn context_data_is_what_rules_read() {
     let node = shop().await;
     let rule = json!({"name": "rain", "scope": "offer", "scopeId": "A", "ruleType": "expression",
@@ -194,7 +194,7 @@ async fn context_data_is_what_rules_read() {
     assert_eq!(contents(&answer(&node, &asked).await), [["A"]]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_wrong_name_is_told_at_once() {
     let node = shop().await;
     let slots = [("top", "side"), ("bottom", "hero"), ("edge", "side")];

@@ -35,7 +35,7 @@ async fn lets_in(node: &Node, key: &str) -> bool {
     status == StatusCode::OK
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_key_is_told_once_and_never_stored() {
     let node = Node::start().await;
     let made = node.call("POST", KEYS, r#"{"name": "report", "roles": ["viewer", "channel"]}"#).await;
@@ -53,7 +53,7 @@ async fn a_key_is_told_once_and_never_stored() {
     assert!(!node.stored(Group::Meta).await.iter().any(|piece| is_in(piece)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_secret_before_works_as_long_as_a_rotation_says() {
     let node = Node::start().await;
     let (id, first) = viewer(&node, None).await;
@@ -68,7 +68,7 @@ async fn the_secret_before_works_as_long_as_a_rotation_says() {
     assert!(!lets_in(&node, &second).await && !lets_in(&node, &third).await && lets_in(&node, &last).await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_expired_key_lets_nobody_in() {
     let node = Node::start().await;
     let (id, key) = viewer(&node, Some("2026-06-01T13:00:00Z")).await;
@@ -82,7 +82,7 @@ async fn an_expired_key_lets_nobody_in() {
     assert!(lets_in(&node, &renewed).await && !lets_in(&node, &key).await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_revoked_key_lets_nobody_in_and_the_last_administrator_stays() {
     let node = Node::start().await;
     let (id, key) = viewer(&node, None).await;
@@ -95,7 +95,7 @@ async fn a_revoked_key_lets_nobody_in_and_the_last_administrator_stays() {
     assert!(lets_in(&node, &key_of(Role::Admin)).await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn administrators_of_a_tenant_make_themselves_no_operators() {
     let node = Node::start().await;
     let operator = format!("{KEYS}/key_operator");
@@ -115,7 +115,7 @@ async fn administrators_of_a_tenant_make_themselves_no_operators() {
     assert_eq!(made.status, StatusCode::FORBIDDEN, "nor do operators let themselves into a tenant");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_is_wrong_with_a_key_is_told() {
     let node = Node::start().await;
     let before = node.ok("GET", KEYS, "").await;

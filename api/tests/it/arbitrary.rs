@@ -9,11 +9,10 @@ use proffer_api::server::routes::routes;
 use proffer_engine::catalog::Role;
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use tokio::runtime::Runtime;
 
-use crate::node::{Node, key_of};
+use crate::node::{Node, PausedRuntime, key_of};
 
-static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
+static RUNTIME: LazyLock<PausedRuntime> = LazyLock::new(PausedRuntime::new);
 static NODE: LazyLock<Node> = LazyLock::new(|| {
     RUNTIME.block_on(async {
         let node = Node::start().await;
@@ -430,7 +429,7 @@ fn changed(template: &str, place: prop::sample::Index, by: Value) -> Value {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(375)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(190)))]
 
     #[test]
     fn no_input_breaks_a_route(

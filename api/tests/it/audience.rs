@@ -53,7 +53,7 @@ async fn proposed_in_batch(shop: &Shop) -> usize {
     lines.lines().filter(|line| line.contains(r#""offerName":"A""#)).count()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_count_after_each_rule_equals_a_dry_run_batch() {
     let shop = shop().await;
     let rules = [
@@ -78,7 +78,7 @@ async fn the_count_after_each_rule_equals_a_dry_run_batch() {
     assert_eq!(counted["missing"], json!({"customer.age": 39, "customer.score": 101, "customer.tier": 0}));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_rule_that_stored_data_cannot_decide_is_named_and_removes_nobody() {
     let shop = shop().await;
     let rules = [
@@ -93,7 +93,7 @@ async fn a_rule_that_stored_data_cannot_decide_is_named_and_removes_nobody() {
     assert_eq!([&counted["count"], &counted["missing"]], [&counted["total"], &json!({})]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_count_needs_valid_rules_and_a_customer_reader() {
     let shop = Shop::open().await;
     let body = json!({"rules": [expression("customer.age > 1"), expression("customer.age >")]}).to_string();
@@ -107,7 +107,7 @@ async fn a_count_needs_valid_rules_and_a_customer_reader() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_group_admits_who_meets_any_of_its_conditions_or_is_in_any_of_its_segments() {
     let shop = shop().await;
     let conditions = [condition("tier", "eq", json!("silver")), condition("age", "lt", json!(30))]
@@ -127,7 +127,7 @@ async fn a_group_admits_who_meets_any_of_its_conditions_or_is_in_any_of_its_segm
     assert_eq!(shop.node.call("POST", "/api/v1/audience-count", &empty).await.status, 400);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn value_hints_are_the_most_frequent_texts_and_need_the_right_to_read_all_customers() {
     let shop = shop().await;
     assert_eq!(shop.get("attribute-values?attribute=tier").await["items"], json!(["gold", "lead", "silver", "Gold"]));

@@ -14,7 +14,7 @@ async fn entries(node: &Node, query: &str) -> Vec<Value> {
     node.ok("GET", &format!("/api/v1/audit{query}"), "").await["items"].as_array().unwrap().clone()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_change_says_who_made_it_and_what_was_before() {
     let node = Node::start().await;
     let before = entries(&node, "").await.len();
@@ -38,7 +38,7 @@ async fn each_change_says_who_made_it_and_what_was_before() {
     assert_eq!((&made[2]["before"]["name"], &made[2]["after"]), (&json!("Card"), &Value::Null));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_export_in_pages_is_whole_up_to_the_signed_head() {
     let node = Node::start().await;
     for number in 0..7 {

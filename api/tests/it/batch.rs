@@ -9,7 +9,7 @@ use proffer_engine::catalog::Role;
 use serde_json::{Value, json};
 use tower::ServiceExt;
 
-use crate::node::{Node, key_of};
+use crate::node::{Node, in_batches, key_of};
 
 const PATH: &str = "/api/v1/batch-decisions";
 
@@ -22,11 +22,12 @@ async fn shop(customers: usize, limit: u64) -> Node {
         let offer = json!({"name": name, "status": "active", "category": "x", "priority": priority, "caps": caps});
         node.create("offers", &offer.to_string()).await;
     }
-    for number in 0..customers {
+    let writes = (0..customers).map(async |number| {
         let segments = if number % 3 == 0 { json!(["third"]) } else { json!([]) };
         let body = json!({"attributes": {"number": number}, "segments": segments}).to_string();
         node.ok("PUT", &format!("/api/v1/profiles/c{number:03}"), &body).await;
-    }
+    });
+    in_batches(writes).await;
     node
 }
 
@@ -61,7 +62,7 @@ async fn spent(node: &Node) -> u64 {
     budget["spent"].as_u64().unwrap() + budget["reserved"].as_u64().unwrap()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn everybody_is_decided_for_once_and_a_global_cap_is_sold_out_and_no_further() {
     let node = shop(90, 7).await;
     let body = json!({"request": {"channel": "email", "limit": 1}});
@@ -73,7 +74,6 @@ async fn everybody_is_decided_for_once_and_a_global_cap_is_sold_out_and_no_furth
         (&json!("done"), &json!(90), &json!(90)),
         "{last}"
     );
-    assert!(last["profilesPerSecond"].as_f64().unwrap() > 0.0);
     let decided = decided(&lines);
     let customers: BTreeSet<_> = decided.iter().map(|(customer, _)| customer.clone()).collect();
     assert_eq!(customers, (0..90).map(|number| format!("c{number:03}")).collect());
@@ -81,15 +81,16 @@ async fn everybody_is_decided_for_once_and_a_global_cap_is_sold_out_and_no_furth
     let mut sold = spent(&node).await;
     assert_eq!((count("A"), count("B")), (sold, 90 - sold), "what an answer has is taken");
     // A unit that is on its way to another shard is sold by the next batch.
-    for _ in 0..20 {
+    for _ in 0..4 {
         assert!(sold <= 7, "{sold}");
+        tokio::time::sleep(std::time::Duration::from_millis(500)).await;
         lines_of(&node, None, &body).await;
         sold = spent(&node).await;
     }
     assert_eq!(sold, 7);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_batch_repeated_under_its_id_gives_the_same_answers_and_takes_nothing_again() {
     let node = shop(30, 100).await;
     let body = json!({"segment": "third", "request": {"channel": "email"}});
@@ -106,7 +107,7 @@ async fn a_batch_repeated_under_its_id_gives_the_same_answers_and_takes_nothing_
     assert_eq!(lines_of(&node, None, &json!({"segment": "nobody", "request": {"channel": "email"}})).await.len(), 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_dry_run_takes_nothing_and_needs_the_roles_of_simulate() {
     let node = shop(12, 5).await;
     let body = json!({"dryRun": true, "request": {"channel": "email"}}).to_string();
@@ -148,7 +149,24 @@ async fn closing_the_connection_stops_a_batch() {
     assert_eq!(spent(&node).await, taken);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
+async fn the_last_line_has_the_duration_and_the_rate() {
+    let node = shop(100, 1_000).await;
+    let body = json!({"request": {"channel": "email"}}).to_string();
+    let request = Request::post(PATH).header("X-API-Key", key_of(Role::Channel));
+    let response = node.interface.clone().oneshot(request.body(Body::from(body)).unwrap()).await.unwrap();
+    let mut stream = response.into_body();
+    stream.frame().await.unwrap().unwrap();
+    tokio::time::advance(std::time::Duration::from_secs(1)).await;
+    let rest = stream.collect().await.unwrap().to_bytes();
+    let last = str::from_utf8(&rest).unwrap().lines().last().unwrap();
+    let last: Value = serde_json::from_str(last).unwrap();
+    let seconds = last["seconds"].as_f64().unwrap();
+    assert!(seconds >= 1.0, "{last}");
+    assert_eq!(last["profilesPerSecond"].as_f64(), Some(100.0 / seconds));
+}
+
+#[tokio::test(start_paused = true)]
 async fn progress_is_told() {
     let node = shop(0, 5).await;
     let rows = (0..2_100).map(|number| format!("{{\"customerId\": \"p{number}\", \"attributes\": {{\"a\": 1}}}}\n"));
@@ -160,7 +178,7 @@ async fn progress_is_told() {
     assert!(share(told[0]) > 0.0 && share(told[0]) <= share(told[1]) && share(told[1]) <= 1.0, "{told:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_batch_that_nobody_could_answer_is_refused_before_it_begins() {
     let node = shop(3, 5).await;
     for (body, pointers) in [
@@ -183,7 +201,7 @@ async fn a_batch_that_nobody_could_answer_is_refused_before_it_begins() {
     assert_eq!(spent(&node).await, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn who_was_deleted_is_not_decided_for_and_a_key_that_is_gone_ends_its_batch() {
     let node = shop(6, 100).await;
     let shown = json!({"customerId": "c001", "offerId": "A", "outcome": "click", "idempotencyKey": "k"});

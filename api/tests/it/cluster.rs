@@ -12,7 +12,7 @@ async fn operate(node: &Node, method: &str, path: &str, body: &str) -> Value {
     reply.json()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_alone_says_that_nothing_may_be_lost() {
     let node = Node::start().await;
     let status = operate(&node, "GET", "/cluster/status", "").await;
@@ -39,7 +39,7 @@ async fn a_node_alone_says_that_nothing_may_be_lost() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_alone_is_well_and_says_what_it_holds() {
     let node = Node::start().await;
     let diagnosis = operate(&node, "GET", "/cluster/doctor", "").await;
@@ -54,7 +54,7 @@ async fn a_node_alone_is_well_and_says_what_it_holds() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_customer_is_located_without_being_known() {
     let node = Node::start().await;
     let there = operate(&node, "GET", "/cluster/locate?customerId=ann%20b", "").await;
@@ -64,7 +64,7 @@ async fn a_customer_is_located_without_being_known() {
     assert_eq!(reply.pointers(), ["/query/customerId"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_an_operator_cannot_have_is_refused_with_a_reason() {
     let node = Node::start().await;
     for (path, body) in [
@@ -120,7 +120,7 @@ async fn scaling_shows_its_progress_and_ends_with_even_shares() {
     panic!("the scaling does not end");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_operator_is_told_what_comes_of_it() {
     let node = Node::start().await;
     for (path, body) in [("/cluster/rebalance", ""), ("/cluster/shards/0/transfer", r#"{"node": "n1"}"#)] {

@@ -1,9 +1,10 @@
 //! Every answer in these tests is held to the interface's document: status, type and members.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::sync::{LazyLock, Mutex};
 
-use boon::{Compiler, SchemaIndex, Schemas};
+use boon::{Compiler, SchemaIndex, Schemas, UrlLoader};
 use proffer_api::server::routes::document;
 use proffer_engine::model::algorithm::ModelType;
 use proffer_engine::model::flow::NodeType;
@@ -13,8 +14,8 @@ use serde_json::{Value, json};
 
 use crate::node::{Node, Reply};
 
-/// The document's named schemas, and no member that they do not name where that can be said.
-static COMPONENTS: LazyLock<Value> = LazyLock::new(|| {
+/// The names of the schemas that an `allOf` joins. They must allow the members of the other parts.
+static PARTS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
     fn joined(value: &Value, found: &mut BTreeSet<String>) {
         match value {
             Value::Object(members) => {
@@ -28,26 +29,42 @@ static COMPONENTS: LazyLock<Value> = LazyLock::new(|| {
     }
     let mut parts = BTreeSet::new();
     joined(document(), &mut parts);
-    let mut components = document()["components"].clone();
-    for (name, schema) in components["schemas"].as_object_mut().unwrap() {
-        if schema["type"] == "object" && schema.get("additionalProperties").is_none() && !parts.contains(name) {
-            schema["unevaluatedProperties"] = json!(false);
-        }
-    }
-    close(&mut components);
-    components
+    parts
 });
 
-/// Lets a schema that joins others have the members of those, and no more.
-fn close(schema: &mut Value) {
+/// The URL of a named schema, without the name.
+const NAMED_SCHEMAS: &str = "http://here/named/";
+
+/// Loads each named schema as a resource of its own, so that it is compiled once, and only if a test needs it.
+///
+/// Where possible, the loaded schema refuses the members that it does not name.
+struct NamedSchemas;
+
+impl UrlLoader for NamedSchemas {
+    fn load(&self, url: &str) -> Result<Value, Box<dyn Error>> {
+        let name = url.strip_prefix(NAMED_SCHEMAS).ok_or("the reference leaves the document")?;
+        let mut schema = document()["components"]["schemas"].get(name).ok_or("no schema has this name")?.clone();
+        if schema["type"] == "object" && schema.get("additionalProperties").is_none() && !PARTS.contains(name) {
+            schema["unevaluatedProperties"] = json!(false);
+        }
+        prepare(&mut schema);
+        Ok(schema)
+    }
+}
+
+/// Points references at [`NamedSchemas`], and limits a schema that joins others to their members.
+fn prepare(schema: &mut Value) {
     match schema {
         Value::Object(members) => {
-            members.values_mut().for_each(close);
+            members.values_mut().for_each(prepare);
+            if let Some(Value::String(target)) = members.get_mut("$ref") {
+                *target = target.replace("#/components/schemas/", NAMED_SCHEMAS);
+            }
             if members.contains_key("allOf") {
                 members.insert("unevaluatedProperties".to_owned(), json!(false));
             }
         }
-        Value::Array(items) => items.iter_mut().for_each(close),
+        Value::Array(items) => items.iter_mut().for_each(prepare),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
 }
@@ -60,32 +77,36 @@ fn resolved(schema: &'static Value) -> &'static Value {
 /// The operation that a call is, if the document has it.
 fn operation(method: &str, path: &str) -> Option<(String, &'static Value)> {
     let fits = |template: &str| {
+        // This quick check rules out most templates.
+        if !template.split_once('{').is_some_and(|(start, _)| path.starts_with(start)) {
+            return false;
+        }
         let mut parts = path.split('/');
         let is_same = template.split('/').all(|of| parts.next().is_some_and(|part| part == of || of.starts_with('{')));
         is_same && parts.next().is_none()
     };
     let paths = document()["paths"].as_object().unwrap();
     // A path with a word goes before one with a parameter in its place.
-    let found =
-        paths.iter().filter(|(template, _)| fits(template)).min_by_key(|(template, _)| template.matches('{').count());
-    let (template, item) = found?;
+    let (template, item) = paths.get_key_value(path).or_else(|| {
+        paths.iter().filter(|(template, _)| fits(template)).min_by_key(|(template, _)| template.matches('{').count())
+    })?;
     Some((format!("{method} {template}"), item.get(method.to_lowercase())?))
 }
 
-/// Compiled schemas by their text, shared by all tests: compiling one takes longer than most tests.
-static COMPILED: Mutex<BTreeMap<String, (Schemas, SchemaIndex)>> = Mutex::new(BTreeMap::new());
+/// The compiled schemas and their indexes by text, shared by all tests: compiling one takes longer than most tests.
+static COMPILED: LazyLock<Mutex<(Schemas, BTreeMap<String, SchemaIndex>)>> = LazyLock::new(Mutex::default);
 
 /// Returns why `value` does not match `schema`, if it does not.
 fn wrong(schema: &Value, value: &Value) -> Option<String> {
-    let mut compiled = COMPILED.lock().unwrap();
-    let (schemas, index) = compiled.entry(schema.to_string()).or_insert_with(|| {
+    let (schemas, indexes) = &mut *COMPILED.lock().unwrap();
+    let index = indexes.entry(schema.to_string()).or_insert_with(|| {
+        let url = format!("http://here/inline/{}", schemas.size());
         let mut root = schema.clone();
-        close(&mut root);
-        root["components"] = COMPONENTS.clone();
-        let (mut schemas, mut compiler) = (Schemas::new(), Compiler::new());
-        compiler.add_resource("http://here/schema", root).unwrap();
-        let index = compiler.compile("http://here/schema", &mut schemas).unwrap();
-        (schemas, index)
+        prepare(&mut root);
+        let mut compiler = Compiler::new();
+        compiler.use_loader(Box::new(NamedSchemas));
+        compiler.add_resource(&url, root).unwrap();
+        compiler.compile(&url, schemas).unwrap()
     });
     schemas.validate(value, *index).err().map(|error| error.to_string())
 }
@@ -127,7 +148,7 @@ pub fn check(method: &str, path: &str, reply: &Reply) {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_document_is_served_with_a_page_that_needs_nothing_from_elsewhere() {
     let node = Node::start().await;
     let served = node.call("GET", "/api/v1/openapi.json", "").await.json();
@@ -193,7 +214,7 @@ fn assert_agrees(name: &str, body: &Value, reply: &Reply) {
     assert_eq!(wrong.is_none(), reply.status.is_success(), "{body}: {wrong:?}, {reply:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_document_allows_the_configs_that_the_node_accepts() {
     let node = Node::start().await;
     let rule = ("qualification-rules", "QualificationRule", "ruleType");
@@ -228,7 +249,7 @@ async fn the_document_allows_the_configs_that_the_node_accepts() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_document_allows_the_flows_that_the_node_publishes() {
     let node = Node::start().await;
     node.create("decision-flows", r#"{"key": "f", "name": "f"}"#).await;
@@ -253,7 +274,7 @@ async fn the_document_allows_the_flows_that_the_node_publishes() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_a_body_must_have_is_what_the_document_requires() {
     let node = Node::start().await;
     let mut count = 0;
@@ -288,7 +309,7 @@ async fn what_a_body_must_have_is_what_the_document_requires() {
     assert!(count > 30, "{count}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_a_query_must_have_is_what_the_document_requires() {
     let node = Node::start().await;
     let mut count = 0;

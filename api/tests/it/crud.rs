@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::node::Node;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_created_object_reads_back_whole() {
     let node = Node::start().await;
     let reply =
@@ -23,7 +23,7 @@ async fn a_created_object_reads_back_whole() {
     assert_eq!(node.ok("GET", &path, "").await, created);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_update_replaces_given_members_and_null_resets() {
     let node = Node::start().await;
     let id = node.create("offers", r#"{"name": "A", "priority": 70, "tags": ["x"]}"#).await;
@@ -39,7 +39,7 @@ async fn an_update_replaces_given_members_and_null_resets() {
     assert_eq!(node.call("PUT", "/api/v1/offers/none", "{}").await.status, StatusCode::NOT_FOUND);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn if_match_guards_an_update() {
     let node = Node::start().await;
     let reply = node.call("POST", "/api/v1/channels", r#"{"name": "email"}"#).await;
@@ -53,7 +53,7 @@ async fn if_match_guards_an_update() {
     assert_eq!(node.send(put(tag)).await.status, StatusCode::PRECONDITION_FAILED);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn duplicate_names_conflict() {
     let node = Node::start().await;
     node.create("offers", r#"{"name": "A"}"#).await;
@@ -61,7 +61,7 @@ async fn duplicate_names_conflict() {
     assert_eq!((reply.status, reply.pointers()), (StatusCode::CONFLICT, vec!["/name".to_owned()]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn deletes_by_path_and_by_query() {
     let node = Node::start().await;
     for by_path in [true, false] {
@@ -72,7 +72,7 @@ async fn deletes_by_path_and_by_query() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_offer_with_creatives_goes_only_by_force() {
     let node = Node::start().await;
     let offer = node.create("offers", r#"{"name": "A"}"#).await;
@@ -85,7 +85,7 @@ async fn an_offer_with_creatives_goes_only_by_force() {
     assert_eq!(node.ok("GET", "/api/v1/creatives", "").await["items"], json!([]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lists_filter_and_page() {
     let node = Node::start().await;
     for (name, status, tag) in [("A", "active", "x"), ("B", "draft", "y"), ("C", "active", "z")] {
@@ -117,7 +117,7 @@ async fn lists_filter_and_page() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn sub_categories_live_below_their_parent() {
     let node = Node::start().await;
     let category = node.create("categories", r#"{"name": "Personal Loans"}"#).await;
@@ -138,7 +138,7 @@ async fn sub_categories_live_below_their_parent() {
     assert_eq!(node.call("DELETE", &format!("{subs}/{id}"), "").await.status, StatusCode::NO_CONTENT);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn settings_are_patched_and_tags_listed() {
     let node = Node::start().await;
     assert_eq!(node.ok("GET", "/api/v1/settings", "").await["timeZone"], "UTC");
@@ -154,7 +154,7 @@ async fn settings_are_patched_and_tags_listed() {
     assert_eq!(last, json!({"items": [{"name": "winter", "offers": 1}], "nextCursor": null}));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_import_is_checked_whole_and_may_be_repeated() {
     let node = Node::start().await;
     let bad = "{\"name\": \"A\"}\n{\"name\": \"B\", \"priority\": 101}\n{\"name\": }\n";
@@ -173,7 +173,7 @@ async fn an_import_is_checked_whole_and_may_be_repeated() {
     assert_eq!(node.call("POST", "/api/v1/import/planets", good).await.status, StatusCode::NOT_FOUND);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn profiles_are_put_by_part_and_imported() {
     let node = Node::start().await;
     let path = "/api/v1/profiles/cust%2F42";
@@ -190,7 +190,7 @@ async fn profiles_are_put_by_part_and_imported() {
     assert_eq!(node.call("GET", path, "").await.status, StatusCode::NOT_FOUND);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rows_are_checked_whole_against_their_schema() {
     let node = Node::start().await;
     let schema = node

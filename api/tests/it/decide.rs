@@ -16,7 +16,7 @@ async fn shop() -> Node {
     node
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_answer_has_every_field() {
     let node = shop().await;
     let answer = node.ok("POST", "/api/v1/recommend", r#"{"customerId": "c", "channel": "web"}"#).await;
@@ -36,7 +36,7 @@ async fn an_answer_has_every_field() {
     assert_eq!(answer.get("slots"), None);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unknown_names_are_pointed_at() {
     let node = shop().await;
     let body = r#"{"customerId": "c", "channel": "fax", "placements": ["nowhere"], "decisionFlowKey": "none",
@@ -51,7 +51,7 @@ async fn unknown_names_are_pointed_at() {
     assert_eq!(node.call("POST", "/api/v1/recommend", activities).await.status, StatusCode::BAD_REQUEST);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn slots_are_answered_in_order_and_limited() {
     let node = shop().await;
     let body = r#"{"customerId": "c", "channel": "web", "placements": ["hero", {"placement": "hero", "limit": 2}]}"#;
@@ -67,7 +67,7 @@ async fn decide(node: &Node) -> (String, Value) {
     (answer["recommendationId"].as_str().unwrap().to_owned(), answer)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_outcome_is_recorded_by_rank_or_offer() {
     let node = shop().await;
     let (id, answer) = decide(&node).await;
@@ -84,7 +84,7 @@ async fn an_outcome_is_recorded_by_rank_or_offer() {
     assert_eq!(node.ok("POST", "/api/v1/respond", &alone.to_string()).await["recorded"], true);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn bad_outcomes_are_pointed_at() {
     let node = shop().await;
     let (id, _) = decide(&node).await;
@@ -116,7 +116,7 @@ async fn bad_outcomes_are_pointed_at() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_expired_recommendation_is_gone() {
     let node = shop().await;
     let (id, _) = decide(&node).await;
@@ -126,7 +126,7 @@ async fn an_expired_recommendation_is_gone() {
     assert_eq!((reply.status, &reply.json()["type"]), (StatusCode::GONE, &json!("/problems/expired")));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unshown_units_are_given_back() {
     let node = shop().await;
     let (id, _) = decide(&node).await;
@@ -136,14 +136,14 @@ async fn unshown_units_are_given_back() {
     assert_eq!(node.call("POST", "/api/v1/release", &wrong).await.pointers(), ["/ranks/1"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_simulation_cannot_be_responded_to() {
     let node = shop().await;
     let answer = node.ok("POST", "/api/v1/simulate", r#"{"customerId": "c", "channel": "web"}"#).await;
     assert_eq!((&answer["recommendationId"], &answer["count"]), (&Value::Null, &json!(2)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_idempotency_key_counts_once_and_serves_one_body() {
     let node = shop().await;
     let (id, _) = decide(&node).await;
@@ -170,7 +170,7 @@ async fn capped() -> Node {
     node
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_retried_decision_takes_nothing_twice() {
     let node = capped().await;
     let request = |key: &str| {
@@ -187,7 +187,7 @@ async fn a_retried_decision_takes_nothing_twice() {
     assert!(first["decisions"][0]["expiresAt"].is_string());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn released_units_can_be_taken_again_and_the_budget_shows_them() {
     let node = capped().await;
     let decide = async || node.ok("POST", "/api/v1/recommend", r#"{"customerId": "c", "channel": "web"}"#).await;
@@ -216,7 +216,7 @@ async fn released_units_can_be_taken_again_and_the_budget_shows_them() {
     assert_eq!(delete.status, StatusCode::CONFLICT, "it has history");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_activity_falls_back_and_says_so() {
     let node = shop().await;
     node.create("offers", r#"{"name": "Last", "kind": "fallback", "status": "active", "category": "x"}"#).await;
@@ -240,7 +240,7 @@ async fn an_activity_falls_back_and_says_so() {
     assert_eq!(slot["funnel"]["totalCandidates"], 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_excluded_offer_is_gone_with_the_next_answer() {
     let node = shop().await;
     let (_, before) = decide(&node).await;
@@ -252,7 +252,7 @@ async fn an_excluded_offer_is_gone_with_the_next_answer() {
     assert_ne!(after["decisions"][0]["offerId"], offer);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_empty_list_says_why() {
     let node = shop().await;
     let body = r#"{"customerId": "c", "channel": "web"}"#;
@@ -264,7 +264,7 @@ async fn an_empty_list_says_why() {
     assert_eq!((&answer["count"], &answer["meta"]["empty"]), (&json!(0), &json!("inactive")));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_edit_names_caps_that_count_from_0_and_an_outcome_counts_once_though_its_profile_is_deleted() {
     let node = shop().await;
     let offers = node.ok("GET", "/api/v1/offers", "").await;

@@ -104,7 +104,7 @@ async fn stopped_offers_and_spent_budgets_are_troubles_and_paused_offers_are_not
     assert_eq!(json!([budget["limit"], budget["spent"], budget["pace"]]), json!([1, 1, "spent"]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_dry_run_assumes_attributes_and_stores_none() {
     let node = Node::start().await;
     shop(&node).await;
@@ -126,7 +126,7 @@ async fn a_dry_run_assumes_attributes_and_stores_none() {
     assert_eq!(real.pointers(), ["/assume"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_search_ignores_case_and_puts_the_exact_name_first() {
     let node = Node::start().await;
     for body in [
@@ -148,7 +148,7 @@ async fn the_search_ignores_case_and_puts_the_exact_name_first() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_key_learns_its_own_roles() {
     let node = Node::start().await;
     let caller = node.call_as(Role::Operator, "GET", "/api/v1/whoami", "").await.json();

@@ -42,7 +42,7 @@ async fn names(node: &Node, more: Value) -> Vec<String> {
     decisions.iter().map(|decision| decision["offerName"].as_str().unwrap().to_owned()).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn arbitration_is_asked_for_by_the_request_else_by_the_flow() {
     let node = shop().await;
     assert_eq!(names(&node, json!({})).await, ["A", "B"]);
@@ -54,7 +54,7 @@ async fn arbitration_is_asked_for_by_the_request_else_by_the_flow() {
     assert_eq!(names(&node, json!({"arbitration": "optimal", "limit": 1})).await, ["A"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn flows_set_properties_and_weigh_aims() {
     let node = shop().await;
     let set = json!({"worth": "offer.margin / 3", "dear": "concat('Dear ', coalesce(customer.name, 'customer'))", "no": "1 / 0"});
@@ -79,7 +79,7 @@ async fn flows_set_properties_and_weigh_aims() {
     assert_eq!(answer["decisions"][0].get("properties"), None);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn guardrails_bind_whatever_the_flow_and_are_explained() {
     let node = shop().await;
     let soft = json!({"name": "cheap", "expression": "offer.margin < 75", "mode": "soft", "multiplier": 0.1});
@@ -102,7 +102,7 @@ async fn guardrails_bind_whatever_the_flow_and_are_explained() {
     assert_eq!(names(&node, list).await, ["B", "A"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn why_not_tells_the_first_thing_that_keeps_an_offer_away() {
     let node = shop().await;
     let why = async |query: &str| node.ok("GET", &format!("/api/v1/why-not?customerId=c&{query}"), "").await;
@@ -125,7 +125,7 @@ async fn channel(node: &Node) -> Value {
     node.ok("GET", "/api/v1/channels", "").await["items"][0]["id"].clone()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn why_not_refuses_what_it_does_not_know() {
     let node = shop().await;
     let refused = async |query: &str| {
@@ -144,7 +144,7 @@ async fn why_not_refuses_what_it_does_not_know() {
     assert_eq!(reply.status, StatusCode::FORBIDDEN);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn versions_of_a_flow_are_compared_node_by_node() {
     let node = shop().await;
     let rank =
@@ -171,7 +171,7 @@ async fn versions_of_a_flow_are_compared_node_by_node() {
     assert_eq!(node.call("GET", &format!("{path}/diff?to=1"), "").await.pointers(), ["/query/from"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn content_is_filled_from_the_fields_that_the_creative_lists_and_escaped_by_its_type() {
     let node = Node::start().await;
     node.create("channels", r#"{"name": "web"}"#).await;

@@ -67,7 +67,7 @@ fn begins(results: &Value) -> Vec<&str> {
     notes.map(|note| &note[..note.len().min(34)]).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_result_says_what_came_of_both_arms_and_how_sure_that_is() {
     let (node, _) = shop().await;
     let mut sums = [[0_u64, 0, 0]; 2];
@@ -149,7 +149,7 @@ async fn a_result_says_what_came_of_both_arms_and_how_sure_that_is() {
     assert_eq!((arm(&with_b, "treatment"), arm(&with_b, "control")), ([0; 3], [0; 3]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn outcomes_count_within_the_window_of_the_first_proposition_only() {
     let (node, _) = shop().await;
     for number in 0..40 {
@@ -168,7 +168,7 @@ async fn outcomes_count_within_the_window_of_the_first_proposition_only() {
     assert_eq!(arm(&found, "treatment")[1] + arm(&found, "control")[1], 1, "{found}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_takes_no_part_is_not_enrolled_and_a_deleted_profile_is_not_counted() {
     let (node, _) = shop().await;
     let simulated = json!({"customerId": "dry", "channel": "web", "decisionFlowKey": "spring"}).to_string();
@@ -207,7 +207,7 @@ async fn loop_until(node: &Node, control: bool) -> String {
     panic!("both arms have customers");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn editing_a_flow_keeps_the_experiment_while_its_key_stays_and_flows_may_share_it() {
     let (node, id) = shop().await;
     for number in 0..60 {
@@ -248,7 +248,7 @@ async fn editing_a_flow_keeps_the_experiment_while_its_key_stays_and_flows_may_s
     assert_eq!(results(&node, "spring").await["arms"], off["arms"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn by_priority_alone_both_arms_are_proposed_something_and_enrolled() {
     let (node, _) = shop().await;
     let experiment = json!({"enabled": true, "holdoutPercent": 50, "controlGroupAction": "priority_only"});
@@ -274,7 +274,7 @@ async fn by_priority_alone_both_arms_are_proposed_something_and_enrolled() {
     assert_eq!(arm(&results(&node, "spring").await, "control"), [0; 3]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn who_may_read_gets_the_result_and_what_does_not_exist_is_told() {
     let (node, _) = shop().await;
     let path = "/api/v1/experiments/spring/results";
@@ -295,7 +295,7 @@ async fn who_may_read_gets_the_result_and_what_does_not_exist_is_told() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_treated_are_compared_by_the_model_that_scores_them() {
     let node = Node::start().await;
     node.create("channels", r#"{"name": "web"}"#).await;

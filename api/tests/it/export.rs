@@ -31,7 +31,7 @@ async fn export(node: &Node, customer: &str) -> Value {
     node.ok("GET", &format!("/api/v1/profiles/{customer}/export"), "").await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_export_has_everything_that_calls_left_behind_in_the_names_of_the_api() {
     let (node, web, offer) = shop().await;
     node.ok("PUT", "/api/v1/profiles/ann", r#"{"attributes": {"age": 41}, "segments": ["vip"]}"#).await;
@@ -90,7 +90,7 @@ async fn an_export_has_everything_that_calls_left_behind_in_the_names_of_the_api
     assert_eq!(node.call("GET", "/api/v1/profiles/nobody/export", "").await.status, StatusCode::NOT_FOUND);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deletion_leaves_hashes_of_answered_outcomes_and_gives_back_what_was_held() {
     let (node, _, _) = shop().await;
     node.ok("PUT", "/api/v1/settings", r#"{"tracePercent": 100}"#).await;

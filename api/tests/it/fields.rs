@@ -81,7 +81,7 @@ fn long(length: usize) -> String {
     "x".repeat(length)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_field_of_an_offer_has_its_type_default_and_range() {
     let node = Node::start().await;
     node.create("categories", r#"{"name": "Beverages"}"#).await;
@@ -202,7 +202,7 @@ async fn every_field_of_an_offer_has_its_type_default_and_range() {
     check(&node, "/api/v1/offers", &json!({}), &table).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_field_of_eligibility_budget_and_schedule_has_its_type_default_and_range() {
     let node = Node::start().await;
     let model =
@@ -321,7 +321,7 @@ async fn every_field_of_eligibility_budget_and_schedule_has_its_type_default_and
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_field_of_categories_and_sub_categories_has_its_type_default_and_range() {
     let node = Node::start().await;
     let parent = node.create("categories", r#"{"name": "Parent"}"#).await;
@@ -374,7 +374,7 @@ fn fields(count: usize) -> Value {
     (0..count).map(|number| json!({"name": format!("f{number}"), "type": "text"})).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_property_of_a_custom_field_has_its_type_default_and_range() {
     let node = Node::start().await;
     let one = |members: Value| {
@@ -462,7 +462,7 @@ async fn every_property_of_a_custom_field_has_its_type_default_and_range() {
     check(&node, "/api/v1/categories", &one(json!({})), &table).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn values_of_custom_fields_are_of_the_type_that_the_category_says() {
     let node = Node::start().await;
     let fields = json!([

@@ -36,7 +36,7 @@ fn personal_loans() -> Value {
     })
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_examples_are_taken_as_they_are_written() {
     let node = Node::start().await;
     let reply = node.call("POST", "/api/v1/categories", &personal_loans().to_string()).await;
@@ -67,7 +67,7 @@ async fn the_examples_are_taken_as_they_are_written() {
     assert_eq!(node.ok("GET", "/api/v1/categories", "").await["items"], json!([]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn deleting_unlinks_offers_and_leaves_their_creatives() {
     let node = Node::start().await;
     node.create("channels", r#"{"name": "web"}"#).await;
@@ -98,7 +98,7 @@ async fn deleting_unlinks_offers_and_leaves_their_creatives() {
     assert_eq!(answer["count"], 2, "they are offers still");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn computed_fields_are_the_customers_own() {
     let node = Node::start().await;
     node.create("channels", r#"{"name": "email"}"#).await;
@@ -136,7 +136,7 @@ async fn computed_fields_are_the_customers_own() {
     assert_eq!(personal("stranger").await, stranger);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_rule_binds_a_whole_category_or_a_sub_category() {
     let node = Node::start().await;
     node.create("categories", r#"{"name": "Cards"}"#).await;

@@ -8,7 +8,7 @@ use crate::node::Node;
 const SCHEMA: &str = r#"{"name": "customer", "fields": [{"name": "customer_id", "dataType": "varchar", "isUnique": true},
     {"name": "tenure", "dataType": "integer"}]}"#;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_dry_run_of_rows_validates_and_stores_nothing() {
     let node = Node::start().await;
     node.create("schemas", SCHEMA).await;
@@ -47,7 +47,7 @@ fn catalog() -> Value {
     })
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn kinds_that_refer_to_each_other_are_validated_and_written_together() {
     let node = Node::start().await;
     let body = catalog().to_string();
@@ -66,7 +66,7 @@ async fn kinds_that_refer_to_each_other_are_validated_and_written_together() {
     assert_eq!(answer["decisions"][0]["offerName"], "A");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_fault_in_one_kind_keeps_all_from_being_written_and_is_told_by_kind_and_line() {
     let node = Node::start().await;
     let mut body = catalog();
@@ -110,7 +110,7 @@ async fn copy(node: &Node, kinds: &[&str]) -> Node {
     copy
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_exported_rule_stays_with_its_renamed_category() {
     let node = Node::start().await;
     node.ok("POST", "/api/v1/import", &catalog().to_string()).await;
@@ -124,7 +124,7 @@ async fn an_exported_rule_stays_with_its_renamed_category() {
     assert_eq!(copy.create("categories", r#"{"name": "Cards!"}"#).await, "cat_cards_3");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_export_imports_in_the_state_that_later_changes_left() {
     let node = Node::start().await;
     let inventory = json!({"id": "i", "type": "inventory", "phase": 1, "position": 0});
@@ -166,7 +166,7 @@ async fn an_export_imports_in_the_state_that_later_changes_left() {
     assert_eq!(copy.call("POST", "/api/v1/import/offers", typo).await.status, StatusCode::BAD_REQUEST);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_invalid_schema_is_reported_instead_of_its_absence() {
     let node = Node::start().await;
     let mut body = catalog();
@@ -214,7 +214,7 @@ fn profile_lines() -> Vec<String> {
     lines.chain(ids).chain([r#"["ann"]"#.to_owned()]).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn both_readers_of_profile_lines_give_the_same_result() {
     let node = Node::start().await;
     node.ok("PUT", "/api/v1/settings", r#"{"customerTimeZoneAttribute": "zone"}"#).await;
@@ -238,7 +238,7 @@ async fn both_readers_of_profile_lines_give_the_same_result() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_import_that_replaces_keeps_the_nulls_inside_objects() {
     let node = Node::start().await;
     let line = r#"{"customerId": "ann", "attributes": {"address": {"floor": null}}}"#;
@@ -248,7 +248,7 @@ async fn an_import_that_replaces_keeps_the_nulls_inside_objects() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn imported_profiles_and_reference_rows_are_listed() {
     let node = Node::start().await;
     let fields = json!([{"name": "id", "dataType": "text", "isUnique": true}]);

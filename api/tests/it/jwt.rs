@@ -104,7 +104,7 @@ pub async fn call_with(node: &Node, token: &str, method: &str, path: &str, body:
     call(node, &[("Authorization", &format!("Bearer {token}"))], method, path, body).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_token_is_checked_as_its_key_wants_and_refused_in_words() {
     let provider = Provider::new();
     let node = Node::start().await.taking(provider.issuer());
@@ -158,16 +158,17 @@ async fn a_token_is_checked_as_its_key_wants_and_refused_in_words() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn roles_of_a_token_may_what_those_of_a_key_may() {
     let provider = Provider::new();
     let node = Node::start().await.taking(provider.issuer());
+    let tokens: Vec<_> =
+        Role::ALL.iter().map(|role| provider.token(&json!({"proffer_roles": [role.as_str()]}))).collect();
     let (mut let_in, mut refused) = (0, 0);
     for route in routes().iter().filter(|route| route.access != Access::Open) {
         let path = route.path.replace(['{', '}'], "");
-        for role in Role::ALL {
-            let token = provider.token(&json!({"proffer_roles": [role.as_str()]}));
-            let by_token = call_with(&node, &token, route.method, &path, "{}").await.status;
+        for (role, token) in Role::ALL.iter().zip(&tokens) {
+            let by_token = call_with(&node, token, route.method, &path, "{}").await.status;
             let by_key = node.call_as(*role, route.method, &path, "{}").await.status;
             let [by_token, by_key] = [by_token, by_key].map(|status| status == StatusCode::FORBIDDEN);
             assert_eq!(by_token, by_key, "{role:?} {} {path}", route.method);
@@ -177,7 +178,7 @@ async fn roles_of_a_token_may_what_those_of_a_key_may() {
     assert!(let_in > 100 && refused > 100, "{let_in} {refused}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_caller_shows_one_thing_and_stays_in_one_tenant() {
     let provider = Provider::new();
     let (token, key) = (format!("bearer {}", provider.token(&json!({}))), key_of(Role::Editor));
@@ -195,7 +196,7 @@ async fn a_caller_shows_one_thing_and_stays_in_one_tenant() {
     assert_eq!(ask(&node, &[by_token, ("X-Tenant-Id", "other")]).await.status, StatusCode::FORBIDDEN);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_a_catalog_lease_no_token_lets_in() {
     let provider = Provider::new();
     let node = Node::start().await.taking(provider.issuer());
@@ -205,7 +206,7 @@ async fn without_a_catalog_lease_no_token_lets_in() {
     assert_eq!(refused.status, StatusCode::SERVICE_UNAVAILABLE, "{refused:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_audit_trail_names_who_showed_a_token() {
     let provider = Provider::new();
     let node = Node::start().await.taking(provider.issuer());

@@ -63,7 +63,7 @@ async fn learned(node: &Node, model: &str, shown: u64, positive: u64) -> Value {
     panic!("not known within five seconds: {}", node.ok("GET", &path, "").await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_some_customers_buy_is_proposed_first_to_others_like_them() {
     let (node, model) = shop().await;
     let before = recommend(&node, "new", "web", "sporty").await;
@@ -124,7 +124,7 @@ async fn what_some_customers_buy_is_proposed_first_to_others_like_them() {
     assert_eq!((names(&paused), &paused["meta"]["degradedScoring"]), (vec!["A", "B"], &json!(true)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_a_learner_knows_is_shown_to_who_may_read_and_of_no_other_model() {
     let (node, model) = shop().await;
     let path = format!("/api/v1/algorithm-models/{model}/learned");

@@ -62,7 +62,7 @@ async fn learned(node: &Node, offer: &str, shown: u64) {
     panic!("not known within five seconds: {}", propensity(node, offer).await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_came_of_propositions_ranks_the_next_is_shown_and_explained_and_replays_as_it_was() {
     let (node, offers) = shop().await;
     let before = recommend(&node, "/api/v1/recommend", "new", json!({"trace": true, "explain": true})).await;
@@ -136,7 +136,7 @@ async fn what_came_of_propositions_ranks_the_next_is_shown_and_explained_and_rep
     assert_eq!((&moved["before"]["propositions"], &moved["after"]["propositions"]), (&json!(1), &json!(2)), "{moved}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn mandatory_propositions_dry_runs_and_outcomes_of_no_proposition_are_no_evidence() {
     let (node, offers) = shop().await;
     let governed = json!({"name": "M", "status": "active", "mandatory": true, "mandatoryReason": "law",
@@ -162,7 +162,7 @@ async fn mandatory_propositions_dry_runs_and_outcomes_of_no_proposition_are_no_e
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_propensity_of_an_offer_is_shown_to_who_may_read_and_of_nothing_else() {
     let (node, offers) = shop().await;
     let path = format!("/api/v1/offers/{}/propensity", offers[0]);

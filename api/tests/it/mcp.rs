@@ -51,7 +51,7 @@ async fn tools(node: &Node, key: &str) -> String {
     names.collect::<Vec<_>>().join(" ")
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn old_and_new_clients_get_their_version_and_need_no_session() {
     let node = Node::start().await;
     let key = ("X-API-Key", ADMIN);
@@ -78,7 +78,7 @@ async fn old_and_new_clients_get_their_version_and_need_no_session() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_message_runs_only_if_its_headers_and_its_version_agree_with_it() {
     let node = Node::start().await;
     let (version, method, name) = ("MCP-Protocol-Version", ("Mcp-Method", "tools/call"), ("Mcp-Name", "search_offers"));
@@ -99,7 +99,7 @@ async fn a_message_runs_only_if_its_headers_and_its_version_agree_with_it() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn strangers_foreign_pages_and_malformed_messages_get_a_problem() {
     let node = Node::start().await;
     let (key, list) = (("X-API-Key", ADMIN), message("tools/list", json!({})));
@@ -128,7 +128,7 @@ async fn strangers_foreign_pages_and_malformed_messages_get_a_problem() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_key_sees_and_calls_only_the_tools_of_its_roles() {
     let node = Node::start().await;
     let (drafter, reader) = (key_of(Role::Drafter), node.reader(Role::Drafter).await);
@@ -149,7 +149,7 @@ async fn a_key_sees_and_calls_only_the_tools_of_its_roles() {
     assert_eq!(reply.status, StatusCode::UNAUTHORIZED);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_reading_tools_answer_as_their_routes_do() {
     let shop = Shop::open().await;
     shop.put("profiles/ann", json!({"attributes": {"age": 30}})).await;
@@ -163,7 +163,7 @@ async fn the_reading_tools_answer_as_their_routes_do() {
     assert_eq!(tool("count_audience", rules).await["count"], 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_repeated_recommend_takes_one_unit_and_one_without_a_key_takes_none() {
     let shop = Shop::with_cap(json!({"scope": "profile", "limit": 1})).await;
     let recommend = async |key: Value| {
@@ -179,7 +179,7 @@ async fn a_repeated_recommend_takes_one_unit_and_one_without_a_key_takes_none() 
     assert_eq!(recommend(json!("2")).await.unwrap()["decisions"], json!([]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_repeated_hold_takes_one_unit_and_a_refused_code_is_a_refusal() {
     let shop = Shop::with_cap(json!({"scope": "global", "limit": 2, "countOn": "redemption"})).await;
     let pool = json!({"name": "Spring", "offerId": "a", "kind": "shared", "code": "SPRING", "terms": {"percent": 20}});
@@ -197,7 +197,7 @@ async fn a_repeated_hold_takes_one_unit_and_a_refused_code_is_a_refusal() {
     assert!(without_cart.unwrap_err().contains("cartId"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_agent_drafts_and_simulates_but_cannot_publish_even_as_an_admin() {
     let shop = Shop::open().await;
     shop.put("profiles/ann", json!({"attributes": {"age": 30}})).await;
@@ -226,7 +226,7 @@ async fn an_agent_drafts_and_simulates_but_cannot_publish_even_as_an_admin() {
     assert_eq!(shop.offers_for(json!({})).await, ["A"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_tool_call_counts_once_toward_the_rate_and_its_refusal_is_a_result() {
     let mut node = Node::start().await;
     let rates = Rates { by_address: None, by_key: NonZeroU32::new(2) };

@@ -33,7 +33,7 @@ async fn merge(node: &Node, into: &str, from: &str) -> crate::node::Reply {
     node.call("POST", &format!("/api/v1/profiles/{into}/merge"), &body).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn after_a_merge_both_ids_are_one_customer_and_what_was_decided_before_can_be_answered_by_either() {
     let node = shop().await;
     // Whichever shards they are in: two of them are in each.
@@ -84,7 +84,7 @@ async fn after_a_merge_both_ids_are_one_customer_and_what_was_decided_before_can
     assert_eq!(recommend(&node, "anonymous-0").await["decisions"][0]["offerName"], "A", "30 days are over");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_cannot_be_merged_is_a_conflict_that_says_why_and_changes_nothing() {
     let node = shop().await;
     for customer in ["a", "b", "c"] {
@@ -118,7 +118,7 @@ async fn what_cannot_be_merged_is_a_conflict_that_says_why_and_changes_nothing()
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_export_has_the_traces_of_both_ids_and_none_of_who_was_given_the_old_one_later() {
     let node = shop().await;
     node.ok("PUT", "/api/v1/settings", r#"{"tracePercent": 100}"#).await;

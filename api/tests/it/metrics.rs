@@ -25,7 +25,7 @@ async fn metrics(node: &Node) -> Value {
     node.ok("GET", "/api/v1/profiles/c", "").await["metrics"].clone()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_event_counts_once_under_its_key_and_the_next_decision_knows() {
     let node = shop().await;
     let spent = json!({"name": "spent", "aggregation": "sum", "events": ["buy"], "per": "day"});
@@ -63,7 +63,7 @@ async fn an_event_counts_once_under_its_key_and_the_next_decision_knows() {
     assert_eq!(why["removed"]["stage"], "contact_policy", "{why}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn outcomes_and_what_is_shown_are_counted_once_each() {
     let node = shop().await;
     for (name, outcomes) in
@@ -91,7 +91,7 @@ async fn outcomes_and_what_is_shown_are_counted_once_each() {
     assert_eq!(metrics(&node).await, json!({"clicks": 1, "shown": 4, "worth": 19.5}));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_bad_event_is_told_with_every_pointer_and_counts_nothing() {
     let node = shop().await;
     node.create("behavioral-metrics", r#"{"name": "all", "events": ["buy"]}"#).await;

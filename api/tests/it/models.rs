@@ -50,7 +50,7 @@ fn ratings(answer: &Value) -> Vec<Value> {
     ratings.collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_model_scores_is_explained_and_says_where_it_could_not() {
     let (node, id) = shop("logistic_regression", regression()).await;
     let shown = node.ok("GET", &format!("/api/v1/algorithm-models/{id}"), "").await;
@@ -79,7 +79,7 @@ async fn a_model_scores_is_explained_and_says_where_it_could_not() {
     assert_eq!(listed["items"][0]["id"], json!(id));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_a_bandit_drew_is_drawn_again_in_a_replay_and_anew_in_the_next_decision() {
     let (node, _) = shop("thompson_bandit", json!({})).await;
     let (mut first, mut scores) = (std::collections::BTreeSet::new(), std::collections::BTreeSet::new());
@@ -96,7 +96,7 @@ async fn what_a_bandit_drew_is_drawn_again_in_a_replay_and_anew_in_the_next_deci
     assert!(scores.len() > 70, "80 draws: {}", scores.len());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_challenger_is_told_of_before_it_scores() {
     let (node, _) = shop("epsilon_greedy", json!({"epsilon": 0})).await;
     let constant = json!({"intercept": 0, "features": [{"expression": "1", "coefficient": 0}]});
@@ -123,7 +123,7 @@ async fn a_challenger_is_told_of_before_it_scores() {
     assert_eq!(ratings().await, json!(["both", "default", null]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_does_not_exist_or_is_named_is_refused_with_where_and_why() {
     let (node, model) = shop("logistic_regression", regression()).await;
     let refused = async |method: &str, path: &str, body: Value, status: StatusCode, pointer: &str| {
@@ -147,7 +147,7 @@ async fn what_does_not_exist_or_is_named_is_refused_with_where_and_why() {
     assert!(why.contains("scores by it"), "{why}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn models_are_imported_before_what_names_them() {
     let node = Node::start().await;
     let body = json!({
@@ -159,7 +159,7 @@ async fn models_are_imported_before_what_names_them() {
     assert_eq!(answer["decisions"][0]["offerName"], json!("A"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn models_that_name_others_are_imported_after_them_and_faults_keep_their_lines() {
     let node = Node::start().await;
     let both = |champion: &str| {

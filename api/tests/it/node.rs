@@ -1,8 +1,12 @@
 //! A node in memory with one tenant and a key for each role.
+//!
+//! The node runs only on Tokio's paused clock, which moves when all tasks wait. No deadline or lease can then expire because the machine is busy.
+//! A test that polls for the result of background work must sleep between its attempts.
 
 use arc_swap::ArcSwap;
 use axum::body::Body;
 use axum::http::{HeaderMap, Request, StatusCode};
+use futures_util::future::join_all;
 use http_body_util::BodyExt;
 use proffer_api::auth::jwt::Issuer;
 use proffer_api::auth::key::Pepper;
@@ -24,9 +28,11 @@ use proffer_engine::time::Timestamp;
 use serde_json::Value;
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::Instant;
 use tower::ServiceExt;
 
 use crate::contract::check;
@@ -80,6 +86,30 @@ impl Reply {
     }
 }
 
+/// A runtime with a paused clock, for property tests.
+///
+/// Threads take turns: otherwise one thread would advance the clock while another one still computes.
+pub struct PausedRuntime(Mutex<Runtime>);
+
+impl PausedRuntime {
+    pub fn new() -> Self {
+        let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+        PausedRuntime(Mutex::new(runtime))
+    }
+
+    pub fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).block_on(work)
+    }
+}
+
+/// Runs independent calls 25 at a time. Concurrent writes share log entries, which saves processor time.
+pub async fn in_batches(calls: impl Iterator<Item: Future>) {
+    let mut calls = calls.peekable();
+    while calls.peek().is_some() {
+        join_all(calls.by_ref().take(25)).await;
+    }
+}
+
 pub fn key_of(role: Role) -> String {
     format!("{}-key", role.as_str())
 }
@@ -116,9 +146,9 @@ impl Node {
     async fn found(network: &MemoryNetwork, address: &str) -> Node {
         let clock = Arc::new(ManualClock::new(NOON));
         let node = Node::on(Arc::default(), clock, (network, address), Begin::Bootstrap { shards: SHARDS }, 5).await;
-        let mut ops = vec![Op::CreateTenant];
+        node.author(Op::CreateTenant).await;
         let pepper = Pepper::of_cluster(&node.handle.secret());
-        ops.extend(Role::ALL.iter().map(|role| {
+        let keys = Role::ALL.iter().map(|role| {
             Op::CreateApiKey(NewApiKey {
                 id: format!("key_{}", role.as_str()),
                 name: role.as_str().to_owned(),
@@ -127,10 +157,8 @@ impl Node {
                 expires_at: Timestamp::FOREVER,
                 is_from_file: false,
             })
-        }));
-        for op in ops {
-            node.author(op).await;
-        }
+        });
+        in_batches(keys.map(|op| node.author(op))).await;
         node
     }
 
@@ -144,7 +172,7 @@ impl Node {
     pub async fn author(&self, op: Op) {
         let actor = Actor::system("test");
         let command = Command { tenant: TenantId::new("default"), actor, at: NOON, op };
-        let deadline = tokio::time::Instant::now() + Duration::from_secs(5);
+        let deadline = Instant::now() + Duration::from_secs(5);
         self.handle.change(command, deadline).await.unwrap();
     }
 
@@ -189,9 +217,13 @@ impl Node {
                 accounts.map(|(id, account)| ((shard, id), [account.reserved(), account.spent().try_into().unwrap()]));
             counted.units.extend(units.filter(|(_, units)| *units != [0, 0]));
         }
-        let catalog = MetaState::decode_chunks(self.stored(Group::Meta).await.into_iter()).unwrap();
-        counted.catalog = catalog.catalog().hash();
+        counted.catalog = self.meta_state().await.catalog().hash();
         counted
+    }
+
+    /// Returns a copy of the meta group's state.
+    pub async fn meta_state(&self) -> MetaState {
+        MetaState::decode_chunks(self.stored(Group::Meta).await.into_iter()).unwrap()
     }
 
     /// Returns a group's state as stored records.
@@ -244,7 +276,7 @@ impl Node {
 pub fn config(clock: &Arc<ManualClock>, seed: u64) -> Config {
     let defaults =
         Config::new(clock.clone(), Arc::new(SeededEntropy::new(seed)), Arc::new(InlineOffload), token_keys());
-    // Unoptimized code on a busy machine must not run into the deadline.
+    // A call must be able to outlast an election.
     Config { request_timeout: Duration::from_secs(10), ..defaults }
 }
 
@@ -268,6 +300,7 @@ pub fn ports(disk: &Arc<MemoryDisk>, clock: &Arc<ManualClock>, network: &MemoryN
 }
 
 async fn handle(ports: Ports, address: &str, begin: Begin) -> Handle {
+    assert!(Instant::now().elapsed().is_zero(), "use #[tokio::test(start_paused = true)] or PausedRuntime");
     // Actor names are unique in the process, and tests share it.
     static NODES: AtomicU64 = AtomicU64::new(0);
     let config = proffer_cluster::Config {

@@ -30,7 +30,7 @@ async fn put(node: &Node, path: &str, members: Value) -> Value {
     node.ok("PUT", path, &members.to_string()).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_examples_are_taken_as_they_are_written() {
     let node = web().await;
     for category in ["Beverages", "Compliance"] {
@@ -90,7 +90,7 @@ async fn the_examples_are_taken_as_they_are_written() {
     assert_eq!(gone.status, StatusCode::NO_CONTENT);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_active_offers_of_active_categories_are_recommended() {
     let node = web().await;
     node.create("categories", r#"{"name": "Cards"}"#).await;
@@ -120,7 +120,7 @@ async fn only_active_offers_of_active_categories_are_recommended() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn eligibility_lets_through_whom_it_names() {
     let node = web().await;
     let offer = node.create("offers", r#"{"name": "A", "status": "active"}"#).await;
@@ -157,7 +157,7 @@ async fn eligibility_lets_through_whom_it_names() {
     assert_eq!(names(&node, json!({"customerId": "d"})).await, ["A"], "another customer has not seen it");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_schedule_opens_and_closes_on_its_dates_days_and_hours_for_mandatory_offers_too() {
     let node = web().await;
     let governed = json!({"name": "Notice", "status": "active", "mandatory": true, "mandatoryReason": "law",
@@ -193,7 +193,7 @@ async fn a_schedule_opens_and_closes_on_its_dates_days_and_hours_for_mandatory_o
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_mandatory_offer_stands_above_all_until_it_ends() {
     let node = web().await;
     node.create("offers", r#"{"name": "Card", "status": "active", "priority": 100, "businessValue": 100}"#).await;
@@ -229,7 +229,7 @@ async fn a_mandatory_offer_stands_above_all_until_it_ends() {
     assert_eq!(names(&node, json!({})).await, ["Card"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn five_mandatory_offers_a_customer_and_day_unless_the_tenant_says_otherwise() {
     let node = web().await;
     for number in 0..8 {
@@ -248,7 +248,7 @@ async fn five_mandatory_offers_a_customer_and_day_unless_the_tenant_says_otherwi
     assert_eq!(names(&node, others).await, ["N5", "N6", "N7", "A"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_exclusion_binds_on_every_channel_and_by_every_flow_and_leaves_the_status_alone() {
     let node = web().await;
     node.create("channels", r#"{"name": "email"}"#).await;
@@ -266,7 +266,7 @@ async fn an_exclusion_binds_on_every_channel_and_by_every_flow_and_leaves_the_st
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn priority_and_business_value_weigh_as_shares_of_100_and_0_eliminates() {
     let node = web().await;
     for (name, priority, value) in [("Frappuccino", 70, 80), ("no priority", 0, 100), ("no value", 100, 0)] {
@@ -287,7 +287,7 @@ async fn priority_and_business_value_weigh_as_shares_of_100_and_0_eliminates() {
     assert_eq!(left[0]["score"], json!(0.748331), "the root of 0.7 · 0.8");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_flow_draws_from_all_offers_those_of_categories_or_a_list() {
     let node = web().await;
     for (name, category, priority) in [("a", "X", 90), ("b", "X", 80), ("c", "Y", 70)] {
@@ -330,7 +330,7 @@ async fn takers(node: &Node, run: &str, limit: usize) -> usize {
     taken
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_budget_is_sold_to_its_last_unit_and_no_further() {
     let node = web().await;
     let offer = json!({"name": "A", "status": "active", "budget": {"maxImpressions": 30}});

@@ -17,7 +17,7 @@ fn names(names: &[&str]) -> BTreeSet<String> {
     names.iter().map(|name| (*name).to_owned()).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_opt_out_bars_what_its_scope_says_until_it_is_lifted() {
     let node = Node::start().await;
     for channel in ["web", "email"] {

@@ -26,14 +26,14 @@ async fn respond(node: &Node, answer: &Value, outcome: &str) {
     node.ok("POST", "/api/v1/respond", &body.to_string()).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_impression_on_one_channel_bars_the_offer_on_the_others() {
     let node = capped("impression").await;
     respond(&node, &recommend(&node, "email").await, "impression").await;
     assert_eq!(recommend(&node, "web").await["decisions"], json!([]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_outcome_of_the_tenants_own_is_taken_and_counted() {
     let node = capped("opened").await;
     let answer = recommend(&node, "email").await;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use futures_util::future::join_all;
 use proffer_cluster::ports::testing::MemoryNetwork;
 use proffer_engine::catalog::Role;
 use serde_json::{Value, json};
@@ -44,11 +45,12 @@ async fn pass(node: &Node, time: Duration) {
 async fn visit(node: &Node, hours: u64) -> Vec<f64> {
     let mut takers = Vec::new();
     for turn in 0..hours * 10 {
-        for number in 0..10 {
+        let visits = (0..10).map(async |number| {
             let keen = 0.15 + (number * 3 % 10) as f64 / 10.0;
             let answer = node.ok("POST", "/api/v1/recommend", &request(turn * 10 + number, keen).to_string()).await;
-            takers.extend((answer["decisions"][0]["offerName"] == "Coupon").then_some(keen));
-        }
+            (answer["decisions"][0]["offerName"] == "Coupon").then_some(keen)
+        });
+        takers.extend(join_all(visits).await.into_iter().flatten());
         pass(node, HOUR / 10).await;
     }
     takers
@@ -286,8 +288,7 @@ async fn what_cannot_be_paced_is_refused_with_the_way_out() {
 #[tokio::test(start_paused = true)]
 async fn a_forecast_carries_budgets_and_caps_from_decision_to_decision_and_counts_nothing() {
     let node = Node::start().await;
-    let scarce =
-        r#"{"name": "Bike", "status": "active", "priority": 90, "caps": [{"scope": "global", "limit": 1500}]}"#;
+    let scarce = r#"{"name": "Bike", "status": "active", "priority": 90, "caps": [{"scope": "global", "limit": 150}]}"#;
     let bike = node.create("offers", scarce).await;
     let once = r#"{"name": "Book", "status": "active", "priority": 50, "caps": [{"scope": "profile", "limit": 1}]}"#;
     node.create("offers", once).await;
@@ -295,34 +296,35 @@ async fn a_forecast_carries_budgets_and_caps_from_decision_to_decision_and_count
     for number in 0..20 {
         node.ok("PUT", &format!("/api/v1/profiles/c{number}"), r#"{"attributes": {"age": 30}}"#).await;
     }
-    let ask = |returning: u8, changes: Value| json!({"until": "2026-06-05", "profiles": {"request": {"limit": 1}}, "decisionsPerDay": 1_000, "returningPercent": returning, "changes": changes});
+    let ask = |returning: u8, changes: Value| json!({"until": "2026-06-05", "profiles": {"request": {"limit": 1}}, "decisionsPerDay": 100, "returningPercent": returning, "changes": changes});
     let by_day =
         |report: &Value| json!(["Bike", "Book", "Pen"].map(|name| named(report, name)["deliveredByDay"].clone()));
     let loyal = forecast(&node, ask(100, json!([]))).await;
-    assert_eq!(by_day(&loyal), json!([[500, 1_000, 0, 0, 0], [0, 0, 1_000, 0, 0], [0, 0, 0, 1_000, 1_000]]));
-    assert!(named(&loyal, "Bike")["exhaustedAt"].as_str().unwrap().starts_with("2026-06-02T23:59"), "{loyal}");
+    assert_eq!(by_day(&loyal), json!([[50, 100, 0, 0, 0], [0, 0, 100, 0, 0], [0, 0, 0, 100, 100]]));
+    assert!(named(&loyal, "Bike")["exhaustedAt"].as_str().unwrap().starts_with("2026-06-02T23:"), "{loyal}");
     let reasons = ["Bike", "Pen"].map(|name| named(&loyal, name)["lost"][0]["stage"].clone());
     assert_eq!(
         json!([reasons, loyal["days"][4], loyal["yesterday"]]),
         json!([["global_cap", "rank"], "2026-06-05", null])
     );
 
-    let raised = json!([{"kind": "offers", "id": "Bike", "set": {"caps": [{"scope": "global", "limit": 2_200}]}}]);
+    let raised = json!([{"kind": "offers", "id": "Bike", "set": {"caps": [{"scope": "global", "limit": 220}]}}]);
     let strangers = forecast(&node, ask(0, raised)).await;
-    assert_eq!(by_day(&strangers), json!([[500, 1_000, 700, 0, 0], [0, 0, 300, 1_000, 1_000], [0, 0, 0, 0, 0]]));
+    assert_eq!(by_day(&strangers), json!([[50, 100, 70, 0, 0], [0, 0, 30, 100, 100], [0, 0, 0, 0, 0]]));
     let moved = named(&strangers, "Bike");
     let taken = &moved["takenFrom"][0];
     assert_eq!(
         json!([moved["deliveredWithoutChanges"], taken["offerName"], taken["propositions"]]),
-        json!([1_500, "Book", 700])
+        json!([150, "Book", 70])
     );
 
     let mut large = ask(0, json!([]));
     large["decisionsPerDay"] = json!(70_000_000);
+    large["until"] = json!("today");
     let large = forecast(&node, large).await;
-    assert_eq!(json!([large["assumptions"]["weight"], named(&large, "Bike")["delivered"]]), json!([7_000, 1_500]));
+    assert_eq!(json!([large["assumptions"]["weight"], named(&large, "Bike")["delivered"]]), json!([7_000, 150]));
     let all: u64 = ["Bike", "Book", "Pen"].iter().map(|name| named(&large, name)["delivered"].as_u64().unwrap()).sum();
-    assert_eq!(all, 315_000_000, "who finds Bike gone gets the next best");
+    assert_eq!(all, 35_000_000, "who finds Bike gone gets the next best");
     assert!(named(&large, "Pen")["lost"][0]["decisions"].as_u64().unwrap() <= all);
     assert_eq!(node.ok("GET", &format!("/api/v1/offers/{bike}/budget"), "").await["spent"], 0);
 

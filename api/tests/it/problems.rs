@@ -21,7 +21,7 @@ fn assert_problem(reply: &Reply, status: StatusCode, kind: &str) {
     assert!(!reply.headers.contains_key("x-catalog-revision"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_route_that_is_none_is_not_found() {
     let node = Node::start().await;
     for path in ["/", "/api/v1/nothing", "/api/v2/offers", "/api/v1/offers/x/y/z"] {
@@ -29,7 +29,7 @@ async fn a_route_that_is_none_is_not_found() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_method_that_a_route_does_not_take_is_told_what_it_takes() {
     let node = Node::start().await;
     let reply = node.call("PATCH", "/api/v1/offers", "").await;
@@ -37,7 +37,7 @@ async fn a_method_that_a_route_does_not_take_is_told_what_it_takes() {
     assert!(reply.header("allow").contains("POST"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_missing_or_unknown_key_is_unauthenticated() {
     let node = Node::start().await;
     let request = |key: Option<&str>| {
@@ -52,7 +52,7 @@ async fn a_missing_or_unknown_key_is_unauthenticated() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_a_catalog_lease_nobody_is_let_in_nor_sent_away_for_good() {
     let node = Node::start().await;
     node.stop().await;
@@ -68,7 +68,7 @@ async fn without_a_catalog_lease_nobody_is_let_in_nor_sent_away_for_good() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_foreign_tenant_is_forbidden() {
     let node = Node::start().await;
     let request = Request::builder().uri("/api/v1/offers").header("X-API-Key", key_of(Role::Admin));
@@ -76,7 +76,7 @@ async fn a_foreign_tenant_is_forbidden() {
     assert_problem(&reply, StatusCode::FORBIDDEN, "forbidden");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn malformed_json_is_told_line_and_column() {
     let node = Node::start().await;
     let reply = node.call("POST", "/api/v1/offers", "{\n \"name\": }").await;
@@ -84,7 +84,7 @@ async fn malformed_json_is_told_line_and_column() {
     assert_eq!((reply.json()["line"].as_u64(), reply.json()["column"].as_u64()), (Some(2), Some(10)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_body_over_the_limit_is_too_large_whether_it_says_so_or_not() {
     let node = Node::start().await;
     let large = format!("{{\"name\": \"{}\"}}", "x".repeat(1024 * 1024));
@@ -94,7 +94,7 @@ async fn a_body_over_the_limit_is_too_large_whether_it_says_so_or_not() {
     assert_problem(&node.send(request).await, StatusCode::PAYLOAD_TOO_LARGE, "too-large");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_form_is_no_supported_media_type() {
     let node = Node::start().await;
     let request = Request::builder().method("POST").uri("/api/v1/offers").header("X-API-Key", key_of(Role::Admin));
@@ -103,7 +103,7 @@ async fn a_form_is_no_supported_media_type() {
     assert_problem(&node.send(request).await, StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn faults_of_a_write_come_all_at_once_with_pointers() {
     let node = Node::start().await;
     let body =
@@ -116,7 +116,7 @@ async fn faults_of_a_write_come_all_at_once_with_pointers() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unknown_query_parameters_are_refused() {
     let node = Node::start().await;
     let reply = node.call("GET", "/api/v1/offers?staus=active", "").await;
@@ -138,7 +138,7 @@ async fn a_revision_that_does_not_come_is_unavailable() {
     assert!(reply.header("retry-after").parse::<u64>().unwrap() >= 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_sane_request_id_comes_back() {
     let node = Node::start().await;
     let request = |id: &str| Request::builder().uri("/livez").header("X-Request-Id", id).body(Body::empty()).unwrap();
@@ -146,14 +146,14 @@ async fn a_sane_request_id_comes_back() {
     assert_ne!(node.send(request("with space")).await.header("x-request-id"), "with space");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_document_of_a_bad_write_is_golden() {
     let node = Node::start().await;
     let reply = node.call("POST", "/api/v1/channels", r#"{"status": "gone", "x": 1}"#).await;
     insta::assert_json_snapshot!(reply.json());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_cannot_be_read_of_a_request_hides_no_name_that_does_not_exist() {
     let node = Node::start().await;
     let body = r#"{"customerId": 7, "channel": "nowhere", "placements": [1, "hero", {"placement": "side", "limit": 0}, "top"],

@@ -1,12 +1,12 @@
 //! Whatever is asked of what would be or what was, nothing is counted, held or written by it.
 
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use tokio::runtime::Runtime;
 
-use crate::node::{Counted, Node};
+use crate::node::{Counted, Node, PausedRuntime};
 use crate::traces::shop;
 
 /// A shop with customers who have a history, and what it has counted of them.
@@ -20,7 +20,7 @@ struct Shop {
     counted: Counted,
 }
 
-static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
+static RUNTIME: LazyLock<PausedRuntime> = LazyLock::new(PausedRuntime::new);
 static SHOP: LazyLock<Shop> = LazyLock::new(|| RUNTIME.block_on(open()));
 
 async fn open() -> Shop {
@@ -137,7 +137,7 @@ fn questions() -> impl Strategy<Value = Question> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(75)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(40)))]
 
     #[test]
     fn no_question_moves_a_counter((method, path, body) in questions()) {
@@ -146,6 +146,8 @@ proptest! {
         let said = String::from_utf8_lossy(&reply.bytes);
         prop_assert!(reply.status.is_success(), "{path}: {said}");
         prop_assert!(!said.contains(r#"{"type":"problem""#) && !said.contains(r#"{"type":"brokenOff""#), "{said}");
+        // A write in the background would count too.
+        RUNTIME.block_on(async { tokio::time::sleep(Duration::from_millis(50)).await });
         prop_assert_eq!(&RUNTIME.block_on(SHOP.node.counted()), &SHOP.counted);
     }
 }

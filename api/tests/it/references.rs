@@ -39,7 +39,7 @@ async fn offered(node: &Node) -> (Vec<String>, Value) {
     (names.collect(), answer["meta"]["trace"]["record"].clone())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reference_row_decides_for_whom_an_attribute_names_it_and_replays_as_it_was() {
     let node = shop().await;
     let mut records = Vec::new();
@@ -70,7 +70,7 @@ async fn a_reference_row_decides_for_whom_an_attribute_names_it_and_replays_as_i
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_bad_reference_row_keeps_all_from_being_stored() {
     let node = shop().await;
     let bad = "{\"city\": \"Bonn\", \"income\": 1}\n{\"city\": \"Jena\"}\n{\"income\": 1}\n{\"city\": \"Ulm\", \"income\": 1, \"x\": 1}\n";
@@ -87,7 +87,7 @@ async fn one_bad_reference_row_keeps_all_from_being_stored() {
     assert_eq!(node.call("GET", &format!("{ROWS}/Bonn"), "").await.status, StatusCode::NOT_FOUND, "nothing was stored");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reference_schema_keeps_its_shape_while_it_has_rows_and_takes_them_with_it() {
     let node = shop().await;
     node.ok("POST", ROWS, "{\"city\": \"Bonn\", \"income\": 1}\n").await;

@@ -33,7 +33,7 @@ async fn units(node: &Node, offer: &str) -> (Value, Value) {
     (budget["spent"].clone(), budget["reserved"].clone())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_retry_after_an_exclusion_keeps_ranks_and_settles_the_right_unit() {
     let (node, [first, second]) = two().await;
     let body = json!({"customerId": "c", "channel": "web"});
@@ -100,7 +100,7 @@ async fn shop() -> Node {
     node
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_repeated_answer_has_the_bytes_of_the_first() {
     let node = shop().await;
     let list = |flow: &str| json!({"customerId": flow, "channel": "web", "decisionFlowKey": flow, "trace": true});
@@ -134,7 +134,7 @@ async fn a_repeated_answer_has_the_bytes_of_the_first() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_held_out_customer_stays_held_out_in_a_retry() {
     let node = shop().await;
     let body = json!({"customerId": "c", "channel": "web", "decisionFlowKey": "withheld"});

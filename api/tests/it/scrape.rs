@@ -103,7 +103,7 @@ async fn busy() -> Node {
     node
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn calls_are_counted_by_what_came_of_them_and_where_their_time_went() {
     let node = busy().await;
     assert_eq!(node.call("POST", "/api/v1/recommend", "{}").await.status, StatusCode::BAD_REQUEST);
@@ -139,7 +139,7 @@ async fn calls_are_counted_by_what_came_of_them_and_where_their_time_went() {
     assert_eq!(scrape.sum("proffer_escrow_actions", &[]), 7.0, "each is in one place");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn commands_that_wait_together_are_counted_in_one_entry() {
     let node = Node::start().await;
     let counts = async || {
@@ -154,7 +154,7 @@ async fn commands_that_wait_together_are_counted_in_one_entry() {
     assert!(commands >= 20.0 && (1.0..20.0).contains(&entries), "{commands} commands in {entries} entries");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn violations_are_counted_by_invariant() {
     let node = Node::start().await;
     node.handle.violations().record(Violation {
@@ -167,7 +167,7 @@ async fn violations_are_counted_by_invariant() {
     assert_eq!(["ledger", "escrow", "revision"].map(count), [0.0, 0.0, 1.0]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_was_cut_off_still_tells_whom_it_knew() {
     let node = busy().await;
     node.stop().await;
@@ -178,7 +178,7 @@ async fn a_node_that_was_cut_off_still_tells_whom_it_knew() {
     assert_eq!(node.call_as(Role::Channel, "GET", "/metrics", "").await.status, StatusCode::FORBIDDEN);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_page_names_every_metric_with_its_type_and_labels_and_no_other() {
     let scrape = Scrape::of(&busy().await).await;
     let page = read("docs/reference/metrics.md");
@@ -241,7 +241,7 @@ fn queries(value: &Value) -> Vec<String> {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_backup_counts_only_once_it_was_sent_to_its_end() {
     let node = Node::start().await;
     let backup_time = async || Scrape::of(&node).await.sum("proffer_backup_timestamp_seconds", &[]);
@@ -250,7 +250,7 @@ async fn a_backup_counts_only_once_it_was_sent_to_its_end() {
     assert!((backup_time().await - node.clock.wall().0 as f64 / 1_000.0).abs() < 60.0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_dashboard_asks_for_what_there_is() {
     let scrape = Scrape::of(&crate::trees::with_a_missing_feature(busy().await).await).await;
     let queries = queries(&serde_json::from_str(&read("ops/grafana/proffer.json")).unwrap());
@@ -261,7 +261,7 @@ async fn the_dashboard_asks_for_what_there_is() {
     assert_eq!(unseen, [""; 0]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_alert_asks_for_what_there_is_and_has_a_runbook_and_test_cases() {
     let scrape = Scrape::of(&busy().await).await;
     let rules = YamlLoader::load_from_str(&read("ops/alerts.yaml")).unwrap();

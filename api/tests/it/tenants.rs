@@ -82,7 +82,7 @@ async fn everything(node: &Node, key: &str) -> Vec<String> {
     found
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_id_of_another_tenant_is_answered_like_one_that_never_was() {
     let (node, other) = two_tenants().await;
     let admin = key_of(Role::Admin);
@@ -151,7 +151,7 @@ async fn an_id_of_another_tenant_is_answered_like_one_that_never_was() {
     assert_eq!(text(&node.call("GET", "/api/v1/profiles/ann", "").await), profile);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_reference_to_something_of_another_tenant_refers_to_nothing() {
     let (node, other) = two_tenants().await;
     for (method, path, body, id) in [
@@ -189,7 +189,7 @@ async fn a_reference_to_something_of_another_tenant_refers_to_nothing() {
     assert_eq!(reply.pointers(), ["/recommendationId"], "{reply:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lists_of_a_tenant_hold_nothing_of_another() {
     let (node, other) = two_tenants().await;
     let marks = ["cat_loans", "Home hero", "One on web", "adults", "visits", "bandit", "key_admin"];

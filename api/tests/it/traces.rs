@@ -34,10 +34,10 @@ pub async fn shop() -> Node {
     node
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_a_decision_has_used_already_lapses_at_no_time() {
     let node = shop().await;
-    // Without a global cap: on a busy machine its first units may come too late, and an offer without caps would win.
+    // Without a global cap: its first units may come too late, and an offer without caps would win.
     let caps = json!([{"scope": "profile", "limit": 2}]);
     node.create("offers", &json!({"name": "Top", "status": "active", "priority": 100, "caps": caps}).to_string()).await;
     let expiry = async |channel: &str, customer: &str| {
@@ -53,7 +53,7 @@ async fn replay(node: &Node, record: &Value) -> Value {
     node.ok("POST", "/api/v1/replay", &json!({"trace": record}).to_string()).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_decision_of_a_mixed_run_replays_to_the_same_bytes_also_after_the_catalog_changed() {
     let node = shop().await;
     let mut records = Vec::new();
@@ -113,7 +113,7 @@ async fn every_decision_of_a_mixed_run_replays_to_the_same_bytes_also_after_the_
     assert_eq!(reply.status, StatusCode::CONFLICT, "{reply:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_if_tells_how_decisions_would_move_and_nothing_is_counted_or_written() {
     let node = shop().await;
     let mut records = Vec::new();
@@ -211,7 +211,7 @@ fn only(offer: &str) -> Value {
         {"id": "i", "type": "inventory", "phase": 1, "position": 0, "config": {"scope": "manual", "offerIds": [offer]}}]})
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_draft_is_tried_out_on_decisions_of_its_flow_and_of_others() {
     let node = shop().await;
     let flow = json!({"key": "main", "name": "main", "draftConfig": only("O5")});
@@ -256,7 +256,7 @@ async fn a_draft_is_tried_out_on_decisions_of_its_flow_and_of_others() {
     assert_eq!((reply.status, reply.pointers()), (StatusCode::BAD_REQUEST, vec!["/decisionFlowKey".to_owned()]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_if_over_a_sample_of_profiles_says_how_far_it_is_and_then_what_it_found() {
     let node = shop().await;
     let rows = (0..450).map(|number| {
@@ -297,7 +297,7 @@ async fn what_if_over_a_sample_of_profiles_says_how_far_it_is_and_then_what_it_f
     assert_eq!(node.counted().await, before);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_trace_that_comes_to_something_else_says_where_first() {
     let node = shop().await;
     let answer = node.ok("POST", "/api/v1/recommend?trace=true", r#"{"customerId": "c", "channel": "web"}"#).await;
@@ -316,7 +316,7 @@ async fn a_trace_that_comes_to_something_else_says_where_first() {
     assert_ne!(again["recorded"], again["replayed"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_trace_that_was_altered_or_made_up_is_refused() {
     let node = shop().await;
     let answer = node.ok("POST", "/api/v1/recommend?trace=true", r#"{"customerId": "c", "channel": "web"}"#).await;
@@ -334,7 +334,7 @@ async fn a_trace_that_was_altered_or_made_up_is_refused() {
     assert_eq!(channel.status, StatusCode::FORBIDDEN);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn sampled_decisions_are_kept_on_the_node_and_answers_do_not_show_it() {
     let node = shop().await;
     node.ok("PUT", "/api/v1/settings", r#"{"tracePercent": 100}"#).await;

@@ -82,7 +82,7 @@ fn assert_near(value: &Value, expected: f64) {
     assert!((value.as_f64().unwrap() - expected).abs() < 1e-6, "{value} is not {expected}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn models_that_the_libraries_saved_score_as_their_trainers_do() {
     let (node, mut count) = (Node::start().await, 0);
     for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/models")).unwrap() {
@@ -106,7 +106,7 @@ async fn models_that_the_libraries_saved_score_as_their_trainers_do() {
     assert!(count >= 7);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_model_that_differs_from_its_trainer_is_not_stored_and_the_live_one_stays() {
     let node = shop(0.0).await;
     let (other, usage) =
@@ -148,7 +148,7 @@ async fn a_model_that_differs_from_its_trainer_is_not_stored_and_the_live_one_st
     assert_near(&recommend(&node, "", "ann", "f").await["decisions"][0]["score"], logistic(1.5));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rows_are_scored_with_null_absent_and_unseen_values_as_missing() {
     let node = shop(0.0).await;
     let rows = json!({"rows": [{"offer.priority": 51, "customer.tier": "gold"}, {"offer.priority": null, "customer.tier": "new"}, {}]});
@@ -159,7 +159,7 @@ async fn rows_are_scored_with_null_absent_and_unseen_values_as_missing() {
     assert_eq!(refused.pointers(), ["/rows/0/offer.priority", "/rows/1/offer.priorty"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_decision_names_its_features_counts_the_absent_ones_and_replays_after_retraining() {
     let node = shop(0.0).await;
     let answer = recommend(&node, "?explain&trace", "ann", "f").await;
@@ -183,7 +183,7 @@ async fn a_decision_names_its_features_counts_the_absent_ones_and_replays_after_
     assert_eq!(replayed["same"], true);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_probability_is_p_and_a_formula_reads_any_value() {
     let (node, spend) = (shop(0.0).await, STUMPS.replace("binary sigmoid:1", "regression"));
     node.create("algorithm-models", &model_body(&node, "next spend", &spend).await).await;
@@ -218,7 +218,7 @@ async fn only_a_probability_is_p_and_a_formula_reads_any_value() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drafter_uploads_under_approval_and_changes_no_decision() {
     let node = shop(0.0).await;
     node.ok("PUT", "/api/v1/settings", r#"{"requireApproval": true}"#).await;
@@ -235,7 +235,7 @@ async fn a_drafter_uploads_under_approval_and_changes_no_decision() {
     assert_eq!(recommend(&node, "", "ann", "f").await["decisions"][0]["offerName"], "High");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_log_has_features_as_served_and_a_candidate_has_exact_chances() {
     let node = shop(0.5).await;
     let setting =

@@ -134,7 +134,7 @@ fn redact(mut answer: Value) -> Value {
     answer
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_rules_leave_card_and_savings_in_the_tutorials_shape() {
     let shop = shop().await;
     shop.load("cust_42", true).await;
@@ -143,7 +143,7 @@ async fn the_rules_leave_card_and_savings_in_the_tutorials_shape() {
     insta::assert_json_snapshot!(redact(answer));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_customer_without_mortgage_is_offered_one() {
     let shop = shop().await;
     shop.load("cust_42", false).await;
@@ -152,7 +152,7 @@ async fn a_customer_without_mortgage_is_offered_one() {
     assert_eq!(answer["meta"]["afterQualification"], 3);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn explain_shows_factors_and_removals_and_decides_the_same() {
     let shop = shop().await;
     shop.load("cust_42", true).await;
@@ -163,7 +163,7 @@ async fn explain_shows_factors_and_removals_and_decides_the_same() {
     insta::assert_json_snapshot!(redact(explained));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_held_out_customer_gets_every_field_and_no_offer() {
     let shop = shop().await;
     for number in 0..200 {

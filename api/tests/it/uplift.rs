@@ -42,7 +42,7 @@ async fn learned(node: &Node, model: &str, customers: u64, bought: u64) -> Value
     panic!("not known within five seconds: {}", node.ok("GET", &path, "").await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_holdout_teaches_what_offers_change_and_the_next_decisions_rank_by_it() {
     let node = Node::start().await;
     node.create("channels", r#"{"name": "web"}"#).await;
@@ -115,7 +115,7 @@ async fn a_holdout_teaches_what_offers_change_and_the_next_decisions_rank_by_it(
     assert_eq!((&next["offers"], &next["nextCursor"]), (&json!([b]), &Value::Null));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_model_without_uplift_shows_what_flows_without_a_model_learned_and_bad_questions_say_why() {
     let node = Node::start().await;
     let model = node.create("algorithm-models", r#"{"name": "any", "modelType": "thompson_bandit"}"#).await;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::node::{Node, Reply};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_put_that_gives_nothing_succeeds_for_an_unknown_customer() {
     let node = Node::start().await;
     let reply = node.call("PUT", "/api/v1/profiles/nobody", "{}").await;
@@ -23,7 +23,7 @@ fn too_large() -> Value {
     (0..300).map(|index| (format!("{index:0250}"), json!(1))).collect::<serde_json::Map<_, _>>().into()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_profile_beyond_its_size_is_refused_before_anything_is_written() {
     let node = Node::start().await;
     let put = node.call("PUT", "/api/v1/profiles/c", &json!({"attributes": too_large()}).to_string()).await;
@@ -43,7 +43,7 @@ async fn a_profile_beyond_its_size_is_refused_before_anything_is_written() {
     assert_eq!(node.call("GET", "/api/v1/profiles/a", "").await.status, StatusCode::NOT_FOUND, "nothing was stored");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_row_beyond_its_size_is_refused_before_anything_is_written() {
     let node = Node::start().await;
     let mut fields = vec![json!({"name": "id", "dataType": "varchar", "isUnique": true})];
@@ -59,7 +59,7 @@ async fn a_row_beyond_its_size_is_refused_before_anything_is_written() {
     assert_eq!(node.call("GET", "/api/v1/profiles/a", "").await.status, StatusCode::NOT_FOUND, "nothing was stored");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_bulk_write_that_a_shard_refuses_in_part_says_which_lines_and_that_repeating_does_not_help() {
     let node = Node::start().await;
     // A shard knows at most 10,000 names of a tenant: lines with fresh names come to an end, known names go on.
@@ -95,7 +95,7 @@ async fn with_if_match(node: &Node, method: &str, path: &str, tag: &str, body: &
     node.send(request.body(Body::from(body.to_owned())).unwrap()).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn if_match_is_honored_or_refused_but_never_ignored() {
     let node = Node::start().await;
     let channel = node.create("channels", r#"{"name": "web"}"#).await;
@@ -120,7 +120,7 @@ async fn if_match_is_honored_or_refused_but_never_ignored() {
     node.ok("GET", &format!("/api/v1/channels/{channel}"), "").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn of_two_who_change_the_settings_that_both_have_read_one_is_told() {
     let node = Node::start().await;
     let tag = node.call("GET", "/api/v1/settings", "").await.header("etag").to_owned();
@@ -132,7 +132,7 @@ async fn of_two_who_change_the_settings_that_both_have_read_one_is_told() {
     assert_eq!(put(first.header("etag"), r#"{"timeZone": "Asia/Tokyo"}"#).await.status, StatusCode::OK);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_idempotency_key_that_would_guard_nothing_is_refused() {
     let node = Node::start().await;
     for (path, body) in
@@ -149,7 +149,7 @@ async fn an_idempotency_key_that_would_guard_nothing_is_refused() {
     assert_eq!(node.ok("GET", "/api/v1/offers", "").await["items"], json!([]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_sub_category_has_the_tag_that_guards_its_update() {
     let node = Node::start().await;
     let category = node.create("categories", r#"{"name": "Cards"}"#).await;
@@ -162,7 +162,7 @@ async fn a_sub_category_has_the_tag_that_guards_its_update() {
     assert_eq!(with_if_match(&node, "PUT", &path, &tag, "{}").await.status, StatusCode::PRECONDITION_FAILED);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_write_can_be_waited_for_until_every_node_has_it() {
     let node = Node::start().await;
     let created = node.call("POST", "/api/v1/channels?wait=all", r#"{"name": "web"}"#).await;
@@ -185,7 +185,7 @@ async fn a_write_can_be_waited_for_until_every_node_has_it() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_limit_below_what_is_held_already_is_accepted_and_says_by_how_much() {
     let node = Node::start().await;
     let caps = |limit: u32| json!([{"scope": "global", "limit": limit, "reservationSeconds": 3_600}]);

@@ -293,7 +293,7 @@ mod tests {
         );
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_change_is_not_answered_with_what_was_before_it() {
         let before =
             Value::map([("id", Value::text("chn_1")), ("name", Value::text("old")), ("revision", Value::Number(5.0))]);

@@ -205,7 +205,7 @@ mod tests {
 
     use crate::context::request::{QueryParams, RequestContext};
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn an_import_passes_its_check_with_a_key_newer_than_the_view() {
         let (app, tenant) = (crate::gate::tests::app(Duration::from_secs(5)).await, TenantId::new("default"));
         let (view, key) = (app.handle.tenant(&tenant).unwrap(), Some("new".to_owned()));

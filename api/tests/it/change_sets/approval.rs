@@ -26,7 +26,7 @@ impl Shop {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_writing_route_changes_the_catalog_without_approval() {
     let shop = Shop::open().await;
     let draft =
@@ -95,7 +95,7 @@ async fn no_writing_route_changes_the_catalog_without_approval() {
     shop.post("import?dryRun", json!({"offers": [{"name": "New"}]})).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_approval_comes_from_another_person_and_does_not_outlive_an_edit() {
     let shop = Shop::open().await;
     shop.require_approval().await;
@@ -129,7 +129,7 @@ async fn an_approval_comes_from_another_person_and_does_not_outlive_an_edit() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stolen_keys_approval_ends_with_its_rotation_and_its_draft_with_its_revocation() {
     let shop = Shop::open().await;
     shop.require_approval().await;
@@ -143,7 +143,7 @@ async fn a_stolen_keys_approval_ends_with_its_rotation_and_its_draft_with_its_re
     assert_refused(&shop.try_action(Role::Editor, &set, "publish", Value::Null).await, 403, "key_drafter was revoked");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_admin_lends_no_rights_to_the_set_of_an_editor() {
     let shop = Shop::open().await;
     let notice = json!({"mandatory": true, "mandatoryReason": "law", "mandatoryApprovedBy": "jane", "mandatoryExpiresAt": "2026-07-01T00:00:00Z"});
@@ -164,7 +164,7 @@ async fn an_admin_lends_no_rights_to_the_set_of_an_editor() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_set_cannot_take_the_site_key_of_another_tenant() {
     let shop = Shop::open().await;
     let site = json!({"name": "Shop", "kind": "proffer", "siteKey": "shop"});
@@ -173,7 +173,7 @@ async fn a_set_cannot_take_the_site_key_of_another_tenant() {
     assert_refused(&shop.try_action(Role::Admin, &set, "publish", Value::Null).await, 409, "siteKey");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn exclusions_and_revocations_never_wait_and_lifting_them_does() {
     let shop = Shop::open().await;
     shop.post("sites", json!({"name": "Shop", "kind": "proffer", "siteKey": "shop", "trustClaimedIds": true})).await;
@@ -198,7 +198,7 @@ async fn exclusions_and_revocations_never_wait_and_lifting_them_does() {
     assert_eq!(shop.get("offers/a").await["emergencyExcluded"], false);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_an_admin_switches_approval_and_it_covers_earlier_schedules() {
     let shop = Shop::open().await;
     let set = shop.draft(Role::Editor, launch()).await;
@@ -213,7 +213,7 @@ async fn only_an_admin_switches_approval_and_it_covers_earlier_schedules() {
     assert_eq!(trail["items"].as_array().unwrap().last().unwrap()["after"]["requireApproval"], false);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_approver_is_told_of_a_misspelled_attribute_and_of_a_conflict() {
     let shop = Shop::open().await;
     shop.put("profiles/ann", json!({"attributes": {"tier": "gold"}})).await;
@@ -226,7 +226,7 @@ async fn an_approver_is_told_of_a_misspelled_attribute_and_of_a_conflict() {
     assert_eq!(shop.try_action(Role::Approver, &set, "approve", json!({"hash": set["hash"]})).await.status, 409);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_import_that_needs_approval_writes_none_of_its_profiles_and_its_dry_run_says_so() {
     let shop = Shop::open().await;
     shop.require_approval().await;

@@ -87,7 +87,7 @@ impl Shop {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_set_changes_nothing_until_it_is_published_as_one_revision() {
     let shop = Shop::open().await;
     let set = shop.draft(Role::Drafter, launch()).await;
@@ -107,7 +107,7 @@ async fn a_set_changes_nothing_until_it_is_published_as_one_revision() {
     assert_eq!(shop.by(Role::Admin, "DELETE", &path(&set), Value::Null).await.status, 409);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_set_creates_every_entity_of_the_fixture_at_a_later_time() {
     let shop = Shop::open().await;
     shop.node.call("DELETE", "/api/v1/channels/web", "").await;
@@ -127,7 +127,7 @@ async fn a_set_creates_every_entity_of_the_fixture_at_a_later_time() {
     assert_eq!(shop.get("offers").await["items"].as_array().unwrap().len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_invalid_change_is_refused_at_its_member_and_nothing_is_stored() {
     let shop = Shop::open().await;
     shop.put("offers/a", json!({"emergencyExcluded": true})).await;
@@ -152,7 +152,7 @@ async fn an_invalid_change_is_refused_at_its_member_and_nothing_is_stored() {
     assert_eq!(shop.get("change-sets").await["items"], json!([]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_later_write_is_a_conflict_that_names_the_entity_and_applies_nothing() {
     let shop = Shop::open().await;
     let set = shop.draft(Role::Editor, json!([launch()[0], update_a(json!({"priority": 1}))[0]])).await;
@@ -165,7 +165,7 @@ async fn a_later_write_is_a_conflict_that_names_the_entity_and_applies_nothing()
     shop.act(Role::Editor, &set, "publish", Value::Null).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_set_whose_meaning_has_changed_is_a_conflict() {
     let shop = Shop::open().await;
     shop.publish(launch()).await;
@@ -179,7 +179,7 @@ async fn a_set_whose_meaning_has_changed_is_a_conflict() {
     assert_refused(&shop.try_action(Role::Editor, &without_rule, "publish", Value::Null).await, 409, r#"offer "B""#);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deletion_in_a_set_respects_opt_outs() {
     let shop = Shop::open().await;
     let set = shop.draft(Role::Admin, json!([{"kind": "offers", "id": "A", "delete": true, "force": true}])).await;
@@ -191,7 +191,7 @@ async fn a_deletion_in_a_set_respects_opt_outs() {
     shop.act(Role::Admin, &set, "publish", Value::Null).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_scheduled_set_is_published_at_its_time_or_suspended() {
     let shop = Shop::open().await;
     let sets = [
@@ -220,7 +220,7 @@ async fn a_scheduled_set_is_published_at_its_time_or_suspended() {
     shop.wait_for("B").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn two_people_who_edit_one_set_get_a_conflict() {
     let shop = Shop::open().await;
     let set = shop.draft(Role::Editor, launch()).await;
@@ -233,7 +233,7 @@ async fn two_people_who_edit_one_set_get_a_conflict() {
     assert_refused(&shop.try_action(Role::Editor, &set, "publish", json!({"hash": set["hash"]})).await, 409, "hash");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_drafter_can_neither_fill_the_quota_nor_push_out_history() {
     let shop = Shop::open().await;
     shop.operate("PUT", "tenants/default/quotas", json!({"changeSetBytes": 256 << 10})).await;
@@ -245,9 +245,13 @@ async fn a_drafter_can_neither_fill_the_quota_nor_push_out_history() {
     assert_refused(&third, 409, "changeSetBytes");
     let others = shop.draft(Role::Editor, launch()).await;
     assert_eq!(shop.by(Role::Drafter, "DELETE", &path(&others), Value::Null).await.status, 403);
-    for _ in 0..1_001 {
+    // Each step of the history is a stored record.
+    let count_records = async || shop.node.meta_state().await.catalog().records().count();
+    let records = count_records().await;
+    for _ in 0..3 {
         assert_eq!(shop.by(Role::Drafter, "PUT", &path(&set), json!({})).await.status, 200);
     }
+    assert_eq!(count_records().await, records);
     assert_eq!(shop.get("audit").await, audit);
     shop.put("offers/a", json!({"status": "paused"})).await;
     assert_eq!(shop.post("replay", json!({"trace": trace})).await["same"], true);
@@ -259,7 +263,7 @@ async fn a_drafter_can_neither_fill_the_quota_nor_push_out_history() {
     assert!(names(&shop.simulate("ann").await).is_empty());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_work_of_one_set_is_bounded() {
     let shop = Shop::open().await;
     shop.flow(json!([]), json!({})).await;

@@ -21,7 +21,7 @@ impl Shop {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn sets_are_reverted_in_reverse_order_down_to_nested_members() {
     let shop = Shop::open().await;
     shop.put("offers/a", json!({"budget": {"maxDailyBudget": 10, "costPerAction": 1}})).await;
@@ -43,7 +43,7 @@ async fn sets_are_reverted_in_reverse_order_down_to_nested_members() {
     assert_eq!(shop.try_action(Role::Admin, &second, "revert", Value::Null).await.status, 409);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unseen_launch_is_deleted_and_a_seen_one_is_paused_with_its_rule() {
     let shop = Shop::open().await;
     shop.revert(&shop.publish(launch()).await).await;
@@ -59,7 +59,7 @@ async fn an_unseen_launch_is_deleted_and_a_seen_one_is_paused_with_its_rule() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_revert_deletes_nothing_that_others_have_built_on() {
     let shop = Shop::open().await;
     let set = shop.publish(json!([{"kind": "categories", "set": {"name": "Gifts"}}])).await;
@@ -68,7 +68,7 @@ async fn a_revert_deletes_nothing_that_others_have_built_on() {
     assert_eq!(shop.get("offers/a").await["categoryId"], "cat_gifts");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_revert_lifts_no_exclusion() {
     let shop = Shop::open().await;
     let excluded = async || shop.get("offers/a").await["emergencyExcluded"] == true;
@@ -87,7 +87,7 @@ async fn a_revert_lifts_no_exclusion() {
     assert!(excluded().await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_set_says_beforehand_if_a_revert_would_restart_a_count() {
     let shop = Shop::with_cap(json!({"scope": "global", "limit": 5000})).await;
     shop.post("behavioral-metrics", json!({"name": "visits", "events": ["visit"]})).await;
@@ -103,7 +103,7 @@ async fn a_set_says_beforehand_if_a_revert_would_restart_a_count() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deleted_rule_returns_and_an_activated_draft_is_paused() {
     let shop = Shop::open().await;
     shop.rule(json!({"expression": "customer.age > 17"})).await;
@@ -115,7 +115,7 @@ async fn a_deleted_rule_returns_and_an_activated_draft_is_paused() {
     assert_eq!(shop.get("offers/Draft").await["status"], "paused");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_published_flow_returns_to_its_version_and_its_status() {
     let shop = Shop::open().await;
     shop.flow(json!([]), json!({})).await;
@@ -134,7 +134,7 @@ async fn a_published_flow_returns_to_its_version_and_its_status() {
     assert_eq!(shop.get("decision-flows/main/versions").await["items"][2]["draftConfig"], original);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_revert_waits_for_approval_like_any_other_set() {
     let shop = Shop::open().await;
     let set = shop.publish(launch()).await;
@@ -147,7 +147,7 @@ async fn a_revert_waits_for_approval_like_any_other_set() {
     assert_eq!([&shop.get(&path(&set)).await["status"], &shop.get("offers/B").await["status"]], ["reverted", "paused"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_launch_is_reverted_after_one_of_its_rules_was_deleted_and_came_back() {
     let shop = Shop::open().await;
     let set = shop.publish(launch()).await;
@@ -156,7 +156,7 @@ async fn a_launch_is_reverted_after_one_of_its_rules_was_deleted_and_came_back()
     assert_eq!(shop.get("qualification-rules").await["items"], json!([]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_largest_launch_is_reverted() {
     let shop = Shop::open().await;
     let offers =
@@ -165,7 +165,7 @@ async fn the_largest_launch_is_reverted() {
     assert_eq!(shop.get("offers?status=active").await["items"].as_array().unwrap().len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_cap_that_is_removed_and_added_again_shows_as_a_new_cap() {
     let cap = json!({"scope": "global", "limit": 1});
     let shop = Shop::with_cap(cap.clone()).await;
@@ -178,7 +178,7 @@ async fn a_cap_that_is_removed_and_added_again_shows_as_a_new_cap() {
     assert!(set["warnings"][0].as_str().unwrap().starts_with(r#"the offer "A" (a): its cap"#), "{set}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_revert_that_pauses_also_pauses_a_rule_that_reaches_beyond_the_new_offer() {
     for other in [json!({"scope": "channel", "scopeId": "web"}), json!({"scope": "segment", "scopeId": "vip"})] {
         let (shop, mut changes) = (Shop::open().await, launch());
@@ -192,7 +192,7 @@ async fn a_revert_that_pauses_also_pauses_a_rule_that_reaches_beyond_the_new_off
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_rule_that_came_back_and_was_renamed_is_a_conflict_for_the_revert() {
     let shop = Shop::open().await;
     let set =

@@ -12,7 +12,7 @@ async fn listed(shop: &Shop, path: &str, member: &str) -> Value {
     page["items"].as_array().unwrap_or_else(|| panic!("{page}")).iter().map(|item| item[member].clone()).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_dry_run_gives_effects_and_faults_and_stores_nothing() {
     let shop = Shop::open().await;
     let rehearse = async |changes| {
@@ -25,7 +25,7 @@ async fn a_dry_run_gives_effects_and_faults_and_stores_nothing() {
     assert_eq!(listed(&shop, "change-sets", "id").await, json!([]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lists_are_filtered_by_text_by_offer_and_to_shared_rules() {
     let shop = Shop::open().await;
     shop.publish(launch()).await;
@@ -46,7 +46,7 @@ async fn lists_are_filtered_by_text_by_offer_and_to_shared_rules() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_history_of_an_offer_has_its_deleted_rules_and_direct_writes_but_no_other_offer() {
     let shop = Shop::open().await;
     let set = shop.publish(launch()).await;
@@ -60,7 +60,7 @@ async fn the_history_of_an_offer_has_its_deleted_rules_and_direct_writes_but_no_
     assert_eq!(column("before").await[1]["priority"], 90);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_empty_change_of_an_offer_makes_two_edits_of_its_rules_conflict() {
     let shop = Shop::open().await;
     shop.publish(launch()).await;

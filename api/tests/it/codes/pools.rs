@@ -9,7 +9,7 @@ use proffer_engine::keys::TenantId;
 
 use super::*;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_personal_code_stays_with_its_customer_and_appears_nowhere_else() {
     for kind in ["generated", "imported"] {
         let shop = shop(kind, json!([cap("profile", 1)])).await;
@@ -42,7 +42,7 @@ async fn a_personal_code_stays_with_its_customer_and_appears_nowhere_else() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_imported_code_goes_to_one_customer_and_more_can_follow() {
     let shop = shop("imported", json!([])).await;
     assert_eq!(shop.shown("early").await, None);
@@ -54,10 +54,11 @@ async fn every_imported_code_goes_to_one_customer_and_more_can_follow() {
     shop.await_proposed(true).await;
     let customers: Vec<String> = (0..14).map(|number| format!("buyer-{number}")).collect();
     let codes = async || join_all(customers.iter().map(|customer| shop.shown(customer))).await;
-    // On a slow machine, a decision may give up waiting for its code.
+    // A decision may give up waiting for its code.
     let mut first = codes().await;
     for _ in 0..20 {
         if first.iter().flatten().count() < 10 {
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             first = codes().await;
         }
     }
@@ -69,13 +70,14 @@ async fn every_imported_code_goes_to_one_customer_and_more_can_follow() {
     for (customer, earlier) in customers.iter().zip(first) {
         let mut code = shop.shown(customer).await;
         while code.is_none() {
+            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
             code = shop.shown(customer).await;
         }
         assert!(earlier.is_none() || earlier == code);
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_import_with_duplicates_names_the_lines_and_stores_nothing() {
     let shop = shop("imported", json!([])).await;
     shop.post("offers", json!({"name": "B"})).await;
@@ -96,7 +98,7 @@ async fn an_import_with_duplicates_names_the_lines_and_stores_nothing() {
     assert_eq!(shop.get("code-pools/P").await["importedCodes"], 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_list_of_several_pieces_is_stored_and_counts_against_the_quota() {
     let shop = shop("imported", json!([])).await;
     let codes: Vec<String> = (0..5_000).map(|number| format!("{number:060}")).collect();
@@ -112,7 +114,7 @@ async fn a_list_of_several_pieces_is_stored_and_counts_against_the_quota() {
     assert_eq!(shop.get("code-pools/P").await["importedCodes"], 5_000);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_merge_keeps_both_codes_and_an_erasure_or_a_new_pool_ends_them() {
     let shop = shop("generated", json!([])).await;
     let [own, other, third] =
@@ -130,7 +132,7 @@ async fn a_merge_keeps_both_codes_and_an_erasure_or_a_new_pool_ends_them() {
     assert_ne!(shop.shown("bob").await.unwrap(), third);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_pool_is_refused_if_it_is_ambiguous_or_would_change_its_codes() {
     let shop = shop("shared", json!([])).await;
     shop.import(json!({"offers": [{"name": "B"}, {"name": "F", "kind": "fallback"}]})).await;

@@ -5,7 +5,7 @@ use proffer_engine::keys::ShardId;
 
 use super::*;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn viewers_take_no_unit_and_a_sold_out_offer_is_not_proposed() {
     let shop = shop("shared", json!([cap("global", 1)])).await;
     shop.creative("banner", "Use {{promotion.code}}").await;
@@ -24,7 +24,7 @@ async fn viewers_take_no_unit_and_a_sold_out_offer_is_not_proposed() {
     shop.await_proposed(true).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_unit_that_one_shard_has_freed_is_found_by_the_other_at_once() {
     let shop = shop("shared", json!([cap("global", 1)])).await;
     let [ann, bob] = [0, 1].map(|shard| shop.node.customer_in(ShardId(shard)));
@@ -34,7 +34,7 @@ async fn a_unit_that_one_shard_has_freed_is_found_by_the_other_at_once() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_hold_takes_a_unit_of_every_limit_or_of_none() {
     let daily = json!({"scope": "global", "limit": 1, "per": "day", "countOn": "redemption"});
     let shop = shop("shared", json!([cap("global", 2), daily])).await;
@@ -43,7 +43,7 @@ async fn a_hold_takes_a_unit_of_every_limit_or_of_none() {
     assert_eq!(shop.code("hold", "cat", "c", Value::Null).await["expiresAt"], "2026-06-03T00:00:00Z");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_release_of_an_old_cart_leaves_the_new_carts_hold() {
     let shop = shop("shared", json!([cap("global", 1)])).await;
     for (step, cart) in [("hold", "old"), ("hold", "new"), ("release", "old")] {
@@ -52,7 +52,7 @@ async fn the_release_of_an_old_cart_leaves_the_new_carts_hold() {
     assert_eq!(shop.try_to("hold", "bob", "b").await, LIMIT);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refund_returns_the_units_once_and_only_those_of_its_code() {
     let mut once = cap("profile", 1);
     once["returnOnRefund"] = false.into();
@@ -72,7 +72,7 @@ async fn a_refund_returns_the_units_once_and_only_those_of_its_code() {
     assert_eq!(shop.check("bob", "OTHER").await, LIMIT);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_merge_of_profiles_with_one_order_id_frees_no_unit() {
     let shop = shop("shared", json!([cap("global", 3)])).await;
     for (step, customer) in [("redeem", "ann"), ("redeem", "bob"), ("redeem", "cy"), ("refund", "cy")] {
@@ -85,7 +85,7 @@ async fn a_merge_of_profiles_with_one_order_id_frees_no_unit() {
     assert_eq!([shop.try_to("redeem", "dan", "d").await, shop.try_to("redeem", "eve", "e").await], [VALID, LIMIT]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_guest_who_signs_in_keeps_the_last_unit() {
     for target in [0, 1].map(proffer_engine::keys::ShardId) {
         let shop = shop("shared", json!([cap("global", 2), cap("profile", 1)])).await;
@@ -103,7 +103,7 @@ async fn a_guest_who_signs_in_keeps_the_last_unit() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn after_a_merge_releasing_one_cart_keeps_the_hold_of_the_other() {
     let shop = shop("shared", json!([cap("global", 2), cap("profile", 1)])).await;
     assert_eq!([shop.try_to("hold", "guest-1", "new").await, shop.try_to("hold", "ann", "old").await], [VALID, VALID]);
@@ -143,7 +143,7 @@ async fn a_dry_run_proposes_an_imported_pool_until_its_last_code_is_given() {
     assert!(!is_proposed("bob").await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn eligibility_schedule_and_exclusion_apply_but_limits_on_showing_do_not() {
     let shop = shop("shared", json!([cap("global", 9), {"scope": "profile", "limit": 1}])).await;
     shop.post("qualification-rules", json!({"name": "Fresh", "ruleType": "recency_check", "config": {"minDays": 7}}))
@@ -170,7 +170,7 @@ async fn eligibility_schedule_and_exclusion_apply_but_limits_on_showing_do_not()
     assert_eq!([in_germany("redeem").await, in_germany("release").await], ["expired", VALID]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_simulation_counts_no_redemption_for_a_viewer() {
     let shop = shop("shared", json!([])).await;
     shop.put("profiles/ann", json!({"attributes": {"age": 30}})).await;
@@ -182,7 +182,7 @@ async fn a_simulation_counts_no_redemption_for_a_viewer() {
     assert!(lines.contains("global-lifetime-impression") && !lines.contains("global-lifetime-redemption"), "{lines}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_simulation_counts_no_second_personal_code_for_a_customer() {
     let shop = shop("generated", json!([])).await;
     shop.put("profiles/ann", json!({"attributes": {"age": 30}})).await;
@@ -198,7 +198,7 @@ async fn a_simulation_counts_no_second_personal_code_for_a_customer() {
     assert!(!takes_code().await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_subtotal_is_checked_against_the_minimum() {
     let shop = shop("shared", json!([])).await;
     let terms = json!({"amount": 9.99, "minimum": 50, "currency": "EUR"});
@@ -211,7 +211,7 @@ async fn a_subtotal_is_checked_against_the_minimum() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn wrong_codes_block_their_customer_and_their_cart_but_no_hold_and_nobody_else() {
     let shop = shop("shared", json!([cap("global", 9)])).await;
     assert_eq!(shop.try_to("hold", "ann", "a").await, VALID);
@@ -231,7 +231,7 @@ async fn wrong_codes_block_their_customer_and_their_cart_but_no_hold_and_nobody_
     assert_eq!(shop.try_to("check", "eve", "shared").await, VALID);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_malformed_call_is_a_400_and_only_these_routes_record_a_redemption() {
     let shop = shop("shared", json!([cap("global", 1)])).await;
     let call = json!({"customerId": "ann", "code": "SPRING", "cartId": "a"});
@@ -251,7 +251,7 @@ async fn a_malformed_call_is_a_400_and_only_these_routes_record_a_redemption() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_redemption_is_logged_and_reported_once_without_an_impression() {
     let shop = shop("shared", json!([cap("global", 9)])).await;
     for step in ["hold", "redeem", "redeem", "refund", "refund"] {
@@ -268,7 +268,7 @@ async fn a_redemption_is_logged_and_reported_once_without_an_impression() {
     assert_eq!(["redemptions", "refunds", "impressions", "conversions"].map(|sum| &row[sum]), [2, 0, 0, 0]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_subtotal_of_null_does_not_skip_the_minimum() {
     let shop = shop("shared", json!([])).await;
     let cart = json!({"customerId": "ann", "code": "SPRING", "cartId": "1", "subtotal": null});

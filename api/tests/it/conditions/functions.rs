@@ -24,7 +24,7 @@ const CALLS: [&str; 10] = [
 
 const OPERATIONS: [&str; 5] = ["x + 1", "x * 2", "!x", "x && true", "x ? 1 : 2"];
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_reference_shows_what_every_function_gives() {
     let shop = Shop::open().await;
     let calls = Function::ALL.iter().map(|function| {

@@ -27,7 +27,7 @@ fn row(cells: &[&str]) -> Vec<String> {
     cells.iter().map(ToString::to_string).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_rules_brought_from_other_tools_decide_as_their_page_says() {
     let shop = Shop::open().await;
     let (_, rules) =

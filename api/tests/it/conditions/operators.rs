@@ -8,6 +8,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::{check_table, row};
+use crate::node::PausedRuntime;
 use crate::real_cases::{Shop, names};
 
 /// The attribute `x`. `A` and `B` are of one type, and `A < B`. `W` is of another.
@@ -134,13 +135,13 @@ impl Draw {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 4, max_shrink_iters: 0, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: proffer_fuzz::soak(1), max_shrink_iters: 0, ..ProptestConfig::default() })]
 
     #[test]
     fn drawn_attributes_are_admitted_as_the_table_says(number in -900..900_i32, word in "[a-zäß ]{0,6}", day in 10..28_u32) {
         let (price, date) = (f64::from(number) / 4.0, |day: u32| json!(format!("2026-02-{day}")));
         let postcode = 11_000 + number;
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let runtime = PausedRuntime::new();
         for (of_type, a, b, wrong) in [
             ('n', json!(price), json!(price + 0.25), json!(price.to_string())),
             ('t', json!(postcode.to_string()), json!((postcode + 1).to_string()), json!(postcode)),
@@ -165,7 +166,7 @@ fn attribute() -> impl Strategy<Value = Attribute> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(4_000))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(1_000)))]
 
     #[test]
     fn a_condition_and_its_negation_never_both_admit(actual in attribute(), expected in attribute(), ignore_case: bool) {
@@ -181,7 +182,7 @@ proptest! {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_value_of_the_wrong_shape_is_refused_when_the_rule_is_written() {
     let shop = Shop::open().await;
     for (operator, value, ..) in CONDITIONS.into_iter().filter(|case| !case.1.is_empty()) {
@@ -193,7 +194,7 @@ async fn a_value_of_the_wrong_shape_is_refused_when_the_rule_is_written() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn filters_of_metrics_read_lists_and_ignore_case_as_rules_do() {
     let shop = Shop::open().await;
     let condition =

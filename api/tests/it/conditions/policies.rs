@@ -36,7 +36,7 @@ fn verdict(offers: &[String]) -> &'static str {
     if offers.is_empty() { "hidden" } else { "shown" }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_policy_takes_a_config_that_would_switch_it_off() {
     let mut rows = vec![row(&[
         "Policy",
@@ -70,7 +70,7 @@ async fn no_policy_takes_a_config_that_would_switch_it_off() {
     check_table("policies", &rows);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_protection_that_cannot_tell_hides_the_offer() {
     let mut rows = vec![row(&["Protection", "Case", "Offer"])];
     let mut expect = |protection: &str, case: &str, offers: Vec<String>, expected: &str| {

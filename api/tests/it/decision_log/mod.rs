@@ -68,7 +68,7 @@ pub fn columns(records: &[Value], names: &[&str]) -> Value {
     records.iter().map(|record| names.iter().map(|name| record[name].clone()).collect::<Value>()).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_offer_of_a_decision_is_a_record_with_the_id_that_the_caller_got() {
     let node = bank().await;
     node.ok("PUT", "/api/v1/settings", r#"{"loggedAttributes": ["customer.tier", "context.page"]}"#).await;
@@ -96,7 +96,7 @@ async fn each_offer_of_a_decision_is_a_record_with_the_id_that_the_caller_got() 
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_decision_has_the_same_records_whether_or_not_it_commits() {
     let node = Node::start().await;
     let offer = |name| json!({"name": name, "status": "active", "category": "Cards", "priority": 30});
@@ -113,7 +113,7 @@ async fn a_decision_has_the_same_records_whether_or_not_it_commits() {
     assert_eq!(columns(&found[..2], &["probability"]), json!([[0.5], [1.0]]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn outcomes_join_their_proposition_and_a_retry_leaves_no_record() {
     let node = bank().await;
     let answer = recommend(&node, "ann").await;
@@ -147,7 +147,7 @@ async fn outcomes_join_their_proposition_and_a_retry_leaves_no_record() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn pages_of_any_size_have_each_record_once_and_an_empty_page_keeps_its_cursor() {
     let node = bank().await;
     for customer in ["a", "b", "c", "d"] {
@@ -172,7 +172,7 @@ async fn pages_of_any_size_have_each_record_once_and_an_empty_page_keeps_its_cur
     assert_eq!(read(&node, "from=2026-06-02", "").await.0, [] as [Value; 0]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_damaged_or_foreign_cursor_and_other_bad_parameters_are_refused() {
     let node = bank().await;
     let ((_, cursor), (_, of_ann)) = (read(&node, "", "").await, read(&node, "customerId=ann", "").await);
@@ -196,7 +196,7 @@ async fn a_damaged_or_foreign_cursor_and_other_bad_parameters_are_refused() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_erased_customer_vanishes_with_merged_ids_and_the_sums_stay() {
     let node = bank().await;
     for customer in ["visitor", "ann", "bob"] {
@@ -239,7 +239,7 @@ async fn a_spent_budget_raises_one_alert() {
     assert_eq!(columns(&found, &["alert", "offerName", "limit", "spent"]), json!([["budgetSpent", "Gift", 1, 1]]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_late_outcome_of_an_erased_customer_is_refused_under_every_id() {
     let node = bank().await;
     let merge = async |from: &str, into: &str| {

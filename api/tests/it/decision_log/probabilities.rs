@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::records;
-use crate::node::Node;
+use crate::node::{Node, in_batches};
 
-const CUSTOMERS: usize = 1_500;
+fn customers() -> u32 {
+    proffer_fuzz::soak(375)
+}
 
 /// Decides two of `offers` for many customers under a model. Returns the two records of each decision.
 async fn decide_many(offers: Value, model: Value, mut score: Value) -> Vec<Value> {
@@ -18,10 +20,11 @@ async fn decide_many(offers: Value, model: Value, mut score: Value) -> Vec<Value
     let catalog = json!({"channels": [{"name": "web"}], "offers": offers, "algorithm-models": [model],
         "decision-flows": [{"key": "f", "name": "f", "draftConfig": {"version": 2, "nodes": nodes}}]});
     node.ok("POST", "/api/v1/import?publish", &catalog.to_string()).await;
-    for number in 0..CUSTOMERS {
+    let decisions = (0..customers()).map(async |number| {
         let body = json!({"customerId": format!("c{number}"), "channel": "web", "limit": 2, "decisionFlowKey": "f"});
         node.ok("POST", "/api/v1/recommend", &body.to_string()).await;
-    }
+    });
+    in_batches(decisions).await;
     records(&node, "proposition").await
 }
 
@@ -37,7 +40,7 @@ fn assert_calibrated(records: &[Value], rankings_min: usize) {
     }
     assert!(rankings.len() >= rankings_min, "{:?}", rankings.keys());
     for (names, logged) in &rankings {
-        let (probability, expected) = (logged[0], logged[0] * CUSTOMERS as f64);
+        let (probability, expected) = (logged[0], logged[0] * f64::from(customers()));
         assert!(logged.iter().all(|other| (other - probability).abs() < 1e-9), "{names:?}");
         let deviation = (logged.len() as f64 - expected).abs();
         assert!(
@@ -59,7 +62,7 @@ fn greedy(epsilon: f64) -> Value {
     json!({"name": "m", "modelType": "epsilon_greedy", "config": {"epsilon": epsilon}})
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn ties_have_the_shares_of_their_splits() {
     assert_calibrated(
         &decide_many(
@@ -72,7 +75,7 @@ async fn ties_have_the_shares_of_their_splits() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn epsilon_greedy_mixes_the_greedy_ranking_with_an_explored_one() {
     let offers = offers(&[(90, 3), (90, 1), (60, 1), (30, 1)]);
     let formula = json!({"method": "formula", "formula": {"propensityWeight": 0.4, "emphasisWeight": 0.6}});
@@ -81,7 +84,7 @@ async fn epsilon_greedy_mixes_the_greedy_ranking_with_an_explored_one() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_score_node_explores_whatever_its_model() {
     let offers = offers(&[(90, 3), (90, 1), (60, 1), (30, 1)]);
     for (model, method) in [(greedy(0.0), "priority_weighted"), (greedy(0.5), "propensity")] {

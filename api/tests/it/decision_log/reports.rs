@@ -13,7 +13,7 @@ async fn report(node: &Node, query: &str, names: &[&str]) -> Value {
     columns(reply.json()["items"].as_array().unwrap(), names)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn sums_are_exact_at_once_and_spend_is_that_of_the_budget() {
     let node = bank().await;
     let answer = recommend(&node, "ann").await;
@@ -55,7 +55,7 @@ async fn sums_are_exact_at_once_and_spend_is_that_of_the_budget() {
     assert_eq!(node.ok("GET", &path, "").await["spent"], 0.5);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn days_are_those_of_the_tenants_zone_and_a_deleted_offer_keeps_its_id() {
     let node = Node::start().await;
     node.ok("PUT", "/api/v1/settings", r#"{"timeZone": "Asia/Tokyo"}"#).await;
@@ -73,7 +73,7 @@ async fn days_are_those_of_the_tenants_zone_and_a_deleted_offer_keeps_its_id() {
     assert_eq!(report(&node, "from=2026-06-01&to=2026-06-01", &["proposed"]).await, json!([[2]]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn csv_has_a_name_for_each_column_and_no_formula() {
     let node = Node::start().await;
     node.create("channels", r#"{"name": "web"}"#).await;
@@ -99,7 +99,7 @@ async fn csv_has_a_name_for_each_column_and_no_formula() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_order_for_a_withheld_offer_spends_nothing_until_the_offer_is_proposed() {
     let node = bank().await;
     let flow = json!({"key": "test", "name": "Test", "draftConfig": {"version": 2,
@@ -125,7 +125,7 @@ async fn an_order_for_a_withheld_offer_spends_nothing_until_the_offer_is_propose
     assert_eq!(sums().await, json!([[0, 0, 0, 0], [1, 1, 50, 0]]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_order_in_the_global_holdout_stays_out_of_reports_and_hides_no_real_one() {
     let node = bank().await;
     let order = async |customer: &str, offer: &str, id: &str, value: i64, key: &str| {

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{NOTHING, Shop, names};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_exclusion_stops_a_customer_with_several_flags() {
     let shop = Shop::open().await;
     shop.rule(json!({"attribute": "flags", "operator": "not_in", "value": ["self_excluded"]})).await;
@@ -12,7 +12,7 @@ async fn an_exclusion_stops_a_customer_with_several_flags() {
     assert_eq!(shop.offers_for(json!({"flags": ["vip"]})).await, ["A"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unsubscription_stored_as_text_does_not_admit() {
     let shop = Shop::open().await;
     shop.rule(json!({"attribute": "unsubscribed", "operator": "neq", "value": true})).await;
@@ -20,7 +20,7 @@ async fn an_unsubscription_stored_as_text_does_not_admit() {
     assert_eq!(shop.offers_for(json!({"unsubscribed": "TRUE"})).await, NOTHING);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_birthday_that_is_no_iso_date_does_not_make_an_adult() {
     let shop = Shop::open().await;
     shop.rule(json!({"attribute": "born", "operator": "lt", "value": "2008-01-01"})).await;
@@ -28,7 +28,7 @@ async fn a_birthday_that_is_no_iso_date_does_not_make_an_adult() {
     assert_eq!(shop.offers_for(json!({"born": "01.12.2020"})).await, NOTHING);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_column_can_be_named_in_a_rule() {
     let shop = Shop::open().await;
     for config in [
@@ -50,7 +50,7 @@ async fn variants(shop: &Shop) -> Vec<Value> {
     variants
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_change_to_one_creative_moves_nobody_between_the_others() {
     let shop = Shop::open().await;
     for id in ["red", "green", "blue"] {
@@ -65,7 +65,7 @@ async fn a_change_to_one_creative_moves_nobody_between_the_others() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_date_without_a_zone_is_the_tenants() {
     let shop = Shop::open().await;
     shop.rule(json!({"expression": "daysSince(customer.renewal) == 0"})).await;
@@ -79,7 +79,7 @@ async fn a_date_without_a_zone_is_the_tenants() {
     assert_eq!(shop.offers_for(json!({"joined": "2026-05-31T12:00Z"})).await, NOTHING);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_time_zone_reaches_rules_over_the_offers_own_dates() {
     let shop = Shop::open().await;
     shop.put("offers/a", json!({"shortDesc": "2026-06-01T23:00Z"})).await;
@@ -94,7 +94,7 @@ async fn content_for(shop: &Shop, attributes: Value) -> Value {
     shop.simulate("ann").await["decisions"][0]["creative"]["content"].clone()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_blank_first_name_gets_the_fallback_greeting() {
     let shop = Shop::open().await;
     let first = json!({"name": "first", "type": "computed", "formula": "customer.first", "outputType": "text"});
@@ -108,7 +108,7 @@ async fn a_blank_first_name_gets_the_fallback_greeting() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn content_formats_the_customers_attributes() {
     let shop = Shop::open().await;
     let ann = json!({"name": " ANN-MARIE o'neil ", "a|b}}": 1234.565, "born": "1990-06-01", "mail": "a+b@x.de"});
@@ -128,7 +128,7 @@ async fn content_formats_the_customers_attributes() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_campaign_runs_through_its_last_day() {
     let shop = Shop::open().await;
     shop.put("offers/a", json!({"schedule": {"startDate": "2026-06-01", "endDate": "2026-06-01"}})).await;
@@ -138,7 +138,7 @@ async fn a_campaign_runs_through_its_last_day() {
     assert_eq!(names(&shop.recommend("ann").await), NOTHING);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_emptied_list_never_becomes_everything() {
     let shop = Shop::open().await;
     let policy = json!({"id": "vip", "name": "VIP", "ruleType": "allow_override",

@@ -10,7 +10,7 @@ fn once_per(per: &str) -> Value {
     json!({"scope": "profile", "limit": 1, "per": per})
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_impression_after_midnight_counts_for_the_new_day() {
     let shop = Shop::with_cap(once_per("day")).await;
     shop.travel_to("2026-06-01T23:59Z");
@@ -32,7 +32,7 @@ async fn second_day(shop: &Shop) -> [u64; 2] {
         .map(|state| account["shards"].as_array().unwrap().iter().map(|shard| shard[state].as_u64().unwrap()).sum())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_daily_budget_holds_room_on_both_sides_of_midnight() {
     let shop = Shop::open().await;
     shop.travel_to("2026-06-01T23:55Z");
@@ -54,7 +54,7 @@ async fn a_daily_budget_holds_room_on_both_sides_of_midnight() {
     assert_eq!(second_day(&shop).await, [0, 1]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_tightened_cap_counts_what_was_shown_before() {
     let shop = Shop::with_cap(once_per("day")).await;
     shop.show(&shop.recommend("ann").await).await;
@@ -78,7 +78,7 @@ async fn a_tightened_cap_counts_what_was_shown_before() {
     assert_eq!(shop.put("offers/a", of_decisions).await["newCaps"], json!(["asked"]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn days_and_quiet_hours_are_the_customers_own() {
     let shop = Shop::with_cap(once_per("day")).await;
     shop.put("settings", json!({"customerTimeZoneAttribute": "zone"})).await;
@@ -103,7 +103,7 @@ async fn days_and_quiet_hours_are_the_customers_own() {
     assert_eq!(names(&shop.simulate("ben").await), ["A"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn two_slots_of_one_page_get_different_offers() {
     let shop = Shop::open().await;
     shop.post("offers", json!({"name": "B", "status": "active", "priority": 99})).await;
@@ -122,7 +122,7 @@ async fn experiment(shop: &Shop, percent: u8) {
     shop.flow(json!([]), json!({"experiment": {"enabled": true, "key": "test", "holdoutPercent": percent}})).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_order_page_that_is_opened_twice_counts_its_revenue_once() {
     let shop = Shop::open().await;
     experiment(&shop, 0).await;
@@ -147,7 +147,7 @@ async fn an_order_page_that_is_opened_twice_counts_its_revenue_once() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_visitor_keeps_arm_and_variant_after_signing_in() {
     let shop = Shop::open().await;
     experiment(&shop, 50).await;
@@ -169,7 +169,7 @@ async fn a_visitor_keeps_arm_and_variant_after_signing_in() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_global_holdout_gets_nothing_and_joins_no_other_experiment() {
     let shop = Shop::open().await;
     let faults = shop.refused("PUT", "settings", json!({"globalHoldout": {"percent": 101, "windowDays": 0}})).await;
@@ -193,7 +193,7 @@ async fn the_global_holdout_gets_nothing_and_joins_no_other_experiment() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_impression_on_the_page_of_one_order_counts() {
     let shop = Shop::with_cap(json!({"scope": "profile", "limit": 4})).await;
     for outcome in ["impression", "impression", "conversion", "conversion"] {
@@ -208,7 +208,7 @@ async fn each_impression_on_the_page_of_one_order_counts() {
     assert_eq!(names(&shop.recommend("ann").await), NOTHING);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_changed_cap_of_a_placement_counts_what_is_reserved_there() {
     let shop = Shop::open().await;
     shop.activity().await;
@@ -219,7 +219,7 @@ async fn a_changed_cap_of_a_placement_counts_what_is_reserved_there() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_slots_of_a_page_withhold_different_offers() {
     let shop = Shop::open().await;
     shop.post("offers", json!({"name": "B", "status": "active", "priority": 1})).await;
@@ -232,7 +232,7 @@ async fn the_slots_of_a_page_withhold_different_offers() {
     assert_eq!([arms["control"]["rate"].as_f64(), arms["treatment"]["rate"].as_f64()], [Some(1.0); 2]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_global_holdout_counts_the_purchase_of_any_offer() {
     let shop = Shop::open().await;
     shop.put("settings", json!({"globalHoldout": {"percent": 50}})).await;

@@ -7,7 +7,7 @@ use super::{NOTHING, Shop, names};
 
 const WHY: &str = "why-not?customerId=ann&offerId=A";
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_explanation_shows_a_customers_value_only_to_who_may_read_profiles() {
     let shop = Shop::open().await;
     shop.put("profiles/ann", json!({"attributes": {"unsubscribed": "TRUE"}})).await;
@@ -33,7 +33,7 @@ async fn an_explanation_shows_a_customers_value_only_to_who_may_read_profiles() 
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_misspelled_attribute_is_pointed_out() {
     let shop = Shop::open().await;
     shop.put("profiles/ben", json!({"attributes": {"age": 40}})).await;
@@ -47,7 +47,7 @@ async fn a_misspelled_attribute_is_pointed_out() {
     assert_eq!(why["summary"][2], "`customer.agge > 17` cannot be checked: customer.agge is missing.");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_simulation_can_ask_about_tomorrow_at_nine() {
     let shop = Shop::with_cap(json!({"scope": "global", "limit": 5, "per": "day"})).await;
     shop.put("settings", json!({"timeZone": "Europe/Berlin"})).await;
@@ -63,7 +63,7 @@ async fn a_simulation_can_ask_about_tomorrow_at_nine() {
     shop.refused("POST", "recommend", at("tomorrow-09:00")).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn names_work_wherever_ids_do() {
     let shop = Shop::open().await;
     shop.activity().await;
@@ -78,7 +78,7 @@ async fn names_work_wherever_ids_do() {
     assert!(shop.refused("POST", "respond", bought).await.contains("impression, click, conversion"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_draft_is_said_not_to_be_live() {
     let shop = Shop::open().await;
     let mut draft = shop.post("offers", json!({"name": "B"})).await;
@@ -88,7 +88,7 @@ async fn a_draft_is_said_not_to_be_live() {
     assert_eq!(shop.put("offers/B", draft).await["warnings"], Value::Null);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_import_makes_no_twin_and_moves_nothing_silently() {
     let shop = Shop::open().await;
     shop.post("import/offers", json!({"name": "Red", "category": "Wine"})).await;
@@ -101,7 +101,7 @@ async fn an_import_makes_no_twin_and_moves_nothing_silently() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_import_warns_of_the_categories_that_its_offers_create() {
     let shop = Shop::open().await;
     let offers = [("Wine", "Drinks"), ("Beer", "Drnks"), ("Cider", "Drnks")];
@@ -111,7 +111,7 @@ async fn an_import_warns_of_the_categories_that_its_offers_create() {
     assert!(warning.as_str().unwrap().contains(r#""Drnks" is new"#), "{warning}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn why_not_says_that_a_fallback_offer_is_stopped() {
     let shop = Shop::open().await;
     shop.import(json!({"offers": [{"name": "F", "kind": "fallback"}]})).await;

@@ -33,7 +33,7 @@ impl Shop {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_customer_who_reached_a_weekly_cap_is_capped_until_the_oldest_impression_leaves_it() {
     for count_on in ["impression", "decision"] {
         let cap = json!({"scope": "profile", "limit": 2, "per": "week", "window": "rolling", "countOn": count_on});
@@ -50,7 +50,7 @@ async fn a_customer_who_reached_a_weekly_cap_is_capped_until_the_oldest_impressi
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_calendar_cap_counts_the_day_of_the_customers_time_zone() {
     let shop = Shop::with_cap(json!({"scope": "profile", "limit": 1, "per": "day"})).await;
     shop.put("settings", json!({"customerTimeZoneAttribute": "zone"})).await;
@@ -66,7 +66,7 @@ async fn a_calendar_cap_counts_the_day_of_the_customers_time_zone() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn history_counts_in_policies_and_outcome_caps_but_in_no_budget_report_or_log() {
     let shop = Shop::open().await;
     let caps = json!([{"scope": "global", "limit": 1, "enforcement": "soft"}, {"scope": "profile", "limit": 1, "countOn": "conversion"}]);
@@ -84,7 +84,7 @@ async fn history_counts_in_policies_and_outcome_caps_but_in_no_budget_report_or_
     assert!(exposures[0]["at"].as_str().unwrap() < exposures[1]["at"].as_str().unwrap(), "{exposures}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn metrics_count_past_events_at_their_own_time_whether_imported_or_live() {
     let events =
         [bought("2026-06-01T08:00:00Z", 1), bought("2025-01-01T00:00:00Z", 100), bought("2026-05-30T00:00:00Z", 10)];
@@ -105,7 +105,7 @@ async fn metrics_count_past_events_at_their_own_time_whether_imported_or_live() 
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refund_lowers_an_order_that_was_reported_late() {
     let shop = Shop::open().await;
     shop.add_spending_metrics().await;
@@ -123,7 +123,7 @@ async fn a_refund_lowers_an_order_that_was_reported_late() {
     assert_eq!(shop.spending().await, [7, 1, 1]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_second_import_restores_no_erased_customer() {
     let shop = Shop::open().await;
     let history = json!({"history": [seen("ann", "2026-05-31")]});
@@ -135,7 +135,7 @@ async fn a_second_import_restores_no_erased_customer() {
     assert_eq!(shop.node.call("GET", "/api/v1/profiles/ann", "").await.status, 404);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_bad_line_is_named_and_nothing_is_written() {
     let shop = Shop::open().await;
     for (change, pointer) in [
@@ -159,7 +159,7 @@ async fn a_bad_line_is_named_and_nothing_is_written() {
     assert_eq!(shop.node.call("GET", "/api/v1/profiles/ann", "").await.status, 404);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_second_import_fills_new_and_changed_metrics_and_reports_the_lines_that_add_nothing() {
     let shop = Shop::with_cap(json!({"scope": "profile", "limit": 2})).await;
     shop.add_spending_metrics().await;
@@ -174,7 +174,7 @@ async fn a_second_import_fills_new_and_changed_metrics_and_reports_the_lines_tha
     assert!(shop.is_offered_to("ann").await, "the cap has counted the impression once");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_imported_order_counts_once_beside_its_live_report_and_can_be_refunded() {
     let shop = Shop::open().await;
     shop.add_spending_metrics().await;
@@ -186,7 +186,7 @@ async fn an_imported_order_counts_once_beside_its_live_report_and_can_be_refunde
     assert_eq!(shop.spending().await, [41, 0, 41]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refused_customer_has_all_lines_named_and_the_others_are_counted_by_line() {
     let shop = Shop::open().await;
     shop.post("profiles/bob/merge", json!({"from": "old"})).await;
@@ -198,7 +198,7 @@ async fn a_refused_customer_has_all_lines_named_and_the_others_are_counted_by_li
     assert_eq!(json!([refusal["applied"], named]), json!([3, [3, 4]]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_first_line_of_an_order_stays_and_a_merge_does_not_make_records_new() {
     let shop = Shop::open().await;
     shop.add_spending_metrics().await;
@@ -214,7 +214,7 @@ async fn the_first_line_of_an_order_stays_and_a_merge_does_not_make_records_new(
     assert_eq!(shop.spending().await, [1; 3]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lines_of_ndjson_are_counted_by_what_they_add_and_a_dry_run_adds_nothing() {
     let shop = Shop::with_cap(json!({"scope": "profile", "limit": 1})).await;
     let body = format!("{}\n{}\n", seen("ann", "2026-05-31"), bought("2026-05-31", 1));

@@ -16,7 +16,7 @@ async fn writes_of(shop: &Shop, kinds: Value) -> Value {
     trail["items"].as_array().unwrap().iter().map(|entry| json!([entry["kind"], entry["after"]["status"]])).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_offer_becomes_active_after_its_rule_is_written() {
     let shop = Shop::open().await;
     let kinds = json!({"offers": [{"name": "B", "status": "active"}], "qualification-rules": rule_for("offer", "B")});
@@ -29,7 +29,7 @@ async fn a_new_offer_becomes_active_after_its_rule_is_written() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_other_way_of_going_live_waits_for_the_rule_too() {
     let creative = json!({"name": "B", "offerId": "A", "channelId": "web", "status": "active"});
     for (kind, before, line, interim) in [
@@ -55,7 +55,7 @@ async fn every_other_way_of_going_live_waits_for_the_rule_too() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_live_offer_pauses_only_while_it_changes_together_with_its_rule() {
     let paused = json!([["offers", "paused"], ["qualification-rules", "active"], ["offers", "active"]]);
     for (line, rule, expected) in [
@@ -73,7 +73,7 @@ async fn a_live_offer_pauses_only_while_it_changes_together_with_its_rule() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_import_that_fails_halfway_leaves_its_offer_inactive() {
     let shop = Shop::open().await;
     shop.import(
@@ -86,7 +86,7 @@ async fn an_import_that_fails_halfway_leaves_its_offer_inactive() {
     assert_eq!(shop.get("offers/B").await["status"], "draft");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_field_of_a_creatives_content_leaves_the_others() {
     let shop = Shop::open().await;
     let content = json!({"text": "Old", "image": "a.png"});
@@ -98,7 +98,7 @@ async fn one_field_of_a_creatives_content_leaves_the_others() {
     assert_eq!(shop.get("creatives/B").await["content"], json!({"text": "New"}));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_bad_value_of_publish_is_refused_also_without_a_flow() {
     let problem = Shop::open().await.refused("POST", "import?publish=maybe", json!({})).await;
     assert!(problem.contains("/query/publish"), "{problem}");

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::Shop;
+use crate::node::in_batches;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -20,13 +21,14 @@ async fn buy(shop: &Shop, customer: &str) {
 
 /// Decides for these customers. One in `every` buys, whatever the arm. An hour passes afterward.
 async fn visit(shop: &Shop, customers: Range<u32>, every: u32) {
-    for number in customers {
+    let visits = customers.map(async |number| {
         let customer = format!("c{number}");
         shop.recommend(&customer).await;
         if number % every == 0 {
             buy(shop, &customer).await;
         }
-    }
+    });
+    in_batches(visits).await;
     shop.node.clock.advance(HOUR);
 }
 
@@ -68,7 +70,7 @@ fn assert_no_winner(results: &Value, share: &str) {
     assert!(note.contains(") to 10 % (enrolled between 2026-06-01T13:00"), "{note}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_sale_after_a_change_of_the_holdout_makes_no_winner_and_no_uplift() {
     let shop = Shop::open().await;
     shop.post("algorithm-models", json!({"name": "plain", "modelType": "thompson_bandit", "config": {}})).await;
@@ -92,7 +94,7 @@ async fn a_sale_after_a_change_of_the_holdout_makes_no_winner_and_no_uplift() {
     assert!(counted(offer) == 240.0 && holds_zero(&offer["interval"]) && offer["bucket"] == "uncertain", "{offer}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_sale_after_a_change_of_the_global_holdout_makes_no_winner() {
     let shop = Shop::open().await;
     shop.put("settings", json!({"globalHoldout": {"percent": 50}})).await;
@@ -102,7 +104,7 @@ async fn a_sale_after_a_change_of_the_global_holdout_makes_no_winner() {
     assert_no_winner(&shop.get("experiments/global-holdout/results?outcome=conversion").await, "the holdout share");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_sale_after_a_change_of_the_challengers_share_makes_no_winner_and_customers_keep_their_side() {
     let shop = Shop::open().await;
     hold_out(&shop, 0).await;
@@ -127,9 +129,7 @@ async fn a_sale_after_a_change_of_the_challengers_share_makes_no_winner_and_cust
 
     // At 100 %, the challenger scores everybody who returns.
     shop.put("algorithm-models/both", json!({"config": config(100)})).await;
-    for number in 0..400 {
-        shop.recommend(&format!("c{number}")).await;
-    }
+    in_batches((0..400).map(async |number| shop.recommend(&format!("c{number}")).await)).await;
     let moved = results().await;
     let arms = &moved["arms"];
     assert_eq!(
@@ -146,7 +146,7 @@ async fn a_sale_after_a_change_of_the_challengers_share_makes_no_winner_and_cust
     assert_eq!(phases(&results().await), [[50.0, 10.0, 5.0]]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn customers_stay_in_their_phase_through_later_orders_a_rollback_and_a_merge_until_they_are_erased() {
     let shop = Shop::open().await;
     let results = async || shop.get("experiments/main/results?outcome=conversion").await;
@@ -181,7 +181,7 @@ async fn customers_stay_in_their_phase_through_later_orders_a_rollback_and_a_mer
     assert_eq!(phases(&results().await), [[50.0, 25.0, 5.0]]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_sequential_test_calls_165_of_608_against_13_of_253_a_win() {
     let shop = Shop::open().await;
     hold_out(&shop, 30).await;
@@ -207,7 +207,7 @@ async fn the_sequential_test_calls_165_of_608_against_13_of_253_a_win() {
     assert!(number(&sequential["p"]) < 1e-7 && number(&sequential["liftInterval"]["lower"]) > 0.12, "{found}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_model_that_only_a_branch_scores_by_is_compared_and_one_that_the_flow_ignores_is_not() {
     let shop = Shop::open().await;
     for name in ["old", "new"] {

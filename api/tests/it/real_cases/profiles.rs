@@ -16,7 +16,7 @@ async fn ann(shop: &Shop) -> Value {
     json!([profile["attributes"], profile["segments"]])
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_import_of_segments_keeps_consent_and_exclusions() {
     let shop = shop_with_ann().await;
     shop.post("import/profiles", json!({"customerId": "ann", "attributes": {}, "segments": ["gold", "Blocked"]})).await;
@@ -25,7 +25,7 @@ async fn an_import_of_segments_keeps_consent_and_exclusions() {
     assert_eq!(ann(&shop).await, json!([{"age": 41}, ["blocked", "gold"]]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_patch_of_a_profile_is_a_json_merge_patch() {
     let shop = shop_with_ann().await;
     shop.call(
@@ -38,7 +38,7 @@ async fn a_patch_of_a_profile_is_a_json_merge_patch() {
     assert_eq!(ann(&shop).await, json!([{"consent": {"mail": true, "sms": false}}, ["b", "c"]]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn patches_do_not_grow_a_profile_past_its_limit() {
     let shop = Shop::open().await;
     let large = |name: &str| json!({"attributes": {name: "x".repeat(40_000)}});
@@ -46,7 +46,7 @@ async fn patches_do_not_grow_a_profile_past_its_limit() {
     shop.refused("PATCH", "profiles/ann", large("b")).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn imports_of_rows_and_offers_keep_what_they_do_not_name() {
     let shop = Shop::open().await;
     let fields = json!([{"name": "id", "dataType": "text", "isUnique": true},
@@ -66,7 +66,7 @@ async fn imports_of_rows_and_offers_keep_what_they_do_not_name() {
     assert_eq!(shop.get("offers/a").await["schedule"]["startDate"], "2026-12-01");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn opt_outs_come_in_bulk_and_are_lifted_one_by_one() {
     let shop = Shop::open().await;
     let lines = json!([{"customerId": "ann"}, {"customerId": "ann", "scope": "channel", "id": "sms"}]);
@@ -84,7 +84,7 @@ async fn opt_outs_come_in_bulk_and_are_lifted_one_by_one() {
     assert_eq!(shop.put(path, only_a.clone()).await, only_a);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_types_of_attributes_are_counted_over_all_shards_and_pages() {
     let shop = Shop::open().await;
     let many: Value = (0..500).map(|number| (format!("a{number}"), true)).collect();
@@ -97,7 +97,7 @@ async fn the_types_of_attributes_are_counted_over_all_shards_and_pages() {
     assert_eq!(second, json!({"items": [{"name": "zip", "types": {"text": 2, "number": 1}}], "nextCursor": null}));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_imported_opt_out_follows_a_merge() {
     let shop = shop_with_ann().await;
     shop.recommend("visitor").await;

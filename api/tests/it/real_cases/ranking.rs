@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::{Shop, names};
+use crate::node::in_batches;
 
 /// A shop whose offers A, B and C tie.
 async fn tied(splits: [f64; 3]) -> Shop {
@@ -42,7 +43,7 @@ async fn stream(shop: &Shop, route: &str, body: Value) -> Vec<Value> {
     serde_json::Deserializer::from_slice(&reply.bytes).into_iter().map(Result::unwrap).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn three_equal_offers_get_a_third_of_the_visitors_each_and_always_the_same_ones() {
     let shop = tied([1.0; 3]).await;
     let first = winners(&shop, "recommend").await;
@@ -56,7 +57,7 @@ async fn three_equal_offers_get_a_third_of_the_visitors_each_and_always_the_same
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn splits_set_the_shares_also_after_an_offer_is_paused() {
     let shop = tied([4.0, 1.0, 1.0]).await;
     assert_about(&winners(&shop, "simulate").await, [100, 25, 25]);
@@ -64,7 +65,7 @@ async fn splits_set_the_shares_also_after_an_offer_is_paused() {
     assert_about(&winners(&shop, "simulate").await, [0, 75, 75]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_batch_and_why_not_agree_with_single_decisions() {
     let shop = tied([1.0; 3]).await;
     let profiles: Vec<Value> =
@@ -83,7 +84,7 @@ async fn a_batch_and_why_not_agree_with_single_decisions() {
     assert!(why["summary"][1].to_string().contains("lost a tie"), "{why}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_forecast_shares_a_tie_even_from_one_sampled_customer() {
     let shop = tied([2.0, 1.0, 1.0]).await;
     shop.put("profiles/ann", json!({"attributes": {"age": 30}})).await;
@@ -122,7 +123,7 @@ async fn scores(shop: &Shop, name: &str) -> [f64; 2] {
 
 /// Shows A to so many customers, half of them with four visits. Every tenth clicks. Returns once decisions read those outcomes.
 async fn traffic(shop: &Shop, customers: usize) {
-    for number in 0..customers {
+    let visits = (0..customers).map(async |number| {
         let customer = format!("c{number}");
         let answer =
             shop.post("recommend", json!({"customerId": customer, "attributes": {"visits": number % 2 * 4}})).await;
@@ -134,7 +135,8 @@ async fn traffic(shop: &Shop, customers: usize) {
             )
             .await;
         }
-    }
+    });
+    in_batches(visits).await;
     for _ in 0..1_000 {
         let counted = &shop.get("offers/A/propensity").await["global"];
         if counted["shown"] == customers && counted["positive"] == customers / 10 {
@@ -145,7 +147,7 @@ async fn traffic(shop: &Shop, customers: usize) {
     panic!("{}", shop.get("offers/A/propensity").await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn traffic_does_not_change_the_value_of_a_model() {
     let (expression, e) = ("attributes.visits", std::f64::consts::E);
     let points = json!([{"to": 1, "points": -2}, {"from": 1, "points": 2}]);
@@ -166,7 +168,7 @@ async fn traffic_does_not_change_the_value_of_a_model() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn calibration_meets_the_observed_rate_and_keeps_the_odds_ratio() {
     let shop = modeled("logistic_regression", regression(-2.0, true)).await;
     // B is in every answer too, but is never shown.
@@ -192,13 +194,13 @@ async fn calibration_meets_the_observed_rate_and_keeps_the_odds_ratio() {
     assert_eq!(scores(&shop, "A").await[1], 0.5);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_models_with_a_value_of_their_own_can_be_calibrated() {
     let model = json!({"name": "Bandit", "modelType": "thompson_bandit", "config": {"calibrate": true}});
     assert!(Shop::open().await.refused("POST", "algorithm-models", model).await.contains("/config/calibrate"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_parameter_that_was_nan_does_not_become_its_default() {
     let shop = Shop::open().await;
     let feature = json!({"expression": "customer.age", "coefficient": 1, "mean": null, "missing": null});

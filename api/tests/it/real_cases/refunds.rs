@@ -73,7 +73,7 @@ async fn until_offered(shop: &Shop, customer: &str) {
     panic!("{customer} never gets the offer");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_full_refund_returns_the_units_once_and_a_partial_one_only_lowers_the_value() {
     let strict = json!({"enforcement": "strict"});
     let rolling = json!({"enforcement": "strict", "per": {"hours": 24}});
@@ -94,7 +94,7 @@ async fn a_full_refund_returns_the_units_once_and_a_partial_one_only_lowers_the_
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_event_refunds_an_order_that_came_as_an_outcome_and_counts_under_its_own_type() {
     let shop = shop(caps(100, json!({}))).await;
     for (name, aggregation, events) in
@@ -113,7 +113,7 @@ async fn an_event_refunds_an_order_that_came_as_an_outcome_and_counts_under_its_
     assert_eq!(names(&shop.simulate("ann").await), ["A"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_cap_or_a_budget_can_keep_the_unit_and_impressions_stay_spent() {
     let kept = shop(caps(100, json!({"returnOnRefund": false}))).await;
     let shown = shop(caps(100, json!({"countOn": "impression"}))).await;
@@ -133,7 +133,7 @@ async fn a_cap_or_a_budget_can_keep_the_unit_and_impressions_stay_spent() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn equal_refunds_add_up_unless_they_share_an_id_or_a_key_and_never_exceed_the_order() {
     for (route, body) in [("respond", outcome as fn(&'static str, i32) -> Value), ("events", event)] {
         let shop = shop(json!([])).await;
@@ -162,7 +162,7 @@ async fn equal_refunds_add_up_unless_they_share_an_id_or_a_key_and_never_exceed_
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shop_that_reports_everything_by_both_routes_refunds_once() {
     let shop = shop(caps(100, json!({}))).await;
     buy(&shop, "ann", "1").await;
@@ -172,7 +172,7 @@ async fn a_shop_that_reports_everything_by_both_routes_refunds_once() {
     assert_eq!([revenue(&shop).await, metrics(&shop).await["spent"].clone(), spent(&shop).await], [40, 40, 1]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refund_is_no_evidence_and_no_conversion_for_a_policy_or_a_later_cap() {
     let shop = shop(json!([])).await;
     let policy = json!({"name": "Rest", "ruleType": "outcome_based",
@@ -194,7 +194,7 @@ async fn a_refund_is_no_evidence_and_no_conversion_for_a_policy_or_a_later_cap()
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_unit_stays_spent_while_another_order_stands_and_a_new_order_takes_a_unit_again() {
     let shop = shop(caps(100, json!({}))).await;
     let first = buy(&shop, "ann", "1").await;
@@ -209,7 +209,7 @@ async fn a_unit_stays_spent_while_another_order_stands_and_a_new_order_takes_a_u
     assert_eq!((names(&shop.simulate("ann").await).len(), spent(&shop).await), (0, json!(1)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refund_changes_the_period_of_its_order_and_no_later_one() {
     for per in [json!("day"), json!({"hours": 24})] {
         let shop = shop(caps(100, json!({"per": per}))).await;
@@ -228,7 +228,7 @@ async fn a_refund_changes_the_period_of_its_order_and_no_later_one() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_last_unit_is_sold_again_after_a_refund_on_any_shard_that_the_order_was_merged_to() {
     for enforcement in ["strict", "soft"] {
         let shop = shop(caps(1, json!({"enforcement": enforcement}))).await;
@@ -249,7 +249,7 @@ async fn the_last_unit_is_sold_again_after_a_refund_on_any_shard_that_the_order_
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refund_that_fits_no_order_is_refused_and_changes_nothing() {
     let shop = shop(caps(100, json!({}))).await;
     shop.report("respond", outcome("free", Value::Null)).await;
@@ -278,7 +278,7 @@ async fn a_refund_that_fits_no_order_is_refused_and_changes_nothing() {
     assert_eq!(spent(&shop).await, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn amounts_are_converted_and_kept_and_a_refund_uses_the_rate_of_its_order() {
     for (route, body) in [("respond", outcome as fn(&'static str, i32) -> Value), ("events", event)] {
         let shop = shop(json!([])).await;
@@ -313,7 +313,7 @@ async fn amounts_are_converted_and_kept_and_a_refund_uses_the_rate_of_its_order(
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn settings_refuse_bad_rates_and_a_silent_change_of_the_reporting_currency() {
     let shop = Shop::open().await;
     assert!(shop.refused("PUT", "settings", json!({"exchangeRates": {"JPY": 1}})).await.contains("/exchangeRates"));
@@ -328,7 +328,7 @@ async fn settings_refuse_bad_rates_and_a_silent_change_of_the_reporting_currency
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_order_without_a_decision_gets_a_unit_of_a_strict_cap_and_uses_the_customers_reservation() {
     let shop = shop(caps(3, json!({"enforcement": "strict"}))).await;
     let order = with(outcome("1", 80), json!({"customerId": "bob"}));
@@ -339,7 +339,7 @@ async fn an_order_without_a_decision_gets_a_unit_of_a_strict_cap_and_uses_the_cu
     assert_eq!([&budget["spent"], &budget["reserved"]], [2, 0]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_order_that_both_profiles_of_a_merge_have_counted_counts_once() {
     for (refunded, left, units) in [(None, 80, 1), (Some(-30), 50, 1), (Some(-80), 0, 0)] {
         let shop = shop(caps(100, json!({}))).await;
@@ -357,7 +357,7 @@ async fn an_order_that_both_profiles_of_a_merge_have_counted_counts_once() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_higher_total_raises_an_experiments_revenue_until_the_first_refund() {
     let shop = shop(json!([])).await;
     buy(&shop, "ann", "1001").await;
@@ -367,7 +367,7 @@ async fn a_higher_total_raises_an_experiments_revenue_until_the_first_refund() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_offers_of_one_order_must_agree_on_its_value() {
     let shop = shop(json!([])).await;
     shop.post("offers", json!({"name": "B", "status": "active"})).await;
@@ -378,7 +378,7 @@ async fn the_offers_of_one_order_must_agree_on_its_value() {
     assert_eq!(metrics(&shop).await["spent"], 30);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refund_lowers_a_property_by_its_own_number_and_never_below_the_orders() {
     let shop = shop(json!([])).await;
     let metric = json!({"name": "items", "aggregation": "sum", "events": ["buy"], "field": "properties.items"});
@@ -393,7 +393,7 @@ async fn a_refund_lowers_a_property_by_its_own_number_and_never_below_the_orders
     assert!(positive["warnings"].to_string().contains("refunded nothing"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn orders_without_a_decision_get_every_unit_of_a_strict_cap() {
     let shop = shop(caps(5, json!({"enforcement": "strict"}))).await;
     for number in 0..7 {

@@ -31,7 +31,7 @@ async fn opt_out(shop: &Shop) {
     .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_resumed_mailing_skips_who_opted_out_meanwhile() {
     let shop = Shop::open().await;
     assert_eq!(names(&mail(&shop).await), ["A"]);
@@ -41,7 +41,7 @@ async fn a_resumed_mailing_skips_who_opted_out_meanwhile() {
     assert_eq!(again["meta"]["withdrawn"][0]["stage"], "opt_out");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_retry_is_checked_by_every_stage_and_nothing_steps_in() {
     let quiet = json!({"name": "Quiet", "ruleType": "time_window", "config": {"allowedDays": [0]}});
     for (stage, change) in [
@@ -66,7 +66,7 @@ async fn a_retry_is_checked_by_every_stage_and_nothing_steps_in() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn batches_and_adobes_shape_check_their_retries_too() {
     let adobe = json!({"xdm:propositionRequests": [{"xdm:activityId": "home", "xdm:placementId": "hero"}],
         "xdm:profiles": [{"xdm:identityMap": {"crm": [{"xdm:id": "ben"}]}}]});
@@ -82,7 +82,7 @@ async fn batches_and_adobes_shape_check_their_retries_too() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_call_does_not_bar_its_own_retry() {
     let shop = Shop::with_cap(json!({"scope": "profile", "limit": 1})).await;
     shop.import(json!({
@@ -97,7 +97,7 @@ async fn a_call_does_not_bar_its_own_retry() {
     assert_eq!(mail(&shop).await, first);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_retry_does_not_show_a_unit_that_another_call_took_since() {
     let shop = Shop::with_cap(json!({"scope": "profile", "limit": 1, "reservationSeconds": 30})).await;
     mail(&shop).await;
@@ -107,7 +107,7 @@ async fn a_retry_does_not_show_a_unit_that_another_call_took_since() {
     assert_eq!(names(&mail(&shop).await), NOTHING);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_released_answer_is_not_repeated_past_a_strict_policy() {
     let shop = Shop::open().await;
     shop.post(
@@ -124,7 +124,7 @@ async fn a_released_answer_is_not_repeated_past_a_strict_policy() {
     assert_eq!(names(&mail(&shop).await), NOTHING);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_retried_opt_in_does_not_undo_a_later_opt_out() {
     let (shop, opt_in) = (Shop::open().await, json!({"optIn": [{"scope": "all"}]}));
     keyed(&shop, "PATCH", "profiles/ben/preferences", &opt_in).await;
@@ -133,7 +133,7 @@ async fn a_retried_opt_in_does_not_undo_a_later_opt_out() {
     assert_eq!(names(&mail(&shop).await), NOTHING);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_retry_does_not_put_an_offer_on_its_page_twice() {
     let (shop, slot) = (Shop::open().await, json!({"customerId": "ben", "pageKey": "view"}));
     shop.put("offers/a", json!({"caps": []})).await;
@@ -144,7 +144,7 @@ async fn a_retry_does_not_put_an_offer_on_its_page_twice() {
     assert_eq!(names(&keyed(&shop, "POST", "recommend", &slot).await.json()), NOTHING);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_late_retry_of_lifting_all_opt_outs_lifts_no_later_one() {
     let shop = Shop::open().await;
     let lift = async || {

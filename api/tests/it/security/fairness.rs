@@ -34,7 +34,7 @@ fn stall<'a>(
     (0..count).map(begin).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn slow_uploads_take_the_places_of_neither_another_tenant_nor_the_doctor() {
     let shop = Shop::open().await;
     let (other, line) = (shop.neighbor().await, json!({"customerId": "ann"}));
@@ -44,7 +44,7 @@ async fn slow_uploads_take_the_places_of_neither_another_tenant_nor_the_doctor()
     shop.operate("GET", "doctor", Value::Null).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn large_bodies_fill_only_their_tenants_share_and_their_key_can_be_revoked() {
     let shop = Shop::open().await;
     let (other, ann) = (shop.neighbor().await, json!({"customerId": "ann"}));
@@ -67,7 +67,7 @@ async fn calls_that_only_wait_are_no_load() {
     shop.recommend("ann").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_bulk_body_is_refused_before_its_values_fill_memory() {
     let shop = Shop::open().await;
     let line = format!("{}\n", json!({"customerId": "ann", "attributes": {"a": vec![json!({}); 1_000]}}));
@@ -155,7 +155,7 @@ fn many_offers(priority: u8) -> Value {
     json!({"offers": (0..60).map(offer).collect::<Vec<_>>()})
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_throttled_import_lifts_no_later_exclusion_and_ends_with_its_key() {
     let shop = Shop::open().await;
     shop.import(many_offers(1)).await;

@@ -13,7 +13,7 @@ async fn get(shop: &Shop, path: &str, headers: &[(&str, &str)]) -> Reply {
     shop.node.send(request.body(Body::empty()).unwrap()).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_cache_may_keep_an_answer() {
     let shop = Shop::open().await;
     shop.put("profiles/ann", json!({"segments": ["s"]})).await;
@@ -22,27 +22,27 @@ async fn no_cache_may_keep_an_answer() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_page_runs_only_its_own_script_and_cannot_be_framed() {
     let page = get(&Shop::open().await, "/api/v1/docs", &[]).await;
     assert!(page.header("content-security-policy").contains("frame-ancestors 'none'; script-src 'sha256-"));
     assert_eq!(page.header("x-content-type-options"), "nosniff");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn two_keys_are_refused() {
     let reply = get(&Shop::open().await, "/api/v1/offers", &[("X-API-Key", ADMIN), ("X-API-Key", "viewer-key")]).await;
     assert_refused(&reply, 400, "given twice");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_scheme_bearer_has_no_case() {
     let shop = Shop::open().await;
     let bearer = format!("bearer {}", shop.neighbor().await);
     assert_eq!(get(&shop, "/api/v1/offers", &[("Authorization", &bearer)]).await.status, 200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn strangers_learn_neither_reasons_nor_the_revision() {
     let shop = Shop::open().await;
     for path in ["/readyz?verbose", "/api/v1/offers", "/nowhere"] {
@@ -52,7 +52,7 @@ async fn strangers_learn_neither_reasons_nor_the_revision() {
     assert_eq!(get(&shop, "/readyz?verbose", &[("X-API-Key", "operator-key")]).await.json()["details"]["shards"], 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_caller_who_may_ask_about_a_customer_learns_the_names_of_nodes() {
     let shop = Shop::open().await;
     shop.put("profiles/ann", json!({"segments": ["s"]})).await;

@@ -11,7 +11,7 @@ use crate::real_cases::Shop;
 
 const EDITOR: &str = "editor-key";
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_operator_hides_no_key_of_the_cluster_in_another_tenant() {
     let shop = Shop::open().await;
     shop.neighbor().await;
@@ -22,7 +22,7 @@ async fn an_operator_hides_no_key_of_the_cluster_in_another_tenant() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_operator_takes_a_tenant_back_from_a_thief_and_the_audit_trail_shows_it() {
     let shop = Shop::open().await;
     let stolen = shop.neighbor().await;
@@ -49,7 +49,7 @@ async fn an_operator_takes_a_tenant_back_from_a_thief_and_the_audit_trail_shows_
     assert_eq!(revocation["before"][&spare_id]["name"], "admin");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_customer_reader_gets_answers_that_depend_on_a_profile() {
     let shop = Shop::open().await;
     shop.put("profiles/ann", json!({"attributes": {"age": 41}})).await;
@@ -73,7 +73,7 @@ async fn only_a_customer_reader_gets_answers_that_depend_on_a_profile() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_anonymous_simulation_reads_no_profile() {
     let shop = Shop::open().await;
     shop.rule(json!({"expression": "coalesce(customer.age, attributes.age) < 18"})).await;
@@ -86,7 +86,7 @@ async fn an_anonymous_simulation_reads_no_profile() {
     assert_eq!(shop.attempt(&key_of(Role::Viewer), "POST", "simulate?anonymous&trace", body).await.status, 403);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_monitor_reads_metrics_and_no_backup_and_only_operators_make_one() {
     let shop = Shop::open().await;
     let body = json!({"name": "prometheus", "roles": ["monitor"]});
@@ -106,7 +106,7 @@ async fn with_notice(shop: &Shop) {
     shop.put("offers/a", notice).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_editor_changes_nothing_that_a_mandatory_offer_depends_on() {
     let shop = Shop::open().await;
     shop.creative("banner", "Notice").await;
@@ -149,7 +149,7 @@ async fn an_editor_changes_nothing_that_a_mandatory_offer_depends_on() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_editor_works_on_beside_a_mandatory_offer_and_after_it() {
     let shop = Shop::open().await;
     shop.activity().await;
@@ -172,7 +172,7 @@ async fn an_editor_works_on_beside_a_mandatory_offer_and_after_it() {
     assert_eq!(shop.attempt(EDITOR, "PUT", "creatives/banner", json!({"content": "x"})).await.status, 200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_recommendation_id_tells_neither_tenant_nor_customer() {
     let answer = Shop::open().await.recommend("ann").await;
     let bytes = URL_SAFE_NO_PAD.decode(answer["recommendationId"].as_str().unwrap()).unwrap();
@@ -181,7 +181,7 @@ async fn a_recommendation_id_tells_neither_tenant_nor_customer() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn shared_rows_are_protected_when_a_flow_sets_properties() {
     let shop = Shop::open().await;
     let fields = json!([{"name": "id", "dataType": "text", "isUnique": true}]);
@@ -194,7 +194,7 @@ async fn shared_rows_are_protected_when_a_flow_sets_properties() {
     assert_refused(&write().await, 403, "mandatory offer");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_editor_cannot_probe_profiles_by_importing_them() {
     let shop = Shop::open().await;
     let line = json!({"customerId": "ann", "addSegments": ["vip"]});

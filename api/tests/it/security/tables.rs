@@ -31,14 +31,14 @@ impl Shop {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_error_repeats_little_of_a_long_name() {
     let shop = Shop::open().await;
     let problem = shop.refused("POST", "recommend", json!({"customerId": "ann", "x".repeat(100_000): 1})).await;
     assert!(problem.len() < 2_000, "{} bytes", problem.len());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn full_decision_keys_stop_neither_outcomes_nor_another_tenant() {
     let shop = Shop::open().await;
     let other = shop.neighbor().await;
@@ -52,7 +52,7 @@ async fn full_decision_keys_stop_neither_outcomes_nor_another_tenant() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn full_outcome_keys_pass_retries_and_opt_outs_and_make_room_as_they_expire() {
     let shop = Shop::open().await;
     shop.set_quotas(json!({"outcomeKeys": 4})).await;
@@ -69,7 +69,7 @@ async fn full_outcome_keys_pass_retries_and_opt_outs_and_make_room_as_they_expir
     assert_eq!(shop.outcome(ADMIN, "click", 3).await.status, 200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn retries_are_recognized_from_before_and_after_a_merge() {
     let shop = Shop::open().await;
     shop.outcome(ADMIN, "impression", 1).await;
@@ -82,7 +82,7 @@ async fn retries_are_recognized_from_before_and_after_a_merge() {
     assert_eq!(shop.get("profiles/member").await["exposures"]["count"], 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn names_that_nobody_has_are_forgotten() {
     let shop = Shop::open().await;
     for round in 0..102 {
@@ -98,7 +98,7 @@ async fn names_that_nobody_has_are_forgotten() {
     assert_eq!(shop.used("names").await, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_rule_does_not_read_the_attribute_that_took_over_a_number() {
     let shop = Shop::open().await;
     shop.rule(json!({"expression": "customer.age > 18"})).await;
@@ -108,7 +108,7 @@ async fn a_rule_does_not_read_the_attribute_that_took_over_a_number() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn merges_of_unknown_ids_stop_at_the_quota_of_profiles() {
     let shop = Shop::open().await;
     shop.put("profiles/ann", json!({"segments": ["vip"]})).await;
@@ -126,7 +126,7 @@ async fn merges_of_unknown_ids_stop_at_the_quota_of_profiles() {
     assert_eq!(shop.get("profiles/ann").await["segments"], json!(["vip"]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_import_stops_at_the_quota_of_profiles() {
     let shop = Shop::open().await;
     shop.set_quotas(json!({"profiles": 10})).await;
@@ -138,7 +138,7 @@ async fn an_import_stops_at_the_quota_of_profiles() {
     assert_eq!(shop.outcome(ADMIN, "opt_out", 1).await.status, 200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn full_profile_bytes_refuse_more_data_and_leave_room_for_traffic() {
     let shop = Shop::open().await;
     let note = |bytes| json!({"attributes": {"note": "x".repeat(bytes)}});
@@ -151,7 +151,7 @@ async fn full_profile_bytes_refuse_more_data_and_leave_room_for_traffic() {
     assert_eq!(shop.used("profileBytes").await, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_full_catalog_still_takes_an_emergency_exclusion() {
     let shop = Shop::open().await;
     shop.set_quotas(json!({"tags": 1})).await;
@@ -164,7 +164,7 @@ async fn a_full_catalog_still_takes_an_emergency_exclusion() {
     assert_eq!(shop.offers_for(json!({})).await, NOTHING);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_short_history_drops_old_impressions_and_caps_still_count_them() {
     let shop = Shop::with_cap(json!({"scope": "profile", "limit": 2})).await;
     shop.set_quotas(json!({"historySeconds": 60})).await;
@@ -175,7 +175,7 @@ async fn a_short_history_drops_old_impressions_and_caps_still_count_them() {
     assert_eq!(shop.recommend("ann").await["count"], 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shard_forgets_the_evidence_of_deleted_offers_and_no_other() {
     let shop = Shop::open().await;
     shop.show(&shop.recommend("ann").await).await;
@@ -196,7 +196,7 @@ async fn a_shard_forgets_the_evidence_of_deleted_offers_and_no_other() {
     assert!(counters.len() < 20 && counters.starts_with(&[0]) && counters.ends_with(&[80]), "{counters:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_erased_customer_leaves_no_id_and_no_name_in_a_shard() {
     let shop = Shop::open().await;
     let mentions = async || {
@@ -214,7 +214,7 @@ async fn an_erased_customer_leaves_no_id_and_no_name_in_a_shard() {
     assert_eq!(shop.operate("GET", "erasures", Value::Null).await["items"][0]["at"], "2026-06-01T12:00:02Z");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_erasure_that_cannot_be_listed_is_not_acknowledged() {
     let shop = Shop::open().await;
     shop.recommend("ann").await;
@@ -235,7 +235,7 @@ fn documented_limit(row: &str) -> Option<(&str, u64)> {
     Some((name, number << shift))
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_page_of_limits_agrees_with_a_node() {
     let shop = Shop::open().await;
     shop.recommend("ann").await;

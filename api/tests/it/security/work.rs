@@ -25,7 +25,7 @@ fn words(count: usize) -> Vec<String> {
     (0..count).map(|number| format!("w{number}")).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lists_and_texts_of_a_request_are_bounded() {
     let shop = Shop::open().await;
     for value in [json!(words(1_001)), json!({"inner": [words(1_001)]}), json!("x".repeat(8_193))] {
@@ -33,7 +33,7 @@ async fn lists_and_texts_of_a_request_are_bounded() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_thousand_offers_are_looked_up_in_a_thousand_words_within_25_000_steps() {
     let shop = with_offers(Shop::open().await, 1_000).await;
     shop.post("guardrails", json!({"name": "Unseen", "expression": UNSEEN})).await;
@@ -41,7 +41,7 @@ async fn a_thousand_offers_are_looked_up_in_a_thousand_words_within_25_000_steps
     assert_eq!(names(&shop.post("recommend", seen(words(1_000))).await), ["A"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_costly_rule_is_named_to_its_author_its_caller_and_in_a_metric() {
     let costly = vec![UNSEEN; 30].join(" && ");
     let request_only = vec!["size(attributes.seen) > 0"; 60].join(" && ");
@@ -72,7 +72,7 @@ async fn a_costly_rule_is_named_to_its_author_its_caller_and_in_a_metric() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_regular_expression_pays_for_its_size_times_the_text() {
     let shop = Shop::open().await;
     let config = json!({"conditions": [{"field": "attributes.seen", "operator": "regex", "value": "x{1,500}"}]});
@@ -81,7 +81,7 @@ async fn a_regular_expression_pays_for_its_size_times_the_text() {
     assert_eq!(names(&shop.post("recommend", seen("x")).await), ["A"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn filters_of_metrics_have_a_budget_for_each_event() {
     let shop = Shop::open().await;
     let filters = json!({"conditions": [{"field": "properties.skus", "operator": "in", "value": words(1_000)}]});
@@ -95,7 +95,7 @@ async fn filters_of_metrics_have_a_budget_for_each_event() {
     shop.post("events", event(20)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn long_decisions_that_race_outside_the_turn_keep_caps_exactly() {
     for scope in ["profile", "global"] {
         let shop = with_offers(Shop::with_cap(json!({"scope": scope, "limit": 3})).await, 40).await;
@@ -110,7 +110,7 @@ async fn long_decisions_that_race_outside_the_turn_keep_caps_exactly() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_flow_has_few_regular_expressions() {
     let shop = Shop::open().await;
     for (count, status) in [(16, 200), (17, 400)] {

@@ -2,7 +2,7 @@
 
 use super::*;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_page_gets_a_personal_code_only_with_a_customer_token() {
     let shop = Shop::open(json!([]), json!({"trustClaimedIds": true})).await;
     shop.node.create("code-pools", r#"{"name": "P", "offerId": "Bike", "kind": "generated"}"#).await;

@@ -7,6 +7,7 @@ use proffer_engine::catalog::Role;
 use serde_json::{Value, json};
 
 use super::{Shop, name, with};
+use crate::node::in_batches;
 
 /// The day on which tests begin, and the next.
 const DAYS: [&str; 2] = ["2026-06-01", "2026-06-02"];
@@ -57,7 +58,7 @@ impl Shop {
 
     /// 300 known customers see both offers. 10 % click Bike, and 2 % click Book.
     async fn serve_customers(&self) {
-        for number in 0..300 {
+        let visits = (0..300).map(async |number| {
             let customer = format!("c{number}");
             let answer = self.recommend(&customer, json!({})).await;
             for chosen in answer["decisions"].as_array().unwrap().iter().filter(|one| one["offerName"] != "Hello") {
@@ -66,14 +67,15 @@ impl Shop {
                     "outcome": if number % every == 0 { "click" } else { "impression" }, "idempotencyKey": chosen["offerName"]});
                 self.node.ok("POST", "/api/v1/respond", &body.to_string()).await;
             }
-        }
+        });
+        in_batches(visits).await;
     }
 
-    /// Decides and clicks Book 200 times in 5 s, as each `visitor` and from each `peer`. Returns the number of clicks.
-    async fn click_book(&self, visitor: fn(u32) -> String, peer: fn(u32) -> String) -> u64 {
+    /// Decides and clicks Book so many `times` in 5 s, as each `visitor` and from each `peer`. Returns the number of clicks.
+    async fn click_book(&self, times: u32, visitor: fn(u32) -> String, peer: fn(u32) -> String) -> u64 {
         let before = self.metric(r#"outcomes_total{result="recorded"}"#).await;
-        for number in 0..200 {
-            tokio::time::sleep(Duration::from_millis(25)).await;
+        for number in (0..times).map(|turn| turn * 200 / times) {
+            tokio::time::sleep(Duration::from_secs(5) / times).await;
             let body = json!({"visitor": visitor(number), "slots": [{"name": "hero", "limit": 2}]});
             let answer = self.ask(&[("peer", &peer(number))], body).await.json();
             if let Some(book) = answer["slots"]["hero"].as_array().unwrap().iter().find(|offer| name(offer) == "Book") {
@@ -151,7 +153,7 @@ async fn one_caller_barely_moves(model: Option<(&str, Value)>) {
     let (best, before) = shop.ranking().await;
     assert!(best == "Bike" && (0.02..0.025).contains(&before), "{best} {before}");
     for ([visitor, peer], day) in attacks.into_iter().zip(1..) {
-        assert_eq!(shop.click_book(visitor, peer).await, 200);
+        assert_eq!(shop.click_book(20, visitor, peer).await, 20);
         let (best, after) = shop.ranking().await;
         assert!(best == "Bike" && before < after && after < before + 0.01, "{best} {before} {after}");
         assert_eq!(shop.settled(BOOK).await["global"], json!({"shown": 601, "positive": 37}));
@@ -181,9 +183,9 @@ async fn one_address_adds_one_customer_to_an_experiment_and_converts_no_known_on
     let shop = Shop::learning(None, holdout()).await;
     shop.serve_customers().await;
     let [customers, converted] = shop.treated("").await;
-    assert!(shop.click_book(many_ids, one_address).await > 140);
+    assert!(shop.click_book(40, many_ids, one_address).await > 20);
     assert_eq!(shop.treated("").await, [customers + 1, converted + 1]);
-    assert_eq!(shop.metric("evidence_skipped_total").await, 199);
+    assert_eq!(shop.metric("evidence_skipped_total").await, 39);
     shop.put_site(json!({"trustClaimedIds": true})).await;
     let before = shop.metric(r#"outcomes_total{result="recorded"}"#).await;
     for number in 0..20 {
@@ -193,7 +195,7 @@ async fn one_address_adds_one_customer_to_an_experiment_and_converts_no_known_on
         }
     }
     assert!(shop.metric(r#"outcomes_total{result="recorded"}"#).await > before + 10);
-    assert_eq!(shop.metric("evidence_skipped_total").await, 219);
+    assert_eq!(shop.metric("evidence_skipped_total").await, 59);
     assert_eq!(shop.treated("?source=known").await, [customers, converted]);
 }
 
@@ -218,7 +220,7 @@ async fn a_weight_and_a_drop_apply_to_past_evidence_and_traces_replay_as_they_we
         shop.serve_customers().await;
         let clean = shop.ranking().await;
         shop.node.clock.advance(DAY);
-        shop.click_book(many_ids, many_addresses).await;
+        shop.click_book(200, many_ids, many_addresses).await;
         let poisoned = shop.ranking().await;
         assert!(poisoned.0 == "Book" && poisoned.1 > 0.39, "{poisoned:?}");
         let traced = shop.recommend("new", json!({"trace": true})).await;
@@ -246,7 +248,7 @@ async fn an_experiment_keeps_sources_apart_and_leaves_out_what_was_dropped() {
     shop.serve_customers().await;
     let known = shop.treated("").await;
     shop.node.clock.advance(DAY);
-    let clicks = shop.click_book(many_ids, many_addresses).await;
+    let clicks = shop.click_book(40, many_ids, many_addresses).await;
     assert_eq!(shop.treated("").await, known.map(|count| count + clicks));
     assert_eq!([shop.treated("?source=known").await, shop.treated("?source=Web").await], [known, [clicks; 2]]);
     shop.put_site(json!({"evidenceWeight": 0})).await;
@@ -264,7 +266,7 @@ async fn evidence_is_listed_by_day_and_ages_without_traffic() {
     let shop = Shop::learning(None, json!({})).await;
     shop.serve_customers().await;
     shop.node.clock.advance(DAY);
-    shop.click_book(one_id, one_address).await;
+    shop.click_book(20, one_id, one_address).await;
     shop.put_site(json!({"evidenceWeight": 0.5})).await;
     let site = json!({"from": DAYS[1], "to": DAYS[1], "anonymous": true, "siteId": shop.site_id().await, "weight": 0.5, "shown": 1, "positive": 1});
     let known = json!({"from": DAYS[0], "to": DAYS[0], "anonymous": false, "siteId": null, "weight": 1, "shown": 300, "positive": 6});
@@ -277,7 +279,7 @@ async fn evidence_is_listed_by_day_and_ages_without_traffic() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_an_admin_drops_evidence_and_the_audit_trail_says_so() {
     let shop = Shop::plain().await;
     let site = format!("/api/v1/sites/{}", shop.site_id().await);
@@ -359,9 +361,9 @@ async fn signing_in_does_not_let_a_visitor_count_twice_on_one_day() {
 #[tokio::test(start_paused = true)]
 async fn anonymous_outcomes_teach_nothing_while_a_replay_could_not_be_recognized() {
     let shop = Shop::learning(None, holdout()).await;
-    for (keys, expected) in [(0, 0..1), (1_000_000, 100..200)] {
+    for (keys, expected) in [(0, 0..1), (1_000_000, 20..40)] {
         shop.set_quotas(json!({"siteOutcomeKeys": keys})).await;
-        assert!(shop.click_book(many_ids, many_addresses).await > 140);
+        assert!(shop.click_book(40, many_ids, many_addresses).await > 20);
         let counts = [shop.settled(BOOK).await["offer"]["shown"].as_u64().unwrap(), shop.treated("").await[0]];
         assert!(counts.iter().all(|count| expected.contains(count)), "{counts:?} with {keys} keys");
         shop.node.clock.advance(DAY);

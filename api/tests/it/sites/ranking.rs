@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{Shop, name};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn tied_offers_share_the_visitors_of_a_slot() {
     let shop = Shop::open(json!([]), json!({"callsPerSecondPerAddress": 0})).await;
     shop.node.ok("PUT", "/api/v1/offers/Bike", r#"{"priority": 50, "split": 2}"#).await;
@@ -18,7 +18,7 @@ async fn tied_offers_share_the_visitors_of_a_slot() {
     assert!(known.abs_diff(60) < 18 && unknown.abs_diff(60) < 18, "{known} and {unknown}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_impressions_of_a_page_calibrate_a_model() {
     let shop = Shop::plain().await;
     let config = json!({"calibrate": true, "features": [{"expression": "offer.priority", "coefficient": 0.01}]});

@@ -80,7 +80,7 @@ impl Shop {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_older_identify_overwrites_no_newer_value_but_adds_the_others() {
     let shop = Shop::tracking(json!([])).await;
     let newer = identify("bob", 30, json!({"plan": "pro", "city": null}));
@@ -99,7 +99,7 @@ async fn an_older_identify_overwrites_no_newer_value_but_adds_the_others() {
     assert_eq!(shop.profile("cy").await["attributes"], json!({"name": "New", "plan": "team", "age": 31}));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_late_message_restores_no_erased_customer_and_none_of_the_merged_ids() {
     let shop = Shop::tracking(json!([])).await;
     let (token, merged) =
@@ -122,7 +122,7 @@ async fn a_late_message_restores_no_erased_customer_and_none_of_the_merged_ids()
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_late_message_does_not_follow_an_erased_id_into_a_merge() {
     let shop = Shop::tracking(json!([])).await;
     let [erased, other] = [0, 1].map(|shard| shop.node.customer_in(ShardId(shard)));
@@ -136,7 +136,7 @@ async fn a_late_message_does_not_follow_an_erased_id_into_a_merge() {
     assert_eq!([&profile["attributes"], &profile["metrics"]["spent"]], [&json!({}), &json!(0)]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_token_from_before_an_erasure_writes_nothing_back_and_a_new_one_works_at_once() {
     let shop = Shop::tracking(json!([])).await;
     let (old, of_kevel) = (shop.token("Web", json!({})).await, shop.token("23", json!({"profileAccess": true})).await);
@@ -167,7 +167,7 @@ async fn a_token_from_before_an_erasure_writes_nothing_back_and_a_new_one_works_
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_late_alias_merges_no_visitor_who_was_erased_after_it() {
     let shop = Shop::tracking(json!([])).await;
     shop.node.ok("DELETE", "/api/v1/profiles/visitor::browser", "").await;
@@ -178,7 +178,7 @@ async fn a_late_alias_merges_no_visitor_who_was_erased_after_it() {
     assert_eq!(shop.profile("ann").await["metrics"]["spent"], 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn bad_messages_cost_no_good_one_and_are_counted_and_logged() {
     let shop = Shop::tracking(json!([])).await;
     let good = track("ann", "Donated", json!({"value": "2.5", "ratio": "@", "text": "x".repeat(40_000)}));
@@ -218,7 +218,7 @@ async fn bad_messages_cost_no_good_one_and_are_counted_and_logged() {
     panic!("the log lacks a rejection");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refused_request_has_a_code_and_a_message() {
     let shop = Shop::tracking(json!([])).await;
     let (channel, viewer) = (key_of(Role::Channel), key_of(Role::Viewer));
@@ -236,7 +236,7 @@ async fn a_refused_request_has_a_code_and_a_message() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_viewed_promotion_uses_the_unit_that_its_decision_reserved() {
     let shop = Shop::tracking(json!([{"scope": "profile", "limit": 2, "reservationSeconds": 60}])).await;
     assert_eq!([shop.recommends("ann").await, shop.recommends("ann").await], ["Bike", "Bike"]);
@@ -251,7 +251,7 @@ async fn a_viewed_promotion_uses_the_unit_that_its_decision_reserved() {
     assert_eq!(shop.recommends("ann").await, "Book");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_order_converts_only_offers_that_led_to_it_and_its_refunds_lower_every_sum() {
     let shop = Shop::tracking(json!([])).await;
     let products = json!([{"sku": "Bike", "price": 20, "quantity": 2}, {"product_id": "Book", "price": 10}]);
@@ -272,7 +272,7 @@ async fn an_order_converts_only_offers_that_led_to_it_and_its_refunds_lower_ever
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_anonymous_id_names_no_customer_and_an_alias_merges_it() {
     let shop = Shop::tracking(json!([])).await;
     let anonymous = |id| with(track("", "Donated", json!({"value": 3})), &json!({"anonymousId": id}));
@@ -294,7 +294,7 @@ async fn an_anonymous_id_names_no_customer_and_an_alias_merges_it() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_page_without_a_token_reaches_only_a_visitor_and_only_what_its_site_lists() {
     let shop = Shop::tracking(json!([{"scope": "global", "limit": 100}])).await;
     let order = |total: i32| track("ann", "Order Completed", json!({"order_id": "o", "total": total}));
@@ -326,7 +326,7 @@ async fn a_page_without_a_token_reaches_only_a_visitor_and_only_what_its_site_li
     assert_eq!(shop.history("visitor:web:eve").await, (1, vec!["click".to_owned()]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_page_with_a_token_merges_its_visitor_and_overwrites_no_value_of_a_server() {
     let shop = Shop::tracking(json!([])).await;
     let (token, order) = (shop.token("Web", json!({})).await, json!({"order_id": "o", "total": 9}));
@@ -349,7 +349,7 @@ async fn a_page_with_a_token_merges_its_visitor_and_overwrites_no_value_of_a_ser
     assert_eq!(shop.profile("ann").await["metrics"]["spent"], 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refund_follows_its_order_and_an_unreadable_amount_refunds_nothing() {
     let shop = Shop::tracking(json!([])).await;
     let at = |minute: u8, message| with(message, &json!({"timestamp": format!("2026-06-01T11:{minute}:00Z")}));
@@ -369,7 +369,7 @@ async fn a_refund_follows_its_order_and_an_unreadable_amount_refunds_nothing() {
     assert_eq!(shop.profile("ann").await["metrics"]["spent"], 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_order_counts_with_its_largest_total_whoever_reports_it_first() {
     let shop = Shop::tracking(json!([])).await;
     let token = shop.token("Web", json!({})).await;
@@ -386,7 +386,7 @@ async fn an_order_counts_with_its_largest_total_whoever_reports_it_first() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_page_takes_only_its_share_of_a_soft_cap_and_reaches_no_draft() {
     let shop = Shop::tracking(json!([{"scope": "global", "limit": 100, "enforcement": "soft"}])).await;
     let viewed = |offer| track("eve", "Promotion Viewed", json!({"promotion_id": offer}));
@@ -401,7 +401,7 @@ async fn a_page_takes_only_its_share_of_a_soft_cap_and_reaches_no_draft() {
     assert!(shop.as_page(&[viewed("Book")]).await[0].contains("was not proposed"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_opt_out_of_a_browser_holds_whoever_is_signed_in() {
     let shop = Shop::tracking(json!([])).await;
     let opt_out = json!({"opt-outs": [{"customerId": "visitor:web:shy", "scope": "channel", "id": "web"}]});
@@ -420,7 +420,7 @@ async fn the_opt_out_of_a_browser_holds_whoever_is_signed_in() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_page_must_retry_a_message_whose_key_has_no_room_and_it_then_counts_once() {
     for (keys, memory) in [(0, 0), (1_000, 85)] {
         let shop = Shop::tracking(json!([{"scope": "profile", "limit": 9}])).await;

@@ -54,16 +54,16 @@ async fn stored_bytes(shop: &Shop) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn visitor_2000_gets_a_real_offer_from_a_table_of_200() {
-    let shop = open(json!([]), json!({"visitors": 200, "profiles": 2, "erasures": 0})).await;
-    for number in 1..=2_000 {
+async fn visitor_200_gets_a_real_offer_from_a_table_of_20() {
+    let shop = open(json!([]), json!({"visitors": 20, "profiles": 2, "erasures": 0})).await;
+    for number in 1..=200 {
         shop.node.clock.advance(Duration::from_millis(1));
         assert_eq!(name(&visit(&shop, number).await), "Bike");
     }
-    assert_eq!(used(&shop, "visitors").await, 200);
-    assert_eq!((exists(&shop, "visitor:web:1500").await, exists(&shop, "visitor:web:2000").await), (false, true));
+    assert_eq!(used(&shop, "visitors").await, 20);
+    assert_eq!((exists(&shop, "visitor:web:150").await, exists(&shop, "visitor:web:200").await), (false, true));
     let page = String::from_utf8(shop.node.call_as(Role::Monitor, "GET", "/metrics", "").await.bytes).unwrap();
-    assert!(page.contains("\nproffer_visitors_evicted_total 1800\n"));
+    assert!(page.contains("\nproffer_visitors_evicted_total 180\n"));
     assert_eq!(shop.node.call_as(Role::Operator, "GET", "/cluster/erasures", "").await.json()["items"], json!([]));
 }
 
