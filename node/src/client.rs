@@ -16,7 +16,7 @@ use proffer_api::answers::{BadLine, Document, FaultDocument};
 use proffer_api::wire::value::{self, ANSWER_DEPTH_MAX};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Record;
-use rustls::CertificateError;
+use rustls::{CertificateError, ClientConfig, RootCertStore};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::timeout;
@@ -24,7 +24,7 @@ use tokio::time::timeout;
 use crate::first_key::DEV_KEY;
 use crate::limits::{ANSWER_MAX, IMPORT_ANSWER_MAX};
 use crate::secrets::read_key;
-use crate::tls::trusting;
+use crate::tls::{trusting, trusting_roots};
 
 pub(crate) const UNEXPECTED_ANSWER: &str = "the answer has an unexpected form (does the node run another version?)";
 
@@ -70,13 +70,17 @@ pub(crate) type Http = legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>
 /// # Errors
 /// When the authority's file has no certificate.
 pub(crate) fn http(authority: Option<&Path>) -> anyhow::Result<Http> {
-    let connector = HttpsConnectorBuilder::new().with_tls_config(trusting(authority)?);
+    trusting(authority).map(http_with)
+}
+
+fn http_with(tls: ClientConfig) -> Http {
+    let connector = HttpsConnectorBuilder::new().with_tls_config(tls);
     let mut tcp = HttpConnector::new();
     tcp.set_nodelay(true);
     // What it connects may be TLS.
     tcp.enforce_http(false);
     let connector = connector.https_or_http().enable_http1().wrap_connector(tcp);
-    Ok(legacy::Client::builder(TokioExecutor::new()).build(connector))
+    legacy::Client::builder(TokioExecutor::new()).build(connector)
 }
 
 /// A connection pool to one node.
@@ -220,7 +224,12 @@ impl Client {
             // A variable that Kubernetes fills from a key file ends with the file's newline.
             None => target.key.trim().to_owned(),
         };
-        Ok(Client { http: http(target.ca.as_deref())?, target })
+        let http = match target.ca.as_deref() {
+            // Reading the system's authorities takes longer than most commands.
+            None if target.url.starts_with("http://") => http_with(trusting_roots(RootCertStore::empty())?),
+            authority => http(authority)?,
+        };
+        Ok(Client { http, target })
     }
 
     /// Converts an answer with an error status into an error.

@@ -157,6 +157,11 @@ pub fn trusting(authority: Option<&Path>) -> anyhow::Result<ClientConfig> {
             roots
         }
     };
+    trusting_roots(roots)
+}
+
+/// Returns the configuration of a client that trusts only `roots`.
+pub(crate) fn trusting_roots(roots: RootCertStore) -> anyhow::Result<ClientConfig> {
     let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13, &TLS12])?;
     Ok(config.with_root_certificates(roots).with_no_client_auth())
 }
