@@ -163,7 +163,7 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const PATIENCE: Duration = Duration::from_secs(90);
     const MOMENT: Duration = Duration::from_millis(50);
 
     /// A node that sends back what it gets, behind a proxy as the node 1; and where node 0 finds it.

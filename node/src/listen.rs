@@ -302,6 +302,7 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
+    use crate::adapters::clock::tick_while_idle;
     use crate::adapters::entropy::SystemEntropy;
     use crate::compose::{Composition, folders};
 
@@ -312,6 +313,7 @@ mod tests {
     }
 
     async fn start_among(connections: Arc<Connections>) -> (Server, std::net::SocketAddr) {
+        tick_while_idle();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let slow = || async {
@@ -324,7 +326,7 @@ mod tests {
         (serve_within(ClientListener { listener, connections, said: None }, None, router, PATIENCE), address)
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_client_that_never_ends_its_head_is_cut_off_however_it_drips() {
         let (_server, address) = start().await;
         for drip in [Duration::from_secs(60), PATIENCE / 10] {
@@ -347,7 +349,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_client_that_does_not_read_its_answer_is_cut_off_and_one_that_reads_slowly_is_not() {
         let connections = Arc::new(Connections::new(100));
         let (_server, address) = start_among(Arc::clone(&connections)).await;
@@ -371,7 +373,7 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn no_client_takes_all_places() {
         let connections = Arc::new(Connections::new(10));
         let (_server, address) = start_among(Arc::clone(&connections)).await;
@@ -392,7 +394,7 @@ mod tests {
         assert!(other.read(&mut [0; 1_000]).await.unwrap() > 0);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn what_comes_on_a_connection_that_pauses_waits_and_other_connections_do_not() {
         let (_server, address) = start().await;
         let mut one = TcpStream::connect(address).await.unwrap();
@@ -413,7 +415,7 @@ mod tests {
         assert!(soon < late, "it pauses once");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_quick_head_may_wait_long_for_its_answer_and_one_under_way_is_finished_when_the_server_drains() {
         let (server, address) = start().await;
         let mut stream = TcpStream::connect(address).await.unwrap();

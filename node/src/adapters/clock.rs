@@ -39,6 +39,21 @@ fn elapsed(clock: ClockId) -> Duration {
     clock_gettime(clock).try_into().expect("these clocks start at zero")
 }
 
+/// Lets a test's paused clock advance by a few milliseconds each time that the runtime is idle, and no faster than real time.
+///
+/// Otherwise the paused clock would jump to the next timeout while a socket is awaited. Unlike the real clock, this one
+/// counts neither computation nor the time that the test waits for a processor.
+#[cfg(test)]
+pub(crate) fn tick_while_idle() {
+    const TICK: Duration = Duration::from_millis(5);
+    tokio::spawn(async {
+        loop {
+            tokio::time::sleep(TICK).await;
+            std::thread::sleep(TICK);
+        }
+    });
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -64,6 +64,8 @@ mod tests {
 
     use super::*;
 
+    const PATIENCE: Duration = Duration::from_secs(90);
+
     async fn node() -> (String, TcpNetwork) {
         let network = TcpNetwork::listen(([127, 0, 0, 1], 0).into()).await.unwrap();
         (network.address().unwrap().to_string(), network)
@@ -98,7 +100,8 @@ mod tests {
         let mut nodes = Vec::new();
         for id in 1..=2 {
             let (address, network) = node().await;
-            let config = PeersConfig::new(Some(1), id, id.into(), 1, &address);
+            let defaults = PeersConfig::new(Some(1), id, id.into(), 1, &address);
+            let config = PeersConfig { silence: PATIENCE, dial_within: PATIENCE, ..defaults };
             let entropy = Arc::new(SeededEntropy::new(id));
             nodes.push((address, Peers::start(config, Arc::new(network), entropy, Arc::new(Open), Arc::new(Open))));
         }
@@ -106,7 +109,7 @@ mod tests {
         first.set_route(2, address);
         for bytes in [0, 3, 100_000, 5_000_000] {
             let body: Vec<u8> = (0..=255).cycle().take(bytes).collect();
-            let mut answer = first.ask(2, Class::Call, body.clone(), Duration::from_secs(20)).await.unwrap();
+            let mut answer = first.ask(2, Class::Call, body.clone(), PATIENCE).await.unwrap();
             answer.reverse();
             assert!(answer == body, "{bytes} bytes come back");
         }

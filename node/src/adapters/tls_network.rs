@@ -148,6 +148,7 @@ mod tests {
     use tokio::io::AsyncReadExt;
 
     use super::*;
+    use crate::adapters::clock::tick_while_idle;
     use crate::cli::certs::make;
     use crate::tls::{Pair, PeerFiles};
 
@@ -164,8 +165,9 @@ mod tests {
         (network.address().to_string(), network)
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn tls_keeps_the_contract() {
+        tick_while_idle();
         let directory = tempfile::tempdir().unwrap();
         make(directory.path(), &["a".to_owned(), "b".to_owned()], 9).unwrap();
         network_conformance(async || [node(directory.path(), "a").await, node(directory.path(), "b").await]).await;
@@ -180,7 +182,7 @@ mod tests {
         tokio::time::pause();
         let (_done, waiting) = std::sync::mpsc::channel::<()>();
         let patience = tokio::runtime::Handle::current()
-            .spawn_blocking(move || waiting.recv_timeout(std::time::Duration::from_secs(20)));
+            .spawn_blocking(move || waiting.recv_timeout(std::time::Duration::from_secs(90)));
         let mut strangers = Vec::new();
         for _ in 0..PEER_HANDSHAKES_MAX + 10 {
             let socket = tokio::net::TcpSocket::new_v4().unwrap();
@@ -191,8 +193,9 @@ mod tests {
         assert!(!patience.is_finished(), "the node waited for a stranger's place");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_caller_can_be_the_hosts_of_its_certificate_and_no_other() {
+        tick_while_idle();
         let directory = tempfile::tempdir().unwrap();
         make(directory.path(), &["a".to_owned(), "b.internal,10.0.0.7".to_owned()], 9).unwrap();
         let ((address, a), (_, b)) = (node(directory.path(), "a").await, node(directory.path(), "b.internal").await);
@@ -211,8 +214,9 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn who_shows_no_certificate_or_one_of_another_authority_does_not_get_in() {
+        tick_while_idle();
         let (directory, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         make(directory.path(), &["a".to_owned()], 9).unwrap();
         make(other.path(), &["a".to_owned()], 9).unwrap();

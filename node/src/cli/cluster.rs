@@ -448,7 +448,7 @@ mod tests {
         cluster: ClusterArgs,
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_removal_waits_for_the_copy_of_the_log_until_its_timeout() {
         let calls = std::cell::Cell::new(0);
         let remove = async || match calls.replace(calls.get() + 1) {
