@@ -60,7 +60,7 @@ pub const CLUSTER_STOP_MAX: Duration = Duration::from_secs(15);
 /// Interval between status checks of a local cluster.
 pub const CLUSTER_POLL: Duration = Duration::from_millis(100);
 /// Maximum time for which the loading of sample data retries a call.
-pub const LOAD_PATIENCE: Duration = Duration::from_secs(15);
+pub const LOAD_PATIENCE: Duration = Duration::from_secs(60);
 /// Pause between retries while sample data is loaded.
 pub const LOAD_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum rate of `proffer bench`, in requests per second.
@@ -89,6 +89,8 @@ pub const SPANS_ANSWER_BYTES_MAX: usize = 64 * 1024;
 pub const MEMORY_POLL: Duration = Duration::from_millis(250);
 /// The nice value of background threads. A background thread gets a tenth of a processor that is otherwise busy.
 pub const BACKGROUND_NICENESS: i32 = 10;
+/// Time limit of a request in a debug build that runs with `PROFFER_TEST_PATIENT`, so that a busy machine fails no test.
+pub const PATIENT_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of a request's head, in bytes. It limits the buffer of an unauthenticated connection.
 pub const HEAD_BYTES_MAX: usize = 32 * 1024;
 /// Number of zero bytes that are written ahead of the log's end at a time.

@@ -9,6 +9,7 @@ use tokio::time::sleep;
 use crate::bind;
 use crate::cli::{cluster, demo, serve};
 use crate::client::typed;
+use crate::compose::is_patient;
 use crate::demo::{coffee, visitors};
 use crate::first_key::DEV_KEY;
 use crate::limits::{CLUSTER_NODES_MAX, CLUSTER_POLL, CLUSTER_READY_MAX};
@@ -16,6 +17,8 @@ use crate::processes::{NodeProcess, addresses, start_all, stop_all, wait_whole};
 
 /// The number of shards, so that each node leads several.
 const SHARDS: u16 = 16;
+/// The number of shards in tests. On a busy machine, a debug build cannot keep up with the heartbeats of [`SHARDS`] groups.
+const PATIENT_SHARDS: u16 = 2;
 
 /// Arguments of `proffer demo-cluster`.
 #[derive(Debug, clap::Args)]
@@ -60,7 +63,8 @@ async fn show(args: &DemoClusterArgs, directory: &Path, nodes: &mut Vec<NodeProc
     for address in addresses.iter().flatten() {
         std::net::TcpListener::bind(address).map_err(|error| bind::explain(&error, *address, "--port PORT"))?;
     }
-    start_all(nodes, &addresses, SHARDS, directory).await?;
+    let shards = if is_patient() { PATIENT_SHARDS } else { SHARDS };
+    start_all(nodes, &addresses, shards, directory).await?;
     let last = nodes.last().context("there is at least one node")?;
     let client = last.client.clone();
     wait_whole(&client, nodes.len(), CLUSTER_READY_MAX).await?;

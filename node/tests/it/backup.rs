@@ -6,12 +6,12 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use proffer_node::client::Problem;
+use proffer_node::client::{Client, Problem};
 use reqwest::{Method, StatusCode};
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::nodes::{Nodes, insist, retry};
+use crate::nodes::{Nodes, eventually, insist, retry};
 use crate::process::{BINARY, Node};
 use crate::shoppers::{LIMIT, Shoppers};
 
@@ -137,12 +137,22 @@ async fn after_a_restore_every_personal_code_has_one_owner_and_those_of_the_lost
     client.post("/code-pools", &json!({"name": "Gifts", "offerId": "Gift", "kind": "imported"})).await.unwrap();
     let list: String = (0..60).map(|number| format!("GIFT-{number}\n")).collect();
     client.send(Method::POST, "/api/v1/code-pools/Gifts/codes", "text/plain", list.into(), &[]).await.unwrap();
+    let code_of = async |client: &Client, customer: u32| {
+        let call = json!({"customerId": format!("c{customer}")});
+        let answer = insist(async || client.post("/recommend", &call).await).await;
+        answer["decisions"][0]["promotion"]["code"].as_str().map(str::to_owned)
+    };
     let codes_of = async |node: &Node, customers: Range<u32>| {
-        let (client, mut codes) = (node.client(), Vec::new());
+        let client = node.client();
+        let mut codes = Vec::new();
         for customer in customers {
-            let call = json!({"customerId": format!("c{customer}")});
-            let answer = insist(async || client.post("/recommend", &call).await).await;
-            codes.extend(answer["decisions"][0]["promotion"]["code"].as_str().map(str::to_owned));
+            // A decision leaves the offer out if its shard does not get a code in time.
+            let gets_code = async || {
+                let Some(code) = code_of(&client, customer).await else { return false };
+                codes.push(code);
+                true
+            };
+            eventually("the customer gets a code", gets_code).await;
         }
         codes
     };
@@ -154,7 +164,11 @@ async fn after_a_restore_every_personal_code_has_one_owner_and_those_of_the_lost
 
     let node = Node::start(Some(&root.path().join("new")));
     assert_eq!(codes_of(&node, 0..10).await, kept);
-    let new = codes_of(&node, 100..170).await;
-    assert_eq!((new.len(), kept.iter().chain(&new).collect::<BTreeSet<_>>().len()), (50, 60));
-    assert!(lost.len() == 3 && !lost.iter().any(|code| new[..10].contains(code)), "{lost:?} {new:?}");
+    let new = codes_of(&node, 100..150).await;
+    assert_eq!(kept.iter().chain(&new).collect::<BTreeSet<_>>().len(), 60);
+    let client = node.client();
+    for customer in 150..170 {
+        assert_eq!(code_of(&client, customer).await, None);
+    }
+    assert!(!lost.iter().any(|code| new[..10].contains(code)), "{lost:?} {new:?}");
 }

@@ -276,31 +276,6 @@ fn a_refused_call_ends_with_an_error_and_its_reason() {
 }
 
 #[tokio::test]
-async fn demo_shows_decisions_and_keeps_serving() {
-    let mut command = Command::new(BINARY);
-    command.args(["demo", "--listen", "127.0.0.1:0"]);
-    let node = Node::spawn(command);
-    let client = node.client();
-    let ready = async {
-        while client.download("/readyz", &mut std::io::sink()).await.is_err() {
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(std::time::Duration::from_secs(10), ready).await.expect("ready");
-    let patience = tokio::time::Instant::now() + std::time::Duration::from_secs(30);
-    loop {
-        let answer = client
-            .post("/recommend", &json!({"customerId": "member-1", "channel": "web", "decisionFlowKey": "rewards"}))
-            .await;
-        if answer.is_ok_and(|answer| answer["count"] == 3) {
-            break;
-        }
-        assert!(tokio::time::Instant::now() < patience, "the demo's catalog did not come up");
-        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-    }
-}
-
-#[tokio::test]
 async fn a_catalog_is_exported_compared_and_brought_to_another_node() {
     let (first, second) = (Node::start(None), Node::start(None));
     let files = tempfile::tempdir().expect("a temporary directory");

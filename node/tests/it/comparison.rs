@@ -6,6 +6,7 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 
 use crate::imports::Shop;
+use crate::nodes::eventually;
 
 /// Starts a node at which `rich` gets Gold, Bike and Book, and everybody else gets Bike and Book.
 async fn shop() -> Shop {
@@ -24,9 +25,9 @@ async fn shop() -> Shop {
     let client = shop.node.client();
     client.post("/import?wait=all", &catalog).await.expect("the catalog is valid");
     // The shard gets its first units of the global cap in the background.
-    while client.post("/simulate", &json!({"customerId": "ann"})).await.expect("a decision")["count"] != 2 {
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
+    let request = json!({"customerId": "ann"});
+    let has_units = async || client.post("/simulate", &request).await.expect("a decision")["count"] == 2;
+    eventually("the shard has units", has_units).await;
     shop
 }
 

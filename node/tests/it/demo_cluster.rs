@@ -1,7 +1,7 @@
 //! `proffer demo-cluster` as whoever tries it out sees it.
 
 use std::io::{BufRead, BufReader};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::nodes::{ALONE, PATIENCE};
-use crate::process::{BINARY, children};
+use crate::process::{BINARY, PATIENT, children};
 
 /// Ends the demo, and with it its nodes, when dropped.
 struct Demo(Child);
@@ -28,11 +28,21 @@ fn is_served(url: &str) -> bool {
     TcpStream::connect(url.strip_prefix("http://").expect("an http address")).is_ok()
 }
 
+/// Returns a `--port` for three nodes below the ephemeral range, where no other test takes a port while the nodes start.
+fn free_first_port() -> u16 {
+    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
+    let has_room = |first: &u16| (*first..first + 3).all(|port| is_free(port) && is_free(port + 100));
+    // Test runs on one machine begin their search at different ports.
+    let start = 20_000 + (std::process::id() % 1_000) as u16 * 10;
+    (start..32_000).find(has_room).expect("there are free ports")
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_demo_cluster_survives_a_node_says_which_and_takes_the_others_with_it() {
     let _alone = ALONE.lock().await;
     let mut command = Command::new(BINARY);
-    command.args(["demo-cluster", "--nodes", "3", "--port", "0"]).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.args(["demo-cluster", "--nodes", "3", "--port", &free_first_port().to_string()]);
+    command.env(PATIENT, "1").stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut demo = Demo(command.spawn().expect("the binary runs"));
     let mut urls = Vec::new();
     let mut directory = None;
@@ -65,7 +75,7 @@ async fn the_demo_cluster_survives_a_node_says_which_and_takes_the_others_with_i
     let left = urls.iter().find(|url| *url != gone).expect("two are left");
     let target = Target::dev(left.clone());
     let client = Client::new(target).expect("a client can be built");
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let deadline = Instant::now() + PATIENCE;
     for number in 0..20 {
         let body = json!({"customerId": format!("member-{number}"), "channel": "web", "decisionFlowKey": "rewards"});
         while let Err(error) = client.post("/recommend", &body).await {

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
-use crate::nodes::{ALONE, PATIENCE};
+use crate::nodes::{ALONE, PATIENCE, eventually, insist};
 use crate::process::BINARY;
 
 /// The addresses and directories of three nodes.
@@ -81,7 +81,8 @@ async fn a_first_node_that_lost_its_data_waits_for_the_others_and_joins_them() {
     let nodes = [0, 1, 2].map(|number| machines.start(number, 3));
     let first = client(&nodes[0]).await;
     wait_whole(&first, 3, PATIENCE).await.unwrap();
-    first.post("/categories", &json!({"name": "Before the loss"})).await.unwrap();
+    let catalog = json!({"categories": [{"name": "Before the loss"}]});
+    insist(async || first.post("/import", &catalog).await).await;
     drop(nodes);
 
     std::fs::remove_dir_all(machines.data(0)).unwrap();
@@ -92,8 +93,9 @@ async fn a_first_node_that_lost_its_data_waits_for_the_others_and_joins_them() {
     let _others = [1, 2].map(|number| machines.start(number, 3));
     let first = client(&first).await;
     wait_whole(&first, 3, PATIENCE).await.unwrap();
-    assert!(first.get("/categories").await.unwrap().to_string().contains("Before the loss"));
-    assert!(machines.is_ready(0));
+    let categories = insist(async || first.get("/categories").await).await;
+    assert!(categories.to_string().contains("Before the loss"));
+    eventually("the first node is ready", async || machines.is_ready(0)).await;
 }
 
 #[tokio::test]

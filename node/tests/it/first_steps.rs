@@ -4,8 +4,10 @@ use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::process::{Command, Output, Stdio};
 
+use serde_json::Value;
+
 use crate::pages::run_examples;
-use crate::process::BINARY;
+use crate::process::{BINARY, PATIENT};
 
 fn run(line: &str) -> Output {
     Command::new(BINARY).args(line.split_whitespace()).output().expect("the binary runs")
@@ -37,17 +39,21 @@ fn a_port_in_use_is_told_with_the_option_that_changes_it() {
 }
 
 #[test]
-fn the_demo_fits_100_columns_and_logs_no_warning() {
+fn the_demo_fits_100_columns_logs_no_warning_and_keeps_serving() {
     let mut command = Command::new(BINARY);
     command.args(["demo", "--listen", "127.0.0.1:0"]).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut demo = command.spawn().expect("the binary runs");
+    let mut demo = command.env(PATIENT, "1").spawn().expect("the binary runs");
     let mut lines = BufReader::new(demo.stdout.take().unwrap()).lines().map_while(Result::ok);
     let shown: Vec<_> = lines.by_ref().take_while(|line| !line.starts_with("Still serving")).collect();
+    let url = shown.iter().find_map(|line| line.strip_prefix("listening on ")).unwrap_or_default();
+    let decided = run(&format!("decide --customer newcomer --channel web --flow rewards --json --url {url}"));
     demo.kill().unwrap();
     let log = String::from_utf8(demo.wait_with_output().unwrap().stderr).unwrap();
     assert!(shown.iter().any(|line| line.contains("ranked")), "{shown:#?}");
     assert!(shown.iter().all(|line| line.chars().count() <= 100), "{shown:#?}");
     assert!(!log.contains("WARN") && !log.contains("ERROR"), "{log}");
+    let answer: Value = serde_json::from_slice(&decided.stdout).unwrap_or_default();
+    assert_eq!(answer["count"], 3, "{decided:?}");
 }
 
 #[test]

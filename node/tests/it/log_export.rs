@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use proffer_node::client::Client;
 use serde_json::{Value, json};
 
-use crate::nodes::{Nodes, insist};
+use crate::nodes::{Nodes, eventually, insist};
 use crate::process::{BINARY, Node};
 
 async fn add_offer(client: &Client) {
@@ -53,11 +53,7 @@ async fn records_traces_and_delivery_statistics_outlive_a_restart() {
     let answer = recommend(&node.client(), "ann").await;
     let path = format!("/offers/{}/delivery", answer["decisions"][0]["offerId"].as_str().expect("an offer"));
     let proposed = async |client: Client| anyhow::Ok(client.get(&path).await?["week"]["proposed"].clone());
-    insist(async || {
-        anyhow::ensure!(proposed(node.client()).await? == 1, "the decision is not explained yet");
-        Ok(())
-    })
-    .await;
+    eventually("the decision is explained", async || proposed(node.client()).await.is_ok_and(|count| count == 1)).await;
     let export = |node: &Node| printed(&node.url, data.path(), "export log --types proposition,gap");
     let before = export(&node);
     assert!(node.terminate());

@@ -74,7 +74,9 @@ impl Nodes {
 
     /// Starts a node that was killed, on what its disk holds.
     pub fn start_again(&mut self, number: usize) {
-        self.running[number] = Some(Node::spawn(self.command(number)));
+        // Tests of faults need the real time limit of requests, which `Node::spawn` would raise.
+        let process = Process::spawn(self.command(number), None).expect("the binary runs");
+        self.running[number] = Some(Node::listening(process));
     }
 
     /// Starts all nodes that were killed, side by side: one of them alone may have to wait for the others.
@@ -260,6 +262,15 @@ pub async fn even(nodes: &Nodes) -> BTreeMap<String, [usize; 2]> {
         }
         assert!(Instant::now() < deadline, "not even: {spread:?} {shards}");
         sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Waits until `holds` returns true, for [`PATIENCE`] at most.
+pub async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !holds().await {
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        sleep(Duration::from_millis(50)).await;
     }
 }
 

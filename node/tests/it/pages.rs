@@ -17,6 +17,9 @@ use crate::process::{BINARY, Node};
 const DOCUMENTED_URL: &str = "http://127.0.0.1:7070";
 /// The line that the script prints after each block.
 const END_OF_BLOCK: &str = "@@@@\n";
+/// The number of times that a page may run. By design, a busy node answers without the warnings, samples and budget
+/// that it does not get in time. A wrong example fails every time.
+const ATTEMPTS: usize = 3;
 /// Commands that make what the reader of a page for operators already has.
 const PREPARATIONS: [(&str, &str); 5] = [
     (
@@ -104,6 +107,17 @@ fn run_prepared(page: &str, preparation: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// Runs a page until it passes, [`ATTEMPTS`] times at most.
+fn run_with_retries(page: &str, preparation: &str) -> Result<(), String> {
+    for _ in 1..ATTEMPTS {
+        match run_prepared(page, preparation) {
+            Ok(()) => return Ok(()),
+            Err(failure) => eprintln!("running a page again, because {failure}"),
+        }
+    }
+    run_prepared(page, preparation)
+}
+
 fn list_pages(folder: &str) -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(folder);
     let entries = std::fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
@@ -122,7 +136,7 @@ fn examples_in_the_docs_print_what_their_pages_show() {
         while let Some(page) = pages.get(next.fetch_add(1, Ordering::Relaxed)) {
             let preparation =
                 PREPARATIONS.iter().find(|(name, _)| page.ends_with(name)).map_or("", |(_, commands)| commands);
-            if let Err(failure) = run_prepared(&std::fs::read_to_string(page).unwrap(), preparation) {
+            if let Err(failure) = run_with_retries(&std::fs::read_to_string(page).unwrap(), preparation) {
                 failures.push(format!("{}: {failure}", page.display()));
             }
         }

@@ -9,6 +9,9 @@ use rustix::process::{Pid, Signal};
 
 pub const BINARY: &str = env!("CARGO_BIN_EXE_proffer");
 
+/// The environment variable that raises the time limit of a node's requests, which a busy machine could exceed.
+pub const PATIENT: &str = "PROFFER_TEST_PATIENT";
+
 /// The processes that `parent` has started.
 pub fn children(parent: &Child) -> Vec<Pid> {
     let tasks = std::fs::read_dir(format!("/proc/{}/task", parent.id())).expect("it runs");
@@ -29,8 +32,9 @@ impl Node {
         Node::spawn(single_node(BINARY, data))
     }
 
-    /// Runs `command`, and waits until the node listens.
-    pub fn spawn(command: Command) -> Node {
+    /// Runs `command` with [`PATIENT`], and waits until the node listens.
+    pub fn spawn(mut command: Command) -> Node {
+        command.env(PATIENT, "1");
         Node::listening(Process::spawn(command, None).expect("the binary runs"))
     }
 

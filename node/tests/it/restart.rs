@@ -1,30 +1,33 @@
 //! Acknowledged writes survive kill −9, and caps are still right after it.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
-
-use proffer_node::client::{Client, Problem};
+use proffer_node::client::Client;
 use serde_json::{Value, json};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::time::timeout;
 
+use crate::nodes::{PATIENCE, eventually};
 use crate::process::Node;
 
-const GLOBAL_LIMIT: u64 = 300;
-const PROFILE_LIMIT: u64 = 3;
+const GLOBAL_LIMIT: u64 = 120;
+const PROFILE_LIMIT: usize = 3;
 const CLIENTS: usize = 8;
-const CUSTOMERS: usize = 150;
+const KILLS: usize = 3;
+const IMPRESSIONS_BEFORE_KILL: usize = 12;
 
-/// An outcome that the node has acknowledged: the body to ask with again.
-type Acknowledged = Vec<Value>;
+/// Starts the clients, and returns the bodies of the impressions that the node counts. The channel closes when the node is gone.
+fn start_clients(client: &Client, round: usize) -> UnboundedReceiver<Value> {
+    let (sender, receiver) = unbounded_channel();
+    for worker in 0..CLIENTS {
+        tokio::spawn(press(client.clone(), worker, round, sender.clone()));
+    }
+    receiver
+}
 
-/// Recommends and confirms until told to stop or the node is gone; returns what was acknowledged.
-async fn press(client: Client, worker: usize, round: usize, stop: Arc<AtomicBool>) -> Acknowledged {
-    let mut acknowledged = Vec::new();
+/// Recommends and confirms until the node is gone.
+async fn press(client: Client, worker: usize, round: usize, counted: UnboundedSender<Value>) {
     for turn in 0.. {
-        if stop.load(Ordering::Relaxed) {
-            break;
-        }
-        let customer = format!("c{}", (worker * 31 + turn * 7) % CUSTOMERS);
+        // Four clients compete for each customer's cap, and come back after each restart.
+        let customer = format!("c{}-{turn}", worker % 2);
         let Ok(answer) = client.post("/recommend", &json!({"customerId": customer, "channel": "web"})).await else {
             break;
         };
@@ -34,20 +37,20 @@ async fn press(client: Client, worker: usize, round: usize, stop: Arc<AtomicBool
                 "outcome": "impression", "idempotencyKey": format!("{round}-{worker}-{turn}-{}", decision["rank"]),
             });
             match client.post("/respond", &body).await {
-                Ok(answer) if answer["overCap"] == false => acknowledged.push(body),
+                Ok(answer) if answer["overCap"] == false => counted.send(body).expect("the test listens"),
                 Ok(_) => {}
-                Err(_) => return acknowledged,
+                Err(_) => return,
             }
         }
     }
-    acknowledged
 }
 
 async fn spent(client: &Client, offer: &str) -> Value {
     client.get(&format!("/offers/{offer}/budget")).await.expect("budget is answered")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// Runs on one thread, so that the clients cannot sell out while a kill is due.
+#[tokio::test]
 async fn acknowledged_impressions_survive_kill_nine_and_no_cap_is_exceeded() {
     let data = tempfile::tempdir().expect("a temporary directory");
     let mut node = Node::start(Some(data.path()));
@@ -64,20 +67,16 @@ async fn acknowledged_impressions_survive_kill_nine_and_no_cap_is_exceeded() {
         .expect("offer");
     let offer = offer["id"].as_str().expect("id").to_owned();
 
-    let mut acknowledged = Acknowledged::new();
-    for round in 0..30 {
-        // A slow machine needs more rounds until something is acknowledged.
-        if round >= 3 && !acknowledged.is_empty() {
-            break;
+    let mut acknowledged = Vec::new();
+    for round in 0..KILLS {
+        let mut counted = start_clients(&node.client(), round);
+        for _ in 0..IMPRESSIONS_BEFORE_KILL {
+            let body = timeout(PATIENCE, counted.recv()).await.expect("an impression is counted");
+            acknowledged.push(body.expect("the node answers"));
         }
-        let stop = Arc::new(AtomicBool::new(false));
-        let workers: Vec<_> =
-            (0..CLIENTS).map(|worker| tokio::spawn(press(node.client(), worker, round, Arc::clone(&stop)))).collect();
-        tokio::time::sleep(Duration::from_millis(400)).await;
         node.kill();
-        stop.store(true, Ordering::Relaxed);
-        for worker in workers {
-            acknowledged.extend(worker.await.expect("no panic"));
+        while let Some(body) = counted.recv().await {
+            acknowledged.push(body);
         }
         node = Node::start(Some(data.path()));
         let client = node.client();
@@ -90,37 +89,23 @@ async fn acknowledged_impressions_survive_kill_nine_and_no_cap_is_exceeded() {
         assert!(confirmed >= acknowledged.len() as u64, "{} acknowledged, budget {budget}", acknowledged.len());
         assert!(confirmed <= GLOBAL_LIMIT, "{budget}");
     }
-    assert!(!acknowledged.is_empty(), "the load acknowledged nothing: the test saw no work");
 
     // Sell the rest: exactly the limit, and no customer above theirs.
     let client = node.client();
-    let patience = tokio::time::Instant::now() + Duration::from_secs(60);
-    let mut round = 100;
-    loop {
-        let stop = Arc::new(AtomicBool::new(false));
-        let workers: Vec<_> =
-            (0..CLIENTS).map(|worker| tokio::spawn(press(node.client(), worker, round, Arc::clone(&stop)))).collect();
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        stop.store(true, Ordering::Relaxed);
-        for worker in workers {
-            worker.await.expect("no panic");
-        }
-        let budget = spent(&client, &offer).await;
-        assert!(budget["spent"].as_u64() <= Some(GLOBAL_LIMIT), "{budget}");
-        if budget["spent"] == GLOBAL_LIMIT {
-            break;
-        }
-        assert!(tokio::time::Instant::now() < patience, "the last unit was not sold: {budget}");
-        round += 1;
+    let mut counted = start_clients(&client, KILLS);
+    let is_sold_out = async || spent(&client, &offer).await["spent"].as_u64() >= Some(GLOBAL_LIMIT);
+    eventually("the last unit is sold", is_sold_out).await;
+    let answer = client.post("/recommend", &json!({"customerId": "late", "channel": "web"})).await.expect("decided");
+    assert_eq!(answer["count"], 0, "{answer}");
+    assert_eq!(spent(&client, &offer).await["spent"], GLOBAL_LIMIT);
+    node.kill();
+    while let Some(body) = counted.recv().await {
+        acknowledged.push(body);
     }
-    for customer in 0..CUSTOMERS {
-        let profile = match client.get(&format!("/profiles/c{customer}")).await {
-            Ok(profile) => profile,
-            Err(error) if error.downcast_ref::<Problem>().is_some_and(|problem| problem.status == 404) => continue,
-            Err(error) => panic!("{error}"),
-        };
-        let seen = profile["exposures"]["count"].as_u64().unwrap_or(0);
-        assert!(seen <= PROFILE_LIMIT, "c{customer} saw it {seen} times");
+    assert!(acknowledged.len() as u64 <= GLOBAL_LIMIT, "{} impressions were counted", acknowledged.len());
+    for customer in acknowledged.iter().map(|body| &body["customerId"]) {
+        let seen = acknowledged.iter().filter(|body| body["customerId"] == *customer).count();
+        assert!(seen <= PROFILE_LIMIT, "{customer} saw the offer {seen} times");
     }
 }
 

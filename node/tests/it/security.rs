@@ -5,11 +5,11 @@ use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use reqwest::Method;
 use serde_json::{Value, json};
 
+use crate::nodes::eventually;
 use crate::process::{BINARY, Node};
 
 /// Starts a node under the usual umask.
@@ -42,18 +42,6 @@ async fn erase(node: &Node, customer: &str) {
         .call(Method::DELETE, &format!("/api/v1/profiles/{customer}"), &Value::Null)
         .await
         .expect("it is erased");
-}
-
-/// Polls for a minute at most.
-async fn eventually(what: &str, holds: impl AsyncFn() -> bool) {
-    let mut looks = tokio::time::interval(Duration::from_millis(100));
-    for _ in 0..600 {
-        looks.tick().await;
-        if holds().await {
-            return;
-        }
-    }
-    panic!("never: {what}");
 }
 
 #[test]

@@ -3,19 +3,19 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
-use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
 
+use crate::nodes::PATIENCE;
 use crate::process::{BINARY, Node};
 
 /// Writes head and body, then reads to the end.
 fn ask(node: &Node, head: &str, body: &[u8]) -> String {
     let mut stream =
         TcpStream::connect(node.url.strip_prefix("http://").expect("an http address")).expect("it listens");
-    stream.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout can be set");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
     stream.write_all(format!("{head}\r\nHost: x\r\nConnection: close\r\n\r\n").as_bytes()).expect("the head is taken");
     stream.write_all(body).expect("the body is taken");
     let mut answer = String::new();
@@ -72,7 +72,7 @@ fn a_request_with_two_lengths_hides_no_other() {
     let length = format!("Content-Length: {}", body.len());
     for lengths in [["Transfer-Encoding: chunked", &length], [&length, "Transfer-Encoding: chunked"]] {
         let mut stream = TcpStream::connect(address).expect("it listens");
-        stream.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout can be set");
+        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
         let request = format!("POST /nowhere HTTP/1.1\r\nHost: x\r\n{}\r\n\r\n{body}", lengths.join("\r\n"));
         stream.write_all(request.as_bytes()).expect("the request is taken");
         let mut answer = String::new();

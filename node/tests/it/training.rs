@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use proffer_node::client::Client;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use crate::log_export::{printed, refusal, run};
 use crate::nodes::insist;
@@ -19,8 +20,9 @@ async fn publish(client: &Client, key: &str, formula: &str, epsilon: f64) {
     client.post("/import?publish", &flows).await.expect("the flow is valid");
 }
 
-/// Decides for a customer, and reports `outcomes` of the offer, given its name.
-async fn visit(client: &Client, customer: &str, flow: &str, outcomes: fn(&str) -> &'static [&'static str]) {
+/// Decides for a customer, and reports `outcomes` of the offer, given its name. Returns the time that all calls took.
+async fn visit(client: &Client, customer: &str, flow: &str, outcomes: fn(&str) -> &'static [&'static str]) -> Duration {
+    let begun = Instant::now();
     let request = json!({"customerId": customer, "channel": "web", "limit": 1, "decisionFlowKey": flow, "context": {"page": "a,\"b\""}});
     let answer = insist(async || client.post("/recommend", &request).await).await;
     for outcome in outcomes(answer["decisions"][0]["offerName"].as_str().expect("an offer")) {
@@ -28,6 +30,7 @@ async fn visit(client: &Client, customer: &str, flow: &str, outcomes: fn(&str) -
             "idempotencyKey": format!("{customer}-{outcome}"), "conversionValue": (*outcome == "click").then_some(50)});
         client.post("/respond", &body).await.expect("the outcome is recorded");
     }
+    begun.elapsed()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -48,20 +51,23 @@ async fn the_log_becomes_training_rows_and_estimates_only_where_it_explored() {
 
     visit(&client, "unshown", "fixed", |_| &[]).await;
     visit(&client, "erased", "fixed", |_| &["impression", "click"]).await;
-    visit(&client, "dismissing", "fixed", |_| &["impression", "dismiss"]).await;
+    let mut longest = visit(&client, "dismissing", "fixed", |_| &["impression", "dismiss"]).await;
     client.call(hyper::Method::DELETE, "/api/v1/profiles/erased", &Value::Null).await.expect("the customer is erased");
     let explored_from = jiff::Timestamp::now() + Duration::from_millis(300);
     tokio::time::sleep(Duration::from_millis(600)).await;
     for number in 0..130 {
         let outcomes = |offer: &str| if offer == "Better" { &["impression", "click"][..] } else { &["impression"] };
-        visit(&client, &format!("c{number}"), "exploring", outcomes).await;
+        let took = visit(&client, &format!("c{number}"), "exploring", outcomes).await;
+        longest = longest.max(took);
     }
 
-    let export = "export training --window 3s --feature name=offer.name --feature context.page";
+    // Every outcome falls within the window, however slow the machine was.
+    let window = format!("--window {}ms", longest.as_millis() + 500);
+    let export = format!("export training {window} --feature name=offer.name --feature context.page");
     let mut csv = String::new();
     for _ in 0..120 {
         tokio::time::sleep(Duration::from_millis(500)).await;
-        csv = String::from_utf8_lossy(&run(url, &folder, export).stdout).into_owned();
+        csv = String::from_utf8_lossy(&run(url, &folder, &export).stdout).into_owned();
         if csv.lines().count() >= 132 {
             break;
         }
@@ -80,14 +86,14 @@ async fn the_log_becomes_training_rows_and_estimates_only_where_it_explored() {
     assert!(refusal(url, &folder, "export training --model m").contains("no decision has logged \"customer.age\""));
     assert!(refusal(url, &folder, "export training --feature offer.name").contains("window is still open"));
 
-    let estimate = &printed(url, &folder, "evaluate --flow reversed --reward-model m --window 3s --json")[0];
+    let estimate = &printed(url, &folder, &format!("evaluate --flow reversed --reward-model m {window} --json"))[0];
     assert_eq!((&estimate["decisions"], &estimate["selfNormalized"]["value"]), (&json!(130), &json!(1.0)));
     assert!(
         estimate["doublyRobust"]["value"].is_f64() && estimate["logged"]["value"].as_f64() < Some(0.6),
         "{estimate}"
     );
-    let mismatched = refusal(url, &folder, "evaluate --flow reversed --reward-model m --window 3s --revenue");
+    let mismatched = refusal(url, &folder, &format!("evaluate --flow reversed --reward-model m {window} --revenue"));
     assert!(mismatched.contains("choose a model that predicts revenue"), "{mismatched}");
-    let fixed = refusal(url, &folder, &format!("evaluate --flow reversed --window 3s --until {explored_from}"));
+    let fixed = refusal(url, &folder, &format!("evaluate --flow reversed {window} --until {explored_from}"));
     assert!(fixed.contains("no estimate is possible: the decisions did not explore. Set epsilon"), "{fixed}");
 }
