@@ -115,7 +115,7 @@ fn exclusion(id: &str) -> catalog::Command {
 #[tokio::test(start_paused = true)]
 async fn an_exclusion_overtakes_imports_and_a_small_change_waits_for_an_entry_of_each() {
     let mut bench = Bench::new(vec![offer("bad", 50, vec![]), offer("other", 50, vec![])]).await;
-    let import = |name: &str| (0..20_000).map(|number| offer(&format!("{name}-{number}"), 50, vec![])).collect();
+    let import = |name: &str| (0..2_000).map(|number| bulky_offer(&format!("{name}-{number}"))).collect();
     let _imports = [bench.change(import("a")), bench.change(import("b"))];
     let first = bench.run_batch().unwrap();
     assert!(first.len() > 100 && offer_of(&first[0]).starts_with("a-"));
@@ -138,7 +138,7 @@ async fn an_exclusion_overtakes_imports_and_a_small_change_waits_for_an_entry_of
 #[tokio::test(start_paused = true)]
 async fn an_exclusion_that_comes_while_others_wait_in_the_door_is_first() {
     let mut bench = Bench::new(vec![offer("bad", 50, vec![])]).await;
-    let _import = bench.change((0..5_000).map(|number| offer(&format!("a-{number}"), 50, vec![])).collect());
+    let _import = bench.change((0..600).map(|number| bulky_offer(&format!("a-{number}"))).collect());
     let _urgent = bench.change(vec![exclusion("bad")]);
     assert_eq!(offer_of(&bench.run_batch().unwrap()[0]), "bad");
 }

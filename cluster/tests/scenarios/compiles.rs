@@ -211,9 +211,9 @@ async fn a_costly_edit_pauses_the_next_edit_but_no_exclusion() {
 
 #[tokio::test(start_paused = true)]
 async fn an_import_that_began_alone_is_throttled_once_another_tenant_calls() {
-    const OFFERS: usize = 4_000;
+    const OFFERS: usize = 600;
     let (node, machine) = two_tenants("began-alone").await;
-    let offers = (0..OFFERS).map(|number| offer(&format!("o{number}"), 1, vec![])).collect();
+    let offers = (0..OFFERS).map(|number| bulky_offer(&format!("o{number}"))).collect();
     // The neighbor begins to call during the first compile.
     machine.is_next_slow.store(true, Ordering::SeqCst);
     let (busy, number) = (node.clone(), node.tenant(&neighbor()).unwrap().number);
@@ -226,7 +226,7 @@ async fn an_import_that_began_alone_is_throttled_once_another_tenant_calls() {
     let changed = node.change_many(offers, Instant::now() + 5 * SLOW).await.unwrap();
     let revisions: Vec<_> = changed.into_iter().map(|changed| changed.unwrap().revision).collect();
     let entries = revisions.chunk_by(|one, next| one == next).map(<[_]>::len);
-    let throttled_max = THROTTLED_PART_BYTES / encode(&offer("o0", 1, vec![])).len();
+    let throttled_max = THROTTLED_PART_BYTES / encode(&bulky_offer("o0")).len();
     let unthrottled: usize = entries.filter(|offers| *offers > throttled_max).sum();
     assert!((1..OFFERS / 2).contains(&unthrottled), "{unthrottled}");
 }

@@ -123,6 +123,18 @@ pub(super) fn profile_cap(limit: u64) -> Value {
     object([("scope", Value::text("profile")), ("limit", Value::Number(limit as f64))])
 }
 
+/// The reservation time of a [`lapsing_cap`].
+pub(super) const LAPSE_SECONDS: u64 = 10;
+
+/// Returns a cap whose reservations lapse soon. A node takes long to tick through the default of 900 s.
+pub(super) fn lapsing_cap(scope: &str, limit: u64) -> Value {
+    object([
+        ("scope", Value::text(scope)),
+        ("limit", Value::Number(limit as f64)),
+        ("reservationSeconds", Value::Number(LAPSE_SECONDS as f64)),
+    ])
+}
+
 pub(super) fn offer(id: &str, priority: u8, caps: Vec<Value>) -> Command {
     let body = object([
         ("name", Value::text(id)),
@@ -130,6 +142,12 @@ pub(super) fn offer(id: &str, priority: u8, caps: Vec<Value>) -> Command {
         ("priority", Value::Number(f64::from(priority))),
         ("caps", Value::list(caps)),
     ]);
+    command(Op::Create { kind: EntityKind::Offer, id: id.to_owned(), body })
+}
+
+/// Returns an offer of about 1 KiB, so that few of them reach a limit in bytes.
+pub(super) fn bulky_offer(id: &str) -> Command {
+    let body = object([("name", Value::text(id)), ("description", Value::text("x".repeat(950).as_str()))]);
     command(Op::Create { kind: EntityKind::Offer, id: id.to_owned(), body })
 }
 

@@ -174,8 +174,8 @@ async fn founded(seed: u64) -> (Arc<HostileGroups>, Handle) {
     let handle = assemble(config, ports, Arc::clone(&groups) as _, founding(), whereabouts).await.unwrap();
     let commands = [
         command(Op::CreateTenant),
-        offer("global", 90, vec![global_cap(GLOBAL_LIMIT)]),
-        offer("profile", 50, vec![profile_cap(PROFILE_LIMIT)]),
+        offer("global", 90, vec![lapsing_cap("global", GLOBAL_LIMIT)]),
+        offer("profile", 50, vec![lapsing_cap("profile", PROFILE_LIMIT)]),
     ];
     for command in commands {
         loop {
@@ -229,7 +229,7 @@ async fn client(handle: Handle, seed: u64, turns: usize, seen: Arc<Mutex<Seen>>)
             let offer = proposition.offer;
             seen.lock().unwrap().proposals += 1;
             if draws.u64().is_multiple_of(3) {
-                tokio::time::sleep(Duration::from_secs(draws.u64() % 1_000)).await;
+                tokio::time::sleep(Duration::from_millis(draws.u64() % (LAPSE_SECONDS * 1_200))).await;
             }
             if !draws.u64().is_multiple_of(5) {
                 show(&handle, number, offer, (decided.id, decided.at), key + (1 << 64), &seen).await;
@@ -279,7 +279,7 @@ async fn run(seed: u64) -> Seen {
     let (groups, handle) = founded(seed).await;
     let seen = Arc::new(Mutex::new(Seen::default()));
     let clients: Vec<_> = (0..CLIENTS)
-        .map(|number| tokio::spawn(client(handle.clone(), seed * 100 + number, 12, Arc::clone(&seen))))
+        .map(|number| tokio::spawn(client(handle.clone(), seed * 100 + number, 16, Arc::clone(&seen))))
         .collect();
     for client in clients {
         client.await.unwrap();
@@ -298,7 +298,7 @@ async fn run(seed: u64) -> Seen {
         }
     }
     // What is left is still sold, to the last unit.
-    tokio::time::sleep(Duration::from_secs(1_000)).await;
+    tokio::time::sleep(Duration::from_secs(2 * LAPSE_SECONDS)).await;
     for number in 0..2_000 {
         let decided = decide(&handle, 100 + number).await.unwrap();
         let Some(first) = decided.decision.propositions.first().filter(|first| first.offer == global) else {

@@ -52,15 +52,10 @@ async fn a_change_decides_once_it_is_acknowledged_and_an_exclusion_is_final() {
     }
 }
 
-/// Returns a cap whose reservations lapse soon. A node takes long to tick through the default of 900 s.
-fn one_unit_for_ten_seconds(scope: &str) -> Value {
-    object([("scope", Value::text(scope)), ("limit", Value::Number(1.0)), ("reservationSeconds", Value::Number(10.0))])
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_profile_cap_holds_a_unit_until_it_is_used_or_lapses() {
     let (_, handle) = with_tenant("lapse", 2).await;
-    change(&handle, offer("one", 50, vec![one_unit_for_ten_seconds("profile")])).await;
+    change(&handle, offer("one", 50, vec![lapsing_cap("profile", 1)])).await;
     let first = decide(&handle, 1).await.unwrap();
     assert_eq!(first.decision.propositions.len(), 1);
     assert!(first.expires[0].is_some());
@@ -152,7 +147,7 @@ async fn the_last_unit_of_a_global_cap_is_sold_once_whoever_asks() {
 #[tokio::test(start_paused = true)]
 async fn units_that_lapse_in_one_shard_are_sold_in_another() {
     let (_, handle) = with_tenant("return", 8).await;
-    change(&handle, offer("one", 50, vec![one_unit_for_ten_seconds("global")])).await;
+    change(&handle, offer("one", 50, vec![lapsing_cap("global", 1)])).await;
     assert_eq!(decide(&handle, 1).await.unwrap().decision.propositions.len(), 1);
     let other = (2..).find(|number| {
         let shard = |number| handle.shard_number(&tenant(), &customer(number));

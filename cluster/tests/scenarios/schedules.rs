@@ -17,7 +17,7 @@ async fn a_due_set_that_waits_for_a_shard_does_not_hold_up_later_sets() {
     let (_, node) = with_tenant("due", 1).await;
     let stored = |id| node.tenant(&tenant()).unwrap().catalog.change_set(id).unwrap().clone();
     let edit = ("set", object([("priority", Value::Number(1.0))]));
-    for (id, member, after_ms) in [("deletion", ("delete", Value::Bool(true)), 60_000), ("edit", edit, 61_000)] {
+    for (id, member, after_ms) in [("deletion", ("delete", Value::Bool(true)), 10_000), ("edit", edit, 11_000)] {
         change(&node, offer(id, 50, Vec::new())).await;
         let document = object([("kind", Value::text("offers")), ("id", Value::text(id)), member]);
         let changes = vec![Change::read(&document, &mut Default::default()).unwrap()];
@@ -28,7 +28,7 @@ async fn a_due_set_that_waits_for_a_shard_does_not_hold_up_later_sets() {
     }
     // Before a deletion, every shard must say whether the offer has a history.
     node.local().shards.iter().for_each(|inbox| inbox.close());
-    sleep(Duration::from_secs(70)).await;
+    sleep(Duration::from_secs(20)).await;
     assert_eq!(
         ["deletion", "edit"].map(|id| stored(id).status()),
         [ChangeSetStatus::Scheduled, ChangeSetStatus::Published]

@@ -105,10 +105,10 @@ async fn an_idle_group_wakes_only_for_heartbeats_which_keep_the_time_of_the_node
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_without_ticks_stands_for_election_in_time() {
-    for seed in 0..10 {
+    for seed in 0..u64::from(proffer_fuzz::soak(3)) {
         let mut group = Group::of(3, seed).await;
         let old = group.led_by(|_| true).await;
-        tokio::time::sleep(Duration::from_millis(1_000 + 5 * seed)).await;
+        tokio::time::sleep(Duration::from_millis(1_000 + 17 * seed % 50)).await;
         group.stop(old.replica, true).await;
         let begun = tokio::time::Instant::now();
         group.led_by(|leader| leader.replica != old.replica).await;
@@ -192,13 +192,14 @@ async fn what_a_leader_wrote_alone_is_unknown_when_another_writes_over_it() {
     assert_eq!(group.agreed(1).await, [2]);
 }
 
-/// In time that passes: in paused time a replica that never rests would never let any pass.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_that_takes_long_is_waited_for_at_rest() {
     let group = Group::of(1, 8).await;
     group.led_by(|_| true).await;
     propose_all(&group, 0..30).await;
     let replica = Arc::clone(group.replica(1));
+    // Paused time would never pass beside a replica that does not rest. A slower machine only hears less news.
+    tokio::time::resume();
     let another = replica.snapshot_store.building.lock().await;
     let mut news = replica.raft().unwrap().metrics();
     let keeping = tokio::spawn({
@@ -214,6 +215,7 @@ async fn a_snapshot_that_takes_long_is_waited_for_at_rest() {
     let _over = tokio::time::timeout(Duration::from_millis(300), waits).await;
     // Each time it asks there is news, and it asks once a heartbeat: 7 in all. Who asks at each news hears more than 40.
     assert!(heard < 20, "{heard} news while nothing happened");
+    tokio::time::pause();
     drop(another);
     keeping.await.unwrap().unwrap();
     assert!(replica.snapshot_index().is_some());
@@ -314,7 +316,7 @@ async fn one_becomes_three_and_the_first_one_can_go() {
 /// Seed 295 of the simulator: openraft lets a group's only voter elect itself at once, also while it hears a leader.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_votes_no_more_answers_no_reads_beside_the_only_voter() {
-    for seed in 0..8 {
+    for seed in 0..u64::from(proffer_fuzz::soak(4)) {
         let group = Group::of(3, seed).await;
         let leader = group.led_by(|_| true).await;
         let heir = leader.replica % 3 + 1;
@@ -474,7 +476,7 @@ async fn storm(seed: u64) -> (Vec<i64>, Vec<i64>) {
 #[tokio::test(start_paused = true)]
 async fn whatever_happens_acknowledged_entries_stay_in_order_and_once() {
     let mut most = 0;
-    for seed in 0..8 {
+    for seed in 0..u64::from(proffer_fuzz::soak(3)) {
         let (acknowledged, agreed) = storm(seed).await;
         most = most.max(acknowledged.len());
         let kept: Vec<i64> = agreed.iter().copied().filter(|mark| acknowledged.contains(mark)).collect();
