@@ -29,9 +29,7 @@ fn name_of(variant: &str) -> &str {
 fn the_demo_and_the_tests_of_each_crate_share_the_build_of_the_workspace() {
     let shared = variants(&["--workspace"]);
     let members = variants(&["--workspace", "--depth=0"]);
-    // The oracle has no tests of its own.
-    let tested = members.iter().map(|member| name_of(member)).filter(|name| *name != "proffer-oracle");
-    let mut selections: Vec<String> = tested.map(|name| format!("--package={name}")).collect();
+    let mut selections: Vec<String> = members.iter().map(|member| format!("--package={}", name_of(member))).collect();
     // `cargo run` selects the default members, without their dev-dependencies.
     selections.push("--edges=no-dev".to_owned());
 

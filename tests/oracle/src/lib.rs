@@ -3,7 +3,7 @@
 //! This is the executable form of the documented semantics. It has no index, no cache and no early stop, and
 //! it shares nothing with the kernel but the leaf functions beside it, the expression language, and what learns of customers who are alike
 //! (`learn/uplift.rs` and `learn/online_regression.rs`, which worked examples check instead): the two look up apart who is meant. The kernel must give
-//! the same [`Decision`] (engine/tests/kernel_equals_oracle). When the two disagree, the documents decide which is wrong.
+//! the same [`Decision`] (tests/oracle/tests/kernel_equals_oracle). When the two disagree, the documents decide which is wrong.
 
 mod answer;
 mod calibration;
