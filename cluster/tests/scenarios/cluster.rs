@@ -104,6 +104,13 @@ impl Cluster {
         self.down.remove(&number);
     }
 
+    /// Stops all nodes. An idle cluster costs processor time for every simulated second.
+    pub(super) async fn shutdown(&self) {
+        for node in &self.nodes {
+            node.shutdown().await;
+        }
+    }
+
     /// All crash, and are started again.
     pub(super) async fn restart_all(&mut self) {
         for number in 1..=self.nodes.len() {

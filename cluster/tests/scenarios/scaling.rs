@@ -88,7 +88,8 @@ async fn check_nothing_is_lost(node: &Handle, decisions: &[Decided]) {
     assert_eq!(used(node).await, (0, CUSTOMERS as i128));
     let (mut empty, mut number, mut sold) = (0, 1_000, 0);
     // A customer who gets nothing asks again, so that the last units reach one shard.
-    while empty < 10 {
+    let tries = |sold: usize| if sold + CUSTOMERS < LIMIT as usize { 10 } else { 4 };
+    while empty < tries(sold) {
         let taken = decide(node, number).await.unwrap().decision.propositions.len();
         (empty, number, sold) = (if taken == 0 { empty + 1 } else { 0 }, number + taken, sold + taken);
         sleep(Duration::from_millis(if taken == 0 { 400 } else { 0 })).await;
@@ -132,6 +133,7 @@ async fn everything_follows_its_customer_to_a_new_shard() {
         assert_eq!(node.erasures(Timestamp(0), soon()).await.unwrap().erasures.len(), 20);
         check_nothing_is_lost(node, &decisions).await;
         cluster.wait_for_placement(nodes).await;
+        cluster.shutdown().await;
     }
 }
 
@@ -230,6 +232,7 @@ async fn a_backup_during_scaling_restores_to_fewer_or_more_shards() {
     until("a handover", is_moving).await;
     let (file, contents) = take(cluster.node(1)).await;
     assert!(!is_scaled(cluster.node(1), 6) && contents.profiles == CUSTOMERS as u64, "{contents:?}");
+    cluster.shutdown().await;
     for shards in [None, Some(1), Some(2), Some(11)] {
         let disk = Arc::new(MemoryDisk::new());
         restore(ports(Arc::clone(&disk) as _, 93).0, Cursor::new(file.clone()), None, Vec::new(), shards)
