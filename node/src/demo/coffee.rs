@@ -176,7 +176,11 @@ pub async fn load(client: &Client, members: &[Value]) -> anyhow::Result<()> {
             {"id": "out", "type": "response", "phase": 3, "position": 7, "config": {"responseFormat": "standard"}}]}}))
     .await?;
     publish(client, &flow).await?;
-    import(client, "profiles", members).await
+    // A retry starts its call over, so each call must fit the time limit even in an unoptimized build on a busy machine.
+    for some in members.chunks(200) {
+        import(client, "profiles", some).await?;
+    }
+    Ok(())
 }
 
 /// Returns the request body for a customer's best offers on `channel`.
