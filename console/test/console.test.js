@@ -15,14 +15,14 @@ const CUSTOMER_READERS = ["channel", "admin", "customer-reader"];
 // With the default timing, unoptimized nodes on a busy machine miss heartbeats, and keep electing new leaders.
 process.env.PROFFER_TIMING = "slow";
 // A call to a paused node must end at the real time limit.
-delete process.env.PROFFER_TEST_PATIENT;
+process.env.PROFFER_TEST_TIMEOUT = "2";
 
 let browser, demo, origin, hostile;
 const keys = {};
 
 before(async () => {
   browser = await startBrowser();
-  demo = await startDemo("demo-cluster", "--port", "0");
+  demo = await startDemo("demo-cluster", "--shards", "3", "--port", "0");
   origin = demo.nodes[0].url;
   for (const role of ROLES) {
     const path = ["operator", "monitor"].includes(role) ? "/cluster/tenants/default/api-keys" : "/api/v1/api-keys";

@@ -45,7 +45,7 @@ use crate::descriptors::room_for_clients;
 use crate::discovery::Discovery;
 use crate::first_key::{FirstKey, PendingFirstKey};
 use crate::jwks::Jwks;
-use crate::limits::{DRAIN_MAX, OPERATOR_CONNECTIONS_MAX, PATIENT_REQUEST_TIMEOUT, SETTLE_MAX};
+use crate::limits::{DRAIN_MAX, OPERATOR_CONNECTIONS_MAX, SETTLE_MAX, test_timeout};
 use crate::listen::{ListenerRole, Server, StartupSwitch, serve};
 use crate::tls::{Pair, PeerFiles, PeerTls, follow};
 use crate::{bind, memory};
@@ -54,11 +54,6 @@ use crate::{bind, memory};
 /// calls share a log entry, and the cluster adds shards when it needs them.
 pub fn default_shards() -> u16 {
     (SystemClock.cores() / CORES_PER_SHARD).clamp(1, AUTOSCALE_SHARDS_MAX)
-}
-
-/// Returns true if a test asks for settings that suit a busy machine. Release builds ignore the variable.
-pub(crate) fn is_patient() -> bool {
-    cfg!(debug_assertions) && std::env::var_os("PROFFER_TEST_PATIENT").is_some()
 }
 
 /// The configuration from which a node is assembled.
@@ -368,7 +363,7 @@ async fn recover(
     let background = Some(offload.background().clone());
     let defaults = api::Config::new(Arc::clone(&composition.clock), Arc::new(SystemEntropy), offload, token_keys);
     let config = api::Config {
-        request_timeout: if is_patient() { PATIENT_REQUEST_TIMEOUT } else { defaults.request_timeout },
+        request_timeout: test_timeout().unwrap_or(defaults.request_timeout),
         connections,
         background,
         rates: composition.rates,

@@ -89,8 +89,6 @@ pub const SPANS_ANSWER_BYTES_MAX: usize = 64 * 1024;
 pub const MEMORY_POLL: Duration = Duration::from_millis(250);
 /// The nice value of background threads. A background thread gets a tenth of a processor that is otherwise busy.
 pub const BACKGROUND_NICENESS: i32 = 10;
-/// Time limit of a request in a debug build that runs with `PROFFER_TEST_PATIENT`, so that a busy machine fails no test.
-pub const PATIENT_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of a request's head, in bytes. It limits the buffer of an unauthenticated connection.
 pub const HEAD_BYTES_MAX: usize = 32 * 1024;
 /// Number of zero bytes that are written ahead of the log's end at a time.
@@ -107,3 +105,13 @@ pub const DEMO_VISITS_AT_ONCE: usize = 16;
 pub const DEMO_FIRST_VISITS: usize = 1_000;
 /// Pause between a demo's visits after the initial burst.
 pub const DEMO_VISIT_PAUSE: Duration = Duration::from_secs(2);
+
+/// Returns the time limit of a request that a test has set with `PROFFER_TEST_TIMEOUT`, in seconds (docs/testing.md).
+/// Builds without debug assertions ignore the variable.
+pub(crate) fn test_timeout() -> Option<Duration> {
+    if !cfg!(debug_assertions) {
+        return None;
+    }
+    let seconds = std::env::var("PROFFER_TEST_TIMEOUT").ok()?;
+    seconds.parse().ok().map(Duration::from_secs)
+}

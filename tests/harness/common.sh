@@ -27,15 +27,15 @@ need() {
 # Exports PROFFER_BIN. Builds the debug binary with the given options, unless the variable names a binary already.
 # shellcheck disable=SC2120
 use_debug_binary() {
-    # With --package, this build would share nothing with `cargo test --workspace`.
-    [[ -n ${PROFFER_BIN:-} ]] || cargo build "$@"
+    # With this profile and without --package, the build is the same as that of `cargo test --workspace`.
+    [[ -n ${PROFFER_BIN:-} ]] || cargo build --profile test "$@"
     PROFFER_BIN=$(realpath -e "${PROFFER_BIN:-$target/debug/proffer}")
     export PROFFER_BIN
 }
 
 # Raises the time limit of requests in a debug binary, because a busy machine can exceed the real one.
 extend_request_timeout() {
-    export PROFFER_TEST_PATIENT=1
+    export PROFFER_TEST_TIMEOUT=30
 }
 
 use_chromium() {

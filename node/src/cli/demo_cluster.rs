@@ -9,7 +9,6 @@ use tokio::time::sleep;
 use crate::bind;
 use crate::cli::{cluster, demo, serve};
 use crate::client::typed;
-use crate::compose::is_patient;
 use crate::demo::{coffee, visitors};
 use crate::first_key::DEV_KEY;
 use crate::limits::{CLUSTER_NODES_MAX, CLUSTER_POLL, CLUSTER_READY_MAX};
@@ -17,8 +16,6 @@ use crate::processes::{NodeProcess, addresses, start_all, stop_all, wait_whole};
 
 /// The number of shards, so that each node leads several.
 const SHARDS: u16 = 16;
-/// The number of shards in tests. On a busy machine, a debug build cannot keep up with the heartbeats of [`SHARDS`] groups.
-const PATIENT_SHARDS: u16 = 2;
 
 /// Arguments of `proffer demo-cluster`.
 #[derive(Debug, clap::Args)]
@@ -29,6 +26,9 @@ pub struct DemoClusterArgs {
     /// HTTP port of the first node. The other nodes use the next ports, and each peer port is 100 higher. 0 picks free ports.
     #[arg(long, default_value_t = 7070)]
     port: u16,
+    /// Number of shards. Tests use fewer, because the heartbeats of many groups overload a debug build on a busy machine.
+    #[arg(long, hide = true, default_value_t = SHARDS)]
+    shards: u16,
 }
 
 /// Runs `proffer demo-cluster`.
@@ -63,8 +63,7 @@ async fn show(args: &DemoClusterArgs, directory: &Path, nodes: &mut Vec<NodeProc
     for address in addresses.iter().flatten() {
         std::net::TcpListener::bind(address).map_err(|error| bind::explain(&error, *address, "--port PORT"))?;
     }
-    let shards = if is_patient() { PATIENT_SHARDS } else { SHARDS };
-    start_all(nodes, &addresses, shards, directory).await?;
+    start_all(nodes, &addresses, args.shards, directory).await?;
     let last = nodes.last().context("there is at least one node")?;
     let client = last.client.clone();
     wait_whole(&client, nodes.len(), CLUSTER_READY_MAX).await?;

@@ -39,10 +39,20 @@ fn free_first_port() -> u16 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_demo_cluster_survives_a_node_says_which_and_takes_the_others_with_it() {
+    check_demo_cluster(&["--shards", "2"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: ops/test-long runs it"]
+async fn the_demo_cluster_works_with_its_default_number_of_shards() {
+    check_demo_cluster(&[]).await;
+}
+
+async fn check_demo_cluster(options: &[&str]) {
     let _alone = ALONE.lock().await;
     let mut command = Command::new(BINARY);
-    command.args(["demo-cluster", "--nodes", "3", "--port", &free_first_port().to_string()]);
-    command.env(PATIENT, "1").stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.args(["demo-cluster", "--nodes", "3", "--port", &free_first_port().to_string()]).args(options);
+    command.envs([PATIENT]).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut demo = Demo(command.spawn().expect("the binary runs"));
     let mut urls = Vec::new();
     let mut directory = None;

@@ -42,7 +42,7 @@ fn a_port_in_use_is_told_with_the_option_that_changes_it() {
 fn the_demo_fits_100_columns_logs_no_warning_and_keeps_serving() {
     let mut command = Command::new(BINARY);
     command.args(["demo", "--listen", "127.0.0.1:0"]).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut demo = command.env(PATIENT, "1").spawn().expect("the binary runs");
+    let mut demo = command.envs([PATIENT]).spawn().expect("the binary runs");
     let mut lines = BufReader::new(demo.stdout.take().unwrap()).lines().map_while(Result::ok);
     let shown: Vec<_> = lines.by_ref().take_while(|line| !line.starts_with("Still serving")).collect();
     let url = shown.iter().find_map(|line| line.strip_prefix("listening on ")).unwrap_or_default();

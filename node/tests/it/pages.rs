@@ -4,6 +4,7 @@
 //! An `output` block checks the `sh` block before it: its lines must appear in that order, and `…` matches anything.
 //! A `shell` block does not run.
 
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -112,7 +113,8 @@ fn run_with_retries(page: &str, preparation: &str) -> Result<(), String> {
     for _ in 1..ATTEMPTS {
         match run_prepared(page, preparation) {
             Ok(()) => return Ok(()),
-            Err(failure) => eprintln!("running a page again, because {failure}"),
+            // Unlike `eprintln!`, this is also shown when the test passes.
+            Err(failure) => writeln!(std::io::stderr(), "Running a page again, because {failure}").unwrap(),
         }
     }
     run_prepared(page, preparation)

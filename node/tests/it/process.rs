@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal};
 pub const BINARY: &str = env!("CARGO_BIN_EXE_proffer");
 
 /// The environment variable that raises the time limit of a node's requests, which a busy machine could exceed.
-pub const PATIENT: &str = "PROFFER_TEST_PATIENT";
+pub const PATIENT: (&str, &str) = ("PROFFER_TEST_TIMEOUT", "30");
 
 /// The processes that `parent` has started.
 pub fn children(parent: &Child) -> Vec<Pid> {
@@ -34,7 +34,7 @@ impl Node {
 
     /// Runs `command` with [`PATIENT`], and waits until the node listens.
     pub fn spawn(mut command: Command) -> Node {
-        command.env(PATIENT, "1");
+        command.envs([PATIENT]);
         Node::listening(Process::spawn(command, None).expect("the binary runs"))
     }
 

@@ -37,8 +37,9 @@ async fn press(client: Client, worker: usize, round: usize, counted: UnboundedSe
                 "outcome": "impression", "idempotencyKey": format!("{round}-{worker}-{turn}-{}", decision["rank"]),
             });
             match client.post("/respond", &body).await {
-                Ok(answer) if answer["overCap"] == false => counted.send(body).expect("the test listens"),
-                Ok(_) => {}
+                // On a busy machine, the reservation can expire before its impression.
+                Ok(answer) if answer["late"] == true && answer["overCap"] == true => {}
+                Ok(_) => counted.send(body).expect("the test listens"),
                 Err(_) => return,
             }
         }
@@ -67,6 +68,11 @@ async fn acknowledged_impressions_survive_kill_nine_and_no_cap_is_exceeded() {
         .expect("offer");
     let offer = offer["id"].as_str().expect("id").to_owned();
 
+    for turn in 0..PROFILE_LIMIT {
+        let body = json!({"customerId": "capped", "offerId": offer, "outcome": "impression", "idempotencyKey": turn.to_string()});
+        client.post("/respond", &body).await.expect("the impression is recorded");
+    }
+
     let mut acknowledged = Vec::new();
     for round in 0..KILLS {
         let mut counted = start_clients(&node.client(), round);
@@ -88,6 +94,9 @@ async fn acknowledged_impressions_survive_kill_nine_and_no_cap_is_exceeded() {
         let confirmed = budget["spent"].as_u64().expect("spent is a count");
         assert!(confirmed >= acknowledged.len() as u64, "{} acknowledged, budget {budget}", acknowledged.len());
         assert!(confirmed <= GLOBAL_LIMIT, "{budget}");
+        let request = json!({"customerId": "capped", "channel": "web"});
+        let answer = client.post("/recommend", &request).await.expect("decided");
+        assert_eq!(answer["count"], 0, "the customer's cap survives: {answer}");
     }
 
     // Sell the rest: exactly the limit, and no customer above theirs.
