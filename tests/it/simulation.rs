@@ -19,8 +19,8 @@ const FIXED: RangeInclusive<u64> = 1..=42;
 const FINDERS: [u64; 10] = [50, 98, 99, 102, 138, 199, 210, 277, 295, 681];
 /// So many more that nobody has seen before.
 const FRESH: u64 = 10;
-/// Run twice.
-const TWICE: u64 = 3;
+/// The seed that runs twice. It draws two shards and fast elections, which keeps the run short.
+const TWICE: u64 = 1;
 /// Planted faults that one of a few seeds has to find. `simulate --planted` looks for all.
 const FOUND_SOON: [InjectedFault; 5] = [
     InjectedFault::WorthAdded,

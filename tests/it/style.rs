@@ -1,7 +1,7 @@
 //! The form of the sources: retired names stay retired, files and folders stay small, prose fits a screen, and
 //! user pages state the present.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::Path;
 
 const ARCHITECTURE: &str = include_str!("../../ARCHITECTURE.md");
@@ -121,7 +121,8 @@ fn every_item_that_the_architecture_recipes_and_glossary_name_is_in_the_code() {
     let code = sources.iter().flat_map(|(_, text)| text.lines()).filter(|line| !line.trim_start().starts_with("//"));
     // Every second part of a line is inside a string.
     let code = code.flat_map(|line| line.split('"').step_by(2));
-    let mut known: BTreeSet<&str> = code.flat_map(|part| part.split(|letter| !is_in_name(letter))).collect();
+    let words = code.flat_map(|part| part.trim().split(|letter| !is_in_name(letter)));
+    let mut known: HashSet<&str> = words.filter(|word| !word.is_empty()).collect();
     known.extend(sources.iter().flat_map(|(path, _)| path.split('/')));
     known.extend(["recommendationId", "callsPerSecond", "_total"]);
     let spans = [ARCHITECTURE, RECIPES, GLOSSARY].into_iter().flat_map(inline_code);

@@ -79,8 +79,8 @@ fn named<'a>(report: &'a Value, name: &str) -> &'a Value {
         .unwrap_or_else(|| panic!("{report}"))
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_paced_budget_goes_to_the_keen_lasts_the_day_and_is_certified_the_day_after() {
+/// Serves the second half of a day on two nodes, and checks the budget and its certificate.
+async fn serve_first_day() -> [Node; 2] {
     let nodes = Node::cluster(&MemoryNetwork::new(), ["first:1", "second:1"]).await;
     sleep(Duration::from_secs(3)).await;
     let node = &nodes[1];
@@ -105,8 +105,19 @@ async fn a_paced_budget_goes_to_the_keen_lasts_the_day_and_is_certified_the_day_
     assert_eq!(json!([morning["yesterday"]["decisions"], morning["yesterday"]["atLeast"]]), json!([1_200, true]));
     let earned = takers.iter().chain(&rest).map(|keen| keen - 0.1).sum::<f64>() + 120.0;
     assert!((morning["yesterday"]["earned"].as_f64().unwrap() - earned).abs() < 1e-6, "{earned}: {morning}");
+    nodes
+}
 
-    visit(node, 24).await;
+#[tokio::test(start_paused = true)]
+async fn a_paced_budget_goes_to_the_keen_lasts_the_day_and_is_certified_the_day_after() {
+    serve_first_day().await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow: ops/test-long runs it"]
+async fn a_whole_paced_day_earns_nearly_its_bound_and_predicts_the_next() {
+    let nodes = serve_first_day().await;
+    visit(&nodes[1], 24).await;
     let yesterday = &budgets(&nodes[0]).await["yesterday"];
     assert!(
         yesterday["atLeast"] == false && (0.95..=1.0).contains(&yesterday["share"].as_f64().unwrap()),
@@ -301,7 +312,7 @@ async fn a_forecast_carries_budgets_and_caps_from_decision_to_decision_and_count
         |report: &Value| json!(["Bike", "Book", "Pen"].map(|name| named(report, name)["deliveredByDay"].clone()));
     let loyal = forecast(&node, ask(100, json!([]))).await;
     assert_eq!(by_day(&loyal), json!([[50, 100, 0, 0, 0], [0, 0, 100, 0, 0], [0, 0, 0, 100, 100]]));
-    assert!(named(&loyal, "Bike")["exhaustedAt"].as_str().unwrap().starts_with("2026-06-02T23:"), "{loyal}");
+    assert!(named(&loyal, "Bike")["exhaustedAt"].as_str().unwrap().starts_with("2026-06-02T23:5"), "{loyal}");
     let reasons = ["Bike", "Pen"].map(|name| named(&loyal, name)["lost"][0]["stage"].clone());
     assert_eq!(
         json!([reasons, loyal["days"][4], loyal["yesterday"]]),

@@ -210,8 +210,8 @@ async fn a_power_cut_of_all_nodes_at_any_step_of_a_handover_loses_nothing() {
     let (mut cluster, decisions) = with_reservations("scaled-cut", 3, global_cap(LIMIT)).await;
     slow_down(&cluster);
     // Scaling can end while the nodes restart, so each cut gets a scaling of its own.
-    let cuts = [(None, 0), (Some(false), 0), (Some(false), 7), (Some(false), 14), (Some(true), 0), (Some(true), 7)];
-    for (shards, (step, wait_ms)) in (4..).zip(cuts) {
+    let cuts = [(None, 0), (Some(false), 7), (Some(true), 0), (Some(false), 0), (Some(false), 14), (Some(true), 7)];
+    for (shards, (step, wait_ms)) in (4..).zip(cuts).take(proffer_fuzz::soak(3) as usize) {
         scale(cluster.node(1), shards).await.unwrap();
         let is_received = || Some(cluster.node(1).roster().scaled()?.handover()?.is_received);
         until("the step", || is_received() == step).await;
