@@ -32,4 +32,5 @@ jobs:
           path: |
             target/chaos
             */proptest-regressions
+            tests/oracle/tests/proptest-regressions
           if-no-files-found: ignore
