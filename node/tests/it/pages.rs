@@ -114,7 +114,7 @@ fn run_with_retries(page: &str, preparation: &str) -> Result<(), String> {
         match run_prepared(page, preparation) {
             Ok(()) => return Ok(()),
             // Unlike `eprintln!`, this is also shown when the test passes.
-            Err(failure) => writeln!(std::io::stderr(), "Running a page again, because {failure}").unwrap(),
+            Err(failure) => _ = writeln!(std::io::stderr(), "Running a page again, because {failure}"),
         }
     }
     run_prepared(page, preparation)
