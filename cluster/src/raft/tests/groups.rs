@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use openraft::raft::VoteRequest;
 use proffer_engine::profile::command::Leader;
 
 use super::super::members::StepError;
 use super::super::parts::Fragments;
 use super::super::stored::{VoteBytes, encode_meta};
 use super::super::types::{LogId, SnapshotMeta, Vote, leader_id};
-use super::super::wire::Part;
+use super::super::wire::{Ballot, Part};
 use super::super::{RaftAnswer, RaftMessage, ReplicaNode, Step};
 use super::fixture::{Group, Host};
 use crate::ports::entropy::Entropy;
@@ -343,13 +344,20 @@ async fn a_voter_that_has_just_started_neither_votes_nor_campaigns() {
     propose_all(&group, 0..3).await;
     let (one, other) = (leader.replica % 3 + 1, (leader.replica + 1) % 3 + 1);
     group.stop(one, false).await;
+    let begun = tokio::time::Instant::now();
     group.start(one).await;
     // The leader answers reads still: who heard it last must not help another to lead.
     group.wires.cut(leader.replica, one);
     group.wires.cut(leader.replica, other);
-    let begun = tokio::time::Instant::now();
+    // The other follower campaigns too late to meet the silence, so the test asks in its name.
+    tokio::time::sleep(Duration::from_millis(20)).await;
+    let request = VoteRequest::new(Vote::new(leader.term + 1, other), None);
+    for message in [RaftMessage::PreVote, RaftMessage::Vote] {
+        let answer = group.replica(one).answer(message(Ballot::new(&request))).await;
+        assert!(matches!(&answer, RaftAnswer::Failed(why) if why.contains("does not vote yet")), "{answer:?}");
+    }
     let new = group.led_by(|now| now.replica != leader.replica).await;
-    assert!(begun.elapsed() >= Timing::Fast.longest_election(), "{:?}", begun.elapsed());
+    assert!(begun.elapsed() >= Timing::Fast.silence(), "{:?}", begun.elapsed());
     assert!(new.term > leader.term);
 }
 
