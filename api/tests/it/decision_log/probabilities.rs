@@ -40,7 +40,8 @@ fn assert_calibrated(records: &[Value], rankings_min: usize) {
     }
     assert!(rankings.len() >= rankings_min, "{:?}", rankings.keys());
     for (names, logged) in &rankings {
-        let (probability, expected) = (logged[0], logged[0] * f64::from(customers()));
+        let probability = logged[0];
+        let expected = logged[0] * f64::from(customers());
         assert!(logged.iter().all(|other| (other - probability).abs() < 1e-9), "{names:?}");
         let deviation = (logged.len() as f64 - expected).abs();
         assert!(

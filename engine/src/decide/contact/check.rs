@@ -131,7 +131,8 @@ fn counts(
     if !counting.limits.iter().any(|limit| ctx.could_reach(limit, Counted::All, chosen.len() as u64)) {
         return false;
     }
-    let (slot_scope, category) = (candidate.slot_scope, ctx.category(candidate.offer_index));
+    let slot_scope = candidate.slot_scope;
+    let category = ctx.category(candidate.offer_index);
     let sub_category = ctx.sub_category(candidate.offer_index);
     evaluation.binds_everything(scopes) && reached(Counted::All, &|_| true)
         || scopes.channels.contains(&slot_scope.channel)

@@ -103,7 +103,9 @@ pub(crate) fn explain_slot(
 
 /// Returns the reason from the first stage that removes an offer, or `ZeroFactor` if no stage does.
 pub(crate) fn reason(slot: &SlotContext<'_, '_>, available: &[u64], offer_index: u32) -> RemovalReason {
-    let (ctx, evaluation, slot_scope) = (slot.ctx, slot.evaluation, slot.slot_scope);
+    let ctx = slot.ctx;
+    let evaluation = slot.evaluation;
+    let slot_scope = slot.slot_scope;
     if !evaluation.facts.meter.spend(REASON_STEPS + ctx.shared.wide_rules.len() as u64)
         || !bitset::has(available, offer_index)
     {
@@ -157,7 +159,8 @@ pub(crate) fn unavailable(ctx: &DecisionContext<'_>, offer_index: u32) -> Remova
 
 /// Returns the first hard rule, by priority and then key, that removes the offer or its last creative.
 fn failing_rule(slot: &SlotContext<'_, '_>, offer_index: u32) -> Option<RuleKey> {
-    let (ctx, evaluation) = (slot.ctx, slot.evaluation);
+    let ctx = slot.ctx;
+    let evaluation = slot.evaluation;
     let (part, position) = ctx.locate(offer_index);
     let block = &part.block;
     let wide = ctx.shared.wide_rules.iter().filter(|(_, scopes)| {

@@ -117,7 +117,8 @@ impl<'a, 'b> Filling<'a, 'b> {
             self.clear_barred(lane, left);
         }
         let mut want = if explained { usize::MAX } else { room(self, filled) };
-        let (mut examined, round) = (0, self.filled);
+        let mut examined = 0;
+        let round = self.filled;
         while want > 0 {
             // An offer that may be chosen again can also run out of a global cap, which the answer must say.
             if !explained
@@ -163,7 +164,8 @@ impl<'a, 'b> Filling<'a, 'b> {
         ranked: Ranked,
         filled: &mut Filled,
     ) {
-        let (ctx, offer_index) = (self.ctx, ranked.offer_index);
+        let ctx = self.ctx;
+        let offer_index = ranked.offer_index;
         if self.chosen.iter().any(|chosen| chosen.offer_index == offer_index && self.bars(chosen, lane)) {
             return;
         }
@@ -185,7 +187,8 @@ impl<'a, 'b> Filling<'a, 'b> {
             .as_ref()
             .map(|_| Box::new(explain::factors(&self.scorer(slot), offer_index, creative, self.explores())));
         self.choose(lane.slot_scope, offer_index, creative, false);
-        let (score, kind) = (score::score(ranked.log_score), PropositionKind::Regular);
+        let score = score::score(ranked.log_score);
+        let kind = PropositionKind::Regular;
         filled.picks.push(Pick {
             offer_index,
             creative,

@@ -36,7 +36,8 @@ pub(super) struct EarlyArrivals {
 impl EarlyArrivals {
     /// Appends the arrivals of the next search round, or of one step of that round. Skips the offers in `failed`.
     pub(super) fn extend(&mut self, customer: Arrivals, part: &Part, failed: Option<&[u64]>) {
-        let (round, known) = (ROUNDS[self.rounds], self.arrivals.len());
+        let round = ROUNDS[self.rounds];
+        let known = self.arrivals.len();
         let cells = cells(part, round);
         let is_last_step = self.is_begun || cells.len() <= CELLS_AT_ONCE;
         let from = if self.is_begun { Point::DOUBLED } else { Point::START };
