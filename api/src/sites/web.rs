@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
 use proffer_engine::catalog::outcomes::{CLICK, DISMISS, IMPRESSION};
-use proffer_engine::collections::CollectByInsert;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::fields::shape::Shape;
@@ -170,7 +169,7 @@ async fn decide(visit: &Visit, body: Decide) -> HandlerResult {
         });
         entries.collect()
     };
-    let slots = names.iter().enumerate().map(|(slot, name)| (name.as_str(), entries(slot))).collect_by_insert();
+    let slots = names.iter().enumerate().map(|(slot, name)| (name.as_str(), entries(slot))).collect();
     Ok(json(StatusCode::OK, &Answer { visitor: &visitor, slots }))
 }
 

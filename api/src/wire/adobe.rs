@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use proffer_engine::collections::CollectByInsert;
 use proffer_engine::decide::request::Duplicates;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::value::Value;
@@ -185,7 +184,7 @@ impl AdobeProfile {
     /// Returns the values that rules read as `context.*`.
     pub fn context(&self) -> BTreeMap<&str, &Value> {
         let all = self.context_data.iter().flat_map(|part| &part.data.0);
-        all.map(|(name, value)| (name.strip_prefix("xdm:").unwrap_or(name), value)).collect_by_insert()
+        all.map(|(name, value)| (name.strip_prefix("xdm:").unwrap_or(name), value)).collect()
     }
 
     fn check(&self, faults: &mut Faults) {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use proffer_engine::collections::CollectByInsert;
 use proffer_engine::decide::Situation;
 use proffer_engine::profile::command::decision::{Decision, EmptyReason, RemovalReason};
 use proffer_engine::profile::command::{Idempotency, Leader};
@@ -79,7 +78,7 @@ impl Planner<'_> {
         let decided = Decided {
             expires: expiries(view, &decision),
             duplicate: true,
-            excluded: withdrawn.into_iter().collect_by_insert(),
+            excluded: withdrawn.into_iter().collect(),
             degraded: first.contended.then_some(Degraded::Contention),
             ..Decided::new(decision, id, at, params.seed, Arc::clone(view))
         };

@@ -8,7 +8,7 @@ use super::models::{self, Model, TrainingFeatures};
 use super::slots::Names;
 use crate::calendar::Calendar;
 use crate::catalog::TenantCatalog;
-use crate::collections::{CollectByInsert, SortDyn};
+use crate::collections::SortDyn;
 use crate::expr::Program;
 use crate::keys::{
     ActivityKey, CategoryKey, ChannelKey, CollectionKey, FlowKey, MetricKey, ModelKey, OfferKey, PlacementKey, RuleKey,
@@ -204,16 +204,12 @@ impl Shared {
             channels: channels(catalog),
             placements: placements(catalog),
             activities: activities(catalog, &collections, by_key),
-            categories: catalog
-                .categories()
-                .iter()
-                .map(|category| (category.key, Arc::clone(category)))
-                .collect_by_insert(),
+            categories: catalog.categories().iter().map(|category| (category.key, Arc::clone(category))).collect(),
             sub_categories: catalog
                 .sub_categories()
                 .iter()
                 .map(|sub_category| (sub_category.key, sub_category.body.status == Status::Active))
-                .collect_by_insert(),
+                .collect(),
             priority_plan: parts.plans.number(Plan::priority_only()),
             calendar,
             collections,
@@ -302,7 +298,7 @@ fn channels(catalog: &TenantCatalog) -> BTreeMap<ChannelKey, Channel> {
         };
         (channel.key, compiled)
     };
-    catalog.channels().iter().map(compile).collect_by_insert()
+    catalog.channels().iter().map(compile).collect()
 }
 
 fn placements(catalog: &TenantCatalog) -> BTreeMap<PlacementKey, Placement> {
@@ -312,7 +308,7 @@ fn placements(catalog: &TenantCatalog) -> BTreeMap<PlacementKey, Placement> {
         let content_types = placement.body.content_types.iter().map(|fits| fits.as_str().into()).collect();
         Some((placement.key, Placement { active, channel, content_types }))
     };
-    catalog.placements().iter().filter_map(compile).collect_by_insert()
+    catalog.placements().iter().filter_map(compile).collect()
 }
 
 fn activities(
@@ -333,7 +329,7 @@ fn activities(
         };
         Some((activity.key, compiled))
     };
-    catalog.activities().iter().filter_map(compile).collect_by_insert()
+    catalog.activities().iter().filter_map(compile).collect()
 }
 
 fn compute(catalog: &TenantCatalog, names: &mut Names) -> (Vec<ComputedField>, BTreeMap<CategoryKey, Vec<u32>>) {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use axum::http::HeaderValue;
 use proffer_cluster::requests::{Call, Decided};
 use proffer_engine::catalog::TenantCatalog;
-use proffer_engine::collections::CollectByInsert;
 use proffer_engine::decide::request::{Request, SlotRequest, SlotTarget};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
@@ -154,7 +153,7 @@ fn chosen<'a>(
     let words = Words { catalog, compact: false };
     let content = creative.filter(|_| format.include_content);
     let characteristics = || -> BTreeMap<_, _> {
-        offer.body.custom_fields.iter().map(|(name, value)| (name.as_str(), Json(value))).collect_by_insert()
+        offer.body.custom_fields.iter().map(|(name, value)| (name.as_str(), Json(value))).collect()
     };
     Some(Chosen {
         offer: thing(offer, &offer.body.name, wanted.contains(&OptionDetail::Name)),

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::http::{StatusCode, header};
-use proffer_engine::collections::CollectByInsert;
 use proffer_engine::decide::request::Explain;
 use proffer_engine::keys::{ActivityKey, CreativeKey};
 use proffer_engine::model::channel::CouplingMode;
@@ -92,7 +91,7 @@ fn group(visit: &Visit, body: &Value) -> Result<(Vec<Group>, Vec<Option<Position
     visit.fit(&mut slots);
     let facts =
         FACTS.into_iter().map(|name| (name, body.at(name))).chain([("user.group", body.at("user").at("group"))]);
-    let shared: BTreeMap<_, _> = context(view, facts).into_iter().collect_by_insert();
+    let shared: BTreeMap<_, _> = context(view, facts).into_iter().collect();
     let (mut groups, mut positions, mut atomic) = (Vec::<Group>::new(), vec![None; placements.len()], BTreeMap::new());
     for (index, slot) in indexes.into_iter().zip(slots) {
         let mut facts = shared.clone();

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use proffer_engine::catalog::TenantCatalog;
-use proffer_engine::collections::CollectByInsert;
 use proffer_engine::keys::OfferKey;
 use proffer_engine::profile::command::decision::{Factors, PropensitySource};
 
@@ -120,7 +119,7 @@ impl<'a> RankingScores<'a> {
                 .model_values
                 .iter()
                 .filter_map(|(model, value)| Some((name(*model)?.to_owned(), value.map(number))))
-                .collect_by_insert(),
+                .collect(),
         }
     }
 }

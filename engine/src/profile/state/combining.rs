@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::collections::CollectByInsert;
 use crate::keys::{CategoryKey, OfferKey};
 use crate::limits::{
     INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, PAST_RECORDS_PER_PROFILE, ROLLING_TIMES,
@@ -159,7 +158,7 @@ impl CapUse {
 
 /// Returns the union of two sets of named values. `known` wins where both have a name.
 pub(crate) fn fill(known: &Named, more: Named) -> Named {
-    let mut all: BTreeMap<_, _> = more.into_iter().collect_by_insert();
+    let mut all: BTreeMap<_, _> = more.into_iter().collect();
     all.extend(known.iter().cloned());
     all.into_iter().collect()
 }
