@@ -94,6 +94,8 @@ async fn acknowledged_impressions_survive_kill_nine_and_no_cap_is_exceeded() {
         let confirmed = budget["spent"].as_u64().expect("spent is a count");
         assert!(confirmed >= acknowledged.len() as u64, "{} acknowledged, budget {budget}", acknowledged.len());
         assert!(confirmed <= GLOBAL_LIMIT, "{budget}");
+        let profile = client.get("/profiles/capped").await.expect("the profile survives");
+        assert_eq!(profile["exposures"]["count"], PROFILE_LIMIT, "{profile}");
         let request = json!({"customerId": "capped", "channel": "web"});
         let answer = client.post("/recommend", &request).await.expect("decided");
         assert_eq!(answer["count"], 0, "the customer's cap survives: {answer}");
