@@ -15,7 +15,7 @@ const CUSTOMER_READERS = ["channel", "admin", "customer-reader"];
 // With the default timing, unoptimized nodes on a busy machine miss heartbeats, and keep electing new leaders.
 process.env.PROFFER_TIMING = "slow";
 // A call to a paused node must end at the real time limit.
-process.env.PROFFER_TEST_TIMEOUT = "2";
+process.env.PROFFER_TEST_SLOWDOWN = "1";
 
 let browser, demo, origin, hostile;
 const keys = {};

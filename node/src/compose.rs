@@ -45,7 +45,7 @@ use crate::descriptors::room_for_clients;
 use crate::discovery::Discovery;
 use crate::first_key::{FirstKey, PendingFirstKey};
 use crate::jwks::Jwks;
-use crate::limits::{DRAIN_MAX, OPERATOR_CONNECTIONS_MAX, SETTLE_MAX, test_timeout};
+use crate::limits::{DRAIN_MAX, OPERATOR_CONNECTIONS_MAX, SETTLE_MAX, test_slowdown};
 use crate::listen::{ListenerRole, Server, StartupSwitch, serve};
 use crate::tls::{Pair, PeerFiles, PeerTls, follow};
 use crate::{bind, memory};
@@ -345,7 +345,9 @@ async fn recover(
     };
     let (network, peer) = listening.await.context("the port for other nodes does not open")?;
     let offload = Arc::new(Threads::start(tokio::runtime::Handle::current())?);
+    let slowdown = test_slowdown().unwrap_or(1);
     let mut config = cluster::Config {
+        escrow_wait: composition.cluster.escrow_wait * slowdown,
         is_open: composition.first_key.is_open(),
         peer_address: composition.peer_address(peer),
         http_address: advertised(address, advertise),
@@ -363,7 +365,9 @@ async fn recover(
     let background = Some(offload.background().clone());
     let defaults = api::Config::new(Arc::clone(&composition.clock), Arc::new(SystemEntropy), offload, token_keys);
     let config = api::Config {
-        request_timeout: test_timeout().unwrap_or(defaults.request_timeout),
+        request_timeout: defaults.request_timeout * slowdown,
+        warning_timeout: defaults.warning_timeout * slowdown,
+        read_back_timeout: defaults.read_back_timeout * slowdown,
         connections,
         background,
         rates: composition.rates,

@@ -106,12 +106,11 @@ pub const DEMO_FIRST_VISITS: usize = 1_000;
 /// Pause between a demo's visits after the initial burst.
 pub const DEMO_VISIT_PAUSE: Duration = Duration::from_secs(2);
 
-/// Returns the time limit of a request that a test has set with `PROFFER_TEST_TIMEOUT`, in seconds (docs/testing.md).
+/// Returns the factor by which a test extends the time limits of a request, from `PROFFER_TEST_SLOWDOWN` (docs/testing.md).
 /// Builds without debug assertions ignore the variable.
-pub(crate) fn test_timeout() -> Option<Duration> {
+pub(crate) fn test_slowdown() -> Option<u32> {
     if !cfg!(debug_assertions) {
         return None;
     }
-    let seconds = std::env::var("PROFFER_TEST_TIMEOUT").ok()?;
-    seconds.parse().ok().map(Duration::from_secs)
+    std::env::var("PROFFER_TEST_SLOWDOWN").ok()?.parse().ok()
 }

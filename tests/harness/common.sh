@@ -35,7 +35,7 @@ use_debug_binary() {
 
 # Raises the time limit of requests in a debug binary, because a busy machine can exceed the real one.
 extend_request_timeout() {
-    export PROFFER_TEST_TIMEOUT=30
+    export PROFFER_TEST_SLOWDOWN=15
 }
 
 use_chromium() {

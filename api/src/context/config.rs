@@ -13,7 +13,7 @@ use crate::admission::connections::Connections;
 use crate::admission::proxies::IpNet;
 use crate::admission::rates::Rates;
 use crate::auth::jwt::Issuer;
-use crate::limits::REQUEST_TIMEOUT;
+use crate::limits::{READ_BACK_TIMEOUT, REQUEST_TIMEOUT, WARNING_TIMEOUT};
 use crate::spans::Spans;
 use crate::tokens::recommendation::TokenKeys;
 
@@ -41,6 +41,10 @@ pub struct Config {
     pub token_keys: TokenKeys,
     /// Time limit of a request that is not a bulk request.
     pub request_timeout: Duration,
+    /// Time that a response waits for the shards' data for its warnings.
+    pub warning_timeout: Duration,
+    /// Time limit for reading a profile back after a write.
+    pub read_back_timeout: Duration,
     /// The tracker that counts and limits open client connections.
     pub connections: Arc<Connections>,
     /// Rate limits per client.
@@ -71,6 +75,8 @@ impl Config {
             offload,
             token_keys,
             request_timeout: REQUEST_TIMEOUT,
+            warning_timeout: WARNING_TIMEOUT,
+            read_back_timeout: READ_BACK_TIMEOUT,
             connections: Arc::default(),
             rates: Rates::default(),
             trusted_proxies: Vec::new(),

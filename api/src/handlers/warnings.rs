@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::auth::access::{CUSTOMERS, allows};
 use crate::context::request::RequestContext;
-use crate::limits::{STRESSED_MAX, WARNING_TIMEOUT, WARNINGS_MAX};
+use crate::limits::{STRESSED_MAX, WARNINGS_MAX};
 use crate::wire::value::Json;
 
 /// Maximum number of an attribute's values that a warning lists.
@@ -42,10 +42,10 @@ fn of_unknown(attribute: &str) -> String {
 /// Returns the deadline for asking the shards about warnings.
 fn deadline(ctx: &RequestContext) -> Instant {
     let now = Instant::now();
-    now + WARNING_TIMEOUT.min(ctx.deadline.saturating_duration_since(now) / 2)
+    now + ctx.app.config.warning_timeout.min(ctx.deadline.saturating_duration_since(now) / 2)
 }
 
-/// Warns of attributes, values and segments that entities read but profiles lack. Waits up to [`WARNING_TIMEOUT`].
+/// Warns of attributes, values and segments that entities read but profiles lack. Waits until [`deadline`].
 ///
 /// Call this after the write. Values and segments are checked only if the caller may read customers.
 pub async fn of_reads(ctx: &RequestContext, reads: &CustomerReads) -> Vec<String> {

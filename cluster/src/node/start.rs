@@ -227,11 +227,11 @@ async fn build(
     let context = inboxes.iter().zip((0..).map(ShardId)).map(|(inbox, shard)| ShardContext {
         leader: LeaderContext {
             shard,
-
             memory: Arc::clone(&memory),
             views: Arc::clone(&views),
             learning: Arc::clone(&learning),
             timing: config.timing,
+            escrow_wait: config.escrow_wait,
         },
         violations: Arc::clone(&violations),
         log: Arc::clone(&log),

@@ -25,7 +25,7 @@ use crate::shard::plan::{Caches, Params, PlanJob, Planner, guarded};
 use crate::shard::retry::{first_call, seed_of, stored_key};
 use crate::types::error::Error;
 use crate::types::fault_injection::{InjectedFault, is};
-use crate::types::limits::{BATCH_STEPS_MAX, CODE_WAIT_MS, ESCROW_WAIT_MS};
+use crate::types::limits::{BATCH_STEPS_MAX, CODE_WAIT_MS};
 
 impl ShardLeader {
     /// Chooses the offers for a request, and returns what the leader must do next: answer, wait, propose a command, or
@@ -119,7 +119,7 @@ impl ShardLeader {
         self.escrow_client.want(&missed);
         if draft.decided.decision.remarks.budget_limited {
             let awaits_code = !call.trust.is_anonymous() && self.may_get_code(&missed);
-            let wait = Duration::from_millis(if awaits_code { CODE_WAIT_MS } else { ESCROW_WAIT_MS });
+            let wait = if awaits_code { Duration::from_millis(CODE_WAIT_MS) } else { self.context.escrow_wait };
             let until = match attempts.waited {
                 false => Some(self.now.instant + wait),
                 // Codes come in small grants, which earlier calls may take. A call waits for as long as grants arrive.
@@ -131,7 +131,8 @@ impl ShardLeader {
             {
                 self.report_changes();
                 return Ok(Step::Wait(CallStage::AwaitsUnits(until)));
-            } // The answer to a call with an idempotency key is kept, so no retry could get the code. Batches make such calls.
+            }
+            // The answer to a call with an idempotency key is kept, so no retry could get the code. Batches make such calls.
             if awaits_code && call.trust == Trust::Key && call.idempotency.is_some() {
                 return Err(Error::unavailable("a personal code is free, but could not be fetched in time"));
             }

@@ -6,7 +6,8 @@ use proffer_engine::level::Level;
 
 use crate::types::error::StartError;
 use crate::types::limits::{
-    ERASE_WITHIN_S, LOG_BYTES_BEFORE_SNAPSHOT, LOG_BYTES_BEFORE_UNPINNING, LOG_SEGMENT_BYTES, SHARDS_MAX,
+    ERASE_WITHIN_S, ESCROW_WAIT_MS, LOG_BYTES_BEFORE_SNAPSHOT, LOG_BYTES_BEFORE_UNPINNING, LOG_SEGMENT_BYTES,
+    SHARDS_MAX,
 };
 use crate::types::timing::Timing;
 
@@ -28,6 +29,8 @@ pub struct Config {
     pub reads: Reads,
     /// The timeouts that determine how fast the cluster detects a failed node. They are the same on all nodes.
     pub timing: Timing,
+    /// Maximum time that a decision waits for budget units from the ledger. It then goes on without those offers.
+    pub escrow_wait: Duration,
     /// True if the cluster must accept the well-known API key of `--dev`, false if it must not. The node refuses to
     /// join a cluster with the other setting. `None` accepts both.
     pub is_open: Option<bool>,
@@ -79,6 +82,7 @@ impl Default for Config {
             erase_within: Duration::from_secs(ERASE_WITHIN_S),
             reads: Reads::Lease,
             timing: Timing::Fast,
+            escrow_wait: Duration::from_millis(ESCROW_WAIT_MS),
             is_open: None,
             level: Level::NEWEST,
             node: "n1".to_owned(),

@@ -126,7 +126,7 @@ pub const GENERATION_GRACE_MS: i64 = 5_000;
 pub const SURVEY_MS: u64 = 1_000;
 /// Maximum length, in bytes, of the caller's name that is recorded with a forced recovery.
 pub const RECOVERED_BY_BYTES_MAX: usize = 1_024;
-/// Maximum time that a decision waits for budget units from the ledger, in milliseconds.
+/// Default for the time that a decision waits for budget units from the ledger, in milliseconds.
 pub const ESCROW_WAIT_MS: u64 = 20;
 /// Maximum time that a reported outcome waits for a unit of a strict cap, in milliseconds. No page load waits for it.
 pub(crate) const OUTCOME_WAIT_MS: u64 = 500;

@@ -94,6 +94,7 @@ impl Bench {
             views: Arc::clone(&views),
             learning: Arc::new(Learning::new(1)),
             timing: Timing::Fast,
+            escrow_wait: crate::Config::default().escrow_wait,
         };
         let clock = TokioClock::new();
         let now = Now { instant: Instant::now(), wall: clock.wall() };

@@ -9,7 +9,7 @@ use proffer_cluster::ports::offload::{Offload, Pool, Running, Step};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::oneshot;
 
-use crate::limits::{BACKGROUND_NICENESS, test_timeout};
+use crate::limits::{BACKGROUND_NICENESS, test_slowdown};
 
 struct Job {
     steps: Vec<Step>,
@@ -45,7 +45,7 @@ impl Drop for Threads {
 /// Lowers the priority of the current thread, on Linux only. A failure affects only fairness.
 fn lower_priority() {
     // A test waits for this work, which a busy machine would starve.
-    if cfg!(target_os = "linux") && test_timeout().is_none() {
+    if cfg!(target_os = "linux") && test_slowdown().is_none() {
         let _ = rustix::process::setpriority_process(None, BACKGROUND_NICENESS);
     }
 }

@@ -4,7 +4,6 @@
 //! An `output` block checks the `sh` block before it: its lines must appear in that order, and `…` matches anything.
 //! A `shell` block does not run.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,9 +17,6 @@ use crate::process::{BINARY, Node};
 const DOCUMENTED_URL: &str = "http://127.0.0.1:7070";
 /// The line that the script prints after each block.
 const END_OF_BLOCK: &str = "@@@@\n";
-/// The number of times that a page may run. By design, a busy node answers without the warnings, samples and budget
-/// that it does not get in time. A wrong example fails every time.
-const ATTEMPTS: usize = 3;
 /// Commands that make what the reader of a page for operators already has.
 const PREPARATIONS: [(&str, &str); 5] = [
     (
@@ -108,18 +104,6 @@ fn run_prepared(page: &str, preparation: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Runs a page until it passes, [`ATTEMPTS`] times at most.
-fn run_with_retries(page: &str, preparation: &str) -> Result<(), String> {
-    for _ in 1..ATTEMPTS {
-        match run_prepared(page, preparation) {
-            Ok(()) => return Ok(()),
-            // Unlike `eprintln!`, this is also shown when the test passes.
-            Err(failure) => _ = writeln!(std::io::stderr(), "Running a page again, because {failure}"),
-        }
-    }
-    run_prepared(page, preparation)
-}
-
 fn list_pages(folder: &str) -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(folder);
     let entries = std::fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
@@ -138,7 +122,7 @@ fn examples_in_the_docs_print_what_their_pages_show() {
         while let Some(page) = pages.get(next.fetch_add(1, Ordering::Relaxed)) {
             let preparation =
                 PREPARATIONS.iter().find(|(name, _)| page.ends_with(name)).map_or("", |(_, commands)| commands);
-            if let Err(failure) = run_with_retries(&std::fs::read_to_string(page).unwrap(), preparation) {
+            if let Err(failure) = run_prepared(&std::fs::read_to_string(page).unwrap(), preparation) {
                 failures.push(format!("{}: {failure}", page.display()));
             }
         }

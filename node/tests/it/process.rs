@@ -9,8 +9,8 @@ use rustix::process::{Pid, Signal};
 
 pub const BINARY: &str = env!("CARGO_BIN_EXE_proffer");
 
-/// The environment variable that raises the time limit of a node's requests, which a busy machine could exceed.
-pub const PATIENT: (&str, &str) = ("PROFFER_TEST_TIMEOUT", "30");
+/// The environment variable that raises the time limits of a node's requests, which a busy machine could exceed.
+pub const PATIENT: (&str, &str) = ("PROFFER_TEST_SLOWDOWN", "15");
 
 /// The processes that `parent` has started.
 pub fn children(parent: &Child) -> Vec<Pid> {

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
-use crate::limits::{CUSTOMER_ID_BYTES_MAX, LOST_RETRY_AFTER_MS, READ_BACK_TIMEOUT};
+use crate::limits::{CUSTOMER_ID_BYTES_MAX, LOST_RETRY_AFTER_MS};
 use crate::problem::Problem;
 use crate::response::{json_ok, no_content};
 use crate::tokens::idempotency;
@@ -60,7 +60,8 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     let mut write = profile_write(&ctx, customer, &value, body)?;
     write.customer = ctx.handle().put_profile(&write, ctx.deadline).await?;
     // It is written: that it cannot be read now (a full shard, a deadline) makes that no failure.
-    let patience = Instant::now() + READ_BACK_TIMEOUT.min(ctx.deadline.saturating_duration_since(Instant::now()) / 2);
+    let remaining = ctx.deadline.saturating_duration_since(Instant::now());
+    let patience = Instant::now() + ctx.app.config.read_back_timeout.min(remaining / 2);
     Ok(match ctx.handle().find_profile(ctx.tenant(), &write.customer, patience).await {
         // Nothing is stored of a customer of whom nothing is known, or it has been deleted since.
         Ok(found) => describe(&ctx, Found { profile: found.profile.or_else(|| Some(alone(&write))), ..found }),

@@ -64,6 +64,8 @@ pub(crate) struct Context {
     pub(crate) learning: Arc<Learning>,
     /// The election timeouts of the cluster's Raft groups.
     pub(crate) timing: Timing,
+    /// See [`crate::Config::escrow_wait`].
+    pub(crate) escrow_wait: Duration,
 }
 
 /// The current time, by the monotonic clock and by the cluster's clock.
