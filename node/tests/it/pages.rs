@@ -1,4 +1,4 @@
-//! Runs the examples of the guides, the reference and the pages for operators.
+//! Runs the examples of Concepts, the guides, the reference and the pages for operators.
 //!
 //! All `sh` blocks of a page run in order in one `bash -euo pipefail`, in an empty folder, against a fresh node.
 //! An `output` block checks the `sh` block before it: its lines must appear in that order, and `…` matches anything.
@@ -115,7 +115,8 @@ fn list_pages(folder: &str) -> Vec<PathBuf> {
 
 #[test]
 fn examples_in_the_docs_print_what_their_pages_show() {
-    let pages = [list_pages("guide"), list_pages("reference"), list_pages("operations")].concat();
+    let concepts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/concepts.md");
+    let pages = [vec![concepts], list_pages("guide"), list_pages("reference"), list_pages("operations")].concat();
     let next = AtomicUsize::new(0);
     let run_remaining = || {
         let mut failures: Vec<String> = Vec::new();
