@@ -44,7 +44,7 @@ write ops/helm/chart second
 commit
 git switch --quiet --create topic
 
-write README.md "no part watches this file"
+write notes.txt "no part watches this file"
 selects "" changed
 write ops/alerts.yaml uncommitted
 selects "alerts" changed
