@@ -108,7 +108,7 @@ impl Routes {
     where
         F: Future<Output = Result<Response, Problem>> + Send,
     {
-        debug_assert!(route.access == Access::Open, "it asks for a key");
+        assert!(route.access == Access::Open, "it asks for a key");
         self.declare(route);
         let open = move |State(app): State<Arc<App>>, request: Request| {
             let handler = handler.clone();

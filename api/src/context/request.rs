@@ -127,7 +127,7 @@ impl QueryParams {
     /// # Errors
     /// The value is not `true`, `false`, `1`, `0` or empty.
     pub fn flag(&self, name: &str) -> Result<bool, Problem> {
-        debug_assert!(Self::FLAGS.contains(&name), "OpenAPI would describe the flag {name} as a string");
+        assert!(Self::FLAGS.contains(&name), "OpenAPI would describe the flag {name} as a string");
         match self.get(name) {
             None | Some("false" | "0") => Ok(false),
             Some("true" | "1" | "") => Ok(true),
