@@ -1,7 +1,7 @@
 //! A token of the identity provider authenticates its subject, and no forgery does.
 
 use std::num::NonZeroU32;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -28,6 +28,9 @@ const NAME: &str = "https://login.example.com";
 const AUDIENCE: &str = "proffer";
 const HOUR: i64 = 3_600;
 
+/// All providers share one RSA key, because it is slow to generate. Their other keys differ.
+static RSA_KEY: LazyLock<KeyPair> = LazyLock::new(|| KeyPair::generate_for(&PKCS_RSA_SHA256).unwrap());
+
 /// An identity provider with a key for each algorithm that is taken, called like it.
 pub struct Provider(Vec<(Algorithm, EncodingKey, Jwk)>);
 
@@ -46,7 +49,7 @@ impl Provider {
             (Algorithm::EdDSA, &PKCS_ED25519, EncodingKey::from_ed_der, DecodingKey::from_ed_der),
         ];
         let keys = kinds.into_iter().map(|(algorithm, kind, private, public)| {
-            let pair = KeyPair::generate_for(kind).unwrap();
+            let pair = if algorithm == Algorithm::RS256 { &*RSA_KEY } else { &KeyPair::generate_for(kind).unwrap() };
             let mut shown = Jwk::from_decoding_key(&public(pair.public_key_raw()), Some(algorithm)).unwrap();
             shown.common.key_id = Some(format!("{algorithm:?}"));
             (algorithm, private(&pair.serialize_der()), shown)

@@ -17,7 +17,7 @@ use proffer_cluster::ports::memory_disk::MemoryDisk;
 use proffer_cluster::ports::testing::{InlineOffload, ManualClock, MemoryNetwork, RecordedFatal, SeededEntropy};
 use proffer_cluster::types::config::Durability;
 use proffer_cluster::types::group::Group;
-use proffer_cluster::{Begin, Handle, Ports, start};
+use proffer_cluster::{Begin, Handle, Ports, Timing, start};
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::catalog::{Actor, Command, NewApiKey, Op, Role};
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
@@ -116,20 +116,31 @@ pub fn key_of(role: Role) -> String {
 
 impl Node {
     pub async fn start() -> Node {
-        Node::found(&MemoryNetwork::new(), ADDRESS).await
+        Node::found(&MemoryNetwork::new(), ADDRESS, Timing::Fast).await
     }
 
     /// Starts a cluster of two nodes at these addresses.
-    pub async fn cluster(network: &MemoryNetwork, [first, second]: [&str; 2]) -> [Node; 2] {
-        let founder = Node::found(network, first).await;
+    pub async fn cluster(network: &MemoryNetwork, addresses: [&str; 2]) -> [Node; 2] {
+        Node::cluster_with(network, addresses, Timing::Fast).await
+    }
+
+    /// Starts two nodes that send a third of the heartbeats. That saves processor time in a test with long waits.
+    pub async fn quiet_cluster(network: &MemoryNetwork, addresses: [&str; 2]) -> [Node; 2] {
+        Node::cluster_with(network, addresses, Timing::Slow).await
+    }
+
+    async fn cluster_with(network: &MemoryNetwork, [first, second]: [&str; 2], timing: Timing) -> [Node; 2] {
+        let founder = Node::found(network, first, timing).await;
+        let begin = Begin::Join(vec![first.to_owned()]);
         let clock = Arc::clone(&founder.clock);
-        [founder, Node::on(Arc::default(), clock, (network, second), Begin::Join(vec![first.to_owned()]), 6).await]
+        [founder, Node::on(Arc::default(), clock, (network, second), begin, timing, 6).await]
     }
 
     /// Starts the only node of a cluster from a data directory, at the time `now`.
     pub async fn resume(disk: Arc<MemoryDisk>, now: Timestamp) -> Node {
         let clock = Arc::new(ManualClock::new(now));
-        Node::on(disk, clock, (&MemoryNetwork::new(), ADDRESS), Begin::Neither, now.0.unsigned_abs()).await
+        Node::on(disk, clock, (&MemoryNetwork::new(), ADDRESS), Begin::Neither, Timing::Fast, now.0.unsigned_abs())
+            .await
     }
 
     async fn on(
@@ -137,15 +148,17 @@ impl Node {
         clock: Arc<ManualClock>,
         (network, address): (&MemoryNetwork, &str),
         begin: Begin,
+        timing: Timing,
         seed: u64,
     ) -> Node {
-        let handle = handle(ports(&disk, &clock, network, address), address, begin).await;
+        let handle = handle(ports(&disk, &clock, network, address), address, begin, timing).await;
         Node { interface: interface(handle.clone(), config(&clock, seed)), clock, handle, disk }
     }
 
-    async fn found(network: &MemoryNetwork, address: &str) -> Node {
+    async fn found(network: &MemoryNetwork, address: &str, timing: Timing) -> Node {
         let clock = Arc::new(ManualClock::new(NOON));
-        let node = Node::on(Arc::default(), clock, (network, address), Begin::Bootstrap { shards: SHARDS }, 5).await;
+        let begin = Begin::Bootstrap { shards: SHARDS };
+        let node = Node::on(Arc::default(), clock, (network, address), begin, timing, 5).await;
         node.author(Op::CreateTenant).await;
         let pepper = Pepper::of_cluster(&node.handle.secret());
         let keys = Role::ALL.iter().map(|role| {
@@ -299,12 +312,13 @@ pub fn ports(disk: &Arc<MemoryDisk>, clock: &Arc<ManualClock>, network: &MemoryN
     }
 }
 
-async fn handle(ports: Ports, address: &str, begin: Begin) -> Handle {
+async fn handle(ports: Ports, address: &str, begin: Begin, timing: Timing) -> Handle {
     assert!(Instant::now().elapsed().is_zero(), "use #[tokio::test(start_paused = true)] or PausedRuntime");
     // Actor names are unique in the process, and tests share it.
     static NODES: AtomicU64 = AtomicU64::new(0);
     let config = proffer_cluster::Config {
         begin,
+        timing,
         peer_address: address.to_owned(),
         durability: Durability::Memory,
         ..proffer_cluster::Config::founding(&format!("n{}", NODES.fetch_add(1, Ordering::Relaxed)), SHARDS)

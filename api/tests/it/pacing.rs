@@ -81,7 +81,7 @@ fn named<'a>(report: &'a Value, name: &str) -> &'a Value {
 
 /// Serves the second half of a day on two nodes, and checks the budget and its certificate.
 async fn serve_first_day() -> [Node; 2] {
-    let nodes = Node::cluster(&MemoryNetwork::new(), ["first:1", "second:1"]).await;
+    let nodes = Node::quiet_cluster(&MemoryNetwork::new(), ["first:1", "second:1"]).await;
     sleep(Duration::from_secs(3)).await;
     let node = &nodes[1];
     node.ok("PUT", "/api/v1/settings", r#"{"tracePercent": 100}"#).await;

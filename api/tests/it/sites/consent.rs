@@ -9,6 +9,7 @@ use proffer_engine::keys::{CustomerId, TenantId};
 use tokio::time::{Instant, sleep};
 
 use super::*;
+use crate::node::in_batches;
 
 const GPC: &[(&str, &str)] = &[("Sec-GPC", "1")];
 const SET_CONSENT: &str = "/ee/v1/privacy/set-consent?configId=stream";
@@ -82,7 +83,8 @@ async fn an_export_has_every_kind_of_opt_out_and_imports_as_it_is() {
 #[tokio::test(start_paused = true)]
 async fn the_pages_of_a_large_export_list_each_opt_out_once() {
     let shop = Shop::plain().await;
-    let lines: Vec<_> = (0..12_000).map(|number| json!({"customerId": format!("c{number}"), "scope": "all"})).collect();
+    // A page ends after 2,048 opt-outs, so each of the two shards has a first, a middle and a last page.
+    let lines: Vec<_> = (0..9_000).map(|number| json!({"customerId": format!("c{number}"), "scope": "all"})).collect();
     shop.import_opt_outs(&lines).await;
     let first_shard = shop.node.handle.report().groups[1].slots;
     let first = shop.node.ok("GET", "/api/v1/opt-outs", "").await;
@@ -133,7 +135,7 @@ async fn only_an_admin_deletes_what_a_customer_a_visitor_or_an_alias_has_opted_o
 /// Sends two opt-outs during an outage of so many seconds, and checks how many end up stored and lost.
 async fn opt_out_during(outage: u64, stored: u64, lost: u64) {
     let (network, hosts) = (MemoryNetwork::new(), ["first:1", "second:1"]);
-    let [first, second] = Node::cluster(&network, hosts).await;
+    let [first, second] = Node::quiet_cluster(&network, hosts).await;
     first.ok("POST", "/api/v1/import?wait=all", &catalog(&json!([]), &json!({})).to_string()).await;
     sleep(Duration::from_secs(3)).await;
     let visitors = ["visitor:stream:42", "visitor:23:kim"];
@@ -310,10 +312,11 @@ async fn the_limit_on_opt_outs_also_counts_visitors_who_have_a_profile() {
     let shop = Shop::open(json!([]), json!({"callsPerSecond": 0, "callsPerSecondPerAddress": 0})).await;
     let profiles = (0..=600).map(|number| json!({"customerId": format!("visitor:23:{number}"), "segments": ["a"]}));
     shop.node.ok("POST", "/api/v1/import", &json!({"profiles": Vec::from_iter(profiles)}).to_string()).await;
-    for number in 0..=600 {
-        let status = super::visitors::opt_out(&shop, &number.to_string()).await;
-        assert_eq!(status, if number < 600 { 200 } else { 429 });
-    }
+    let allowed = (0..600_u32).map(async |number| {
+        assert_eq!(super::visitors::opt_out(&shop, &number.to_string()).await, 200);
+    });
+    in_batches(allowed).await;
+    assert_eq!(super::visitors::opt_out(&shop, "600").await, 429);
 }
 
 #[tokio::test(start_paused = true)]

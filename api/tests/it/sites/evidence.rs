@@ -56,9 +56,9 @@ impl Shop {
         self.node.ok("POST", "/api/v1/recommend", &body.to_string()).await
     }
 
-    /// 300 known customers see both offers. 10 % click Bike, and 2 % click Book.
-    async fn serve_customers(&self) {
-        let visits = (0..300).map(async |number| {
+    /// `count` known customers see both offers. 10 % click Bike, and 2 % click Book.
+    async fn serve_customers(&self, count: u32) {
+        let visits = (0..count).map(async |number| {
             let customer = format!("c{number}");
             let answer = self.recommend(&customer, json!({})).await;
             for chosen in answer["decisions"].as_array().unwrap().iter().filter(|one| one["offerName"] != "Hello") {
@@ -76,13 +76,29 @@ impl Shop {
         let before = self.metric(r#"outcomes_total{result="recorded"}"#).await;
         for number in (0..times).map(|turn| turn * 200 / times) {
             tokio::time::sleep(Duration::from_secs(5) / times).await;
-            let body = json!({"visitor": visitor(number), "slots": [{"name": "hero", "limit": 2}]});
-            let answer = self.ask(&[("peer", &peer(number))], body).await.json();
-            if let Some(book) = answer["slots"]["hero"].as_array().unwrap().iter().find(|offer| name(offer) == "Book") {
-                self.report(&book["token"], "click").await;
-            }
+            self.click_book_as(&visitor(number), &peer(number)).await;
         }
         self.metric(r#"outcomes_total{result="recorded"}"#).await - before
+    }
+
+    /// Decides for a visitor, who clicks Book if it is offered.
+    async fn click_book_as(&self, visitor: &str, peer: &str) {
+        let body = json!({"visitor": visitor, "slots": [{"name": "hero", "limit": 2}]});
+        let answer = self.ask(&[("peer", peer)], body).await.json();
+        if let Some(book) = answer["slots"]["hero"].as_array().unwrap().iter().find(|offer| name(offer) == "Book") {
+            self.report(&book["token"], "click").await;
+        }
+    }
+
+    /// 200 visitors click Book in 5 s, ten at a time, each from another address.
+    async fn click_book_as_crowd(&self) {
+        for first in (0..200_u32).step_by(10) {
+            tokio::time::sleep(Duration::from_millis(250)).await;
+            let clicks = (first..first + 10).map(async |number| {
+                self.click_book_as(&many_ids(number), &many_addresses(number)).await;
+            });
+            in_batches(clicks).await;
+        }
     }
 
     /// Returns an answer after the second within which a node learns of new evidence and rules.
@@ -149,7 +165,7 @@ async fn one_caller_barely_moves(model: Option<(&str, Value)>) {
     let attacks: [[fn(u32) -> String; 2]; 4] =
         [[one_id, one_address], [many_ids, one_address], [one_id, many_addresses], [many_ids, one_household]];
     let shop = Shop::learning(model, json!({})).await;
-    shop.serve_customers().await;
+    shop.serve_customers(300).await;
     let (best, before) = shop.ranking().await;
     assert!(best == "Bike" && (0.02..0.025).contains(&before), "{best} {before}");
     for ([visitor, peer], day) in attacks.into_iter().zip(1..) {
@@ -181,7 +197,7 @@ async fn one_browser_or_one_address_barely_moves_a_calibration() {
 #[tokio::test(start_paused = true)]
 async fn one_address_adds_one_customer_to_an_experiment_and_converts_no_known_ones() {
     let shop = Shop::learning(None, holdout()).await;
-    shop.serve_customers().await;
+    shop.serve_customers(50).await;
     let [customers, converted] = shop.treated("").await;
     assert!(shop.click_book(40, many_ids, one_address).await > 20);
     assert_eq!(shop.treated("").await, [customers + 1, converted + 1]);
@@ -217,10 +233,10 @@ async fn a_page_adds_revenue_to_an_experiment_once_for_each_offer_and_day() {
 async fn a_weight_and_a_drop_apply_to_past_evidence_and_traces_replay_as_they_were() {
     for model in [None, learner(), calibrated()] {
         let shop = Shop::learning(model, json!({})).await;
-        shop.serve_customers().await;
+        shop.serve_customers(300).await;
         let clean = shop.ranking().await;
         shop.node.clock.advance(DAY);
-        shop.click_book(200, many_ids, many_addresses).await;
+        shop.click_book_as_crowd().await;
         let poisoned = shop.ranking().await;
         assert!(poisoned.0 == "Book" && poisoned.1 > 0.39, "{poisoned:?}");
         let traced = shop.recommend("new", json!({"trace": true})).await;
@@ -245,7 +261,7 @@ async fn a_weight_and_a_drop_apply_to_past_evidence_and_traces_replay_as_they_we
 #[tokio::test(start_paused = true)]
 async fn an_experiment_keeps_sources_apart_and_leaves_out_what_was_dropped() {
     let shop = Shop::learning(None, holdout()).await;
-    shop.serve_customers().await;
+    shop.serve_customers(50).await;
     let known = shop.treated("").await;
     shop.node.clock.advance(DAY);
     let clicks = shop.click_book(40, many_ids, many_addresses).await;
@@ -264,15 +280,15 @@ async fn an_experiment_keeps_sources_apart_and_leaves_out_what_was_dropped() {
 #[tokio::test(start_paused = true)]
 async fn evidence_is_listed_by_day_and_ages_without_traffic() {
     let shop = Shop::learning(None, json!({})).await;
-    shop.serve_customers().await;
+    shop.serve_customers(100).await;
     shop.node.clock.advance(DAY);
     shop.click_book(20, one_id, one_address).await;
     shop.put_site(json!({"evidenceWeight": 0.5})).await;
     let site = json!({"from": DAYS[1], "to": DAYS[1], "anonymous": true, "siteId": shop.site_id().await, "weight": 0.5, "shown": 1, "positive": 1});
-    let known = json!({"from": DAYS[0], "to": DAYS[0], "anonymous": false, "siteId": null, "weight": 1, "shown": 300, "positive": 6});
+    let known = json!({"from": DAYS[0], "to": DAYS[0], "anonymous": false, "siteId": null, "weight": 1, "shown": 100, "positive": 2});
     assert_eq!(shop.settled("/api/v1/evidence?offerId=Book").await["items"], json!([site, known]));
     shop.put_site(json!({"evidenceWeight": 1})).await;
-    for (days, shown) in [(398, 601), (33, 0)] {
+    for (days, shown) in [(398, 201), (33, 0)] {
         shop.node.clock.advance(days * DAY);
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert_eq!(shop.settled(BOOK).await["global"]["shown"], shown);

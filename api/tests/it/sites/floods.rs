@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::visitors::{opt_out, used};
 use super::*;
-use crate::node::key_of;
+use crate::node::{in_batches, key_of};
 
 /// A way to write without a key.
 #[derive(Clone, Copy, Debug)]
@@ -285,9 +285,10 @@ async fn a_customer_who_opted_out_gets_no_fallback_when_pages_have_no_room() {
 #[tokio::test(start_paused = true)]
 async fn a_customer_with_hundreds_of_merged_ids_can_be_erased() {
     let shop = Shop::plain().await;
-    for number in 0..600 {
+    let merges = (0..600).map(async |number| {
         shop.node.ok("POST", "/api/v1/profiles/ann/merge", &json!({"from": format!("id{number}")}).to_string()).await;
-    }
+    });
+    in_batches(merges).await;
     shop.node.ok("DELETE", "/api/v1/profiles/ann", "").await;
     assert_eq!(used(&shop, "profiles").await, 0);
 }

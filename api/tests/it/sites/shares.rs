@@ -20,11 +20,11 @@ async fn bike_offers(shop: &Shop, headers: &[(&str, &str)], count: usize) -> Vec
     offers
 }
 
-/// Returns how often one address gets Bike in four bursts of 30 calls. Shards get new units between the bursts.
-async fn bikes(shop: &Shop, headers: &[(&str, &str)]) -> usize {
+/// Returns how often one address gets Bike in four bursts of calls. Shards get new units between the bursts.
+async fn bikes(shop: &Shop, headers: &[(&str, &str)], burst: usize) -> usize {
     let mut count = 0;
     for _ in 0..4 {
-        count += bike_offers(shop, headers, 30).await.len();
+        count += bike_offers(shop, headers, burst).await.len();
         sleep(Duration::from_millis(500)).await;
     }
     count
@@ -58,7 +58,7 @@ async fn one_address_takes_a_tenth_of_a_cap_at_all_sites_together() {
     let shop = budgeted(json!({"limit": 500}), json!({})).await;
     shop.node.ok("PUT", "/api/v1/offers/Book?wait=all", r#"{"caps": [{"scope": "global", "limit": 100000}]}"#).await;
     pass(&shop, Duration::ZERO).await;
-    assert_eq!(bikes(&shop, &[]).await, 50);
+    assert_eq!(bikes(&shop, &[], 30).await, 50);
     assert_eq!(account(&shop).await["reserved"], 50);
     assert_eq!(shop.ask(&[], json!({})).await.header("proffer-degraded"), "address_share");
     assert_eq!(
@@ -84,7 +84,7 @@ async fn every_kind_of_cap_gives_a_share_in_each_of_its_windows() {
         let (shop, mut taken) = (budgeted(cap.clone(), json!({})).await, Vec::new());
         for hours in [0, 13, 15] {
             pass(&shop, hours * HOUR).await;
-            taken.push(bikes(&shop, &[]).await);
+            taken.push(bikes(&shop, &[], 12).await);
         }
         assert_eq!(taken, expected, "{cap}");
     }
@@ -96,7 +96,7 @@ async fn a_budget_of_money_is_shared_by_what_its_actions_cost() {
     let budget = r#"{"budget": {"maxDailyBudget": 50, "costPerAction": 0.25, "countOn": "impression"}}"#;
     shop.node.ok("PUT", "/api/v1/offers/Bike?wait=all", budget).await;
     pass(&shop, Duration::ZERO).await;
-    assert_eq!(bikes(&shop, &[]).await, 20);
+    assert_eq!(bikes(&shop, &[], 30).await, 20);
 }
 
 #[tokio::test(start_paused = true)]
@@ -144,7 +144,7 @@ async fn one_address_cannot_price_a_paced_offer_out() {
         let worth = shop.node.ok("GET", "/api/v1/budgets", "").await["items"][0]["unitWorth"].as_f64().unwrap();
         let offer = first_recommended(&shop).await;
         pass(&shop, 2 * HOUR).await;
-        outcomes.push((taken, worth, offer, bikes(&shop, &[]).await));
+        outcomes.push((taken, worth, offer, bikes(&shop, &[], 12).await));
     }
     let [unbounded, (taken, worth, offer, later)] = &outcomes[..] else { unreachable!() };
     assert_eq!(unbounded.2, "Book", "{outcomes:?}");

@@ -14,7 +14,7 @@ use proffer_engine::keys::ShardId;
 use serde_json::{Value, json};
 
 use super::{Shop, browse, with};
-use crate::node::{Node, Reply, key_of};
+use crate::node::{Node, Reply, in_batches, key_of};
 
 const ALL_ACCEPTED: [&str; 0] = [];
 
@@ -51,6 +51,16 @@ impl Shop {
         let metric = json!({"name": "spent", "aggregation": "sum", "events": ["Order Completed", "Donated"]});
         shop.node.ok("POST", "/api/v1/behavioral-metrics?wait=all", &metric.to_string()).await;
         shop
+    }
+
+    /// Makes each later order take `entries` entries of a profile, so that fewer orders fill the profile.
+    /// An order takes one entry itself, one for its type, one for `spent`, and one for each further metric.
+    async fn set_entries_per_order(&self, entries: u32) {
+        let creations = (3..entries).map(async |number| {
+            let metric = json!({"name": format!("spent{number}"), "aggregation": "sum", "events": ["Order Completed"]});
+            self.node.ok("POST", "/api/v1/behavioral-metrics?wait=all", &metric.to_string()).await;
+        });
+        in_batches(creations).await;
     }
 
     async fn send_bytes(&self, key: &str, headers: &[(&str, &str)], body: Vec<u8>) -> Reply {
@@ -449,10 +459,11 @@ async fn a_page_must_retry_a_message_whose_key_has_no_room_and_it_then_counts_on
 #[tokio::test(start_paused = true)]
 async fn a_page_cannot_push_an_order_out_of_a_profile() {
     let shop = Shop::tracking(json!([])).await;
+    shop.set_entries_per_order(15).await;
     let token = shop.token("Web", json!({})).await;
     let order = |user: &str, id: u32| track(user, "Order Completed", json!({"order_id": id, "total": 1}));
-    // Each order takes 3 of the 4,096 entries. The server fills half of them, and then all.
-    for ids in [1..=682, 683..=1_365] {
+    // Each order takes 15 of the 4,096 entries. The server fills half of them, and then all.
+    for ids in [1..=136, 137..=273] {
         let last = *ids.end();
         assert_eq!(shop.as_server(&ids.map(|id| order("ann", id)).collect::<Vec<_>>()).await, ALL_ACCEPTED);
         assert!(shop.as_page(&[order(&token, 9_000)]).await.concat().contains("half of each limit"), "{last}");
@@ -465,11 +476,11 @@ async fn a_page_cannot_push_an_order_out_of_a_profile() {
         assert_eq!(shop.profile("ann").await["metrics"]["spent"], last);
     }
     assert_eq!(shop.as_page(&[identify("w", 1, json!({"color": "red"}))]).await, ALL_ACCEPTED);
-    for (visitor, status) in [("visitor:web:v682", 409), ("visitor:web:w", 200)] {
+    for (visitor, status) in [("visitor:web:v136", 409), ("visitor:web:w", 200)] {
         let merge = json!({"from": visitor}).to_string();
         assert_eq!(shop.node.call("POST", "/api/v1/profiles/ann/merge", &merge).await.status, status, "{visitor}");
     }
-    assert_eq!(shop.profile("visitor:web:v682").await["metrics"]["spent"], 1);
+    assert_eq!(shop.profile("visitor:web:v136").await["metrics"]["spent"], 1);
     assert_eq!(shop.as_server(&[track("ann", "Order Refunded", json!({"order_id": 1}))]).await, ALL_ACCEPTED);
 }
 
@@ -477,28 +488,31 @@ async fn a_page_cannot_push_an_order_out_of_a_profile() {
 async fn a_merge_may_fill_three_quarters_of_the_room_for_orders() {
     let shop = Shop::tracking(json!([])).await;
     let order = |(user, id)| track(user, "Order Completed", json!({"order_id": id, "total": 1}));
-    // Each order takes 3 entries, so 1,024 orders reach the limit of 3,072.
-    let orders = (1..=1_023).map(|id| ("ann", id)).chain([("bob", 1_024), ("eve", 1_025)]);
+    // Bob and Eve have 3 entries each. Ann has 3,069, so one merge reaches the limit of 3,072.
+    assert_eq!(shop.as_server(&[order(("bob", 94)), order(("eve", 95))]).await, ALL_ACCEPTED);
+    shop.set_entries_per_order(33).await;
+    let orders = (1..=93).map(|id| ("ann", id));
     assert_eq!(shop.as_server(&orders.map(order).collect::<Vec<_>>()).await, ALL_ACCEPTED);
 
     for (from, status) in [("bob", 200), ("eve", 409)] {
         let merge = json!({"from": from}).to_string();
         assert_eq!(shop.node.call("POST", "/api/v1/profiles/ann/merge", &merge).await.status, status, "{from}");
-        assert_eq!(shop.profile("ann").await["metrics"]["spent"], 1_024);
+        assert_eq!(shop.profile("ann").await["metrics"]["spent"], 94);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_full_profile_forgets_the_orders_that_only_pages_reported_first() {
     let shop = Shop::tracking(json!([])).await;
+    shop.set_entries_per_order(15).await;
     let order = |user: &str, id: u32| track(user, "Order Completed", json!({"order_id": id, "total": 1}));
     // Both report order 2. The page's total is higher, so the merge keeps the page's record.
     let higher = track("v", "Order Completed", json!({"order_id": 2, "total": 2}));
     assert_eq!(shop.as_server(&[order("ann", 1), order("ann", 2)]).await, ALL_ACCEPTED);
     assert_eq!(shop.as_page(&[higher, order("v", 3), order("v", 9_000), order("v", 9_001)]).await, ALL_ACCEPTED);
     shop.node.ok("POST", "/api/v1/profiles/ann/merge", r#"{"from": "visitor:web:v"}"#).await;
-    // The profile has room for 1,365 orders, so it must forget one.
-    assert_eq!(shop.as_server(&(3..=1_364).map(|id| order("ann", id)).collect::<Vec<_>>()).await, ALL_ACCEPTED);
+    // The profile has room for 273 orders, so it must forget one.
+    assert_eq!(shop.as_server(&(3..=272).map(|id| order("ann", id)).collect::<Vec<_>>()).await, ALL_ACCEPTED);
 
     for (id, rejections) in [(9_000, 1), (1, 0), (2, 0), (3, 0)] {
         let refund = track("ann", "Order Refunded", json!({"order_id": id}));
@@ -509,7 +523,7 @@ async fn a_full_profile_forgets_the_orders_that_only_pages_reported_first() {
 #[tokio::test(start_paused = true)]
 async fn retries_finish_a_batch_that_takes_longer_than_its_time_limit() {
     let network = MemoryNetwork::new();
-    let [first, second] = Node::cluster(&network, ["one:1", "two:1"]).await;
+    let [first, second] = Node::quiet_cluster(&network, ["one:1", "two:1"]).await;
     let metric = json!({"name": "spent", "aggregation": "sum", "events": ["Order Completed"]});
     first.ok("POST", "/api/v1/behavioral-metrics?wait=all", &metric.to_string()).await;
     network.slow("one:1", "two:1", Duration::from_millis(50));
