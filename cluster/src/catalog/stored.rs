@@ -120,7 +120,8 @@ mod tests {
                 soft: false,
                 kind: Default::default(),
             };
-            ledger.open(account(cap), terms, shards).unwrap();
+            // A strict account starts without shards, whatever their number.
+            ledger.open(account(cap), terms, 1).unwrap();
         }
         for shard in (0..shards).map(ShardId) {
             let granted = ledger.grant(account(0), shard, 0, u64::from(shards), now).unwrap().granted;

@@ -17,8 +17,11 @@ use crate::storage::identity;
 use crate::storage::log::GroupId;
 use crate::storage::snapshots::Snapshots;
 use crate::types::group::Group;
+use crate::types::limits::NODE_GONE_MS;
 
 const NEWER: Level = Level(Level::NEWEST.0 + 1);
+/// A leader raises the level after twice [`NODE_GONE_MS`]. The rest is room for its start and election.
+const TIME_TO_RISE: Duration = Duration::from_millis(4 * NODE_GONE_MS);
 
 impl Cluster {
     async fn at_level(&self, level: Level) {
@@ -89,12 +92,12 @@ async fn the_level_does_not_rise_while_an_upgraded_node_is_down_for_its_rollback
     for number in [1, 2] {
         cluster.nodes[number - 1] = cluster.begin(number, address(number)).await.unwrap();
     }
-    sleep(Duration::from_secs(20)).await;
+    sleep(TIME_TO_RISE).await;
     assert_eq!(cluster.node(1).roster().able_all(), NEWER);
 
     cluster.config.level = Level::NEWEST;
     cluster.revive(3).await;
-    sleep(Duration::from_secs(20)).await;
+    sleep(TIME_TO_RISE).await;
     assert!(cluster.nodes.iter().all(|node| node.status().ready && node.roster().level() == Level::NEWEST));
 }
 

@@ -141,6 +141,7 @@ async fn the_last_unit_of_a_global_cap_is_sold_once_whoever_asks() {
         }
         let report = handle.budget(&tenant(), key_of(&handle, "one"), false, soon()).await.unwrap();
         assert_eq!(sold, limit, "all of it, and no more: {report:?}");
+        handle.shutdown().await;
     }
 }
 

@@ -265,6 +265,7 @@ async fn one_surviving_disk_keeps_every_profile_whenever_it_stopped_during_scali
         }
     };
     tokio::join!(scale(cluster.node(leader), 5), copying).0.unwrap();
+    cluster.shutdown().await;
     for (number, disk) in disks.into_iter().map(Arc::new).enumerate() {
         begin_alone(ports(Arc::clone(&disk) as _, 95).0, true, "test".to_owned()).await.unwrap();
         let node = begin(&format!("survivor-{number}"), &disk).await;

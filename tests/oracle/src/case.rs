@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::creatives::{CreativeRow, creatives_by_offer};
 use super::flow::Flow;
 use super::metrics::metric_value;
 use proffer_engine::calendar::Calendar;
@@ -15,9 +16,10 @@ use proffer_engine::keys::{CategoryKey, CustomerId, OfferKey, Slot as FactSlot, 
 use proffer_engine::learn::Tallies;
 use proffer_engine::model::category::{CustomField, CustomFieldType, OutputType};
 use proffer_engine::model::flow::scoring::FACTOR_NAMES;
-use proffer_engine::model::offer::Offer;
+use proffer_engine::model::offer::{Offer, OfferKind};
 use proffer_engine::model::schema::SchemaEntity;
 use proffer_engine::model::{Entity, Status};
+use proffer_engine::primitives::score::LargestValues;
 use proffer_engine::profile::state::Profile;
 use proffer_engine::profile::state::view::{EscrowView, Instant};
 use proffer_engine::profile::store::symbols::Symbols;
@@ -41,6 +43,9 @@ pub(super) struct Case<'a> {
     /// The seed of random draws.
     pub(super) seed: u64,
     pub(super) flow: Flow,
+    pub(super) largest_values: LargestValues,
+    /// The creatives of each offer, by the offer's id.
+    pub(super) creatives: BTreeMap<String, Vec<CreativeRow>>,
     /// With their case folded.
     segments: BTreeSet<String>,
     /// `customer.x`, `attributes.x`, `context.x` and what enrich nodes name, by full name.
@@ -63,6 +68,16 @@ fn visible_part(profile: &Profile, symbols: &Symbols, request: &Request) -> Prof
     let is_listed = |name: &str| readable.segments.iter().any(|listed| fold_case(listed) == fold_case(name));
     visible.segments = profile.segments.iter().copied().filter(|segment| is_listed(symbols.name(*segment))).collect();
     visible
+}
+
+fn largest_values(catalog: &TenantCatalog) -> LargestValues {
+    let mut largest = LargestValues::default();
+    for offer in catalog.offers().iter() {
+        if offer.body.kind == OfferKind::General && offer.body.status == Status::Active {
+            largest.include(offer.body.margin, offer.body.revenue_value);
+        }
+    }
+    largest
 }
 
 impl<'a> Case<'a> {
@@ -116,6 +131,8 @@ impl<'a> Case<'a> {
             at,
             seed,
             flow,
+            largest_values: largest_values(catalog),
+            creatives: creatives_by_offer(catalog),
             segments,
             facts,
             computed: RefCell::default(),
@@ -131,6 +148,7 @@ impl<'a> Case<'a> {
             profile: empty,
             calendar: self.calendar.clone(),
             flow: self.flow.clone(),
+            creatives: self.creatives.clone(),
             segments: self.request.segments.iter().map(|segment| fold_case(segment).into_owned()).collect(),
             facts: facts(self.catalog, empty, &Symbols::default(), self.request, &self.flow),
             computed: RefCell::default(),

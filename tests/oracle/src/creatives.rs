@@ -1,9 +1,11 @@
 //! The choice of an offer's content for a slot.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::case::{Case, OfferRow};
 use super::slots::Slot;
+use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::variant;
 use proffer_engine::keys::{ChannelKey, CreativeKey, PlacementKey};
 use proffer_engine::model::creative::Creative;
@@ -12,12 +14,21 @@ use proffer_engine::model::{Entity, Status};
 
 pub(super) type CreativeRow = Arc<Entity<CreativeKey, Creative>>;
 
+/// Groups all creatives by the id of their offer, in the order of their keys.
+pub(super) fn creatives_by_offer(catalog: &TenantCatalog) -> BTreeMap<String, Vec<CreativeRow>> {
+    let mut by_offer = BTreeMap::<String, Vec<CreativeRow>>::new();
+    for creative in catalog.creatives().iter() {
+        by_offer.entry(creative.body.offer_id.0.clone()).or_default().push(Arc::clone(creative));
+    }
+    by_offer
+}
+
 impl Case<'_> {
     /// The offer's active creatives on the slot's channel, by key.
     pub(super) fn creatives_on(&self, offer: &OfferRow, channel: ChannelKey) -> Vec<CreativeRow> {
-        let creatives = self.catalog.creatives().iter().filter(|creative| {
-            creative.body.offer_id.0 == offer.id
-                && creative.body.status == Status::Active
+        let Some(own) = self.creatives.get(&offer.id) else { return Vec::new() };
+        let creatives = own.iter().filter(|creative| {
+            creative.body.status == Status::Active
                 && self.catalog.channels().key_of(&creative.body.channel_id.0) == Some(channel)
         });
         creatives.cloned().collect()

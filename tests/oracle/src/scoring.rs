@@ -6,12 +6,10 @@ use super::slots::Slot;
 use proffer_engine::expr::compare::fold_case;
 use proffer_engine::keys::ModelKey;
 use proffer_engine::learn::{Draws, Purpose};
-use proffer_engine::model::Status;
 use proffer_engine::model::flow::scoring::{FormulaWeights, ScoreMethod};
 use proffer_engine::model::guardrail::GuardrailMode;
-use proffer_engine::model::offer::OfferKind;
 use proffer_engine::model::rule::RuleStage;
-use proffer_engine::primitives::score::{self, Aims, LargestValues, Modifiers, Prieu, RelevanceSignals, exponents};
+use proffer_engine::primitives::score::{self, Aims, Modifiers, Prieu, RelevanceSignals, exponents};
 use proffer_engine::profile::command::decision::{Factors, PropensitySource};
 use proffer_engine::time::HOUR_MS;
 use proffer_engine::value::Value;
@@ -80,7 +78,7 @@ impl Case<'_> {
             revenue_value: offer.body.revenue_value,
         };
         let objectives = self.flow.objectives.as_ref();
-        let optimized = objectives.map(|objectives| score::weigh(objectives, &aims, &self.largest_values()));
+        let optimized = objectives.map(|objectives| score::weigh(objectives, &aims, &self.largest_values));
         let terms = optimized.map_or(terms, |sum| score::term(1.0, sum));
         let factors = factors(&prieu, source, &modifiers, exponents, optimized);
         let value = |key: String| Some((self.row(&key)?.key, self.formula_value(&key, offer)));
@@ -158,8 +156,7 @@ impl Case<'_> {
             Some(formula) => (&formula.relevance, formula.impact.as_ref()),
             None => (&self.flow.score.relevance, self.flow.score.impact.as_ref()),
         };
-        let impact =
-            score::impact(blend, body.business_value.0, body.margin, body.revenue_value, &self.largest_values());
+        let impact = score::impact(blend, body.business_value.0, body.margin, body.revenue_value, &self.largest_values);
         Prieu {
             propensity: self.propensity(offer, slot).value,
             relevance: score::relevance(relevance, &signals, self.now()),
@@ -168,16 +165,6 @@ impl Case<'_> {
             tau,
             uplift: score::uplift_base(tau, uplift_scale),
         }
-    }
-
-    fn largest_values(&self) -> LargestValues {
-        let mut largest = LargestValues::default();
-        for offer in self.catalog.offers().iter() {
-            if offer.body.kind == OfferKind::General && offer.body.status == Status::Active {
-                largest.include(offer.body.margin, offer.body.revenue_value);
-            }
-        }
-        largest
     }
 
     /// Match, fatigue, boost: soft rules see the chosen creative.

@@ -9,6 +9,7 @@ fn the_certificate_and_the_dual_bound_lie_above_the_optimum_and_the_earnings_bel
     for seed in [3, 4] {
         let (market, [before, visits]) = small_market(seed, 300);
         let mut shop = Shop::open(&market, Pacing::Value);
+        shop.use_minute_rounds();
         shop.serve(&before);
         shop.certifies = true;
         let (served, optimum) = (shop.serve(&visits), optimum(&market, &visits));

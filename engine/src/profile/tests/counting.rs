@@ -31,12 +31,12 @@ fn calendar() -> Calendar {
 
 /// Metric 0 has a window of all time, 1 to 3 of calendar periods, the others rolling ones.
 fn window(metric: u32, now: Timestamp) -> Window {
-    let frame = calendar().frame(now);
+    let current = |period| Window::Calendar(calendar().frame(now).span(period));
     match metric {
         0 => Window::Lifetime,
-        1 => Window::Calendar(frame.span(Period::Day)),
-        2 => Window::Calendar(frame.span(Period::Week)),
-        3 => Window::Calendar(frame.span(Period::Month)),
+        1 => current(Period::Day),
+        2 => current(Period::Week),
+        3 => current(Period::Month),
         4 => Window::Rolling { ms: HOUR_MS },
         _ => Window::Rolling { ms: 7 * DAY_MS },
     }
@@ -81,7 +81,8 @@ fn tally(reader: &impl StateReader, metric: u32, of: u32, now: Timestamp) -> Opt
 
 /// Tallies the events in the window of `metric` at `now`, extended `more` further back.
 fn added_up(past: &[(Timestamp, u32, i64)], metric: u32, of: u32, now: Timestamp, more: i64) -> Option<Tally> {
-    let inside = |at: Timestamp| match window(metric, now) {
+    let window = window(metric, now);
+    let inside = |at: Timestamp| match window {
         Window::Lifetime => true,
         Window::Calendar(span) => span.contains(at),
         Window::Rolling { ms } => now.since_ms(at) < ms + more,

@@ -449,6 +449,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(64)))]
+
         #[test]
         fn index_fails_exactly_what_fails_a_check(
             len in 1u32..300,

@@ -45,6 +45,8 @@ pub(super) struct Cluster {
     /// One instant by both clocks.
     origin: (Timestamp, Instant),
     next_round: Timestamp,
+    /// The interval between the rounds of the ledger and the shards.
+    pub(super) round_ms: i64,
     /// By arrival, and by the number of messages sent before.
     network: BTreeMap<(Timestamp, u64), Message>,
     sent: u64,
@@ -61,8 +63,19 @@ impl Cluster {
         let shards =
             (0..SHARDS).map(|_| Shard { state: ShardState::new(), client: EscrowClient::new(origin.1) }).collect();
         let (meta, network, dice) = (MetaState::new(), BTreeMap::new(), Dice(5));
-        let mut cluster =
-            Cluster { meta, shards, now, origin, next_round: now, network, sent: 0, index: 0, dice, quotes: 0 };
+        let mut cluster = Cluster {
+            meta,
+            shards,
+            now,
+            origin,
+            next_round: now,
+            round_ms: LEDGER_ROUND_MS as i64,
+            network,
+            sent: 0,
+            index: 0,
+            dice,
+            quotes: 0,
+        };
         cluster.commit_meta(MetaOp::Found(Founding::new([1; 16], SHARDS)), None);
         cluster
     }
@@ -150,7 +163,7 @@ impl Cluster {
                 self.deliver();
                 continue;
             }
-            self.next_round = self.now.plus_ms(LEDGER_ROUND_MS as i64);
+            self.next_round = self.now.plus_ms(self.round_ms);
             if self.now == period_end.plus_ms(-OPEN_AHEAD_MS) {
                 self.open_accounts(tenant);
             } else if self.now == period_end {

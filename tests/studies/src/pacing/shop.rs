@@ -144,6 +144,12 @@ impl Shop {
         }
     }
 
+    /// Runs the rounds of the ledger and the shards once a minute, not every second. That suits visits that are minutes apart.
+    /// Call it before the first period.
+    pub fn use_minute_rounds(&mut self) {
+        self.cluster.round_ms = 60_000;
+    }
+
     /// Serves the next period.
     pub fn serve(&mut self, visits: &Visits) -> Served {
         let (period, quotes) = (self.period, self.cluster.quotes);

@@ -158,15 +158,18 @@ fn power_cut_at_every_disk_call_loses_nothing_acknowledged() {
     on_paused_runtime(async {
         let mut cuts = 0;
         for calls in 0.. {
-            let mut finished = false;
+            let writer = Host::small_segments();
+            writer.disk.fail_after(calls);
+            let (acknowledged, attempted) = match writer.try_open().await {
+                Ok((log, _)) => run(&log, &acts).await,
+                Err(_) => (Model::default(), Model::default()),
+            };
+            let finished = writer.fatal().is_empty() && !acknowledged.groups.is_empty();
+            // The copy keeps unsynced bytes apart, so each cut can tear them differently.
+            let before_cut = writer.disk.copy();
+            writer.cut_power(0);
             for torn in [0, 1, 30, 41, 75, 150, usize::MAX] {
-                let host = Host::small_segments();
-                host.disk.fail_after(calls);
-                let (acknowledged, attempted) = match host.try_open().await {
-                    Ok((log, _)) => run(&log, &acts).await,
-                    Err(_) => (Model::default(), Model::default()),
-                };
-                finished = host.fatal().is_empty() && !acknowledged.groups.is_empty();
+                let host = Host::on(Arc::new(before_cut.copy()), writer.options);
                 host.cut_power(torn);
                 let (log, recovery) = host.try_open().await.unwrap();
                 let found = contents(&log, &recovery).await.unwrap();

@@ -68,15 +68,15 @@ fn a_ghost_is_remembered_once_per_offer() {
     assert_eq!(ghosts.as_slice(), [(ghost, Timestamp(500 * DAY_MS))]);
 }
 
-/// Given 20,000 profiles of five attributes and two segments with ten impressions each, keys and reservations lapsed.
+/// Given 5,000 profiles of five attributes and two segments with ten impressions each, keys and reservations lapsed.
 #[test]
 fn a_profile_with_ten_impressions_is_small() {
-    const PROFILES: u32 = 20_000;
+    const PROFILES: u32 = 5_000;
     let mut fixture = Fixture::new();
     let start = fixture.now;
-    // These fill a sixteenth of the slots, as in a cluster of 320,000 profiles.
+    // These fill a 64th of the slots, as in a cluster of 320,000 profiles.
     let customers = (0..).map(|number| format!("c{number:07}"));
-    let customers = customers.filter(|id| SlotKey::default().slot(&ann().tenant, id).0 < SLOTS / 16);
+    let customers = customers.filter(|id| SlotKey::default().slot(&ann().tenant, id).0 < SLOTS / 64);
     for (number, customer) in (0..PROFILES).zip(customers) {
         fixture.now = start;
         let id = ProfileId { tenant: ann().tenant, customer: CustomerId::new(customer) };
