@@ -245,7 +245,8 @@ fn append(
     let mut body = row.body.clone();
     let is_draft = body.draft_config == source;
     let source = with_ids(&source, &config.write());
-    debug_assert_eq!(check(tenant, &source, &mut Faults::new()).as_ref(), Some(&config), "ids say the same as names");
+    #[cfg(any(test, debug_assertions))]
+    assert_eq!(check(tenant, &source, &mut Faults::new()).as_ref(), Some(&config), "ids say the same as names");
     if is_draft {
         body.draft_config = source.clone();
     }
