@@ -147,28 +147,12 @@ impl TenantCatalog {
             Some(cursor) => Some(cursor.parse().ok().and_then(T::Key::from_index).ok_or(BadCursor)?),
         };
         let limit = filter.limit.unwrap_or(limits::PAGE_ITEMS_DEFAULT).clamp(1, limits::PAGE_ITEMS_MAX);
-        let target = |kind, reference: &String| {
-            let id = self.find(kind, reference)?;
-            for_kind!(kind, Body => Body::table(self).key_of(&id).map(|key| EntityRef::new(kind, key)))
-        };
-        let named = [(EntityKind::Category, &filter.category_id), (EntityKind::Offer, &filter.offer_id)];
-        let targets: Vec<_> =
-            named.into_iter().filter_map(|(kind, reference)| Some(target(kind, reference.as_ref()?))).collect();
-        let lower = filter.text.as_deref().unwrap_or_default().to_lowercase();
+        let matcher = Matcher::new(self, filter);
         let mut page = Page::default();
         let mut last = None;
         for row in T::table(self).iter_after(after) {
             let own = EntityRef::new(T::KIND, row.key);
-            let refers_to = |target: &Option<EntityRef>| target.is_some_and(|target| self.index.is_user(target, own));
-            let shown = filter.status.is_none_or(|status| row.body.status() == status)
-                && targets.iter().all(refers_to)
-                && (!filter.is_shared || T::KIND != EntityKind::Rule || self.index.wide_rules.contains(&own.key()))
-                && filter
-                    .text
-                    .as_ref()
-                    .is_none_or(|text| row.id == *text || row.body.name().to_lowercase().contains(&lower))
-                && self.has_any_tag::<T>(row, &filter.tags);
-            if !shown {
+            if !matcher.accepts(own, &row.id, row.body.name(), row.body.status()) {
                 continue;
             }
             if page.items.len() == limit {
@@ -179,11 +163,6 @@ impl TenantCatalog {
             last = Some(row.key);
         }
         Ok(page)
-    }
-
-    fn has_any_tag<T: Authored>(&self, row: &Entity<T::Key, T>, tags: &[String]) -> bool {
-        let carried = || self.offers.by_id(&row.id).map_or(&[] as &[String], |offer| &offer.body.tags);
-        tags.is_empty() || (T::KIND == EntityKind::Offer && carried().iter().any(|tag| tags.contains(tag)))
     }
 
     /// Returns an entity as the API shows it, with system fields and computed members.
@@ -197,6 +176,48 @@ impl TenantCatalog {
         add("revision", Value::Number(row.revision.0 as f64));
         T::computed_members(row, self).into_iter().for_each(|(name, value)| add(name, value));
         Value::Map(Arc::new(members))
+    }
+}
+
+/// A [`Filter`] that is prepared for the entities of one tenant.
+struct Matcher<'a> {
+    tenant: &'a TenantCatalog,
+    filter: &'a Filter,
+    /// The entities that a listed one must refer to. `None` stands for one that does not exist.
+    targets: Vec<Option<EntityRef>>,
+    /// The filter's text in lower case.
+    lower: String,
+}
+
+impl<'a> Matcher<'a> {
+    fn new(tenant: &'a TenantCatalog, filter: &'a Filter) -> Self {
+        let target = |kind, reference: &String| {
+            let id = tenant.find(kind, reference)?;
+            for_kind!(kind, Body => Body::table(tenant).key_of(&id).map(|key| EntityRef::new(kind, key)))
+        };
+        let named = [(EntityKind::Category, &filter.category_id), (EntityKind::Offer, &filter.offer_id)];
+        let targets: Vec<_> =
+            named.into_iter().filter_map(|(kind, reference)| Some(target(kind, reference.as_ref()?))).collect();
+        let lower = filter.text.as_deref().unwrap_or_default().to_lowercase();
+        Matcher { tenant, filter, targets, lower }
+    }
+
+    /// Returns true if the entity passes the filter.
+    fn accepts(&self, entity: EntityRef, id: &str, name: &str, status: Status) -> bool {
+        let filter = self.filter;
+        let index = &self.tenant.index;
+        let refers_to = |target: &Option<EntityRef>| target.is_some_and(|target| index.is_user(target, entity));
+        filter.status.is_none_or(|wanted| status == wanted)
+            && self.targets.iter().all(refers_to)
+            && (!filter.is_shared || entity.kind != EntityKind::Rule || index.wide_rules.contains(&entity.key()))
+            && filter.text.as_deref().is_none_or(|text| id == text || name.to_lowercase().contains(&self.lower))
+            && self.has_any_tag(entity.kind, id)
+    }
+
+    fn has_any_tag(&self, kind: EntityKind, id: &str) -> bool {
+        let tags = &self.filter.tags;
+        let carried = || self.tenant.offers.by_id(id).map_or(&[] as &[String], |offer| &offer.body.tags);
+        tags.is_empty() || (kind == EntityKind::Offer && carried().iter().any(|tag| tags.contains(tag)))
     }
 }
 

@@ -115,7 +115,7 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> impl Iterator<Ite
     });
     once(Record::Tenant(id.clone(), Box::new(state)))
         .chain(slugs)
-        .chain(EntityKind::ALL.iter().flat_map(|kind| for_kind!(*kind, Body => table_records::<Body>(tenant))))
+        .chain(EntityKind::ALL.iter().flat_map(|kind| table_records(tenant, *kind)))
         .chain(caps)
         .chain(versions)
         .chain(tenant.reference.iter().flat_map(|(schema, table)| rows_of(*schema, table)))
@@ -127,14 +127,20 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> impl Iterator<Ite
         .chain(history)
 }
 
+/// A stream of records whose type is the same for all entity kinds.
+type Records<'a> = Box<dyn Iterator<Item = Record> + Send + 'a>;
+
 /// Returns the records of the table of one entity kind.
-fn table_records<T: Stored>(tenant: &TenantCatalog) -> Box<dyn Iterator<Item = Record> + Send + '_> {
-    let table = T::table(tenant);
-    let (next, retired) = table.memory();
+fn table_records(tenant: &TenantCatalog, kind: EntityKind) -> Records<'_> {
+    let (next, retired) = for_kind!(kind, Body => Body::table(tenant).memory());
     let retired: Vec<_> = retired.into_iter().map(|(key, id)| (*key, id.clone())).collect();
-    let retired: Vec<_> = retired.chunks(IDS_PER_RECORD).map(|ids| Record::Retired(T::KIND, ids.to_vec())).collect();
-    let entities = table.iter().map(|row| Record::Entity(T::to_any(row)));
-    Box::new(once(Record::Table(T::KIND, next)).chain(retired).chain(entities))
+    let retired: Vec<_> = retired.chunks(IDS_PER_RECORD).map(|ids| Record::Retired(kind, ids.to_vec())).collect();
+    let entities = for_kind!(kind, Body => entity_records::<Body>(tenant));
+    Box::new(once(Record::Table(kind, next)).chain(retired).chain(entities))
+}
+
+fn entity_records<T: Stored>(tenant: &TenantCatalog) -> Records<'_> {
+    Box::new(T::table(tenant).iter().map(|row| Record::Entity(T::to_any(row))))
 }
 
 /// Splits the rows of a reference schema into records of about `PIECE_BYTES` each.
@@ -262,7 +268,13 @@ impl Pending {
 
 impl PendingTable {
     fn build<T: Stored>(self) -> Result<Table<T::Key, T>, String> {
-        Table::rebuild(self.entities.iter().filter_map(T::from_any).collect(), self.next, self.retired, T::name)
+        let mut rows = Vec::with_capacity(self.entities.len());
+        for entity in &self.entities {
+            if let Some(row) = T::from_any(entity) {
+                rows.push(row);
+            }
+        }
+        Table::rebuild(rows, self.next, self.retired, T::name)
     }
 }
 

@@ -280,6 +280,6 @@ impl TenantCatalog {
 
     /// Returns each tag in use, with the number of offers that have it.
     pub fn tags(&self) -> impl Iterator<Item = (&str, usize)> {
-        self.index.tags.into_iter().map(|(tag, count)| (tag.as_str(), *count))
+        self.index.tags.into_iter().map(|(tag, count)| (tag.as_str(), *count as usize))
     }
 }

@@ -96,8 +96,7 @@ macro_rules! record {
                         name: $wire,
                         docs: concat!($(stringify!($field_doc), "\n"),*),
                         shape: <$ty as $crate::fields::record::Field>::shape(),
-                        default: $crate::record!(@default $ty $(, $default)?)
-                            .map(|default: fn() -> $ty| $crate::fields::record::Field::write(&default())),
+                        default: $crate::record!(@written $ty $(, $default)?),
                         payload: $crate::record!(@payload $($payload)?),
                         limits: vec![$($limit),*],
                     }),*],
@@ -132,6 +131,11 @@ macro_rules! record {
     };
     (@default $ty:ty) => { None };
     (@default $ty:ty, $default:expr) => { Some((|| $default) as fn() -> $ty) };
+    (@written $ty:ty) => { None };
+    (@written $ty:ty, $default:expr) => {{
+        let default: $ty = $default;
+        Some($crate::fields::record::Field::write(&default))
+    }};
     (@payload) => { None };
     (@payload $payload:ty) => { Some(<$payload>::payload()) };
 }
@@ -183,7 +187,7 @@ macro_rules! choice {
             }
 
             fn shape() -> $crate::fields::shape::Shape {
-                $crate::fields::shape::Shape::Words($name::ALL.iter().map(|word| word.as_str()).collect())
+                $crate::fields::shape::Shape::Words([$($wire),+].to_vec())
             }
         }
     };

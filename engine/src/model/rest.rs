@@ -21,7 +21,7 @@ pub struct Rest {
 impl Rest {
     /// Removes the parts of `members` that have `faults`: a single list item if possible, otherwise the whole member. A
     /// list for which `is_whole` is true is always removed whole. O(members + faults).
-    pub fn of(members: &Members, faults: &[Fault], is_whole: impl Fn(&str) -> bool) -> Rest {
+    pub fn of(members: &Members, faults: &[Fault], is_whole: fn(&str) -> bool) -> Rest {
         let mut rest = Rest { members: members.clone(), suspect: BTreeSet::new(), kept: BTreeMap::new() };
         let mut bad_items: BTreeMap<&str, BTreeSet<usize>> = BTreeMap::new();
         for fault in faults {

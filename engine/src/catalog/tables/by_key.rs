@@ -50,9 +50,13 @@ impl<K: TableKey, V: Clone> ByKey<K, V> {
 
     fn place_mut(&mut self, key: K) -> &mut Option<V> {
         let (number, place) = (key.index() as usize / CHUNK, key.index() as usize % CHUNK);
-        self.chunks.resize_with(self.chunks.len().max(number + 1), Arc::default);
+        while self.chunks.len() <= number {
+            self.chunks.push(Arc::new(Vec::new()));
+        }
         let chunk = Arc::make_mut(&mut self.chunks[number]);
-        chunk.resize_with(chunk.len().max(place + 1), || None);
+        while chunk.len() <= place {
+            chunk.push(None);
+        }
         &mut chunk[place]
     }
 
@@ -64,10 +68,8 @@ impl<K: TableKey, V: Clone> ByKey<K, V> {
     /// Returns the values of keys after `after`.
     pub(crate) fn values_after(&self, after: Option<K>) -> impl DoubleEndedIterator<Item = &V> {
         let first = after.map_or(0, |key| key.index() as usize + 1);
-        let chunks = self.chunks.iter().enumerate().skip(first / CHUNK);
-        chunks
-            .flat_map(move |(number, chunk)| chunk.get(first.saturating_sub(number * CHUNK)..).unwrap_or_default())
-            .flatten()
+        let end = self.chunks.len() * CHUNK;
+        (first..end).filter_map(move |index| self.chunks[index / CHUNK].get(index % CHUNK)?.as_ref())
     }
 }
 

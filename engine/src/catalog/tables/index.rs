@@ -47,8 +47,11 @@ pub(crate) struct OfferValues {
     revenues: Counted,
 }
 
+/// How often each item occurs. With `u32`, counts of texts share their compiled code with the ids of a table.
+type Counts<T> = SharedMap<T, u32>;
+
 /// A multiset of positive numbers, keyed by their bits, which sort as the numbers do.
-type Counted = SharedMap<u64, usize>;
+type Counted = Counts<u64>;
 
 impl OfferValues {
     /// Adds an offer's margin and revenue value.
@@ -92,7 +95,7 @@ pub(crate) fn is_offer_name(name: &str) -> bool {
 pub(crate) struct Index {
     /// Every stored reference, as a pair of its target and the entity that holds it.
     uses: SharedSet<(EntityRef, EntityRef)>,
-    pub(crate) tags: SharedMap<String, usize>,
+    pub(crate) tags: Counts<String>,
     /// Rules with a scope other than an offer or a creative.
     pub(crate) wide_rules: BTreeSet<RuleKey>,
     /// The rules in `wide_rules` that read a field of the offer.
@@ -110,16 +113,16 @@ pub(crate) struct Index {
     pub(crate) flow_keys: BTreeMap<String, FlowKey>,
     pub(crate) model_keys: BTreeMap<String, ModelKey>,
     pub(crate) pools: SharedMap<OfferKey, PoolKey>,
-    /// The pool of each shared code, by the code in capitals.
-    pub(crate) shared_codes: SharedMap<String, PoolKey>,
+    /// The key number of the pool of each shared code, by the code in capitals.
+    pub(crate) shared_codes: SharedMap<String, u32>,
     pub(crate) sub_category_names: SharedMap<(CategoryKey, String), SubCategoryKey>,
     /// For each name and value type of a custom field, the number of categories that have such a field.
-    field_kinds: SharedMap<(String, Kind), usize>,
+    field_kinds: Counts<(String, Kind)>,
     /// For each name that rules and formulas read, the number of entities that read it.
-    reads: SharedMap<String, usize>,
+    reads: Counts<String>,
     /// For each name that rules and formulas read and whose value can differ between offers, the number of entities
     /// that read it.
-    fields_read: SharedMap<String, usize>,
+    fields_read: Counts<String>,
 }
 
 impl Index {
@@ -241,13 +244,13 @@ pub(crate) fn rekey<N: Ord, K>(index: &mut BTreeMap<N, K>, key: K, [before, afte
     index.extend(after.map(|after| (after, key)));
 }
 
-fn add<T: Ord + Clone>(counts: &mut SharedMap<T, usize>, items: impl IntoIterator<Item = T>) {
+fn add<T: Ord + Clone>(counts: &mut Counts<T>, items: impl IntoIterator<Item = T>) {
     for item in items {
         *counts.get_or_default_cow(item) += 1;
     }
 }
 
-fn remove<'a, T: Ord + Clone + 'a>(counts: &mut SharedMap<T, usize>, items: impl IntoIterator<Item = &'a T>) {
+fn remove<'a, T: Ord + Clone + 'a>(counts: &mut Counts<T>, items: impl IntoIterator<Item = &'a T>) {
     for item in items {
         match counts.get(item).copied() {
             Some(1) => _ = counts.remove_cow(item),

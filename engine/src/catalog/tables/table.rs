@@ -42,8 +42,8 @@ pub struct Table<K: TableKey, T> {
     rows: ByKey<K, Arc<Entity<K, T>>>,
     /// Number of the next key.
     next: u32,
-    /// Ids of deleted rows: ids are never reused.
-    retired: SharedSet<String>,
+    /// Ids of deleted rows, with the numbers of their keys: ids are never reused.
+    retired: SharedMap<String, u32>,
     /// The same ids, by the number of their key.
     retired_by_key: SharedMap<u32, String>,
     /// The three indexes hold the numbers of keys, so that all tables share their compiled code.
@@ -66,12 +66,19 @@ fn spelling(name: &str) -> u64 {
     xxh3_64(folded.split_whitespace().collect::<Vec<_>>().join(" ").as_bytes())
 }
 
+/// Returns the key numbers of the first rows whose names have the same [`spelling`] as `name`.
+fn spelled_like(spellings: &SharedSet<(u64, u32)>, name: &str) -> Vec<u32> {
+    let hash = spelling(name);
+    let alike = spellings.range((hash, 0)..=(hash, u32::MAX));
+    alike.take(SPELLINGS_READ_MAX).map(|(_, number)| *number).collect()
+}
+
 impl<K: TableKey, T> Default for Table<K, T> {
     fn default() -> Self {
         Table {
             rows: ByKey::default(),
             next: 0,
-            retired: Set::new(),
+            retired: Map::new(),
             retired_by_key: Map::new(),
             ids: Map::new(),
             names: Set::new(),
@@ -167,10 +174,14 @@ impl<K: TableKey, T> Table<K, T> {
 
     /// Returns the name of a row that differs from `name` only in case or white space.
     pub(crate) fn other_spelling(&self, name: &str, name_of: impl Fn(&T) -> &str) -> Option<&str> {
-        let hash = spelling(name);
-        let alike = self.spellings.range((hash, 0)..=(hash, u32::MAX)).take(SPELLINGS_READ_MAX);
-        let rows = alike.filter_map(|(_, key)| self.rows.get(K::from_index(*key)?));
-        rows.map(|row| name_of(&row.body)).find(|other| *other != name)
+        for number in spelled_like(&self.spellings, name) {
+            let Some(row) = self.rows.get(K::from_index(number)?) else { continue };
+            let other = name_of(&row.body);
+            if other != name {
+                return Some(other);
+            }
+        }
+        None
     }
 
     fn add_name(&mut self, name: &str, key: K) {
@@ -185,7 +196,7 @@ impl<K: TableKey, T> Table<K, T> {
 
     /// Returns true if a row has or ever had this id.
     pub(crate) fn is_id_used(&self, id: &str) -> bool {
-        self.ids.get(id).is_some() || self.retired.contains(id)
+        self.ids.get(id).is_some() || self.retired.get(id).is_some()
     }
 
     /// Returns true if the row with this key was deleted. Returns false for a key that has not been assigned yet.
@@ -241,9 +252,13 @@ impl<K: TableKey, T> Table<K, T> {
         let row = self.rows.remove(key)?;
         self.ids.remove_cow(&row.id);
         self.remove_name(name, key);
-        self.retired.insert_cow(row.id.clone());
-        self.retired_by_key.insert_cow(key.index(), row.id.clone());
+        self.retire(key.index(), row.id.clone());
         Some(row)
+    }
+
+    fn retire(&mut self, number: u32, id: String) {
+        self.retired.insert_cow(id.clone(), number);
+        self.retired_by_key.insert_cow(number, id);
     }
 
     /// Returns the state that cannot be derived from the rows: the next key and the retired ids.
@@ -265,8 +280,10 @@ impl<K: TableKey, T> Table<K, T> {
         if next as usize != rows.len() + retired.len() {
             return Err(format!("{next} keys were given to {} rows and {} that are gone", rows.len(), retired.len()));
         }
-        let (retired, retired_by_key) = (retired.values().cloned().collect(), retired.into_iter().collect());
-        let mut table = Table { next, retired, retired_by_key, ..Table::default() };
+        let mut table = Table { next, ..Self::default() };
+        for (number, id) in retired {
+            table.retire(number, id);
+        }
         for row in rows {
             if row.key.index() >= next || table.id_ever(row.key).is_some() || table.is_id_used(&row.id) {
                 return Err(format!("row {:?} has a key or id that cannot be", row.id));

@@ -3,6 +3,7 @@
 use crate::catalog::entity::{Authored, Context, Deletion, Findings, resolve, thing_of};
 use crate::catalog::refusal::Touched;
 use crate::catalog::tables::index::EntityRef;
+use crate::catalog::tables::table::TableKey;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
 use crate::fields::fault::Faults;
@@ -60,7 +61,7 @@ impl Authored for CodePool {
     fn reindex(tenant: &mut TenantCatalog, key: PoolKey, before: Option<&Self>, after: Option<&Self>) {
         let code = |body: Option<&Self>| Some(body?.code.as_ref()?.to_ascii_uppercase());
         code(before).map(|code| tenant.index.shared_codes.remove_cow(&code));
-        code(after).map(|code| tenant.index.shared_codes.insert_cow(code, key));
+        code(after).map(|code| tenant.index.shared_codes.insert_cow(code, key.index()));
         offer_of(tenant, before).map(|offer| tenant.index.pools.remove_cow(&offer));
         offer_of(tenant, after).map(|offer| tenant.index.pools.insert_cow(offer, key));
     }

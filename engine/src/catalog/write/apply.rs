@@ -126,15 +126,21 @@ impl Catalog {
 /// Read-only members that responses add to an entity. Writes ignore them.
 pub(crate) const READ_ONLY: [&str; 7] = ["id", "createdAt", "updatedAt", "revision", "warnings", "newCaps", "overBy"];
 
-/// Returns the members of a write, without the read-only ones.
-fn writable<T: Authored>(body: &Value) -> Result<Members, Refusal> {
+/// Returns the members of a write, without those in [`READ_ONLY`] and in the kind's own list `read_only`.
+fn writable(body: &Value, read_only: &[&str]) -> Result<Members, Refusal> {
     text::check_body(body)?;
     let Value::Map(members) = body else {
         return Err(Refusal::invalid("", format!("must be an object, not {}", body.kind())));
     };
     let mut members = Members::clone(members);
-    members.retain(|name, _| !READ_ONLY.contains(&&**name) && !T::READ_ONLY.contains(&&**name));
+    members.retain(|name, _| !READ_ONLY.contains(&&**name) && !read_only.contains(&&**name));
     Ok(members)
+}
+
+/// Returns true if `body` has an id and all `members`, as an exported entity does.
+fn is_exported(body: &Value, members: &[&str]) -> bool {
+    let has = |member: &&str| body.as_map().is_some_and(|sent| sent.contains_key(*member));
+    has(&"id") && members.iter().all(has)
 }
 
 fn create<T: Authored>(
@@ -143,10 +149,9 @@ fn create<T: Authored>(
     body: &Value,
     stamp: &Stamp<'_>,
 ) -> Result<Changed, Refusal> {
-    let members = writable::<T>(body)?;
+    let members = writable(body, T::READ_ONLY)?;
     let table = T::table(tenant);
-    let has = |member: &&str| body.as_map().is_some_and(|sent| sent.contains_key(*member));
-    let is_exported = has(&"id") && T::MEMBERS.iter().all(has);
+    let is_exported = is_exported(body, T::MEMBERS);
     let context = Context { tenant, actor: stamp.actor, before: None, is_exported };
     let (body, new_category) = check::<T>(&context, &Value::Map(Arc::new(members)), Faults::new())?;
     mandatory::check_write(tenant, stamp, id, None, Some(&body))?;
@@ -190,9 +195,7 @@ fn update<T: Authored>(
     if let Some(expected) = expected.filter(|expected| *expected != before.revision) {
         return Err(Refusal::RevisionMismatch { expected, actual: before.revision });
     }
-    let kept = patch.as_map().map(|sent| tenant.kept(T::KIND, id, sent)).unwrap_or_default();
-    let mut patch = writable::<T>(patch)?;
-    patch.retain(|name, _| kept.iter().all(|kept| kept.member != &**name));
+    let patch = effective_patch(tenant, T::KIND, id, patch, T::READ_ONLY)?;
     let merged = Value::Map(Arc::new(T::merge(&before.body, &patch)));
     let context = Context { tenant, actor: stamp.actor, before: Some(&*before), is_exported: false };
     let (body, new_category) = match check::<T>(&context, &merged, Faults::new()) {
@@ -209,13 +212,38 @@ fn update<T: Authored>(
         tenant.check_cells(T::KIND)?;
     }
     let row = stamp.revise(&before, body);
-    let offer = tenant.offers.key_of(id).filter(|_| T::KIND == EntityKind::Offer);
-    let caps = |tenant: &TenantCatalog| offer.map_or(Vec::new(), |offer| tenant.caps(offer).to_vec());
-    let old = caps(tenant);
+    let old_caps = caps_of(tenant, T::KIND, id).to_vec();
     let mut changed = store(tenant, row, Some(&before.body), new_category, stamp);
-    let is_new = |cap: &CapDefinition| !old.iter().any(|old| old.cap == cap.cap) && !cap.is_covered_by_history();
-    changed.new_caps = caps(tenant).into_iter().filter(is_new).map(|cap| cap.key).collect();
+    changed.new_caps = new_caps(&old_caps, caps_of(tenant, T::KIND, id));
     Ok(changed)
+}
+
+/// Returns the [`writable`] members of a patch, without those for which the entity keeps its value.
+fn effective_patch(
+    tenant: &TenantCatalog,
+    kind: EntityKind,
+    id: &str,
+    patch: &Value,
+    read_only: &[&str],
+) -> Result<Members, Refusal> {
+    let kept = patch.as_map().map(|sent| tenant.kept(kind, id, sent)).unwrap_or_default();
+    let mut patch = writable(patch, read_only)?;
+    patch.retain(|name, _| kept.iter().all(|kept| kept.member != &**name));
+    Ok(patch)
+}
+
+/// Returns the caps of an entity. Only offers have any.
+fn caps_of<'t>(tenant: &'t TenantCatalog, kind: EntityKind, id: &str) -> &'t [CapDefinition] {
+    match tenant.offers.key_of(id) {
+        Some(offer) if kind == EntityKind::Offer => tenant.caps(offer),
+        Some(_) | None => &[],
+    }
+}
+
+/// Returns the keys of the caps that a write adds, except for those that the history covers.
+fn new_caps(before: &[CapDefinition], after: &[CapDefinition]) -> Vec<String> {
+    let is_new = |cap: &&CapDefinition| !before.iter().any(|old| old.cap == cap.cap) && !cap.is_covered_by_history();
+    after.iter().filter(is_new).map(|cap| cap.key.clone()).collect()
 }
 
 /// Returns the faults that a stored body already has in the members that `merged` leaves unchanged. They come from
@@ -231,12 +259,16 @@ fn standing_faults<T: Authored>(context: &Context<'_, T>, stored: &T, merged: &V
         }
         standing.extend(findings.faults.into_vec());
     }
-    let written = stored.write();
-    standing.retain(|fault| {
-        let [old, new] = [&written, merged].map(|body| body.as_map()?.get(place_of(fault).0));
+    retain_unchanged(&mut standing, &stored.write(), merged);
+    standing
+}
+
+/// Keeps only the faults in members that have the same value `before` and `after` a write.
+fn retain_unchanged(faults: &mut BTreeSet<Fault>, before: &Value, after: &Value) {
+    faults.retain(|fault| {
+        let [old, new] = [before, after].map(|body| body.as_map()?.get(place_of(fault).0));
         old.is_some() && old == new
     });
-    standing
 }
 
 /// Parses and validates a whole body. If some members are unreadable, the others are still validated.

@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::refusal::{Changed, Refusal, Touched};
 use crate::catalog::tables::history::Replaced;
+use crate::catalog::tables::table::TableKey;
 use crate::catalog::tenant::TenantCatalog;
 use crate::keys::{OfferKey, PoolKey};
 use crate::limits::{CODE_PIECE_BYTES, GENERATED_CODES_MAX, IMPORTED_CODES_MAX};
@@ -122,7 +123,8 @@ impl TenantCatalog {
 
     /// Returns the pool whose shared code is `code`, in any case.
     pub fn shared_pool(&self, code: &str) -> Option<&Arc<Entity<PoolKey, CodePool>>> {
-        self.code_pools.get(*self.index.shared_codes.get(&code.to_ascii_uppercase())?)
+        let number = self.index.shared_codes.get(&code.to_ascii_uppercase())?;
+        self.code_pools.get(PoolKey::from_index(*number)?)
     }
 
     /// Returns the number of personal codes that the offer can give out; `None` if it has no pool of them.

@@ -37,17 +37,21 @@ pub(crate) fn delete<T: Authored>(
     let target = EntityRef::new(T::KIND, row.key);
     let conflicts = check_target(tenant, &row, wish, stamp)?;
     let cascade = plan(tenant, target, wish, conflicts)?;
-    let mut done = Changed { kind: Some(T::KIND), ..Changed::plain(id, Vec::new()) };
+    Ok(carry_out(tenant, target, id, &cascade, stamp))
+}
+
+/// Removes `target`, whose id is `id`, and changes its dependents as planned. Cannot fail.
+fn carry_out(tenant: &mut TenantCatalog, target: EntityRef, id: &str, cascade: &Cascade, stamp: &Stamp<'_>) -> Changed {
+    let mut done = Changed { kind: Some(target.kind), ..Changed::plain(id, Vec::new()) };
     // What refers goes before what it refers to, so that every reference still resolves: kinds are declared in that order.
     for (user, targets) in &cascade.unlinked {
         for_kind!(user.kind, Body => unlink::<Body>(tenant, *user, targets, stamp, &mut done));
     }
-    for user in cascade.gone.iter().rev() {
+    for user in cascade.gone.iter().rev().chain([&target]) {
         for_kind!(user.kind, Body => remove::<Body>(tenant, *user, &mut done));
     }
-    remove::<T>(tenant, target, &mut done);
-    done.also.retain(|(kind, other)| (*kind, other.as_str()) != (T::KIND, id));
-    Ok(Changed { effect: Touched::normalize(done.effect), ..done })
+    done.also.retain(|(kind, other)| (*kind, other.as_str()) != (target.kind, id));
+    Changed { effect: Touched::normalize(done.effect), ..done }
 }
 
 /// The dependents that a deletion also affects.
@@ -188,11 +192,7 @@ fn remove<T: Authored>(tenant: &mut TenantCatalog, thing: EntityRef, done: &mut 
     let key: T::Key = thing.key();
     let Some(row) = T::table(tenant).get(key).cloned() else { return };
     if T::KIND == EntityKind::Flow {
-        // Put back in the opposite order.
-        let flow: FlowKey = thing.key();
-        let versions: Vec<_> = tenant.flow_versions(flow).iter().rev().cloned().collect();
-        tenant.index.bytes -= versions.iter().map(decoded_size).sum::<usize>();
-        versions.into_iter().for_each(|version| tenant.history.replace(Replaced::Version(flow, version)));
+        retire_versions(tenant, thing.key());
     }
     tenant.remember(&row);
     tenant.index.bytes -= decoded_size(&row.body);
@@ -205,6 +205,14 @@ fn remove<T: Authored>(tenant: &mut TenantCatalog, thing: EntityRef, done: &mut 
     tenant.index.repoint(thing, &references, &[]);
     T::table_mut(tenant).remove(key, row.body.name());
     done.also.push((T::KIND, row.id.clone()));
+}
+
+/// Records the versions of a deleted flow in the history, and stops counting their bytes.
+fn retire_versions(tenant: &mut TenantCatalog, flow: FlowKey) {
+    // Put back in the opposite order.
+    let versions: Vec<_> = tenant.flow_versions(flow).iter().rev().cloned().collect();
+    tenant.index.bytes -= versions.iter().map(decoded_size).sum::<usize>();
+    versions.into_iter().for_each(|version| tenant.history.replace(Replaced::Version(flow, version)));
 }
 
 /// Returns true if `user` applies only to the entities in `deleted`, and must be deleted with them.

@@ -57,14 +57,19 @@ pub(crate) fn check_write<T: Authored>(
         return Ok(());
     }
     let Some(mut reach) = Reach::new(tenant, stamp) else { return Ok(()) };
-    let bodies = [before, after].map(|body| body.map(T::write));
-    let cosmetic = Value::map(COSMETIC.map(|member| (member, Value::Null)));
-    let [old, new] = bodies.each_ref().map(|body| body.as_ref().map(|body| body.merge_patch(&cosmetic)));
-    if old == new {
+    let bodies = [before.map(T::write), after.map(T::write)];
+    if is_cosmetic(&bodies) {
         return Ok(());
     }
     reach.add_write(T::KIND, id, &bodies);
     reach.refuse(T::KIND)
+}
+
+/// Returns true if the bodies before and after a write differ at most in [`COSMETIC`] fields.
+fn is_cosmetic(bodies: &[Option<Value>; 2]) -> bool {
+    let cosmetic = Value::map(COSMETIC.map(|member| (member, Value::Null)));
+    let [old, new] = bodies.each_ref().map(|body| body.as_ref().map(|body| body.merge_patch(&cosmetic)));
+    old == new
 }
 
 /// Refuses an editor's change of flow versions or reference rows if it can change the placeholders or computed fields

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::collections::SortDyn;
 use crate::keys::{CategoryKey, OfferKey};
 use crate::limits::{
     INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, PAST_RECORDS_PER_PROFILE, ROLLING_TIMES,
@@ -166,6 +167,6 @@ pub(crate) fn fill(known: &Named, more: Named) -> Named {
 /// Sorts items oldest first. Items with the same time keep their order.
 fn in_order<T>(items: impl Iterator<Item = T>, at: impl Fn(&T) -> Timestamp) -> Vec<T> {
     let mut items: Vec<T> = items.collect();
-    items.sort_by_key(at);
+    items.sort_dyn_by_key(at);
     items
 }
