@@ -1,5 +1,6 @@
 //! The composition root: real adapters under the cluster, the HTTP interface on top.
 
+use proffer_cluster::types::task;
 use proffer_console::{Folder, SignIn};
 use std::fs::File;
 use std::io::BufReader;
@@ -264,7 +265,7 @@ impl Node {
         let pending_key = PendingFirstKey::begin(handle.clone(), composition.first_key).await.inspect_err(abort)?;
         switch.open(interface.clone());
         let mut tasks = JoinSet::new();
-        tasks.spawn(memory::watch(handle.clone(), composition.memory_limit));
+        task::spawn_in(&mut tasks, memory::watch(handle.clone(), composition.memory_limit));
         let url_of = |address: &SocketAddr| format!("{scheme}://{address}");
         let (url, admin_url) = (url_of(&addresses[0]), addresses.get(1).map(url_of));
         Ok(Node { url, admin_url, console_url, handle, interface, servers, pending_key, _tasks: tasks })
@@ -380,7 +381,7 @@ async fn recover(
     };
     let interface = api::interface(handle.clone(), config);
     let waiting = handle.clone();
-    let settled = tokio::spawn(async move { waiting.wait_until_started().await });
+    let settled = task::spawn(async move { waiting.wait_until_started().await });
     if timeout(SETTLE_MAX, settled).await.is_err() {
         tracing::warn!(reasons = ?handle.status().reasons, "the node is not ready; it serves the calls that it can");
     }

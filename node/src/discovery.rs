@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use anyhow::ensure;
 use futures_util::StreamExt;
-use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use proffer_cluster::ports::network::Stream;
 use proffer_cluster::ports::offload::{self, Pool};
 use proffer_cluster::storage::identity;
 use proffer_cluster::transport::{Hello, PeerAdmission, PeersConfig, ask_address};
+use proffer_cluster::types::task::join_all;
 use proffer_cluster::{Begin, Ports};
 use proffer_engine::collections::SortDyn;
 use serde::{Deserialize, Serialize};

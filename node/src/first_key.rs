@@ -3,6 +3,7 @@
 use anyhow::{anyhow, bail};
 use proffer_api::auth::key::{KeyText, Pepper};
 use proffer_cluster::requests::Changed;
+use proffer_cluster::types::task;
 use proffer_cluster::{Error, Handle};
 use proffer_engine::catalog::{Actor, Command, NewApiKey, Op, Refusal, Role, WELL_KNOWN_KEY};
 use proffer_engine::keys::TenantId;
@@ -54,7 +55,7 @@ impl PendingFirstKey {
     /// was started with neither `--dev` nor an administrator's key.
     pub async fn begin(handle: Handle, first: FirstKey) -> anyhow::Result<Self> {
         let (refuse, mut refused) = oneshot::channel();
-        tokio::spawn(async move {
+        task::spawn(async move {
             loop {
                 match ensure_first_key(&handle, &first).await {
                     Ok(()) => return,

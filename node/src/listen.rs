@@ -25,6 +25,7 @@ use proffer_api::admission::rates::Client;
 use proffer_api::problem::Problem;
 use proffer_api::response::Pause;
 use proffer_api::server::starting::Starting;
+use proffer_cluster::types::task;
 use proffer_console::Folder;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -147,7 +148,7 @@ fn serve_within(
     patience: Duration,
 ) -> Server {
     let (drain, mut drained) = oneshot::channel::<()>();
-    let ended = tokio::spawn(async move {
+    let ended = task::spawn(async move {
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).header_read_timeout(patience).max_buf_size(HEAD_BYTES_MAX);
         // Never copy an answer into the connection's buffer: its tenant is charged only while the original lives.

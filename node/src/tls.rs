@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use arc_swap::ArcSwap;
 use proffer_cluster::ports::clock::Clock;
+use proffer_cluster::types::task;
 use proffer_engine::time::SECOND_MS;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
@@ -186,7 +187,7 @@ fn follow_every<T: Send + Sync + 'static>(
     let (mut seen, mut refused, mut polls) = (contents(&files), None, 0);
     let current = Arc::new(ArcSwap::from_pointee(read()?));
     let followed = Arc::downgrade(&current);
-    tokio::spawn(async move {
+    task::spawn(async move {
         loop {
             tokio::time::sleep(pause).await;
             let Some(current) = followed.upgrade() else { return };

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use proffer_cluster::types::metrics::Counter;
+use proffer_cluster::types::task;
 use tokio::time::{Instant, sleep_until};
 
 use crate::limits::{BUSY_RETRY_AFTER_MS, CALLS_AT_ONCE, LATE, LATE_FOR, LOAD_POLL, OVERLOAD_MEMORY};
@@ -51,7 +52,7 @@ impl Load {
         if !self.is_watched.swap(true, Ordering::Relaxed) {
             // Many calls may well be open: most of them wait for a log, or for another node. Until it is known better they may.
             self.more.store(ANY, Ordering::Relaxed);
-            tokio::spawn(watch(Arc::downgrade(self)));
+            task::spawn(watch(Arc::downgrade(self)));
         }
         if open < self.most() { Ok(place) } else { Err(self.refuse()) }
     }

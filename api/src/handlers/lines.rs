@@ -8,6 +8,7 @@ use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream::unfold;
 use http_body_util::BodyExt;
+use proffer_cluster::types::task;
 use proffer_engine::keys::CustomerId;
 use schemars::{Schema, SchemaGenerator, json_schema};
 use serde::Serialize;
@@ -31,7 +32,7 @@ pub(super) fn stream(lines: impl Lines, place: impl Send + 'static) -> Response 
 /// Streams `lines` like [`stream`], with another content type.
 pub(super) fn stream_as(content_type: &'static str, lines: impl Lines, place: impl Send + 'static) -> Response {
     let (sender, receiver) = mpsc::channel(BATCH_LINES_WAITING);
-    tokio::spawn(drive(lines, sender));
+    task::spawn(drive(lines, sender));
     let received = unfold((receiver, place), async |(mut receiver, place)| {
         let line = receiver.recv().await?;
         Some((Ok::<_, Infallible>(line), (receiver, place)))

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use proffer_cluster::Error;
 use proffer_cluster::requests::{Call, Found};
+use proffer_cluster::types::task;
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::model::settings::quotas::ShardTable;
 use proffer_engine::profile::command::OptOut;
@@ -93,7 +94,7 @@ impl Visit {
         let held = (app.fairness.admit_opt_out_retries(&tenant)?, app.site_meters.pending_opt_outs.clone());
         self.take(Limited::Consents)?;
         let until = Instant::now() + OPT_OUT_PATIENCE;
-        tokio::spawn(async move {
+        task::spawn(async move {
             let _held = held;
             loop {
                 sleep(OPT_OUT_RETRY_PAUSE).await;

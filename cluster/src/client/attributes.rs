@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use futures_util::future::join_all;
 use proffer_engine::catalog::write::probes::Probe;
 use proffer_engine::collections::CollectByInsert;
 use proffer_engine::decide::analysis::audience::{AudienceCount, AudienceRule};
@@ -16,6 +15,7 @@ use crate::client::handle::Handle;
 use crate::inbox::shard_request::{Lookup, Portion, Scan, ShardAnswer, ShardRequest};
 use crate::types::error::Error;
 use crate::types::limits::{ATTRIBUTES_PAGE, SURVEY_STEPS};
+use crate::types::task::join_all;
 
 impl Handle {
     /// Returns the type counts of a page of attributes named after `after`, and true if more may follow. O(profiles).

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use proffer_engine::catalog::{Command, Op, TenantCatalog};
 use proffer_engine::keys::{CustomerId, OfferKey, Revision, ShardId, TenantId};
 use proffer_engine::learn::Learned;
@@ -35,7 +34,7 @@ use crate::types::error::{Error, REMOVED};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::limits::{BUDGET_READS_MAX, CHANGE_BYTES_MAX, CHANGED_HERE_MS, PART_TIMEOUT, THROTTLED_PART_BYTES};
-use crate::types::task;
+use crate::types::task::{self, join_all};
 use crate::types::throttle::{Throttle, Work};
 
 /// A shared handle to a running node. The node runs until [`Handle::shutdown`] is called.

@@ -1,6 +1,5 @@
 //! Cluster-wide queries for reports: samples, budgets and consoles.
 
-use futures_util::future::join_all;
 use proffer_engine::collections::SortDyn;
 use proffer_engine::keys::{OfferKey, TenantId};
 use proffer_engine::profile::tallies::counts::Counter;
@@ -16,6 +15,7 @@ use crate::routing::{Answer, ToNode};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::GATHER_TIMEOUT;
+use crate::types::task::join_all;
 
 impl Handle {
     /// Returns each node's delivery statistics: the results of sampled decisions, by offer.

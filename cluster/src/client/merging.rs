@@ -8,9 +8,10 @@ use std::pin::pin;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{BoxFuture, try_join_all};
 use futures_util::stream::FuturesUnordered;
-use futures_util::{StreamExt, TryFutureExt};
+use futures_util::{FutureExt, StreamExt, TryFutureExt};
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::apply::Refusal;
 use proffer_engine::profile::apply::merging::{OpenMerge, Unmergeable};
@@ -155,7 +156,7 @@ impl Merging {
                     open.extend(state.open_merges());
                 }
             }
-            let found: BTreeSet<_> = open.iter().map(key).collect();
+            let found: BTreeSet<_> = open.iter().map(key).collect_by_insert();
             // What was not there a round ago is being driven by whoever began it.
             open.retain(|of| seen.contains(&key(of)) && !driven.contains(&key(of)));
             seen = found;
@@ -238,7 +239,7 @@ impl Handle {
             merging.step(of, of.source, MergeStep::Forget, call.deadline).await?;
             merging.step(of, of.target, MergeStep::Forget, call.deadline).await
         });
-        in_batches(ended.collect()).await.map(|()| true)
+        in_batches(ended.map(FutureExt::boxed).collect()).await.map(|()| true)
     }
 
     /// Returns the customer that `id` was merged into, if any, and the merges that `id` knows of.
@@ -340,7 +341,7 @@ impl Handle {
             }
             merging.step(Pair::of(tenant, customer, arrival), &arrival.from, MergeStep::Forget, deadline).await
         });
-        in_batches(forgotten.collect()).await?;
+        in_batches(forgotten.map(FutureExt::boxed).collect()).await?;
         // Of an id that came through another profile, only the hash is left. Most such ids are visitors.
         let direct: Vec<u64> = arrivals.iter().map(|arrival| self.customer_hash(tenant, &arrival.from)).collect();
         let indirect = merges.former_ids().iter().filter(|id| !direct.contains(&id.hash)).map(async |id| {
@@ -349,7 +350,7 @@ impl Handle {
                 listed => listed,
             }
         });
-        in_batches(indirect.collect()).await?;
+        in_batches(indirect.map(FutureExt::boxed).collect()).await?;
         // A full list must refuse the erasure while the target can still end the alias.
         self.list_erasure(tenant, customer, call).await?;
         for (target, arrival) in into.iter().cycle().zip(&own) {
@@ -360,7 +361,7 @@ impl Handle {
 }
 
 /// Runs calls to shards a few at a time, because all at once could overflow a shard's inbox.
-async fn in_batches(mut calls: Vec<impl Future<Output = Result<(), Error>>>) -> Result<(), Error> {
+async fn in_batches(mut calls: Vec<BoxFuture<'_, Result<(), Error>>>) -> Result<(), Error> {
     const BATCH: usize = 64;
     while !calls.is_empty() {
         try_join_all(calls.split_off(calls.len().saturating_sub(BATCH))).await?;

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use proffer_engine::collections::CollectByInsert;
 use proffer_engine::keys::ShardId;
 use tokio::time::Instant;
@@ -17,6 +16,7 @@ use crate::routing::{Answer, ToLeader, ToRecover};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::PROGRESS_MS;
+use crate::types::task::join_all;
 
 impl Handle {
     /// Returns the id of this node.

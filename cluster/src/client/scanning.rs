@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::try_join_all;
 use proffer_engine::keys::ShardId;
 use proffer_engine::profile::slots::{SLOTS, Slot, Slots};
 use tokio::time::Instant;
@@ -12,6 +12,7 @@ use crate::inbox::shard_request::{Portion, Scan, ShardAnswer, ShardRequest};
 use crate::requests::Listing;
 use crate::routing::pause_before_rerouting;
 use crate::types::error::Error;
+use crate::types::task::join_all;
 
 impl Handle {
     /// Sends a request to every shard that has slots.

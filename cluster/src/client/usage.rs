@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use proffer_engine::keys::TenantId;
 use proffer_engine::model::settings::quotas::{ShardTable, TableUse};
 use proffer_engine::profile::slots::SLOTS;
@@ -18,6 +17,7 @@ use crate::types::activity::Activity;
 use crate::types::error::Error;
 use crate::types::limits::HOLDINGS_WAIT_MS;
 use crate::types::memory::Memory;
+use crate::types::task::join_all;
 use crate::types::throttle::Throttle;
 
 impl Handle {

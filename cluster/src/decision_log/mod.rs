@@ -19,6 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
 use proffer_engine::profile::command::Position;
 use proffer_engine::profile::records::state::ErasedSet;
@@ -137,9 +138,9 @@ impl DecisionLog {
         let Ports { disk, offload, fatal, clock, .. } = ports;
         let (names, bytes) = (disk.list()?, Arc::<AtomicU64>::default());
         let has_crashed = names.iter().any(|name| name == RUNNING);
-        let found: BTreeSet<Stream> = names.iter().filter_map(|name| segments::stream_of(name)).collect();
+        let found: BTreeSet<Stream> = names.iter().filter_map(|name| segments::stream_of(name)).collect_by_insert();
         let mut streams = BTreeMap::new();
-        for stream in found.into_iter().chain([Stream::Spool, Stream::Traces]).collect::<BTreeSet<_>>() {
+        for stream in found.into_iter().chain([Stream::Spool, Stream::Traces]).collect_by_insert::<BTreeSet<_>>() {
             let mut segments = Segments::new(stream, (&disk, &fatal), retention, &bytes);
             segments.recover(&names)?;
             let (end, newest) = segments.end();

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use proffer_engine::budget::holdings::{Grants, Unseen};
 use proffer_engine::collections::CollectByInsert;
@@ -18,6 +17,7 @@ use crate::routing::{Answer, ToLeader, ToNode};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::{CLOCK_OFF_MS, COMPARE_MS, COMPARED_AT_ONCE, CONDITION_MS, DISK_LOW_BYTES, STRANDED_MS};
+use crate::types::task::join_all;
 
 /// The observations of a health check. [`Diagnosis::findings`] lists the problems in them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

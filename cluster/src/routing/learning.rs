@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::{Answer, LeaderClient, Message};
 use crate::learning::Learning;
 use crate::transport::{Class, Lane};
 use crate::types::limits::{DELIVERY_MS, LEARN_ASK_MS, LEARN_BULK_BYTES_MAX, LEARN_CONTROL_BYTES_MAX};
+use crate::types::task::join_all;
 
 /// Fetches new shard tallies from all other nodes a few times a second, until the task is dropped.
 pub(crate) async fn learn_from_others(leader_client: LeaderClient, learning: Arc<Learning>) {

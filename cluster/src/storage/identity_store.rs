@@ -35,6 +35,11 @@ impl NodeIdentityStore {
         let mut held = self.identity.lock().await;
         let mut next = held.clone();
         change(&mut next);
+        self.replace(&mut held, next).await
+    }
+
+    /// Durably writes `next` if it differs from `held`, and then holds it.
+    async fn replace(&self, held: &mut DiskIdentity, next: DiskIdentity) -> Result<(), IdentityError> {
         if next == *held {
             return Ok(());
         }

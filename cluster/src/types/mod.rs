@@ -16,6 +16,6 @@ pub mod metrics;
 pub mod per_tenant;
 pub(crate) mod shard_command;
 pub mod sharding;
-pub(crate) mod task;
+pub mod task;
 pub mod throttle;
 pub(crate) mod timing;

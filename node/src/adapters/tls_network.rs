@@ -9,6 +9,7 @@ use proffer_api::admission::connections::Connections;
 use proffer_cluster::ports::BoxFuture;
 use proffer_cluster::ports::network::{Caller, Network, Proof, Stream};
 use proffer_cluster::transport::refusals::RefusalLog;
+use proffer_cluster::types::task;
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
@@ -39,7 +40,7 @@ impl TlsNetwork {
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;
         let (sender, callers) = mpsc::channel(1);
-        let accepting = tokio::spawn(accept(listener, Arc::clone(&certificates), sender)).abort_handle();
+        let accepting = task::spawn(accept(listener, Arc::clone(&certificates), sender)).abort_handle();
         Ok(TlsNetwork { address, certificates, callers: Mutex::new(callers), accepting })
     }
 
@@ -102,7 +103,7 @@ async fn accept(listener: TcpListener, certificates: Arc<ArcSwap<PeerTls>>, call
         };
         let refusals = Arc::clone(&refusals);
         let (acceptor, callers) = (TlsAcceptor::from(Arc::clone(&certificates.load().accepts)), callers.clone());
-        shaking.spawn(async move {
+        task::spawn_in(&mut shaking, async move {
             match timeout(PEER_HANDSHAKE_TIMEOUT, greet(&acceptor, stream, from)).await {
                 // Nobody accepts any more if the node ends.
                 Ok(Ok(caller)) => drop(callers.send(Ok(caller)).await),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressStyle};
+use proffer_cluster::types::task;
 use serde_json::Value;
 
 use crate::cli::{serve, table};
@@ -83,7 +84,7 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
         writeln!(std::io::stdout(), "Click through a shop, and see caps work:\n{url}{}\n", proffer_console::SHOP_PATH)?;
     }
     invite(&url)?;
-    let visitors = has_shop.then(|| tokio::spawn(visitors::run(vec![client], visits)));
+    let visitors = has_shop.then(|| task::spawn(visitors::run(vec![client], visits)));
     stopped.await?;
     visitors.inspect(|visitors| visitors.abort());
     node.stop().await

@@ -168,7 +168,7 @@ pub async fn replay(client: &Client, rows: usize, mut progress: impl FnMut(usize
         let body = client.post("/recommend", &request(&visit.customer)).await?;
         let answer = typed(&body)?;
         let decisions = propositions(&answer);
-        let offers: BTreeSet<&str> = decisions.iter().map(|decision| decision.offer_id).collect();
+        let offers: BTreeSet<&str> = decisions.iter().map(|decision| decision.offer_id).collect_by_insert();
         ensure!(offers.len() == decisions.len(), "row {index}: an offer twice in one answer: {body}");
         replayed.propositions += decisions.len();
         let here = decisions.iter().find(|decision| decision.placement == Some(POSITIONS[visit.position]));

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Context;
+use proffer_engine::collections::CollectByInsert;
 use serde_json::{Value, json};
 
 use super::{create, publish, retrying};
@@ -23,7 +24,7 @@ pub async fn load(client: &Client) -> anyhow::Result<()> {
     let url = &client.target().url;
     let (_, port) = url.rsplit_once(':').context("the node's address has a port")?;
     let local = ["127.0.0.1", "localhost"].map(|host| format!("http://{host}:{port}"));
-    let origins: BTreeSet<&String> = local.iter().chain([url]).collect();
+    let origins: BTreeSet<&String> = local.iter().chain([url]).collect_by_insert();
     // One person plays all visitors, from one address.
     let site = json!({"name": "Demo shop", "kind": "proffer", "siteKey": "demo-shop", "allowedOrigins": origins,
         "slots": [{"activityId": "Shop, hero"}, {"activityId": "Shop, side"}, {"activityId": "Shop, checkout"}],

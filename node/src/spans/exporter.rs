@@ -18,6 +18,7 @@ use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{
     Sampler, SdkTracer, SdkTracerProvider, Span, SpanData, SpanExporter as _, SpanProcessor,
 };
+use proffer_cluster::types::task;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -54,7 +55,7 @@ pub(super) fn start(traces: &Uri) -> anyhow::Result<(SdkTracer, OtlpExporter)> {
     let (sender, waiting) = mpsc::channel(SPANS_WAITING_MAX);
     let lost = Arc::<AtomicU64>::default();
     let (finish, finished) = oneshot::channel();
-    let ended = tokio::spawn(tell(exporter, waiting, Arc::clone(&lost), finished));
+    let ended = task::spawn(tell(exporter, waiting, Arc::clone(&lost), finished));
     let provider = SdkTracerProvider::builder().with_resource(resource).with_span_processor(Queue { sender, lost });
     // What is not to be told of is no span.
     let tracer = provider.with_sampler(Sampler::AlwaysOn).build().tracer("proffer");

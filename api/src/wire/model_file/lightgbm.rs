@@ -37,9 +37,13 @@ impl<'a> Section<'a> {
 
     /// Returns the numbers on a line, or none if the line is missing.
     fn numbers<T: FromStr>(&self, key: &str) -> Result<Vec<T>, String> {
-        let words = self.0.get(key).into_iter().flat_map(|line| line.split_ascii_whitespace());
-        let numbers = words.take(MODEL_PART_BYTES_MAX).map(str::parse).collect::<Result<_, _>>();
-        numbers.map_err(|_| damaged(format!("the line {key} has an invalid number")))
+        let line = self.0.get(key).copied().unwrap_or_default();
+        let mut numbers = Vec::new();
+        for word in line.split_ascii_whitespace().take(MODEL_PART_BYTES_MAX) {
+            let number = word.parse::<T>().map_err(|_| damaged(format!("the line {key} has an invalid number")))?;
+            numbers.push(number);
+        }
+        Ok(numbers)
     }
 }
 

@@ -30,6 +30,19 @@ struct Items<'r, 'de> {
     count: Option<usize>,
 }
 
+impl Items<'_, '_> {
+    /// Moves to the next item. Returns false at the end of the list.
+    fn advance(&mut self) -> bool {
+        if self.count == Some(0) || self.count.is_none() && self.reader.skips(b']') {
+            self.count = Some(0);
+            return false;
+        }
+        self.count = self.count.map(|count| count - 1);
+        self.reader.marker = self.marker;
+        true
+    }
+}
+
 fn ended() -> Error {
     Error::custom("the file ends early")
 }
@@ -44,6 +57,11 @@ impl<'de> Reader<'de> {
     /// Skips the next byte if it is `byte`.
     fn skips(&mut self, byte: u8) -> bool {
         self.rest.strip_prefix(&[byte]).map(|rest| self.rest = rest).is_some()
+    }
+
+    /// Returns the type of the next value.
+    fn next_marker(&mut self) -> Result<u8, Error> {
+        self.marker.take().map_or_else(|| self.take().map(|[marker]| marker), Ok)
     }
 
     fn integer(&mut self, marker: u8) -> Result<i64, Error> {
@@ -67,13 +85,18 @@ impl<'de> Reader<'de> {
         str::from_utf8(self.rest.split_off(..length).ok_or_else(ended)?).map_err(Error::custom)
     }
 
-    fn list<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
+    /// Reads the head of a list.
+    fn items(&mut self) -> Result<Items<'_, 'de>, Error> {
         let marker = if self.skips(b'$') { Some(self.take::<1>()?[0]) } else { None };
         let count = if self.skips(b'#') { Some(self.length()?) } else { None };
         if marker.is_some_and(|marker| count.is_none() || !b"iUIlLdD".contains(&marker)) {
             return Err(Error::custom("a typed list must have a count, and hold numbers"));
         }
-        let mut items = Items { reader: self, marker, count };
+        Ok(Items { reader: self, marker, count })
+    }
+
+    fn list<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value, Error> {
+        let mut items = self.items()?;
         let list = visitor.visit_seq(&mut items)?;
         if items.count == Some(0) { Ok(list) } else { Err(Error::custom("a list is too long")) }
     }
@@ -83,7 +106,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        match self.marker.take().map_or_else(|| self.take().map(|[marker]| marker), Ok)? {
+        match self.next_marker()? {
             b'Z' => visitor.visit_unit(),
             marker @ (b'T' | b'F') => visitor.visit_bool(marker == b'T'),
             b'd' => visitor.visit_f32(f32::from_be_bytes(self.take()?)),
@@ -114,12 +137,7 @@ impl<'de> SeqAccess<'de> for Items<'_, 'de> {
     type Error = Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        if self.count == Some(0) || self.count.is_none() && self.reader.skips(b']') {
-            self.count = Some(0);
-            return Ok(None);
-        }
-        (self.count, self.reader.marker) = (self.count.map(|count| count - 1), self.marker);
-        seed.deserialize(&mut *self.reader).map(Some)
+        if self.advance() { seed.deserialize(&mut *self.reader).map(Some) } else { Ok(None) }
     }
 }
 

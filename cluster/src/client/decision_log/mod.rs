@@ -11,7 +11,7 @@ pub(crate) mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::try_join_all;
 use proffer_engine::collections::CollectByInsert;
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
 use proffer_engine::profile::records::state::Folded;
@@ -28,6 +28,7 @@ use crate::routing::{Answer, LeaderClient, ToNode, pause_before_rerouting};
 use crate::types::error::Error;
 use crate::types::limits::LOG_HEAD_ERASURES;
 use crate::types::sharding::ShardMap;
+use crate::types::task::join_all;
 
 /// The words in the error of a removal that has to wait.
 pub const STILL_COPYING: &str = "is still copying the decision log";

@@ -8,6 +8,7 @@ use proffer_api::answers::decision_log::Page;
 use proffer_api::limits::LOG_PAGE_MAX;
 use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::Outcomes;
+use proffer_engine::collections::SortDyn;
 use proffer_engine::model::settings::{Sentiment, Settings};
 use proffer_engine::time::{self, DAY_MS};
 use serde::Deserialize;
@@ -164,7 +165,7 @@ pub(super) async fn read<T>(
         start = format!("cursor={}", query_escaped(&page.next_cursor));
     }
     propositions.retain(|(time, _, customer, _)| erased.get(customer).is_none_or(|erased| erased < time));
-    propositions.sort_by_key(|(time, key, ..)| (*time, *key));
+    propositions.sort_dyn_by_key(|(time, key, ..)| (*time, *key));
     let mut rewards = Rewards { rows: Vec::new(), left_out: BTreeMap::new() };
     for (time, key, _, kept) in propositions {
         let (end, day) = (time.checked_add(args.window)?, time.as_millisecond() / DAY_MS);

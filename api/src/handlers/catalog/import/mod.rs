@@ -15,7 +15,7 @@ use self::profile_lines::{read_profile, read_profiles};
 pub use self::publishing::PUBLISHED_CONFIG;
 pub use self::settings::SETTINGS;
 use self::settings::SettingsImport;
-use futures_util::future::join_all;
+use proffer_cluster::types::task::join_all;
 use proffer_engine::catalog::write::probes::CustomerReads;
 use proffer_engine::catalog::{Catalog, Command, EntityKind, Op, TenantCatalog, TrailEntry};
 use proffer_engine::collections::SortDyn;

@@ -70,7 +70,8 @@ impl<'a> Names<'a> {
         let mut names = Names { catalog, caps: BTreeMap::new(), experiments: BTreeMap::new() };
         let Some(interactions) = &profile.interactions else { return names };
         let used = interactions.cap_uses.iter().map(|of| of.cap);
-        let wanted: BTreeSet<CapKey> = used.chain(interactions.reservations.iter().map(|held| held.cap)).collect();
+        let wanted: BTreeSet<CapKey> =
+            used.chain(interactions.reservations.iter().map(|held| held.cap)).collect_by_insert();
         if !wanted.is_empty() {
             let caps = catalog.offers().iter().flat_map(|offer| {
                 let of_offer = catalog.caps(offer.key).iter().filter(|cap| wanted.contains(&cap.cap));
@@ -310,7 +311,7 @@ fn contact_counts<'a>(names: &Names<'a>, profile: &ProfileView, now: Timestamp) 
         channel.into_iter().chain(seen.category().map(Counted::Category))
     });
     let is_wide = |counted: &Counted| matches!(counted, Counted::All | Counted::Channel(_) | Counted::Category(_));
-    let counted: BTreeSet<Counted> = older.filter(is_wide).chain(seen).chain([Counted::All]).collect();
+    let counted: BTreeSet<Counted> = older.filter(is_wide).chain(seen).chain([Counted::All]).collect_by_insert();
     let count =
         |counted| Count { of: names.counted(counted), times: history.impressions(counted, Window::Lifetime, now) };
     counted.into_iter().map(count).collect()

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_engine::catalog::{CapOrigin, TenantCatalog};
-use proffer_engine::collections::SortDyn;
+use proffer_engine::collections::{CollectByInsert, SortDyn};
 use proffer_engine::decide::analysis::what_if::{Comparison, Totals};
 use proffer_engine::keys::OfferKey;
 
@@ -79,7 +79,8 @@ struct CapMoved {
 impl Report {
     /// Builds the report of a comparison, with ids from the catalogs before and after the changes. O(proposed offers).
     pub(super) fn new(found: &Comparison, before: &TenantCatalog, after: &TenantCatalog) -> Self {
-        let keys: BTreeSet<OfferKey> = found.before.offers.keys().chain(found.after.offers.keys()).copied().collect();
+        let keys: BTreeSet<OfferKey> =
+            found.before.offers.keys().chain(found.after.offers.keys()).copied().collect_by_insert();
         let times = |totals: &Totals, key: OfferKey| totals.offers.get(&key).copied().unwrap_or(0);
         let (mut offers, mut caps) = (Vec::new(), Vec::new());
         for key in keys {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_engine::calendar::iso;
-use proffer_engine::collections::SortDyn;
+use proffer_engine::collections::{CollectByInsert, SortDyn};
 use proffer_engine::decide::analysis::forecast::{Forecast, Outcome};
 use proffer_engine::keys::OfferKey;
 use proffer_engine::profile::command::decision::Removed;
@@ -110,7 +110,8 @@ impl ForecastReport {
     /// Builds the report of a forecast. `check` is the finished forecast of yesterday. O(offers · log).
     pub(super) fn new(setting: &Setting, forecast: &Forecast, check: Option<&Forecast>) -> Self {
         let (demand, calendar) = (forecast.demand(), setting.variant.both()[1].snapshot.calendar());
-        let keys: BTreeSet<OfferKey> = forecast.in_force().keys().chain(forecast.changed().keys()).copied().collect();
+        let keys: BTreeSet<OfferKey> =
+            forecast.in_force().keys().chain(forecast.changed().keys()).copied().collect_by_insert();
         let mut ranked: Vec<OfferKey> = keys.iter().copied().collect();
         ranked.sort_by_cached_key(|offer| {
             let (before, after) = (total(forecast.in_force(), *offer), total(forecast.changed(), *offer));
