@@ -52,4 +52,5 @@ mod traces;
 mod trees;
 mod tutorial;
 mod uplift;
+mod uploads;
 mod writes;

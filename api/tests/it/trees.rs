@@ -11,7 +11,7 @@ use crate::decision_log::read;
 use crate::node::{Node, Reply, key_of};
 
 /// Two stumps: offers above priority 50 gain 1, and the tier `gold` gains 0.5.
-const STUMPS: &str = "tree\nnum_class=1\nnum_tree_per_iteration=1\nmax_feature_idx=1\nobjective=binary sigmoid:1
+pub const STUMPS: &str = "tree\nnum_class=1\nnum_tree_per_iteration=1\nmax_feature_idx=1\nobjective=binary sigmoid:1
 feature_names=offer.priority customer.tier\n
 Tree=0\nnum_leaves=2\nsplit_feature=0\nthreshold=50\ndecision_type=2\nleft_child=-1\nright_child=-2\nleaf_value=0 1\nleaf_count=1 1\n
 Tree=1\nnum_leaves=2\nsplit_feature=1\nthreshold=0\ndecision_type=1\nleft_child=-1\nright_child=-2\nleaf_value=0.5 0\nleaf_count=1 1

@@ -91,10 +91,11 @@ fn read<'t>(text: &'t str, room: u64, catalog: &TenantCatalog, pause: &dyn Fn())
         }
     }
     let has_digit = |code: &&str| code.contains(|letter: char| letter.is_ascii_digit());
+    // An invalid first code is not in `line_of`, and its line has a fault already.
     if let [first, others @ ..] = &codes[..]
         && (!has_digit(first) && !others.is_empty() && others.iter().all(has_digit))
+        && let Some(&line) = line_of.get(&first.to_ascii_uppercase())
     {
-        let line = line_of[&first.to_ascii_uppercase()];
         fault(line, &|| format!("line {line} looks like a header: remove it, or move it down if it is a code"));
     }
     let shared = catalog.code_pools().iter().filter_map(|pool| Some((pool.key, pool.body.code.as_deref()?)));
