@@ -557,8 +557,10 @@ pub struct ShardReport {
 /// The node's readiness, with the reasons if it cannot decide.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// True if the node can make decisions.
+    /// True if the node can serve every call: it has no fault, every group has a leader, and every catalog compiles.
     pub ready: bool,
+    /// True if the node has started and has no fault of its own, so a load balancer should call it. `/readyz` reports this.
+    pub takes_traffic: bool,
     /// The problems that prevent readiness; empty when ready.
     pub reasons: Vec<String>,
     /// Notices for the operator that do not block anything: the durability guarantee, and the replicas that are being replaced.

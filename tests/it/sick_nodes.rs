@@ -178,7 +178,9 @@ fn a_node_that_returns_with_an_empty_volume_restores_redundancy_within_thirty_se
         shop.within(29_900, "replaced", |shop| {
             let status = shop.get(1, "/cluster/status");
             let is_ready_early = shop.sim.host(3).inspect(|handle| {
-                handle.status().ready && handle.report().groups.iter().any(|group| group.voters.contains(&dead))
+                let is_admitted = handle.roster().node(handle.node()).is_some();
+                let has_dead_voter = handle.report().groups.iter().any(|group| group.voters.contains(&dead));
+                handle.status().takes_traffic && (has_dead_voter || !is_admitted)
             });
             assert_ne!(is_ready_early, Some(true), "a rollout would stop the next node");
             status["redundancy"] == "one node" && listed(&status, dead).is_null()

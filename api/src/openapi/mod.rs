@@ -66,7 +66,7 @@ const QUERY: &[(&str, &str)] = &[
     ("text", "An id, or a part of a name. Case is ignored in names."),
     ("to", "The end: the last date of a report; a version number or `draft` in a comparison."),
     ("trace", "Adds a trace, with which the decision can be replayed."),
-    ("verbose", "Adds the reasons why the node is not ready. Needs the role `monitor` or `operator`."),
+    ("verbose", "Adds the faults of the node and the cluster. Needs the role `monitor` or `operator`."),
     ("anonymous", "Decide for a customer without a profile. It needs no right to read customers."),
     ("wait", "`all` delays the response until the write is in force on every node."),
 ];

@@ -17,20 +17,20 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::catalog::command::{exclusion_patch, is_exclusion};
 use crate::catalog::keyring::Identity;
-use crate::catalog::roster::NodeStanding;
 use crate::catalog::view::{CatalogAt, SiteName, TenantSet, TenantView};
 use crate::client::Checkouts;
 use crate::client::accounts::Sides;
 use crate::client::bulk::next_part;
 use crate::client::change_sets::keep_schedules;
+use crate::client::readiness::Startup;
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::shard_request::{Lookup, Scan, ShardAnswer, ShardRequest};
 use crate::learning::Learning;
 use crate::membership::step_down::StepDown;
 use crate::ports::spans::SpanPropagator;
-use crate::requests::{BudgetReport, Changed, Examined, LeaderLocation, Status};
+use crate::requests::{BudgetReport, Changed, Examined, LeaderLocation};
 use crate::routing::{LeaderClient, Local, pause_before_rerouting};
-use crate::types::error::{Error, REMOVED};
+use crate::types::error::Error;
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::limits::{BUDGET_READS_MAX, CHANGE_BYTES_MAX, CHANGED_HERE_MS, PART_TIMEOUT, THROTTLED_PART_BYTES};
@@ -53,6 +53,7 @@ pub(crate) struct Inner {
     /// The tasks that run beside the actors for the lifetime of the node.
     pub(crate) tasks: Mutex<JoinSet<()>>,
     pub(crate) checkouts: Checkouts,
+    pub(crate) startup: Startup,
     /// True once shutdown has begun and no more calls are admitted.
     pub(crate) closing: AtomicBool,
     /// Tells the supervisor to drain, and signals when it has finished.
@@ -432,44 +433,6 @@ impl Handle {
     /// lease at the same time. O(groups).
     pub fn answers_reads(&self) -> Vec<(Group, u64)> {
         self.local().groups.answers_reads()
-    }
-
-    /// Returns the node's readiness, with the reasons if it cannot decide.
-    pub fn status(&self) -> Status {
-        let mut reasons = Vec::new();
-        if self.inner.closing.load(Ordering::Acquire) {
-            reasons.push("shutting down".to_owned());
-        }
-        reasons.extend(self.inner.unled().into_iter().map(|group| format!("no leader for {}", group.in_words())));
-        if !self.local().lease_holder.is_held() {
-            reasons.push(self.local().lease_holder.refusal().to_string());
-        }
-        reasons.extend(self.local().groups.trouble());
-        for (tenant, catalog) in &self.local().views.load().broken {
-            let revision = catalog.revision();
-            reasons.push(format!("the catalog of tenant {tenant} at revision {revision} cannot be compiled"));
-        }
-        let (roster, own) = (self.roster(), self.node());
-        // Until the votes have moved, stopping another node would cost a majority. Readiness holds back a rollout that long.
-        let has_votes =
-            |node: u64| roster.groups().any(|(_, group)| roster.nodes_of(&group.now.voters).contains(&node));
-        let replaced = roster.successions().filter(|(old, new)| *new == own && has_votes(*old));
-        reasons.extend(replaced.map(|(old, _)| format!("this node is still taking over the replicas of n{old}")));
-        if self.local().lease_holder.is_removed() || roster.removed().any(|(node, _)| node == own) {
-            // The other reasons follow from the removal, and would suggest a lost majority.
-            reasons = vec![format!("this node {REMOVED}")];
-        } else if roster.node(own).is_some_and(|record| record.standing == NodeStanding::Removing) {
-            reasons.insert(0, "this node is being removed from the cluster".to_owned());
-        }
-        let mut remarks = self.local().groups.remarks();
-        remarks.extend(self.local().memory.trouble());
-        Status {
-            ready: reasons.is_empty(),
-            reasons,
-            remarks,
-            revision: self.local().views.revision(),
-            shards: self.local().shard_map().shards(),
-        }
     }
 
     /// Stops admitting calls, finishes those in progress, writes snapshots and statistics, and closes the logs. Idempotent.

@@ -14,6 +14,7 @@ mod insights;
 pub(crate) mod merging;
 mod operations;
 pub mod opt_outs;
+mod readiness;
 mod redemptions;
 mod scanning;
 pub mod usage;

@@ -336,6 +336,7 @@ async fn build(
         step_down: None,
         tasks,
         checkouts: Default::default(),
+        startup: Default::default(),
         closing,
         drain,
         drained,
@@ -476,5 +477,6 @@ impl Handle {
             () = stays_degraded => tracing::error!("the node started, but cannot write: some groups have no leader"),
         }
         inner.leader_client.directory.take_leads(true);
+        self.finish_startup();
     }
 }

@@ -30,6 +30,7 @@ const SHARDS: u16 = 3;
 
 pub(super) struct Cluster {
     name: &'static str,
+    shards: u16,
     pub(super) network: MemoryNetwork,
     pub(super) nodes: Vec<Handle>,
     pub(super) clocks: Vec<Arc<OddClock>>,
@@ -58,8 +59,18 @@ impl Cluster {
 
     /// As [`Cluster::of`], with nodes that are started otherwise.
     pub(super) async fn configured(name: &'static str, nodes: usize, config: Config) -> Self {
+        Self::found(name, nodes, SHARDS, config).await
+    }
+
+    /// As [`Cluster::of`], with another number of shards.
+    pub(super) async fn sharded(name: &'static str, nodes: usize, shards: u16) -> Self {
+        Self::found(name, nodes, shards, Config::default()).await
+    }
+
+    async fn found(name: &'static str, nodes: usize, shards: u16, config: Config) -> Self {
         let mut cluster = Cluster {
             name,
+            shards,
             network: MemoryNetwork::new(),
             nodes: Vec::new(),
             clocks: Vec::new(),
@@ -129,7 +140,7 @@ impl Cluster {
     pub(super) async fn latest_log_time(&self) -> Timestamp {
         let mut latest = Timestamp(i64::MIN);
         for node in &self.nodes {
-            for group in [Group::Meta].into_iter().chain((0..SHARDS).map(|shard| Group::Shard(ShardId(shard)))) {
+            for group in [Group::Meta].into_iter().chain((0..self.shards).map(|shard| Group::Shard(ShardId(shard)))) {
                 let Some(examined) = node.examine(group).await else { continue };
                 let log_time = match group {
                     Group::Meta => MetaState::decode_chunks(examined.pieces.into_iter()).unwrap().log_time(),
@@ -158,7 +169,7 @@ impl Cluster {
     /// Begins to start a node, which may never get anywhere.
     pub(super) async fn begin(&mut self, number: usize, at: String) -> Result<Handle, StartError> {
         let begin = match number {
-            1 => Begin::Bootstrap { shards: SHARDS },
+            1 => Begin::Bootstrap { shards: self.shards },
             _ => Begin::Join(vec![address(1)]),
         };
         self.starts += 1;

@@ -136,6 +136,7 @@ async fn a_full_disk_makes_the_node_unready_until_there_is_room() {
     }
     let status = handle.status();
     assert!(!status.ready && status.reasons[0].contains("disk is full"), "{status:?}");
+    assert!(!status.takes_traffic);
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert!(!handle.status().ready);
     disk.set_capacity(None);

@@ -106,6 +106,7 @@ async fn without_a_lease_nothing_is_decided_and_nobody_let_in() {
     assert!(is_unleased(&handle.verify_api_key(&[3; 32])));
     let status = handle.status();
     assert!(!status.ready && status.reasons.iter().any(|reason| reason.contains("no catalog lease")), "{status:?}");
+    assert!(!status.takes_traffic);
     assert!(handle.local().lease_holder.lost_for().is_some_and(|lost| lost < Duration::from_secs(2)));
 }
 

@@ -20,6 +20,7 @@ mod links;
 mod merging;
 mod moving;
 mod node;
+mod readiness;
 mod recovery;
 mod references;
 mod renewal;

@@ -28,9 +28,9 @@ pub struct Status {
     pub cluster: String,
     /// The node that produced this response.
     pub node: NodeName,
-    /// True if this node is ready to serve.
+    /// True if this node can serve every call. Unlike `/readyz`, this needs a leader for every shard.
     pub is_ready: bool,
-    /// The reasons why this node is not ready.
+    /// The reasons why this node cannot serve every call.
     pub reasons: Vec<String>,
     /// A misconfiguration seen in the last ten minutes, such as an undeclared proxy, with advice on how to fix it.
     notice: Option<String>,

@@ -34,7 +34,7 @@ pub(crate) fn probe_routes(routes: Routes) -> Routes {
         .open(
             open("/readyz")
                 .summary("Check readiness")
-                .description("Returns 200 if the node can make decisions, and 503 otherwise.")
+                .description("Returns 503 while this node starts or has a fault of its own, and 200 otherwise.")
                 .query(&["verbose"])
                 .answers(&[200, 503], Content::Json(schema_of::<probes::Health>)),
             probes::ready,

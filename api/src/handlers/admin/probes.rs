@@ -55,10 +55,10 @@ pub async fn live(_: Arc<App>, _: QueryParams) -> Result<Response, Problem> {
     Ok(alive())
 }
 
-/// `GET /readyz`: 200 if the node can decide, else 503. `?verbose` adds the reasons.
+/// `GET /readyz`: 503 for a fault of this node, else 200. `?verbose` lists all faults, including the cluster's.
 pub async fn ready(app: Arc<App>, query: QueryParams) -> Result<Response, Problem> {
     let status = app.handle.status();
-    let (code, word) = match status.ready {
+    let (code, word) = match status.takes_traffic {
         true => (StatusCode::OK, "ready"),
         false => (StatusCode::SERVICE_UNAVAILABLE, "notReady"),
     };
