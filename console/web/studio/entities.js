@@ -82,7 +82,7 @@ export function columnsOf(view, kind) {
   const columns = [
     { title: "Name", sort: ({ name }) => name, cell: ({ id, name }) => link(named(name), kind, { id }) },
     { title: "Status", sort: ({ status }) => status, cell: statusBadge },
-    kind === "qualification-rules" ? plain("Test", ruleSentence) : tag && plain("Type", (entity) => label(entity[tag])),
+    kind === "qualification-rules" ? plain("Test", ruleSentence) : tag && plain("Type", (entity) => label(entity[tag] ?? "–")),
     "key" in properties && plain("Key", ({ key }) => key ?? ""),
     kind === POOLS && plain("Code", ({ code }) => code ?? "Personal"),
     "scope" in properties && { title: "Applies to", cell: (entity) => scopeText(view, entity) },
