@@ -6,6 +6,7 @@ import { intervalBar } from "../lib/charts.js";
 import { badge, card, details, field, go, h, hint, link, named, notice, p, row, select, table } from "../lib/dom.js";
 import { label, number, percent, points, time } from "../lib/format.js";
 import { offerLink, region } from "../lib/widgets.js";
+import { loadRouting, unusedNote } from "../studio/routing.js";
 
 const OFFERS_LISTED = 100;
 /** The built-in outcomes that an experiment can count. */
@@ -97,7 +98,9 @@ async function experiment(view, key, outcome) {
       enabled ? ` holds out ${holdoutPercent}%. To end that, change its draft.` : " no longer holds anybody out.",
     ),
   );
+  const routing = await loadRouting(view);
   return [
+    results.flows.map(({ decisionFlowKey, enabled }) => enabled && unusedNote(routing, decisionFlowKey)),
     results.complete || notice("warn", p("A part of the cluster did not answer, so some customers are missing.")),
     verdict(results, outcome),
     table(`Arms of ${key}`, ["Arm", "#Customers", "#Converted", "#Rate", "#95% interval", "#Revenue a customer"], arms),

@@ -10,6 +10,7 @@ import { EVERYWHERE } from "./editor.js";
 import { describeEffects } from "./effects.js";
 import { impactCards, spentLimits } from "./impact.js";
 import { audienceAfter } from "./offer-form.js";
+import { unusedFlows } from "./routing.js";
 
 /** @typedef {Api["StoredChangeSet"]} ChangeSet */
 
@@ -224,6 +225,7 @@ async function changePage(view, id) {
   return [
     out,
     standing(set, requireApproval),
+    !set.problem && region(view, () => unusedFlows(view, set)),
     !set.published &&
       requireApproval &&
       effects.some(({ kind, after }) => kind === "offers" && Object(after).status === "paused") &&

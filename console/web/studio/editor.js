@@ -67,7 +67,7 @@ export async function propose(name, changes, done) {
 
 /**
  * Returns a button that proposes one change of a stored entity, such as a pause.
- * @type {(verb: string, kind: string, entity: {id: string, name: string}, change: Omit<Api["ChangeInput"], "kind">, out: HTMLElement, text?: string) => Child}
+ * @type {(verb: string, kind: string, entity: {id?: string, name: string}, change: Omit<Api["ChangeInput"], "kind">, out: HTMLElement, text?: string) => Child}
  */
 export const proposeButton = (verb, kind, { id, name }, change, out, text = verb) =>
   may(DRAFT) &&

@@ -1,17 +1,18 @@
 // Decision flows: each is drawn as its steps, with a form for each step.
 
-import { READ, call } from "../lib/api.js";
+import { ADMIN, READ, call } from "../lib/api.js";
 import { isObject, kindOf, openApi, variantFor, variantsOf } from "../lib/catalog.js";
 import { holding, labeled, redrawable, watched } from "../lib/controls.js";
-import { badge, button, card, details, field, h, hint, notice, p, removeButton, row, select, show, table } from "../lib/dom.js";
+import { badge, bullets, button, card, details, field, h, hint, named, notice, p, removeButton, row, select, show, table } from "../lib/dom.js";
 import { time } from "../lib/format.js";
 import { sortableTable } from "../lib/list.js";
 import { blankOf, fields, isUsual, jsonInput, memberField, objectFields, titleOf, wordLabel } from "../lib/schema-form.js";
-import { output, region } from "../lib/widgets.js";
+import { output, region, roleHint } from "../lib/widgets.js";
 import { isSame } from "./draft.js";
 import { editor, proposeButton } from "./editor.js";
 import { columnsOf, entityList, newButton, showHeading } from "./entities.js";
 import { describeEffects } from "./effects.js";
+import { loadRouting, unusedNote, usesOf } from "./routing.js";
 
 /** @typedef {import("../lib/controls.js").Cursor} Cursor */
 /** @typedef {{id: string, type: string, phase: number, position: number, config?: Json}} Step */
@@ -144,6 +145,30 @@ function versionsCard(flow, versions, out) {
   );
 }
 
+/** Says which requests reach a flow, and offers to make it the default. @type {(view: View, flow: Entity, out: HTMLElement) => Promise<Child>} */
+async function usage(view, { key, name, status }, out) {
+  const routing = await loadRouting(view);
+  const isDefault = routing.targets.some(({ id, flowKeys }) => !id && flowKeys[0] === key);
+  const change = { set: { defaultFlowKey: key } };
+  const makeDefault = proposeButton("Set the default flow to", "settings", { name }, change, out, "Make this the default flow");
+  return [
+    unusedNote(routing, key) || bullets(usesOf(routing, key).map(named)),
+    status === "active" && !isDefault && (roleHint("Changing the default flow", [ADMIN]) ?? row(makeDefault)),
+  ];
+}
+
+/** @type {(view: View, items: Entity[]) => Promise<Child>} */
+async function flowTable(view, items) {
+  const routing = await loadRouting(view);
+  const uses = (/** @type {Entity} */ { key }) => usesOf(routing, key).join(", ");
+  /** @type {import("../lib/list.js").Column<Entity>[]} */
+  const columns = [
+    { title: "Used by", sort: uses, cell: (flow) => (uses(flow) ? named(uses(flow)) : badge("warn", "Not routed")) },
+    { title: "#Live version", cell: (flow) => flow.decisionFlowVersion ?? "–" },
+  ];
+  return sortableTable("Flows", columnsOf(view, KIND).toSpliced(-1, 0, ...columns), items);
+}
+
 const firstConfig = () => ({ version: 2, nodes: FIRST_STEPS.reduce(withStep, []) });
 
 /** @type {(view: View, out: HTMLElement) => Promise<Child>} */
@@ -162,6 +187,11 @@ async function flowPage(view, out) {
     const unpublished = base && live && !isSame(live.draftConfig, base.draftConfig);
     const experiment = variantsOf(openApi.components.schemas.FlowSettings)[0].properties?.experiment ?? {};
     return [
+      base &&
+        card(
+          "Used by",
+          region(view, () => usage(view, base, out)),
+        ),
       unpublished &&
         card(
           `Draft changes since version ${live.version}`,
@@ -200,9 +230,7 @@ export const flows = {
     const out = output();
     if (view.params.has("id") || view.params.has("new")) return [out, region(view, () => flowPage(view, out))];
     view.actions(newButton(KIND));
-    /** @type {import("../lib/list.js").Column<Entity>} */
-    const version = { title: "#Live version", cell: (flow) => flow.decisionFlowVersion ?? "–" };
     const purpose = "A flow lists the steps of a decision. Without one, Proffer applies all rules and policies, and ranks by priority.";
-    return entityList(view, KIND, purpose, (items) => sortableTable("Flows", columnsOf(view, KIND).toSpliced(-1, 0, version), items));
+    return entityList(view, KIND, purpose, (items) => flowTable(view, items));
   },
 };

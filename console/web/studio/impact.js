@@ -7,6 +7,7 @@ import { readNumber } from "../lib/controls.js";
 import { badge, card, field, form, h, hint, named, notice, p, row, select, table } from "../lib/dom.js";
 import { count, day, localMoment, momentText, number, percent, plusDays, stageName, time, today } from "../lib/format.js";
 import { output, perform, region, roleHint } from "../lib/widgets.js";
+import { loadRouting } from "./routing.js";
 import { scopesOf } from "./words.js";
 
 const SAMPLE_CUSTOMERS = 1_000;
@@ -17,9 +18,8 @@ const MOVES_LISTED = 10;
  * @typedef {object} Trial The conditions under which a change is tried.
  * @property {Api["Change"][]} changes
  * @property {string[]} offerIds The offers that the change writes.
- * @property {() => {channel?: string, decisionFlowKey?: string}} request
+ * @property {() => import("./routing.js").Target["request"] & {decisionFlowKey?: string}} request
  * @property {() => string} at The time of the decisions, in the tenant's time zone.
- * @property {string} [flow] The key of the flow that the change publishes.
  */
 
 /** @param {number} difference */
@@ -27,8 +27,8 @@ const signed = (difference) =>
   difference ? badge(difference > 0 ? "good" : "bad", `${difference > 0 ? "+" : "−"}${number(Math.abs(difference))}`) : "–";
 
 /** @type {(view: View, trial: Trial) => Promise<Child>} */
-async function sampled({ signal }, { changes, request, at, flow }) {
-  const body = { profiles: { limit: SAMPLE_CUSTOMERS, request: { ...request(), at: at() } }, changes, decisionFlowKey: flow };
+async function sampled({ signal }, { changes, request, at }) {
+  const body = { profiles: { limit: SAMPLE_CUSTOMERS, request: { ...request(), at: at() } }, changes };
   /** @type {Api["Last"]} */
   const { decisions, changed, failed, offers } = await streamedReport("/api/v1/what-if", body, signal);
   if (!decisions)
@@ -96,10 +96,10 @@ async function forecast({ signal }, { changes, offerIds, request, at }, traffic)
 }
 
 /** @type {(view: View, trial: Trial, customerId: string) => Promise<Child>} */
-async function testCustomer({ signal }, { changes, request, at, flow }, customerId) {
+async function testCustomer({ signal }, { changes, request, at }, customerId) {
   const { meta } = await call("post", "/api/v1/simulate", { query: { trace: true }, body: { ...request(), customerId, at: at() }, signal });
   const [report, profile] = await Promise.all([
-    call("post", "/api/v1/what-if", { body: { traces: [Object(meta.trace).record], changes, decisionFlowKey: flow }, signal }),
+    call("post", "/api/v1/what-if", { body: { traces: [Object(meta.trace).record], changes }, signal }),
     call("get", "/api/v1/profiles/{customerId}", { id: customerId, signal }).catch(() => null),
   ]);
   const rows = report.offers.map(({ offerName, before, after }) => [
@@ -118,6 +118,32 @@ async function testCustomer({ signal }, { changes, request, at, flow }, customer
   ];
 }
 
+/**
+ * Returns the choices of the request to try, set to a request that the change affects. The node routes that request like a real one.
+ * @param {View} view
+ * @param {Api["ChangeSetEffect"][]} effects
+ * @param {string[]} concerned The ids of the entities that the change's content and rules apply to.
+ */
+async function requestChoices(view, effects, concerned) {
+  const now = await loadRouting(view);
+  const next = await loadRouting(view, effects);
+  const changedFlows = now.flows.filter(({ id }) => effects.some((effect) => effect.id === id && effect.after));
+  const affected = now.targets.find(({ id, flowKeys }) => {
+    const nextKey = next.targets.find((own) => own.id === id)?.flowKeys[0];
+    return nextKey !== flowKeys[0] || changedFlows.some(({ key }) => flowKeys.includes(key));
+  });
+  const usualId = affected?.id ?? concerned.find((id) => now.targets.some((own) => own.id === id)) ?? now.targets[0].id;
+
+  /** @type {Options} */
+  const targets = now.targets.map(({ id, title }) => [id, title]);
+  /** @type {Options} */
+  const flows = changedFlows.filter((own) => own.decisionFlowVersion).map(({ key }) => [key, `Requests that name ${key}`]);
+  const target = select("target", targets, usualId);
+  const flow = select("flow", [["", "As routed"], ...flows]);
+  const request = () => ({ ...now.targets[target.selectedIndex].request, decisionFlowKey: flow.value || undefined });
+  return { target, flow, request };
+}
+
 /** @type {(view: View, set: Api["StoredChangeSet"]) => Promise<Child>} */
 async function cards(view, { changes, effects }) {
   const written = (/** @type {string} */ kind) => (effects ?? []).filter((effect) => effect.kind === kind && effect.after);
@@ -126,21 +152,14 @@ async function cards(view, { changes, effects }) {
     ...Object(after),
   });
   const [offer] = await Promise.all(written("offers").slice(0, 1).map(current));
-  const [flow] = await Promise.all(
-    written("decision-flows")
-      .filter(({ after }) => Object(after).publishedVersion)
-      .map(current),
-  );
   const offerIds = written("offers").map(({ id }) => id ?? "");
   const creatives = [
     ...written("creatives").map(({ after }) => Object(after)),
     ...(await firstPage(view, "creatives")).items.filter(({ offerId }) => offerIds.includes(offerId)),
   ];
-  const channels = (await firstPage(view, "channels")).items.filter(({ status }) => status === "active");
   const scopes = (await Promise.all([...written("contact-policies"), ...written("qualification-rules")].map(current))).flatMap(scopesOf);
   const concerned = [...scopes.map(({ scopeId }) => scopeId), ...creatives.map(({ channelId }) => channelId)];
-  const [usual] = [...concerned.flatMap((id) => channels.filter((own) => own.id === id)), ...channels];
-  const channel = select("channel", [...channels.map(({ name }) => /** @type {Options[0]} */ ([name, name])), ["", "None"]], usual?.name);
+  const { target, flow, request } = await requestChoices(view, effects ?? [], concerned);
   // An offer that starts later is tried on its first day.
   const [now, start] = [localMoment(Date.now() + 60_000), localMoment(offer?.schedule?.startDate ?? "")];
   const usualTime = [`${now.date}T${now.time}`, `${start.date}T${start.time || (start.date > now.date ? "12:00" : "")}`]
@@ -152,15 +171,16 @@ async function cards(view, { changes, effects }) {
   const trial = {
     changes: changes ?? [],
     offerIds,
-    // A flow that was never published is compared with the flow that decides today.
-    request: () => ({ channel: channel.value || undefined, decisionFlowKey: flow?.decisionFlowVersion ? flow.key : undefined }),
+    request,
     at: () => `${at.value || usualTime}:00`,
-    flow: flow?.key,
   };
   const [forecastOut, customerOut] = [output(), output()];
-  const sample = region(view, (reload) => ((channel.onchange = at.onchange = () => reload()), sampled(view, trial)));
+  const sample = region(view, (reload) => {
+    for (const input of [target, flow, at]) input.onchange = () => reload();
+    return sampled(view, trial);
+  });
   return [
-    card("Which offers win and lose", row(field("Channel", channel), field("Time", at)), sample),
+    card("Which offers win and lose", row(field("Requests for", target), flow.length > 1 && field("Flow", flow), field("Time", at)), sample),
     card(
       "Forecast",
       form(
