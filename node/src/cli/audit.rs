@@ -32,7 +32,9 @@ enum AuditCommand {
     },
     /// Print the last entry's number and hash, signed by the cluster.
     Head,
-    /// Check that an export is unaltered and has no gaps. Works offline.
+    /// Check that an exported audit trail is unaltered and has no gaps.
+    ///
+    /// Works offline.
     Verify {
         /// File with the output of `export`.
         #[arg(value_name = "FILE")]

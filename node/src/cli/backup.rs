@@ -32,7 +32,9 @@ pub struct BackupArgs {
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Back up the running cluster to a new file. The file holds all customer data and the data that verifies API keys: protect it like the nodes' disks.
+    /// Back up the running cluster to a new file.
+    ///
+    /// The file holds all customer data and the data that verifies API keys. Protect it like the nodes' disks.
     Create {
         /// Backup file to write. It must not exist yet. With --keep, a directory.
         file: PathBuf,
@@ -40,7 +42,9 @@ enum BackupCommand {
         #[arg(long, value_name = "N")]
         keep: Option<NonZeroUsize>,
     },
-    /// Check that a backup is complete, and print a summary of its contents. Works offline.
+    /// Check that a backup is complete, and summarize its contents.
+    ///
+    /// Works offline.
     Verify {
         /// Backup file written by `create`.
         file: PathBuf,
@@ -62,7 +66,9 @@ enum BackupCommand {
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(SHARDS_MAX)))]
         shards: Option<u16>,
     },
-    /// Write the list of erased customers, as hashes. Run it often and keep the file beside your backups.
+    /// Write the list of erased customers, as hashes.
+    ///
+    /// Run this command often, and keep the file beside your backups.
     Erasures {
         /// File to write. If it already holds a list, the new entries are added to it.
         file: PathBuf,

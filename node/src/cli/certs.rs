@@ -28,7 +28,9 @@ const ITSELF: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 /// Subcommands of `proffer certs`.
 #[derive(Debug, Subcommand)]
 pub enum CertsCommand {
-    /// Create node certificates signed by the cluster's certificate authority. Creates the authority if there is none. Never overwrites a file.
+    /// Create node certificates signed by the cluster's certificate authority.
+    ///
+    /// Creates the authority if there is none. Never overwrites a file.
     Init {
         /// Output directory for the certificates. It also holds the certificate authority: `ca.pem`, `ca-key.pem`.
         #[arg(long, value_name = "DIR", default_value = "certs")]

@@ -53,9 +53,11 @@ enum Output {
 enum ClusterCommand {
     /// Show the nodes, and how many of them the cluster can lose.
     Status,
-    /// Show each Raft group's leader, members, their lag and the pending membership change.
+    /// Show each shard's leader, replicas, lag and pending membership change.
     Shards,
-    /// Wait until every replica has caught up and no move is pending. Fails at the timeout, and lists what is left.
+    /// Wait until every replica has caught up and no move is pending.
+    ///
+    /// Fails at the timeout, and lists what is left.
     Wait {
         /// Maximum time to wait, in seconds.
         #[arg(long, default_value_t = 600, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
@@ -64,14 +66,16 @@ enum ClusterCommand {
         #[arg(long, default_value_t = 1)]
         nodes: usize,
     },
-    /// Compare the replicas' state, and check clocks, disks and stranded units. Fails if it finds a problem.
+    /// Check the cluster for problems.
+    ///
+    /// Compares the replicas' state, and checks clocks, disks and stranded units. Fails if it finds a problem.
     Doctor,
     /// Show where a customer's profile is stored.
     Locate {
         /// Customer id.
         customer: String,
     },
-    /// Move all leaderships, then all replicas, off a node. The node keeps serving clients.
+    /// Move all leaderships and replicas off a node while it keeps serving clients.
     Drain {
         /// Node name, such as n3.
         #[arg(value_parser = node_id)]
@@ -104,7 +108,9 @@ enum ClusterCommand {
         #[arg(value_parser = node_id)]
         node: String,
     },
-    /// Recover a shard that has permanently lost its majority, from the most recent remaining replica.
+    /// Recover a shard that has permanently lost its majority.
+    ///
+    /// Uses the most recent remaining replica.
     Recover {
         /// Shard number.
         #[arg(long)]
@@ -115,7 +121,7 @@ enum ClusterCommand {
     },
     /// Spread leaderships and replicas evenly.
     Rebalance,
-    /// Raise the number of shards. Customers move to the new shards in the background.
+    /// Add shards, and move customers to them in the background.
     Scale {
         /// The new number of shards, at most 256.
         #[arg(long, value_name = "N")]
@@ -129,7 +135,9 @@ enum ClusterCommand {
     },
     /// List the tenants, and the number of API keys of each.
     Tenants,
-    /// Create a tenant. Then create its first key with `proffer keys create --of TENANT`.
+    /// Create a tenant.
+    ///
+    /// Then create its first key with `proffer keys create NAME --role admin --of TENANT`.
     AddTenant {
         /// Name of the tenant. It cannot be changed later.
         name: String,

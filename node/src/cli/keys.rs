@@ -28,11 +28,15 @@ pub struct KeysArgs {
 
 #[derive(Debug, Subcommand)]
 enum KeysCommand {
-    /// Generate a key for `serve --admin-key-file`, and print it. Works offline.
+    /// Generate an administrator key for `serve --admin-key-file`.
+    ///
+    /// Prints the key. Works offline.
     Draw,
     /// List the tenant's keys, without their secrets.
     List,
-    /// Create a key and print it. The secret is shown only once.
+    /// Create a key and print it.
+    ///
+    /// The secret is shown only once.
     Create {
         /// Name of the key, shown in lists.
         name: String,
@@ -46,7 +50,9 @@ enum KeysCommand {
         #[arg(long, value_name = "TENANT")]
         of: Option<String>,
     },
-    /// Create a new secret for a key and print it. Earlier secrets stay valid during the overlap.
+    /// Create a new secret for a key and print it.
+    ///
+    /// Earlier secrets stay valid during the overlap.
     Rotate {
         /// Key id, as `list` shows it.
         id: String,
@@ -57,12 +63,16 @@ enum KeysCommand {
         #[arg(long, value_name = "TIME")]
         expires: Option<String>,
     },
-    /// Revoke a key. When the command returns, no node accepts the key.
+    /// Revoke a key.
+    ///
+    /// When the command returns, no node accepts the key.
     Revoke {
         /// Key id, as `list` shows it.
         id: String,
     },
-    /// Revoke all admin keys of a tenant, after a theft. For operators only. Keys with the role operator or monitor stay.
+    /// Revoke a tenant's admin keys after a theft.
+    ///
+    /// For operators only. Keys with the role operator or monitor stay valid.
     RevokeAdmins {
         /// Tenant whose admin keys are revoked.
         #[arg(long, value_name = "TENANT")]

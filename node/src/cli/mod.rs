@@ -69,11 +69,11 @@ pub struct Cli {
 /// The top-level commands of `proffer`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run a node.
+    /// Run a node, alone or as part of a cluster.
     Serve(serve::ServeArgs),
-    /// Import entities or profiles into a running node.
+    /// Import offers, profiles and other data from CSV or JSON files.
     Import(import::ImportArgs),
-    /// Export the decision log, training data, the profiles or the opt-outs.
+    /// Export the decision log, training data, profiles or opt-outs.
     Export(export::ExportArgs),
     /// Export the catalog, compare it with a file, or apply a file.
     Catalog(catalog::CatalogArgs),
@@ -81,23 +81,27 @@ pub enum Command {
     Model(models::ModelArgs),
     /// Estimate from the decision log what a model or flow would have earned.
     Evaluate(models::evaluate::EvaluateArgs),
-    /// Ask a running node for a decision.
+    /// Get a customer's best offers from a running node.
     Decide(decide::DecideArgs),
-    /// Replay another system's requests as dry runs, and group the differences by reason.
+    /// Compare Proffer's decisions with those of another system.
+    ///
+    /// Replays the other system's requests as dry runs, and groups the differences by reason.
     Compare(compare::CompareArgs),
-    /// Show the paced and the exhausted budgets, worst first.
+    /// Show paced and exhausted budgets, worst first.
     Budgets(budgets::BudgetsArgs),
     /// Show propositions, outcomes, revenue and spend for a period.
     Report(report::ReportArgs),
-    /// Replay the decision in a trace, and report whether the result is the same.
+    /// Repeat a traced decision and check that the result is the same.
     Replay(replay::ReplayArgs),
-    /// Start a node with sample data, show decisions, keep serving.
+    /// Start a node with sample data and explain its decisions.
     Demo(demo::DemoArgs),
-    /// Start a cluster of processes on this machine with sample data, keep serving.
+    /// Start a cluster with sample data on this machine.
     DemoCluster(demo_cluster::DemoClusterArgs),
     /// Inspect a running cluster and change its membership.
     Cluster(cluster::ClusterArgs),
-    /// Exit with status 0 if a node is ready, and with 1 if not. For health checks in containers; it needs no key.
+    /// Check whether a node is ready to serve.
+    ///
+    /// Exits with status 0 if the node is ready, and with 1 if not. Use it for health checks in containers. It needs no API key.
     Ready(Target),
     /// Create, list, rotate and revoke API keys.
     Keys(keys::KeysArgs),
@@ -108,10 +112,14 @@ pub enum Command {
     /// Check or show the options of a node.
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Create TLS certificates for connections between nodes and from clients.
+    /// Create TLS certificates for the nodes.
+    ///
+    /// The certificates protect connections between nodes and from clients.
     #[command(subcommand)]
     Certs(certs::CertsCommand),
-    /// Rebuild a cluster from one stopped node's disk, after the meta group has permanently lost its majority.
+    /// Rebuild a cluster from one stopped node's disk.
+    ///
+    /// Use this command only after the meta group has permanently lost its majority.
     RecoverMeta(recover_meta::RecoverMetaArgs),
     /// Print a shell completion script.
     Completions {

@@ -29,11 +29,17 @@ pub struct ExportArgs {
 
 #[derive(Debug, Subcommand)]
 enum ExportCommand {
-    /// Export the decision log to standard output, a directory, S3 or a webhook. A later run continues where this one ends.
+    /// Export the decision log to standard output, a directory, S3 or a webhook.
+    ///
+    /// A later run continues where this one ends. For standard output or a webhook, resuming needs --cursor-file.
     Log(log::LogArgs),
-    /// Write CSV with one row for each shown proposition: its features as served, its probability and its label.
+    /// Export training data for a model as CSV.
+    ///
+    /// Writes one row for each shown proposition: its features as served, its probability and its label.
     Training(training::TrainingArgs),
-    /// Write the attributes, segments, rows and opt-outs of the key's tenant to a folder. `proffer import DIR/*` reads them.
+    /// Export all customer profiles to a folder.
+    ///
+    /// Writes the attributes, segments, rows and opt-outs of the key's tenant. `proffer import DIR/*` reads them.
     Profiles {
         /// Folder to create. It appears only once the export is complete.
         #[arg(value_name = "DIR")]
@@ -42,7 +48,9 @@ enum ExportCommand {
         #[arg(long)]
         history: bool,
     },
-    /// Write all opt-outs of the key's tenant as NDJSON, those of visitors included. `import` and `backup restore --opt-outs` read the file.
+    /// Export all opt-outs as NDJSON.
+    ///
+    /// Covers the customers and visitors of the key's tenant. `import` and `backup restore --opt-outs` read the file.
     OptOuts {
         /// File to write, such as opt-outs.ndjson. It is replaced only once the export is complete. Default: standard output.
         file: Option<PathBuf>,

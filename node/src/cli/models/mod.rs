@@ -32,7 +32,9 @@ pub struct ModelArgs {
 
 #[derive(Debug, Subcommand)]
 enum ModelCommand {
-    /// Import a LightGBM or XGBoost model. Where changes need approval, draft a change set with it.
+    /// Import a LightGBM or XGBoost model.
+    ///
+    /// If changes need approval, the command drafts a change set with the model.
     Import(ImportArgs),
 }
 

@@ -11,7 +11,9 @@ use crate::limits::{BENCH_CLIENTS_MAX, BENCH_OFFERS_MAX, BENCH_SECONDS_MAX};
 
 #[derive(Clone, Copy, Debug, clap::Subcommand)]
 pub(super) enum Bench {
-    /// Benchmark a new three-node cluster on loopback: writes, decisions that take units, and catalog changes.
+    /// Benchmark a new three-node cluster on this machine.
+    ///
+    /// Measures writes, decisions that take units, and catalog changes.
     Cluster {
         /// Number of offers.
         #[arg(long, default_value_t = 10_000, value_parser = up_to::<usize>(BENCH_OFFERS_MAX))]
@@ -26,7 +28,9 @@ pub(super) enum Bench {
         #[arg(long, default_value_t = 5, value_parser = up_to::<u64>(BENCH_SECONDS_MAX))]
         seconds: u64,
     },
-    /// Load an in-memory node with two and ten times its capacity, and report how much it still serves.
+    /// Measure how much an overloaded node still serves.
+    ///
+    /// Loads an in-memory node with two and ten times its capacity.
     Overload {
         /// Number of offers.
         #[arg(long, default_value_t = 50_000, value_parser = up_to::<usize>(BENCH_OFFERS_MAX))]
