@@ -28,11 +28,15 @@ use crate::tls::{trusting, trusting_roots};
 
 pub(crate) const UNEXPECTED_ANSWER: &str = "the answer has an unexpected form (does the node run another version?)";
 
+/// The heading under which the help lists the options of [`Target`].
+pub(crate) const CONNECTION_HEADING: &str = "Connection options";
+
 /// The address of a node and the credentials for it.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Target {
     /// Base URL of any node.
     #[arg(long, env = "PROFFER_URL", default_value = "http://127.0.0.1:7070", global = true)]
+    #[arg(help_heading = CONNECTION_HEADING)]
     pub url: String,
     /// API key. Other local users can see the command line, so prefer PROFFER_KEY or --key-file.
     #[arg(
@@ -43,15 +47,19 @@ pub struct Target {
         hide_default_value = true,
         global = true
     )]
+    #[arg(help_heading = CONNECTION_HEADING)]
     pub key: String,
     /// File with the API key. It overrides --key.
     #[arg(long, env = "PROFFER_KEY_FILE", value_name = "FILE", global = true)]
+    #[arg(help_heading = CONNECTION_HEADING)]
     pub key_file: Option<PathBuf>,
     /// Expected tenant of the key. The node refuses a key of another tenant. Default: the key's tenant.
     #[arg(long, env = "PROFFER_TENANT", global = true)]
+    #[arg(help_heading = CONNECTION_HEADING)]
     pub tenant: Option<String>,
     /// Certificate of the authority that signed the node's certificate. Default: the authorities that the system trusts.
     #[arg(long, env = "PROFFER_CA", value_name = "FILE", global = true)]
+    #[arg(help_heading = CONNECTION_HEADING)]
     pub ca: Option<PathBuf>,
 }
 

@@ -60,6 +60,8 @@ pub struct Cli {
         env = "PROFFER_LOG_FORMAT",
         value_name = "FORMAT"
     )]
+    // After a command's own options, and before --help, which has the position 999.
+    #[arg(display_order = 998)]
     pub log_format: LogFormat,
     /// The command to run.
     #[command(subcommand)]
