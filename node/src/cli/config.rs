@@ -12,9 +12,9 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches, Subcommand};
 use toml::{Table, Value};
 
-use crate::cli::Cli;
 use crate::cli::serve::ServeArgs;
 use crate::cli::table::new_table;
+use crate::cli::{Cli, help};
 
 /// Prefix of the environment variables that set a node's options.
 const PREFIX: &str = "PROFFER_";
@@ -87,7 +87,7 @@ fn options(matches: &ArgMatches, file: Option<&Path>) -> Vec<[String; 3]> {
 /// # Errors
 /// A usage error to show to the user, or a request for help.
 pub fn parse(arguments: Vec<OsString>) -> Result<(Cli, ArgMatches), clap::Error> {
-    let read_with = |file: &Table| with_layers(Cli::command(), file).try_get_matches_from(&arguments);
+    let read_with = |file: &Table| with_layers(help::command(), file).try_get_matches_from(&arguments);
     let mut matches = read_with(&Table::new())?;
     let file = innermost(&matches).try_get_one::<PathBuf>(FILE).ok().flatten().cloned();
     if let Some(file) = file {

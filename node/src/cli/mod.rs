@@ -20,6 +20,7 @@ pub mod decide;
 pub mod demo;
 pub mod demo_cluster;
 pub mod export;
+pub mod help;
 pub mod import;
 pub mod keys;
 pub mod manual;
@@ -42,14 +43,14 @@ pub fn welcome() -> String {
   proffer demo-cluster    Start three nodes with sample data; kill one, ask another
   proffer serve --dev     Start an empty node for your own offers
 
-`proffer --help` lists all commands.
+`proffer help` lists all commands.
 "
     )
 }
 
 /// The arguments of `proffer`.
 #[derive(Debug, Parser)]
-#[command(name = "proffer", version, about = ABOUT, disable_help_subcommand = true)]
+#[command(name = "proffer", version, about = ABOUT)]
 pub struct Cli {
     /// Format of the log on stderr.
     #[arg(
@@ -68,7 +69,7 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// The top-level commands of `proffer`.
+/// The top-level commands of `proffer`. The module [`help`] has their groups and examples.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Run a node, alone or as part of a cluster.
@@ -142,14 +143,4 @@ pub enum Command {
         /// JSON body to return for every request.
         answer: String,
     },
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::CommandFactory;
-
-    #[test]
-    fn the_command_line_is_consistent() {
-        super::Cli::command().debug_assert();
-    }
 }

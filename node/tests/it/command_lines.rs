@@ -2,10 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::CommandFactory;
 use clap::error::ErrorKind;
 use proffer_api::server::routes::document;
-use proffer_node::cli::Cli;
+use proffer_node::cli::help;
 
 /// Files and folders that record the past, or are not ours.
 const SKIPPED: [&str; 4] = ["adr", "CHANGELOG.md", "target", "node_modules"];
@@ -70,7 +69,7 @@ fn proffer_fault(words: &[String], is_prose: bool) -> Option<String> {
     }
     let given = words.iter().filter(|word| !["…", "${@:2}"].contains(&word.as_str()));
     let filled = given.map(|word| if word == "NODE" { "n1".to_owned() } else { word.replace("$1", "1") });
-    let error = Cli::command().try_get_matches_from(filled).err()?;
+    let error = help::command().try_get_matches_from(filled).err()?;
     let incomplete = [
         ErrorKind::MissingRequiredArgument,
         ErrorKind::MissingSubcommand,

@@ -15,7 +15,7 @@ fn run(line: &str) -> Output {
 
 #[test]
 fn no_arguments_show_the_product_and_three_commands() {
-    let [welcome, help] = ["", "--help"].map(|line| String::from_utf8(run(line).stdout).unwrap());
+    let [welcome, help] = ["", "help"].map(|line| String::from_utf8(run(line).stdout).unwrap());
     assert!(help.starts_with("Proffer is an offer decisioning server"), "{help}");
     assert_eq!(welcome.lines().next(), help.lines().next());
     let commands = welcome.lines().filter_map(|line| line.strip_prefix("  proffer ")?.split("  ").next());
