@@ -68,7 +68,7 @@ impl<K: TableKey, V: Clone> ByKey<K, V> {
     /// Returns the values of keys after `after`.
     pub(crate) fn values_after(&self, after: Option<K>) -> impl DoubleEndedIterator<Item = &V> {
         let first = after.map_or(0, |key| key.index() as usize + 1);
-        let end = self.chunks.len() * CHUNK;
+        let end = self.chunks.last().map_or(0, |last| (self.chunks.len() - 1) * CHUNK + last.len());
         (first..end).filter_map(move |index| self.chunks[index / CHUNK].get(index % CHUNK)?.as_ref())
     }
 }
