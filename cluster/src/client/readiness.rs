@@ -114,7 +114,7 @@ impl Handle {
 fn joining_faults(roster: &Roster, own: u64) -> Vec<String> {
     // One log entry admits a node and names its predecessor. The catalog can be current before that entry is applied.
     if own != FOUNDER && roster.node(own).is_none() {
-        return vec!["this node is still joining the cluster".to_owned()];
+        return vec!["this node has not loaded the cluster's membership yet".to_owned()];
     }
     let has_votes = |node: u64| roster.groups().any(|(_, group)| roster.nodes_of(&group.now.voters).contains(&node));
     let replaced = roster.successions().filter(|(old, new)| *new == own && has_votes(*old));
@@ -138,8 +138,8 @@ mod tests {
         let before = roster.clone();
         let (own, _) = roster.enroll(&at_same_address(2), 1, 10).unwrap();
 
-        assert_eq!(joining_faults(&Roster::default(), own), ["this node is still joining the cluster"]);
-        assert_eq!(joining_faults(&before, own), ["this node is still joining the cluster"]);
+        assert_eq!(joining_faults(&Roster::default(), own), ["this node has not loaded the cluster's membership yet"]);
+        assert_eq!(joining_faults(&before, own), ["this node has not loaded the cluster's membership yet"]);
         assert_eq!(joining_faults(&roster, own), ["this node is still taking over the replicas of n1"]);
     }
 }
