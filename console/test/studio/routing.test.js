@@ -134,3 +134,15 @@ for (const [use, changes] of Object.entries(USES)) {
     await sees(page, "0 of 2 decisions would change");
   });
 }
+
+test("among the channels of a changed flow, the review starts with one that the other changes concern", async () => {
+  await publish(newFlow("shop", ALL_OFFERS), settings({ defaultFlowKey: "shop" }));
+  await review(narrowFlow, { kind: "offers", id: "Coffee", set: { status: "paused" } });
+  assert.equal(await page.getByLabel("Requests for").locator(":checked").textContent(), "Channel web");
+});
+
+test("the review names a new activity, whose requests it cannot try", async () => {
+  const activity = { name: "Sale", collectionId: "All", placementId: "Hero", fallbackOfferId: "Welcome", decisionFlowKey: "shop" };
+  await review(newFlow("shop", ONLY_TEA), { kind: "activities", set: activity });
+  await page.getByText("Activity Sale is not live yet").waitFor();
+});

@@ -128,11 +128,14 @@ async function requestChoices(view, effects, concerned) {
   const now = await loadRouting(view);
   const next = await loadRouting(view, effects);
   const changedFlows = now.flows.filter(({ id }) => effects.some((effect) => effect.id === id && effect.after));
-  const affected = now.targets.find(({ id, flowKeys }) => {
+  const affected = now.targets.filter(({ id, flowKeys }) => {
     const nextKey = next.targets.find((own) => own.id === id)?.flowKeys[0];
     return nextKey !== flowKeys[0] || changedFlows.some(({ key }) => flowKeys.includes(key));
   });
-  const usualId = affected?.id ?? concerned.find((id) => now.targets.some((own) => own.id === id)) ?? now.targets[0].id;
+  const candidates = affected.length ? affected : now.targets;
+  const usualId = concerned.find((id) => candidates.some((own) => own.id === id)) ?? candidates[0].id;
+  const added = next.targets.filter(({ id }) => !now.targets.some((own) => own.id === id));
+  const notes = added.map(({ title }) => hint(named(title), " is not live yet, so this preview leaves out its requests."));
 
   /** @type {Options} */
   const targets = now.targets.map(({ id, title }) => [id, title]);
@@ -141,7 +144,7 @@ async function requestChoices(view, effects, concerned) {
   const target = select("target", targets, usualId);
   const flow = select("flow", [["", "As routed"], ...flows]);
   const request = () => ({ ...now.targets[target.selectedIndex].request, decisionFlowKey: flow.value || undefined });
-  return { target, flow, request };
+  return { target, flow, request, notes };
 }
 
 /** @type {(view: View, set: Api["StoredChangeSet"]) => Promise<Child>} */
@@ -159,7 +162,7 @@ async function cards(view, { changes, effects }) {
   ];
   const scopes = (await Promise.all([...written("contact-policies"), ...written("qualification-rules")].map(current))).flatMap(scopesOf);
   const concerned = [...scopes.map(({ scopeId }) => scopeId), ...creatives.map(({ channelId }) => channelId)];
-  const { target, flow, request } = await requestChoices(view, effects ?? [], concerned);
+  const { target, flow, request, notes } = await requestChoices(view, effects ?? [], concerned);
   // An offer that starts later is tried on its first day.
   const [now, start] = [localMoment(Date.now() + 60_000), localMoment(offer?.schedule?.startDate ?? "")];
   const usualTime = [`${now.date}T${now.time}`, `${start.date}T${start.time || (start.date > now.date ? "12:00" : "")}`]
@@ -180,7 +183,7 @@ async function cards(view, { changes, effects }) {
     return sampled(view, trial);
   });
   return [
-    card("Which offers win and lose", row(field("Requests for", target), flow.length > 1 && field("Flow", flow), field("Time", at)), sample),
+    card("Which offers win and lose", row(field("Requests for", target), flow.length > 1 && field("Flow", flow), field("Time", at)), notes, sample),
     card(
       "Forecast",
       form(
