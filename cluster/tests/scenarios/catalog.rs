@@ -53,6 +53,15 @@ impl Bench {
         let founding = Founding::new([1; 16], 1);
         let op = MetaOp::Found(founding);
         state.apply(founded, &MetaCommand { now: Timestamp(NOON), leader: LED, op });
+        let mut bench = Bench::leading(founding, state, founded);
+        let _kept = bench.change([command(Op::CreateTenant)].into_iter().chain(commands).collect());
+        while let Some(entry) = bench.run_batch() {
+            bench.commit(&entry);
+        }
+        bench
+    }
+
+    fn leading(founding: Founding, state: MetaState, applied: Position) -> Self {
         let inbox = Arc::new(MetaInbox::default());
         inbox.open(Arc::new(|| {}), Arc::new(|| {}));
         let (views, clock) = (Arc::new(Views::default()), Arc::new(TokioClock::new()));
@@ -70,14 +79,9 @@ impl Bench {
             violations: Arc::default(),
             can: Level::NEWEST,
         };
-        let mut leader = MetaLeader::new(context, state, founded);
+        let mut leader = MetaLeader::new(context, state, applied);
         leader.set_leadership(Some(LED));
-        let mut bench = Bench { leader, inbox, shard, index: 1 };
-        let _kept = bench.change([command(Op::CreateTenant)].into_iter().chain(commands).collect());
-        while let Some(entry) = bench.run_batch() {
-            bench.commit(&entry);
-        }
-        bench
+        Bench { leader, inbox, shard, index: applied.index }
     }
 
     fn change(&self, commands: Vec<catalog::Command>) -> Awaited {
@@ -269,4 +273,20 @@ async fn a_shard_hears_of_a_grant_only_after_its_commit() {
     assert_eq!(bench.shard.take_internal_unless_led().len(), 0, "the entry may still be lost");
     bench.commit(&entry);
     assert_eq!(bench.shard.take_internal_unless_led().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_founding_entry_was_refused_waits_for_its_timer_instead_of_spinning() {
+    let mut bench = Bench::leading(Founding::new([1; 16], 1), MetaState::new(), Position::default());
+    let _waiting = bench.change(vec![command(Op::CreateTenant)]);
+    assert!(bench.run_batch().is_some());
+    bench.leader.proposed(Proposed::Refused(Some(LED)));
+    assert!(bench.run_batch().is_none());
+    assert!(!bench.leader.wants_a_batch());
+
+    tokio::time::sleep_until(bench.leader.next_timer().unwrap()).await;
+    let entry = bench.run_batch().unwrap();
+    assert!(matches!(entry[0].op, MetaOp::Found(_)));
+    bench.commit(&entry);
+    assert!(bench.leader.wants_a_batch());
 }

@@ -59,7 +59,9 @@ impl MetaLeader {
 
     /// Returns true if work is left for another batch although no entry is in flight. A batch tries at most one entry.
     pub(crate) fn wants_a_batch(&self) -> bool {
-        self.may_propose() && (self.is_inbox_unread || self.has_unproposed())
+        // No call can proceed before the founding entry. If that entry fails, the timer starts the next attempt.
+        let is_founded = self.state.founding().is_some();
+        is_founded && self.may_propose() && (self.is_inbox_unread || self.has_unproposed())
     }
 
     pub(super) fn build_entry(&mut self, leader: Leader) {
