@@ -9,7 +9,7 @@ use crate::storage::identity::FOUNDER;
 use crate::types::error::REMOVED;
 use crate::types::group::Group;
 
-/// How far this process has come since its start. Neither flag is ever cleared.
+/// The startup progress of this process. Neither flag is ever cleared.
 #[derive(Default)]
 pub(crate) struct Startup {
     /// True once [`Handle::wait_until_started`] has returned.

@@ -47,7 +47,7 @@ pub(crate) struct OfferValues {
     revenues: Counted,
 }
 
-/// How often each item occurs. With `u32`, counts of texts share their compiled code with the ids of a table.
+/// A map from each item to its count. With `u32`, counts of texts share their compiled code with the ids of a table.
 type Counts<T> = SharedMap<T, u32>;
 
 /// A multiset of positive numbers, keyed by their bits, which sort as the numbers do.
