@@ -226,7 +226,8 @@ async fn work(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<R
 
 /// Runs the handler of a bulk call, which can take minutes. Stops early if the caller's key or token becomes invalid.
 async fn answer_until_revoked(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<Response, Problem> {
-    let (app, headers) = (Arc::clone(&ctx.app), ctx.headers.clone());
+    let app = Arc::clone(&ctx.app);
+    let headers = ctx.headers.clone();
     let revoked = async {
         loop {
             let checked_under = app.handle.revision();
@@ -299,7 +300,8 @@ async fn pass(
     if !route.works_without_lease {
         app.handle.leased(deadline).await?;
     }
-    let (checked_at, checked_under) = (Instant::now(), app.handle.revision());
+    let checked_at = Instant::now();
+    let checked_under = app.handle.revision();
     let caller = admit(app, route, &parts.headers)?;
     if parts.headers.len() > parts.headers.keys_len()
         && let Some(name) = SINGLE_HEADERS.into_iter().find(|name| parts.headers.get_all(*name).iter().nth(1).is_some())
@@ -440,7 +442,8 @@ pub(crate) mod tests {
     use crate::tokens::recommendation::{TokenKey, TokenKeys};
 
     pub(crate) async fn app(request_timeout: Duration) -> Arc<App> {
-        let (clock, entropy) = (Arc::new(ManualClock::new(Timestamp(1))), Arc::new(SeededEntropy::new(1)));
+        let clock = Arc::new(ManualClock::new(Timestamp(1)));
+        let entropy = Arc::new(SeededEntropy::new(1));
         let ports = Ports {
             disk: Arc::new(MemoryDisk::new()),
             offload: Arc::new(InlineOffload),
@@ -512,7 +515,8 @@ pub(crate) mod tests {
             call(&app, Routes::default().on(route("GET", "/api/v1/tags", READ), handler)).await
         };
         let large = UNREAD_BYTES_PER_TENANT / 2;
-        let (first, second) = (ask(large).await, ask(large).await);
+        let first = ask(large).await;
+        let second = ask(large).await;
         assert_eq!([first.status(), second.status()], [StatusCode::OK; 2]);
         // A connection keeps the bytes and drops the body.
         let unwritten = axum::body::to_bytes(second.into_body(), usize::MAX).await.unwrap();

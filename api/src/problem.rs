@@ -389,7 +389,8 @@ impl From<Refusal> for Problem {
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         let message = error.to_string();
-        let (retry, outcome) = (error.retry_after_ms().unwrap_or(1_000), error.outcome());
+        let retry = error.retry_after_ms().unwrap_or(1_000);
+        let outcome = error.outcome();
         match error {
             Error::Refused(refusal) => refusal.into(),
             Error::UnknownTenant(_) => Problem::Forbidden(message),

@@ -34,7 +34,8 @@ impl Recorder {
     /// When the file cannot be written.
     pub fn start(path: &Path) -> anyhow::Result<Recorder> {
         let file = File::create(path).with_context(|| format!("cannot write {}", path.display()))?;
-        let (next, answered) = (AtomicU64::new(0), AtomicU64::new(0));
+        let next = AtomicU64::new(0);
+        let answered = AtomicU64::new(0);
         Ok(Recorder { begun: Instant::now(), file: Mutex::new(BufWriter::new(file)), next, answered })
     }
 
@@ -265,7 +266,8 @@ impl RetryingClient {
         let deadline = Instant::now() + self.call_max;
         let mut doubt: Option<String> = None;
         loop {
-            let (node, sent) = (self.next(), Instant::now());
+            let node = self.next();
+            let sent = Instant::now();
             let (status, why) = match self.attempt(node, request).await {
                 Tried::Answered { revision, body } => return Reached::Ok { sent, revision, body },
                 Tried::Refused(status, why) => {

@@ -93,7 +93,8 @@ impl Exports {
         let folder = settings.out.join("nodes/exports");
         std::fs::create_dir_all(&folder)?;
         let down_at = Instant::now() + settings.faults / 4;
-        let (outage, received) = (down_at..down_at + OUTAGE.min(settings.faults / 2), Arc::<Mutex<Export>>::default());
+        let outage = down_at..down_at + OUTAGE.min(settings.faults / 2);
+        let received = Arc::<Mutex<Export>>::default();
         let export = Arc::clone(&received);
         let receive = async move |Json(payload): Json<Value>| {
             if outage.contains(&Instant::now()) {

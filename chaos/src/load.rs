@@ -93,7 +93,9 @@ impl Shop {
         }
         let [scarce, counted, edited]: [String; 3] = offers.try_into().expect("three were made");
         let customers = (limit / 2).max(1);
-        let (stop, unique, acknowledged) = (AtomicBool::new(false), AtomicU64::new(1), Mutex::new(Vec::new()));
+        let stop = AtomicBool::new(false);
+        let unique = AtomicU64::new(1);
+        let acknowledged = Mutex::new(Vec::new());
         Ok(Arc::new(Shop { endpoints, recorder, scarce, counted, edited, customers, stop, unique, acknowledged }))
     }
 
@@ -192,7 +194,8 @@ impl Shop {
         while self.is_open() {
             match draw.u8(..100) {
                 0..12 => {
-                    let (customer, value) = (format!("p{}", draw.u64(..PROFILES)), self.unique());
+                    let customer = format!("p{}", draw.u64(..PROFILES));
+                    let value = self.unique();
                     write_profile(&mut caller, customer, value).await;
                 }
                 12..26 => read_profile(&mut caller, format!("p{}", draw.u64(..PROFILES))).await,
@@ -259,9 +262,11 @@ impl Shop {
 
     /// Edits an offer, and reads it at another node.
     async fn edit(self: Arc<Shop>, mut caller: Caller) {
-        let (mut least, mut in_change_set) = (0, false);
+        let mut least = 0;
+        let mut in_change_set = false;
         while self.is_open() {
-            let (offer, value) = (self.edited.clone(), self.unique());
+            let offer = self.edited.clone();
+            let value = self.unique();
             let path = format!("/api/v1/offers/{offer}");
             let request =
                 update_offer(&mut caller, &offer, json!({"shortDesc": value.to_string()}), in_change_set).await;

@@ -27,8 +27,10 @@ fn draw(per_second: &[usize], faults: &[(u64, u64, Kind)]) -> Result<String, std
     )?;
     writeln!(svg, r#"<rect width="{WIDTH}" height="{HEIGHT}" fill="white"/>"#)?;
     for (from_us, until_us, kind) in faults {
-        let (from, until) = (x(*from_us as f64 / 1e6), x(*until_us as f64 / 1e6));
-        let (width, height) = ((until - from).max(1.0), y(0.0) - TOP);
+        let from = x(*from_us as f64 / 1e6);
+        let until = x(*until_us as f64 / 1e6);
+        let width = (until - from).max(1.0);
+        let height = y(0.0) - TOP;
         writeln!(
             svg,
             r#"<rect x="{from:.1}" y="{TOP}" width="{width:.1}" height="{height:.1}" fill="{}" opacity="0.35"><title>{}</title></rect>"#,

@@ -77,7 +77,8 @@ impl Proxy {
                     accepted = listener.accept() => {
                         // None may be left for a moment; the next try says so again.
                         let Ok((stream, _)) = accepted else { continue };
-                        let (addresses, links) = (Arc::clone(&addresses), links.clone());
+                        let addresses = Arc::clone(&addresses);
+                        let links = links.clone();
                         connections.spawn(async move {
                             // It ended, for whichever reason: both sides are told by the end of their streams.
                             let _ = relay(stream, number, upstream, &addresses, &links).await;
@@ -100,7 +101,8 @@ async fn relay(
     from.set_nodelay(true)?;
     let first = timeout(TRY_MAX, first_message(&mut from)).await.map_err(io::Error::other)??;
     let dialer = dialer(&first, addresses);
-    let (there, back) = (dialer.map(|dialer| (dialer, number)), dialer.map(|dialer| (number, dialer)));
+    let there = dialer.map(|dialer| (dialer, number));
+    let back = dialer.map(|dialer| (number, dialer));
     links.open(there).await;
     let mut to = TcpStream::connect(upstream).await?;
     to.set_nodelay(true)?;

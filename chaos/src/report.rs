@@ -175,8 +175,10 @@ impl Report {
             "| At | Lasted | Fault | Answers | Unknown | Longest wait | Silence |\n|---:|---:|---|---:|---:|---:|---:|"
         )?;
         for Felt { fault, ok, unknown, silence_ms, longest_wait_ms } in &self.faults {
-            let (at, lasted) = (fault.from_us as f64 / 1e6, (fault.until_us - fault.from_us) as f64 / 1e6);
-            let (kind, what) = (fault.kind.as_str(), &fault.what);
+            let at = fault.from_us as f64 / 1e6;
+            let lasted = (fault.until_us - fault.from_us) as f64 / 1e6;
+            let kind = fault.kind.as_str();
+            let what = &fault.what;
             let led = if fault.hit_a_leader { ", a leader" } else { "" };
             writeln!(
                 text,
@@ -206,7 +208,8 @@ fn is_about_a_customer(call: &Call) -> bool {
 
 /// Answers, and those to calls about customers: when each came and when it was asked for, in the order in which they came.
 fn feel(fault: Fault, answers: &[(u64, u64)], about_customers: &[(u64, u64)], unknown_at: &[u64]) -> Felt {
-    let (from, until) = (fault.from_us, fault.until_us);
+    let from = fault.from_us;
+    let until = fault.until_us;
     let first = |of: &[(u64, u64)]| of.partition_point(|(returned, _)| *returned < from);
     let during = &answers[first(answers)..answers.partition_point(|(returned, _)| *returned <= until)];
     let mut silence_us = 0;

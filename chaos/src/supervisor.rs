@@ -70,7 +70,8 @@ impl Cluster {
     pub async fn new(binary: &Path, directory: &Path, shards: u16) -> anyhow::Result<Cluster> {
         std::fs::create_dir_all(directory).with_context(|| format!("cannot make {}", directory.display()))?;
         let local = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        let (mut held, mut proxies) = (Vec::new(), Vec::new());
+        let mut held = Vec::new();
+        let mut proxies = Vec::new();
         for _ in 0..NODES_MAX {
             held.push([ReservedPort::new()?, ReservedPort::new()?]);
             proxies.push(TcpListener::bind(local).await?);
@@ -86,7 +87,8 @@ impl Cluster {
             Proxy::start(listener, number, node.peer, Arc::clone(&advertised), links.clone())
         };
         let proxies = proxies.into_iter().zip(&nodes).enumerate().map(start).collect();
-        let (binary, directory) = (binary.to_owned(), directory.to_owned());
+        let binary = binary.to_owned();
+        let directory = directory.to_owned();
         Ok(Cluster {
             binary,
             upgrade: None,
@@ -115,7 +117,8 @@ impl Cluster {
     pub fn upgrade_next(&mut self) -> Option<usize> {
         let (binary, mut upgraded) = self.upgrade.take()?;
         let mut older = self.members().into_iter().filter(|number| !upgraded.contains(number));
-        let (next, is_last) = (older.next(), older.next().is_none());
+        let next = older.next();
+        let is_last = older.next().is_none();
         upgraded.extend(next);
         if is_last {
             self.binary = binary;

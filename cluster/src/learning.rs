@@ -342,7 +342,8 @@ mod tests {
         let strata = vec![(place, Cohorts { treated: cohort, control: cohort }); 9];
         let groups = Groups::of([u8::MAX - 1; 8]);
         let reception = Reception { model: ModelKey(u32::MAX), offer: OfferKey(u32::MAX), groups };
-        let (offers, receptions) = (vec![(OfferKey(u32::MAX), large); 9], vec![(reception, large); 9]);
+        let offers = vec![(OfferKey(u32::MAX), large); 9];
+        let receptions = vec![(reception, large); 9];
         let tallies = Tallies { all: large, offers, categories: Vec::new(), strata, receptions };
         let largest = Counted {
             shard: ShardId(u16::MAX),
@@ -370,7 +371,8 @@ mod tests {
         let counted = Counted::new(ShardId(0), mark, tenants.clone(), LEARN_BULK_BYTES_MAX);
         let left = |tallies: &&Tallies| !tallies.strata.is_empty() && !tallies.receptions.is_empty();
         assert!((7..40).contains(&counted.tenants.values().filter(left).count()), "as many as find room");
-        let (here, there) = (Learning::new(1), Learning::new(1));
+        let here = Learning::new(1);
+        let there = Learning::new(1);
         here.hear(vec![counted]);
         let (counts, has_more) = here.later_than(&[], LEARN_BULK_BYTES_MAX);
         assert_eq!((counts.len(), has_more), (1, false));

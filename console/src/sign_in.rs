@@ -34,7 +34,8 @@ impl SignIn {
 /// Returns the origin of a URL, in a form that can add nothing else to a Content Security Policy.
 fn origin(url: &str) -> Result<String, String> {
     let origin = url.parse::<Uri>().ok().and_then(|uri| {
-        let (scheme, authority) = (uri.scheme_str()?, uri.authority()?.as_str());
+        let scheme = uri.scheme_str()?;
+        let authority = uri.authority()?.as_str();
         let is_plain = authority.chars().all(|letter| letter.is_ascii_alphanumeric() || "-.:".contains(letter));
         let is_safe = scheme == "https" || scheme == "http" && ["localhost", "127.0.0.1"].contains(&uri.host()?);
         (is_plain && is_safe).then(|| format!("{scheme}://{authority}"))

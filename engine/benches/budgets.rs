@@ -24,7 +24,9 @@ pub fn add(load: &mut Workload, pacing: Pacing) -> ShardState {
         })
         .collect();
     best.sort_by(|left, right| right.0.total_cmp(&left.0));
-    let (count, mut dice, mut shard) = (best.len() / 10, Dice(3), ShardState::new());
+    let count = best.len() / 10;
+    let mut dice = Dice(3);
+    let mut shard = ShardState::new();
     for (score, offer) in &best[..count] {
         let words = [("scope", "global"), ("per", "day"), ("pacing", pacing.as_str())];
         let cap =

@@ -20,7 +20,8 @@ fn decisions(criterion: &mut Criterion) {
         let snapshot = Snapshot::compile(&load.tenant, load.tenant_catalog(), load.revision());
         let profiles: Vec<_> = (0..64).map(|seed| load.profile(seed)).collect();
         let at = load.at();
-        let (mut binding, mut scratch) = (Binding::new(), Scratch::new());
+        let mut binding = Binding::new();
+        let mut scratch = Scratch::new();
         let mut group = criterion.benchmark_group(format!("decide/{}k", offers / 1_000));
         group.sample_size(20).warm_up_time(Duration::from_millis(200)).measurement_time(Duration::from_millis(800));
         for (slots, request) in [(1, load.wide()), (30, load.thirty())] {

@@ -161,7 +161,9 @@ impl Bench {
     }
 
     fn measure(&self, row: &Row, decisions: usize) {
-        let (mut binding, mut scratch, at) = (Binding::new(), Scratch::new(), self.load.at());
+        let mut binding = Binding::new();
+        let mut scratch = Scratch::new();
+        let at = self.load.at();
         let mut times = Histogram::<u64>::new_with_bounds(1, LONGEST_NS, 3).expect("the bounds are in order");
         // The order of tied offers depends on the customer's id.
         let request = |number| Request { customer: CustomerId::new(format!("c{number}")), ..(row.ask)(&self.load) };
@@ -172,7 +174,8 @@ impl Bench {
         // As on a shard's leader, with nothing uncommitted.
         let overlay = Overlay::new();
         let reader = overlay.view(&self.shard);
-        let (escrow, mut last) = (reader.escrow(0), None);
+        let escrow = reader.escrow(0);
+        let mut last = None;
         let mut run = |times: &mut Histogram<u64>| {
             for (customer, request) in customers.iter().zip(&requests).cycle().take(decisions) {
                 let subject = Subject { profile: Some(customer), symbols: &self.load.symbols };

@@ -16,7 +16,9 @@ const BUCKETS: u64 = 20;
 
 #[expect(clippy::disallowed_methods, reason = "a bench measures real time")]
 fn main() {
-    let (quotas, tenant, mut state) = (Quotas::default(), TenantId("bench".into()), ShardState::new());
+    let quotas = Quotas::default();
+    let tenant = TenantId("bench".into());
+    let mut state = ShardState::new();
     for (kind, quota) in [(KeyKind::Outcome, quotas.outcome_keys), (KeyKind::Event, quotas.event_keys)] {
         let keys = quota / SHARDS / BUCKETS;
         for bucket in 1..=BUCKETS {

@@ -191,7 +191,8 @@ impl Workload {
             tags.push("narrow".to_owned());
         }
         let category = Value::text(format!("cat_c{}", dice.below(10)));
-        let (priority, value) = (1 + dice.below(100), 1 + dice.below(100));
+        let priority = 1 + dice.below(100);
+        let value = 1 + dice.below(100);
         let (priority, value) = if extra == Extra::Alike { (50, 50) } else { (priority, value) };
         let mut members = vec![
             ("name", Value::text(&id)),

@@ -267,7 +267,9 @@ impl Tree {
     /// Returns the index of the leaf that `inputs` reach. Calls `pass` with each split on the way.
     #[inline]
     fn walk(&self, inputs: &[f64], mut pass: impl FnMut(&Split)) -> usize {
-        let (mut node, mut first, mut leaves) = (0, 0, self.leaves.len());
+        let mut node = 0;
+        let mut first = 0;
+        let mut leaves = self.leaves.len();
         while leaves > 1 {
             let split = &self.splits[node];
             pass(split);

@@ -120,7 +120,8 @@ fn faults_are_found_where_the_table_says() {
     let rows = rows(include_str!("golden/expression_faults.tsv"));
     let mut wrong = Vec::new();
     for group in rows.chunk_by(|left, right| left[1] == right[1]) {
-        let (given, source) = (Given::read(&group[0][0]), group[0][1].replace("\\n", "\n"));
+        let given = Given::read(&group[0][0]);
+        let source = group[0][1].replace("\\n", "\n");
         let types = given.types();
         let found: Vec<String> = match expr::parse(&source) {
             Err(error) => vec![format!("{}:{} {}", error.position.line, error.position.column, error.message)],

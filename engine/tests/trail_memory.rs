@@ -12,7 +12,8 @@ static COUNTED: &StatsAlloc<std::alloc::System> = &INSTRUMENTED_SYSTEM;
 
 /// Returns the trail of a tenant that created 500 offers.
 fn trail() -> Trail {
-    let (mut catalog, tenant) = (Catalog::new(), TenantId::new("acme"));
+    let mut catalog = Catalog::new();
+    let tenant = TenantId::new("acme");
     let offers = (0..500).map(|number| {
         let id = format!("offer_{number}");
         Op::Create { kind: EntityKind::Offer, body: Value::map([("name", Value::text(&id))]), id }

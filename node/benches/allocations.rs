@@ -27,12 +27,14 @@ fn main() -> anyhow::Result<()> {
 }
 
 fn measure(name: &str, caps: &Value) -> anyhow::Result<()> {
-    let (runtime, folder) = (tokio::runtime::Runtime::new()?, tempfile::tempdir()?);
+    let runtime = tokio::runtime::Runtime::new()?;
+    let folder = tempfile::tempdir()?;
     let composition =
         Composition { data: Some(folder.path().to_owned()), ..Composition::alone("127.0.0.1:0".parse()?) };
     let node = runtime.block_on(Node::start(composition))?;
     let connect = |_| TcpStream::connect(node.url.trim_start_matches("http://"));
-    let (mut streams, mut buffer) = ((0..CONNECTIONS).map(connect).collect::<Result<Vec<_>, _>>()?, vec![0; 1 << 16]);
+    let mut streams = (0..CONNECTIONS).map(connect).collect::<Result<Vec<_>, _>>()?;
+    let mut buffer = vec![0; 1 << 16];
     streams[0].write_all(&post("/api/v1/import", &catalog(caps)))?;
     read_answer(&mut streams[0], &mut buffer)?;
 
@@ -62,7 +64,8 @@ fn catalog(caps: &Value) -> Value {
     let offer =
         |n: usize| json!({"name": format!("o{n}"), "status": "active", "priority": 1 + 7 * n % 99, "caps": caps});
     let creative = |n: usize| {
-        let (name, content) = (format!("o{n}"), json!({"title": format!("Offer {n}")}));
+        let name = format!("o{n}");
+        let content = json!({"title": format!("Offer {n}")});
         json!({"name": name, "offerId": name, "channelId": "web", "status": "active", "contentType": "json", "content": content})
     };
     let (offers, creatives): (Vec<_>, Vec<_>) = (0..OFFERS).map(|n| (offer(n), creative(n))).unzip();
@@ -70,8 +73,8 @@ fn catalog(caps: &Value) -> Value {
 }
 
 fn post(path: &str, body: &Value) -> Vec<u8> {
-    let (headers, body) =
-        ("Host: bench\r\nX-API-Key: proffer-dev-key\r\nContent-Type: application/json", body.to_string());
+    let headers = "Host: bench\r\nX-API-Key: proffer-dev-key\r\nContent-Type: application/json";
+    let body = body.to_string();
     format!("POST {path} HTTP/1.1\r\n{headers}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).into_bytes()
 }
 

@@ -308,7 +308,8 @@ impl Client {
         let late = || format!("{url} has not answered within {ANSWER_MAX:?}");
         let answered = timeout(ANSWER_MAX, self.http.request(request)).await.with_context(late)?;
         let response = answered.map_err(|error| unreached(&url, error))?;
-        let (status, mut body) = (response.status(), response.into_body());
+        let status = response.status();
+        let mut body = response.into_body();
         if !status.is_success() {
             let bytes = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
             return Err(self.refused(status, &bytes));

@@ -228,7 +228,8 @@ impl Node {
         let switch = StartupSwitch::new(Starting::new(Arc::new(SystemEntropy)));
         let expiries = Arc::<api::CertificateExpiries>::default();
         let certificate = composition.certificate.clone().map(|pair| {
-            let (files, expiries) = (vec![pair.certificate.clone(), pair.key.clone()], Arc::clone(&expiries));
+            let files = vec![pair.certificate.clone(), pair.key.clone()];
+            let expiries = Arc::clone(&expiries);
             follow(files, move || {
                 let config = pair.for_clients()?;
                 expiries.clients.store(pair.expiry()?, Ordering::Relaxed);
@@ -267,7 +268,8 @@ impl Node {
         let mut tasks = JoinSet::new();
         task::spawn_in(&mut tasks, memory::watch(handle.clone(), composition.memory_limit));
         let url_of = |address: &SocketAddr| format!("{scheme}://{address}");
-        let (url, admin_url) = (url_of(&addresses[0]), addresses.get(1).map(url_of));
+        let url = url_of(&addresses[0]);
+        let admin_url = addresses.get(1).map(url_of);
         Ok(Node { url, admin_url, console_url, handle, interface, servers, pending_key, _tasks: tasks })
     }
 
@@ -316,7 +318,8 @@ async fn recover(
     certificate_expiries: Arc<api::CertificateExpiries>,
     switch: &StartupSwitch<Interface>,
 ) -> anyhow::Result<(Handle, Interface)> {
-    let (peer, advertise) = (composition.peer, composition.advertise.as_deref());
+    let peer = composition.peer;
+    let advertise = composition.advertise.as_deref();
     let issuer =
         composition.jwks.clone().map(|jwks| follow(vec![jwks.file.clone()], move || jwks.read())).transpose()?;
     let disk: Arc<dyn Disk> = match &composition.data {
@@ -332,7 +335,8 @@ async fn recover(
                 (Arc::new(network), address)
             }
             Some(files) => {
-                let (host, expiries) = (host_of(&composition.peer_address(peer))?, Arc::clone(&certificate_expiries));
+                let host = host_of(&composition.peer_address(peer))?;
+                let expiries = Arc::clone(&certificate_expiries);
                 let certificates = follow(files.all(), move || {
                     let tls = files.read(&host)?;
                     expiries.peers.store(files.pair.expiry()?, Ordering::Relaxed);

@@ -61,7 +61,8 @@ impl Discovery {
     /// # Errors
     /// When the node is empty and not listed.
     pub(crate) async fn begin(&self, own: &str, ports: &Ports) -> anyhow::Result<Begin> {
-        let (disk, entropy) = (Arc::clone(&ports.disk), Arc::clone(&ports.entropy));
+        let disk = Arc::clone(&ports.disk);
+        let entropy = Arc::clone(&ports.entropy);
         // This counts one more start of the disk, which is harmless: the count only has to rise.
         let identity = offload::call(&*ports.offload, Pool::Bulk, move || identity::start(&*disk, &*entropy)).await;
         // A disk that cannot be read is not empty. The launch reports its error.
@@ -86,7 +87,8 @@ impl Discovery {
     async fn decide(&self, own: &str, ports: &Ports) -> Begin {
         let others: Vec<&String> = self.nodes.iter().filter(|node| *node != own).collect();
         let is_first = self.nodes.first().is_some_and(|first| first == own);
-        let (mut previous, mut remind_at) = (Vec::new(), Instant::now() + DISCOVERY_ANSWER_MAX);
+        let mut previous = Vec::new();
+        let mut remind_at = Instant::now() + DISCOVERY_ANSWER_MAX;
         loop {
             let round = join_all(others.iter().map(|node| self.ask(node, own, ports))).await;
             let mut answers: Vec<_> = others.iter().copied().zip(&round).collect();
@@ -126,7 +128,8 @@ impl Discovery {
         }
         // Only a member answers a request to join. An empty request is refused, and changes nothing.
         let config = PeersConfig::new(None, 0, ports.entropy.u64().into(), 1, own);
-        let (network, entropy) = (Arc::clone(&ports.network), Arc::clone(&ports.entropy));
+        let network = Arc::clone(&ports.network);
+        let entropy = Arc::clone(&ports.entropy);
         match ask_address(config, network, entropy, Arc::new(AnyPeer), address, Vec::new(), DISCOVERY_ANSWER_MAX).await
         {
             Ok(_) => Found::Member,
@@ -137,7 +140,8 @@ impl Discovery {
 
 /// Reads the answer of a waiting node. Fails for a member, which closes a connection on which nothing is sent.
 async fn read_answer(address: &str, ports: &Ports) -> io::Result<Waiting> {
-    let (mut stream, mut answer) = (ports.network.dial(address).await?, Vec::new());
+    let mut stream = ports.network.dial(address).await?;
+    let mut answer = Vec::new();
     stream.shutdown().await?;
     stream.take(DISCOVERY_ANSWER_BYTES_MAX).read_to_end(&mut answer).await?;
     Ok(serde_json::from_slice(&answer)?)

@@ -116,7 +116,8 @@ pub(crate) struct ListenerService<N> {
 
 impl<N: Responder> Responder for ListenerService<N> {
     async fn respond(&self, request: Request) -> Response {
-        let (path, starting) = (request.uri().path(), &self.switch.starting);
+        let path = request.uri().path();
+        let starting = &self.switch.starting;
         if let Some(problem) = ambiguity(&request) {
             return starting.finish(&request, ([(header::CONNECTION, "close")], *problem));
         }
@@ -164,7 +165,8 @@ fn serve_within(
             };
             let acceptor = certificate.as_ref().map(|current| TlsAcceptor::from(current.load_full()));
             let responder = responder.clone();
-            let (http, watcher) = (http.clone(), conversations.watcher());
+            let http = http.clone();
+            let watcher = conversations.watcher();
             let mut served = serving.subscribe();
             tokio::spawn(async move {
                 let ended = match acceptor {
@@ -204,7 +206,9 @@ where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     // The next call waits until then, in nanoseconds since the connection began.
-    let (begun, paused, responder) = (Instant::now(), &AtomicU64::new(0), &responder);
+    let begun = Instant::now();
+    let paused = &AtomicU64::new(0);
+    let responder = &responder;
     let service = service_fn(move |request: hyper::Request<Incoming>| async move {
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(client);
@@ -360,7 +364,8 @@ mod tests {
             stream.write_all(b"GET /large HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await.unwrap();
             asked.push(stream);
         }
-        let (mut read, mut piece) = (0, vec![0; 1_000_000]);
+        let mut read = 0;
+        let mut piece = vec![0; 1_000_000];
         let begin = Instant::now();
         while read < 8_000_000 {
             let count = asked[0].read(&mut piece).await.unwrap();

@@ -37,7 +37,8 @@ impl Pair {
     fn read(&self) -> anyhow::Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
         let key = PrivateKeyDer::from_pem_file(&self.key);
         let key = key.with_context(|| format!("no private key can be read from {}", self.key.display()))?;
-        let (chain, file) = (certificates(&self.certificate)?, self.certificate.display());
+        let chain = certificates(&self.certificate)?;
+        let file = self.certificate.display();
         match days_left(&chain[0], &self.certificate)? {
             left if left < 0 => tracing::warn!(%file, "the certificate has expired"),
             left if left < CERTIFICATE_DAYS_MIN => tracing::warn!(%file, "the certificate expires in {left} days"),
@@ -117,7 +118,8 @@ impl PeerFiles {
         let unfit = || format!("cannot talk to other nodes with {}", self.pair.certificate.display());
         let dials = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
         let dials = dials.with_root_certificates(roots).with_client_auth_cert(chain, key);
-        let (mut accepts, mut dials) = (accepts.with_context(unfit)?, dials.with_context(unfit)?);
+        let mut accepts = accepts.with_context(unfit)?;
+        let mut dials = dials.with_context(unfit)?;
         // Who resumes a session shows no certificate: one that has expired or lost its authority would go on.
         accepts.send_tls13_tickets = 0;
         dials.resumption = Resumption::disabled();
@@ -184,7 +186,9 @@ fn follow_every<T: Send + Sync + 'static>(
     files: Vec<PathBuf>,
     read: impl Fn() -> anyhow::Result<T> + Send + 'static,
 ) -> anyhow::Result<Arc<ArcSwap<T>>> {
-    let (mut seen, mut refused, mut polls) = (contents(&files), None, 0);
+    let mut seen = contents(&files);
+    let mut refused = None;
+    let mut polls = 0;
     let current = Arc::new(ArcSwap::from_pointee(read()?));
     let followed = Arc::downgrade(&current);
     task::spawn(async move {

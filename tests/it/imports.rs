@@ -70,7 +70,8 @@ impl Found {
                     &after[after.iter().position(|token| *token == ")").unwrap_or(0)..]
                 }
                 ["mod", name, ";" | "{", ..] => {
-                    let (inner, end) = ([module, &[(*name).to_owned()]].concat(), item_length(rest));
+                    let inner = [module, &[(*name).to_owned()]].concat();
+                    let end = item_length(rest);
                     if is_root {
                         self.top.push((*name).to_owned());
                     }

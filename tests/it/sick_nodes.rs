@@ -49,7 +49,8 @@ impl Shop {
     fn pass(&mut self, ms: u64) {
         for _ in 0..ms {
             assert_eq!(self.sim.step(), [], "no node ends");
-            let (now, turn) = (self.sim.now_ms, self.sim.now_ms / CALL_MS);
+            let now = self.sim.now_ms;
+            let turn = self.sim.now_ms / CALL_MS;
             if now.is_multiple_of(CALL_MS) && !self.called.is_empty() {
                 self.open.push((now, self.recommend(self.called[turn as usize % self.called.len()], turn % CUSTOMERS)));
             }
@@ -166,7 +167,8 @@ fn a_node_that_returns_with_an_empty_volume_restores_redundancy_within_thirty_se
     for (seed, catalog_leader) in [(11, 3), (12, 1)] {
         let mut shop = Shop::open(seed, 3);
         shop.lead_catalog(catalog_leader);
-        let (dead, draws) = (shop.node(3), Draws::new(seed, "test", 0));
+        let dead = shop.node(3);
+        let draws = Draws::new(seed, "test", 0);
         let replicas =
             |shop: &Shop| shop.sim.host(1).inspect(|handle| handle.roster().replicas_of(1).collect::<Vec<_>>());
         let before = replicas(&shop);
@@ -199,7 +201,8 @@ fn a_node_that_returns_with_an_empty_volume_restores_redundancy_within_thirty_se
 fn no_call_waits_for_an_election_while_a_node_is_drained_and_removed_and_the_node_says_that_it_was_removed() {
     for seed in 21..24 {
         let mut shop = Shop::open(seed, 4);
-        let (leaving, timing) = (shop.node(4), Timing::Fast);
+        let leaving = shop.node(4);
+        let timing = Timing::Fast;
         shop.done.clear();
         assert_eq!(shop.call(1, "POST", &format!("/cluster/nodes/n{leaving}/drain"), &Value::Null).status, 200);
         shop.settle(30_000);

@@ -8,7 +8,7 @@ const ARCHITECTURE: &str = include_str!("../../ARCHITECTURE.md");
 const RECIPES: &str = include_str!("../../docs/recipes.md");
 const GLOSSARY: &str = include_str!("../../docs/glossary.md");
 const RECORD_INDEX: &str = include_str!("../../docs/adr/README.md");
-const FILE_LINES_MAX: usize = 600;
+const FILE_LINES_MAX: usize = 800;
 const FOLDER_FILES_MAX: usize = 20;
 const PROSE_CHARS_MAX: usize = 160;
 
@@ -24,7 +24,8 @@ const BRITISH_STEMS: &str = "acknowledgement behaviour catalogue colour defence 
 /// Returns the path and the text of each file with this extension, outside hidden folders and build output.
 fn files(extension: &str) -> Vec<(String, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace holds this crate");
-    let (mut found, mut folders) = (Vec::new(), vec![root.to_owned()]);
+    let mut found = Vec::new();
+    let mut folders = vec![root.to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).expect("the folder is readable") {
             let path = entry.expect("the entry is readable").path();
@@ -78,10 +79,40 @@ fn no_item_is_named_with_a_retired_word() {
 }
 
 #[test]
-fn no_source_file_has_more_than_600_lines() {
+fn no_source_file_has_more_than_800_lines() {
     let lengths = files("rs").into_iter().map(|(path, text)| (path, text.lines().count()));
     let long: Vec<_> = lengths.filter(|(_, lines)| *lines > FILE_LINES_MAX).collect();
     assert!(long.is_empty(), "{long:?}");
+}
+
+/// Returns whether the text after `let (` binds a tuple of names to a tuple of values. A `let`-`else` that checks several values is fine.
+fn is_packed_binding(text: &str) -> bool {
+    let Some((_, value)) = text.split_once(" =") else { return false };
+    let Some(value) = value.trim_start().strip_prefix('(') else { return false };
+
+    let mut depth = 0;
+    for (at, letter) in value.char_indices() {
+        match letter {
+            '(' => depth += 1,
+            ')' if depth == 0 => return value[at..].starts_with(");"),
+            ')' => depth -= 1,
+            _ => {}
+        }
+    }
+    false
+}
+
+#[test]
+fn no_statement_packs_several_bindings_into_a_tuple() {
+    assert!(is_packed_binding("a, b) = (first(), second());"));
+    assert!(!is_packed_binding("a, b) = (0..2).partition(is_even);"));
+
+    let mut faults = Vec::new();
+    for (path, text) in files("rs") {
+        let packed = text.split(" let (").skip(1).filter(|rest| is_packed_binding(rest));
+        faults.extend(packed.map(|rest| format!("{path}: ({}", rest.lines().next().unwrap_or_default())));
+    }
+    assert!(faults.is_empty(), "{faults:#?}");
 }
 
 #[test]

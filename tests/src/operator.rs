@@ -55,7 +55,8 @@ impl Operator {
         let now = sim.now_ms;
         let Some(removal) = faults.removing.as_mut().filter(|removal| removal.next_ms <= now) else { return };
         removal.next_ms = now + REMOVAL_MS;
-        let (host, node) = (removal.host, removal.node);
+        let host = removal.host;
+        let node = removal.node;
         let others = sim.hosts.iter().filter(|other| other.number != host);
         let report = |other: &Host| {
             let report = other.inspect(|handle| handle.status().ready.then(|| handle.report())).flatten()?;

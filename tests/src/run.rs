@@ -388,7 +388,8 @@ impl Run {
             let is_close = self.workload.excludes().is_some();
             self.next_examination_ms = now + if is_close { EXAMINE_CLOSELY_MS } else { EXAMINE_MS };
         }
-        let (is_meta, groups) = (self.metas_turn, groups(known_shards(&self.sim)));
+        let is_meta = self.metas_turn;
+        let groups = groups(known_shards(&self.sim));
         for host in self.sim.hosts.iter().filter(|host| !host.is_paused(now)) {
             for group in groups.iter().copied().filter(|group| (*group == Group::Meta) == is_meta) {
                 if let Some(slot) = host.ask(move |handle| async move { handle.examine(group).await }) {
@@ -431,7 +432,8 @@ impl Run {
             if before.0 != seen.host {
                 tell!(self.sim, "{} is led by h{} in term {term}", seen.group, seen.host);
                 let is_meta = seen.group == Group::Meta;
-                let (in_flight, over) = (self.were_in_flight, self.workload.is_over);
+                let in_flight = self.were_in_flight;
+                let over = self.workload.is_over;
                 self.reach("the catalog's leader changed while units were in flight", is_meta && in_flight);
                 let is_full = self.sim.host(before.0).inspect(|handle| {
                     handle.report().nodes.iter().any(|node| node.node == handle.node() && !node.can_write)

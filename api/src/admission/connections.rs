@@ -98,7 +98,8 @@ mod tests {
         };
         let one = take_all("10.0.0.1");
         assert_eq!(one.len(), 900);
-        let (other, third) = (take_all("10.0.0.2"), take_all("2001:db8::1"));
+        let other = take_all("10.0.0.2");
+        let third = take_all("2001:db8::1");
         assert_eq!((other.len(), third.len()), (90, 9));
         assert!(connections.take("2001:db8::2".parse().unwrap()).is_none(), "one machine's network");
         let last = connections.take("10.0.0.3".parse().unwrap());

@@ -75,7 +75,8 @@ impl Load {
 
     /// Adapts the limit to a scheduling delay of `late` that has lasted `late_for`. Returns false to stop monitoring.
     fn adapt(&self, late: Duration, late_for: Duration) -> bool {
-        let (open, more) = (self.open.load(Ordering::Relaxed), self.more.load(Ordering::Relaxed));
+        let open = self.open.load(Ordering::Relaxed);
+        let more = self.more.load(Ordering::Relaxed);
         let mut lowered_at = self.lowered_at.lock().unwrap_or_else(PoisonError::into_inner);
         let was_overloaded = lowered_at.is_some_and(|at| at.elapsed() < OVERLOAD_MEMORY);
         let more = match late > LATE {
@@ -99,7 +100,8 @@ async fn watch(load: Weak<Load>) {
         let due = Instant::now() + LOAD_POLL;
         sleep_until(due).await;
         let Some(load) = load.upgrade() else { return };
-        let (now, late) = (Instant::now(), due.elapsed());
+        let now = Instant::now();
+        let late = due.elapsed();
         late_since = (late > LATE).then(|| late_since.unwrap_or(now));
         if !load.adapt(late, late_since.map_or(Duration::ZERO, |since| now - since)) {
             load.is_watched.store(false, Ordering::Relaxed);

@@ -104,7 +104,8 @@ impl Throttle {
     /// Creates a throttle that enforces the given rates.
     pub fn new(rates: Rates, clock: &Arc<dyn Clock>, issuer: Option<Arc<ArcSwap<Issuer>>>) -> Self {
         let limit = |(by, most): (By, Option<NonZeroU32>)| {
-            let (most, clock) = (most?, Boottime(Arc::clone(clock)));
+            let most = most?;
+            let clock = Boottime(Arc::clone(clock));
             let clients = RateLimiter::new(Quota::per_second(most), DashMapStateStore::default(), clock.clone());
             Some(Limit { by, most, clients, clock, asked: AtomicUsize::new(0), refused: Counter::default() })
         };
@@ -114,12 +115,14 @@ impl Throttle {
 
     /// Returns the hash that identifies the calling client; `None` if the client cannot be identified.
     fn client(&self, limit: &Limit, request: &Request) -> Option<u64> {
-        let (hasher, headers) = (&self.hasher, request.headers());
+        let hasher = &self.hasher;
+        let headers = request.headers();
         match (limit.by, headers.get("x-api-key")) {
             (By::Address, _) => Some(hasher.hash_one(network(request.extensions().get::<Client>()?.0, MACHINE_BITS))),
             (By::Key, Some(key)) => Some(hasher.hash_one(key.as_bytes())),
             (By::Key, None) => {
-                let (issuer, token) = (self.issuer.as_ref()?.load(), jwt::shown(headers)?);
+                let issuer = self.issuer.as_ref()?.load();
+                let token = jwt::shown(headers)?;
                 // Tokens are renewed, their callers stay. One that lets nobody in takes nothing of whom it names.
                 let caller = issuer.identity(token, limit.clock.0.wall());
                 Some(
@@ -137,7 +140,9 @@ impl Throttle {
         if ["/livez", "/readyz"].contains(&request.uri().path()) {
             return Counted::default();
         }
-        let (mut left, mut policy, mut refused) = (Vec::new(), Vec::new(), None);
+        let mut left = Vec::new();
+        let mut policy = Vec::new();
+        let mut refused = None;
         for limit in &self.limits {
             let Some(client) = self.client(limit, request) else { continue };
             let remaining = limit.count(client).unwrap_or_else(|problem| {
@@ -178,7 +183,8 @@ impl Limit {
         taken.map(|state| state.remaining_burst_capacity()).map_err(|until| {
             self.refused.add(1);
             let wait = until.wait_time_from(clock::Clock::now(&self.clock));
-            let (most, word) = (self.most, self.by.as_str());
+            let most = self.most;
+            let word = self.by.as_str();
             Problem::Busy {
                 message: format!("too many calls with one {word}: the limit is {most} a second"),
                 retry_after_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1),

@@ -308,8 +308,9 @@ mod tests {
             lock(&share.table).add(&share, KEY, Timestamp::FOREVER, Timestamp(0));
             share
         };
-        let (robot, site, of_other_tenant) =
-            ([0, 0].map(|holder| take(1, holder, false)), take(1, 0, true), take(2, 1, false));
+        let robot = [0, 0].map(|holder| take(1, holder, false));
+        let site = take(1, 0, true);
+        let of_other_tenant = take(2, 1, false);
         for holder in 1..3 * SHARE_COUNTS_MAX {
             take(1, holder, false);
             assert!(lock(&site.table).holders.len() <= SHARE_COUNTS_MAX + 1);

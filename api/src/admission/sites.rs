@@ -68,7 +68,9 @@ impl SiteRates {
         if rate.count == 0 {
             return Some(Use { entry: 0, cost: Duration::ZERO });
         }
-        let (entry, cost, now) = (self.hasher.hash_one(user), rate.period / rate.count, Instant::now());
+        let entry = self.hasher.hash_one(user);
+        let cost = rate.period / rate.count;
+        let now = Instant::now();
         let mut part = self.part(entry);
         if part.swept_at.is_none_or(|swept_at| now > swept_at + SWEEP_PAUSE) {
             part.fits_at.retain(|_, fits_at| *fits_at > now);

@@ -163,8 +163,8 @@ impl Claims {
         };
         let label = mapping.name_claim.as_ref().and_then(|claim| self.get(claim)?.as_str());
         let name = Actor::name_of_token(&self.sub, label);
-        let (roles, until) =
-            (self.roles(mapping).map_err(Problem::Unauthenticated)?, Timestamp((until * SECOND_MS as f64) as i64));
+        let roles = self.roles(mapping).map_err(Problem::Unauthenticated)?;
+        let until = Timestamp((until * SECOND_MS as f64) as i64);
         Ok(Identity { tenant: TenantId::new(tenant), key: None, name, roles, until })
     }
 

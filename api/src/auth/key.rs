@@ -172,7 +172,8 @@ mod tests {
             let text = |name| headers.get(name).map(|value| value.to_str().unwrap().to_owned());
             (text("x-api-key"), text("authorization"))
         };
-        let (bearer, other) = (format!("Bearer {KEY}"), "Bearer eyJhbGciOiJFUzI1NiJ9");
+        let bearer = format!("Bearer {KEY}");
+        let other = "Bearer eyJhbGciOiJFUzI1NiJ9";
         assert_eq!(shown(&[("authorization", &bearer)]), (Some(KEY.to_owned()), None));
         assert_eq!(shown(&[("authorization", other)]), (None, Some(other.to_owned())));
         let both = shown(&[("authorization", &bearer), ("x-api-key", "a")]);
@@ -183,7 +184,8 @@ mod tests {
     fn another_secret_of_a_key_has_its_id() {
         let entropy = SeededEntropy::new(7);
         for id in ["dev", "key_with_lines"] {
-            let (one, other) = (KeyText::draw_for(id, &entropy), KeyText::draw_for(id, &entropy));
+            let one = KeyText::draw_for(id, &entropy);
+            let other = KeyText::draw_for(id, &entropy);
             assert_ne!(one, other);
             assert_eq!(KeyText::read(other.as_str()).unwrap().id(), id);
             assert!(!format!("{one:?}").contains(one.as_str()), "logs do not tell it");

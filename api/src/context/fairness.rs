@@ -103,7 +103,8 @@ impl Share {
     ///
     /// An anonymous call is admitted only while half of the burst is unused, so callers with a key have priority.
     fn count_against(&self, rate: u32, is_anonymous: bool) -> Result<(), Duration> {
-        let (second, now) = (Duration::from_secs(1), Instant::now());
+        let second = Duration::from_secs(1);
+        let now = Instant::now();
         let mut fits_at = self.rate_fits_at.lock().unwrap_or_else(PoisonError::into_inner);
         let next = now.max(*fits_at) + second / rate;
         if next > now + second {
@@ -290,7 +291,9 @@ impl Fairness {
 
     /// Waits for the turn of a call whose body has arrived, and sets the call's priority.
     pub async fn schedule(&self, ticket: &mut Ticket, route: &Route, ctx: &RequestContext) -> Result<(), Problem> {
-        let (share, activity, is_of_customer) = (&*ticket.share, ctx.handle().activity(), route.is_of_customer);
+        let share = &*ticket.share;
+        let activity = ctx.handle().activity();
+        let is_of_customer = route.is_of_customer;
         if !route.is_of_tenant() {
             return Ok(());
         }

@@ -269,7 +269,8 @@ pub async fn discard(app: &App, waits_to_be_asked: bool, body: &mut Body) {
     if waits_to_be_asked || body.is_end_stream() {
         return;
     }
-    let (mut read, begun) = (0, Instant::now());
+    let mut read = 0;
+    let begun = Instant::now();
     let mut deadline = begun + DISCARD_TIMEOUT;
     // A client that is too slow, or sends still more, may not get to read the answer.
     while let Ok(Some(Ok(frame))) = timeout_at(deadline, body.frame()).await {

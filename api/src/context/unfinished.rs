@@ -48,7 +48,8 @@ impl UnfinishedBatches {
 
     /// Removes and returns the failures of the batch's last attempt. Also drops all expired batches.
     pub(crate) fn take(&self, id: BatchId) -> Option<Vec<Failure>> {
-        let (mut senders, now) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let mut senders = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
         senders.retain(|_, batches| {
             batches.retain(|batch| now < batch.until);
             !batches.is_empty()

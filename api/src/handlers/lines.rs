@@ -121,7 +121,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_unread_stream_holds_few_large_lines_and_keeps_its_place() {
-        let (made, place) = (Arc::new(AtomicUsize::new(0)), Arc::new(()));
+        let made = Arc::new(AtomicUsize::new(0));
+        let place = Arc::new(());
         let mut body = stream(Large(Arc::clone(&made)), Arc::clone(&place)).into_body();
         for _ in 0..3 {
             body.frame().await.unwrap().unwrap();

@@ -53,7 +53,8 @@ pub(super) async fn run_for<T: Send + 'static>(
     view: &Arc<TenantView>,
     work: impl FnOnce(&dyn Fn()) -> Result<T, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
-    let (own, view) = (Arc::clone(app), Arc::clone(view));
+    let own = Arc::clone(app);
+    let view = Arc::clone(view);
     let job = move || {
         let slice_begun = Cell::new(None);
         work(&|| pause(&own, &view, &slice_begun))

@@ -50,7 +50,9 @@ fn request_of(
     headers: &HeaderMap,
 ) -> Result<Request, Problem> {
     let mut request = Request::builder().method(route.method).extension(ToolCall);
-    let (mut query, mut members, mut faults) = (Vec::new(), Map::new(), Faults::new());
+    let mut query = Vec::new();
+    let mut members = Map::new();
+    let mut faults = Faults::new();
     if route.contract.keyed {
         match arguments.get(IDEMPOTENCY_KEY).and_then(Value::as_str).map(HeaderValue::from_str) {
             Some(Ok(key)) => request = request.header("idempotency-key", key),

@@ -51,7 +51,8 @@ pub(crate) struct Api {
 /// Answers a request to [`PATH`]. `over_rate` is the refusal of the client's rate limit, if there is one.
 pub(crate) async fn answer(app: &App, api: Api, request: Request, over_rate: Option<Problem>) -> Response {
     let (parts, mut body) = request.into_parts();
-    let (expects, deadline) = (waits_to_be_asked(&parts), Instant::now() + app.config.request_timeout);
+    let expects = waits_to_be_asked(&parts);
+    let deadline = Instant::now() + app.config.request_timeout;
     let response = if !parts.headers.get_all(header::ORIGIN).iter().all(|origin| is_loopback(origin.as_bytes())) {
         Problem::Forbidden("only a web page on localhost may call /mcp".to_owned()).into_response()
     } else if parts.method != Method::POST {

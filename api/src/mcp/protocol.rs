@@ -118,7 +118,8 @@ impl Message {
     /// Returns true if the message has the version without a handshake. Fails if its headers contradict it, because a
     /// gateway may have admitted the message by its headers.
     fn is_stateless(&self, headers: &HeaderMap) -> Result<bool, Failure> {
-        let (meta, bad) = (&self.params["_meta"], StatusCode::BAD_REQUEST);
+        let meta = &self.params["_meta"];
+        let bad = StatusCode::BAD_REQUEST;
         let check = |header: &str, expected: &str, is_required: bool| {
             let is_missing = is_required && !headers.contains_key(header);
             match is_missing || headers.get_all(header).iter().any(|given| given != expected) {

@@ -181,7 +181,8 @@ fn queues(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Resul
     let rows = by_shard(|shard| shard.profiles);
     encoder.gauges("proffer_shard_profiles", "Profiles in a shard that this node leads.", rows)?;
 
-    let (bulk, batches) = (app.fairness.bulk.used(), app.fairness.batches.used());
+    let bulk = app.fairness.bulk.used();
+    let batches = app.fairness.batches.used();
     let rows = [
         ([("queue", "catalog")], gauges.catalog_open as u64),
         ([("queue", "bulk")], bulk as u64),
@@ -297,7 +298,8 @@ fn entries(encoder: &mut MetricsEncoder<'_>, app: &App) -> Result<(), Error> {
 }
 
 fn log(encoder: &mut MetricsEncoder<'_>, gauges: &Gauges) -> Result<(), Error> {
-    let (name, help) = ("proffer_disk_free_bytes", "Free space on the disk of the data directory.");
+    let name = "proffer_disk_free_bytes";
+    let help = "Free space on the disk of the data directory.";
     match gauges.disk_free_bytes {
         Some(free) => encoder.gauge(name, help, free)?,
         None => encoder.gauges::<[(&str, &str); 0]>(name, help, [])?,

@@ -204,7 +204,8 @@ impl Shapes {
     }
 
     fn members(&mut self, declaration: &Declaration, of: Use) -> Value {
-        let (mut properties, mut required) = (Map::new(), Vec::new());
+        let mut properties = Map::new();
+        let mut required = Vec::new();
         for member in (declaration.members)() {
             if is_required(&member, of) {
                 required.push(member.name);
@@ -257,7 +258,8 @@ impl Shapes {
     /// The common members are repeated because the Python generator does not narrow a member that is declared both
     /// beside a `oneOf` and inside it.
     fn split_by_type(&mut self, name: &str, declaration: &Declaration, of: Use) {
-        let (common, mut cases) = (self.schemas[name].clone(), Vec::new());
+        let common = self.schemas[name].clone();
+        let mut cases = Vec::new();
         for member in (declaration.members)() {
             let Some(Payload::Tagged { tag, variants }) = &member.payload else { continue };
             for variant in variants {

@@ -90,7 +90,8 @@ impl Interface {
 
     /// Passes a request to its route, unless the node is overloaded or the client exceeds its rate.
     async fn route(&self, mut request: Request) -> Response {
-        let (path, method) = (request.uri().path(), request.method().as_str());
+        let path = request.uri().path();
+        let method = request.method().as_str();
         let hot = self.hot.iter().find(|gated| gated.route.path == path && gated.route.method == method);
         if hot.is_none() && sites::is_public(path) {
             return Box::pin(sites::answer(&self.app, request)).await;

@@ -101,7 +101,8 @@ mod tests {
     #[test]
     fn whatever_an_editor_may_write_can_be_waited_for() {
         let written = routes().iter().filter(|route| route.method != "GET" && route.access == WRITE);
-        let (mut count, mut waited) = (0, 0);
+        let mut count = 0;
+        let mut waited = 0;
         for route in written {
             count += 1;
             waited += usize::from(route.writes_catalog);

@@ -45,7 +45,8 @@ impl Visit {
 
     /// Updates an opted-out visitor's time of last visit, at most once a day. Errors are ignored.
     pub(super) async fn renew_opt_out(&self, person: &Person, found: &Found) {
-        let (ctx, last_visit) = (&self.ctx, found.profile.as_ref().and_then(|profile| profile.last_visit));
+        let ctx = &self.ctx;
+        let last_visit = found.profile.as_ref().and_then(|profile| profile.last_visit);
         if last_visit.is_some_and(|at| ctx.now().since_ms(at) >= DAY_MS) && !self.is_bot && self.is_opted_out(found) {
             _ = ctx
                 .handle()
@@ -72,7 +73,8 @@ impl Visit {
             true => patch.opt_outs.remove = self.opt_outs(),
             false => (patch.opt_outs.add, patch.idempotency) = (self.opt_outs(), Some(self.retry_key())),
         }
-        let (result, meters) = (self.write_consent(person, is_given, &patch).await, &self.ctx.app.site_meters);
+        let result = self.write_consent(person, is_given, &patch).await;
+        let meters = &self.ctx.app.site_meters;
         match &result {
             _ if is_given => {}
             Ok(()) => meters.opt_outs_stored.add(1),
@@ -90,7 +92,9 @@ impl Visit {
     /// Starts a task that retries storing an opt-out; `None` if the caller or the tenant has reached its retry limit.
     fn retry_opt_out(&self, person: &Person, patch: ProfilePatch) -> Option<()> {
         let trust = self.trust(person);
-        let (app, tenant, person) = (Arc::clone(&self.ctx.app), self.ctx.tenant().clone(), person.clone());
+        let app = Arc::clone(&self.ctx.app);
+        let tenant = self.ctx.tenant().clone();
+        let person = person.clone();
         let held = (app.fairness.admit_opt_out_retries(&tenant)?, app.site_meters.pending_opt_outs.clone());
         self.take(Limited::Consents)?;
         let until = Instant::now() + OPT_OUT_PATIENCE;
@@ -116,7 +120,8 @@ impl Visit {
     }
 
     async fn write_consent(&self, person: &Person, is_given: bool, patch: &ProfilePatch) -> Result<(), Problem> {
-        let (ctx, Person { customer, proof, .. }) = (&self.ctx, person);
+        let ctx = &self.ctx;
+        let Person { customer, proof, .. } = person;
         let found = self.own_profile(person).await?;
         let stored =
             found.profile.iter().flat_map(|profile| &profile.interactions).flat_map(|history| &history.opt_outs);

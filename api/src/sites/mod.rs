@@ -130,7 +130,8 @@ impl Endpoint {
 pub(crate) async fn answer(app: &Arc<App>, request: Request) -> Response {
     let over_rate = app.throttle.count(&request).refused;
     let (parts, mut body) = request.into_parts();
-    let (expects, mut origin) = (waits_to_be_asked(&parts), parts.headers.get(header::ORIGIN).cloned());
+    let expects = waits_to_be_asked(&parts);
+    let mut origin = parts.headers.get(header::ORIGIN).cloned();
     let refusal = if tracking::has_path(parts.uri.path()) { tracking::refusal } else { Problem::into_response };
     let answered = match over_rate {
         _ if parts.method == Method::OPTIONS => Ok(preflight(&parts.headers)),
@@ -174,7 +175,8 @@ fn preflight(asked: &HeaderMap) -> Response {
 
 /// Checks a call, and passes it to its endpoint. Clears `origin` if that origin may not read the response.
 async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option<HeaderValue>) -> HandlerResult {
-    let (deadline, path) = (Instant::now() + app.config.request_timeout, parts.uri.path());
+    let deadline = Instant::now() + app.config.request_timeout;
+    let path = parts.uri.path();
     let query = QueryParams::read(&parts.uri)?;
     let (endpoint, site_key) = Endpoint::of(path, &query).ok_or_else(|| Problem::not_found(path))?;
     let is_head = parts.method == Method::HEAD && endpoint.method() == Method::GET;
@@ -217,7 +219,9 @@ impl Received {
         view: Arc<TenantView>,
     ) -> (RequestContext, Option<Value>) {
         let Received { parts: Parts { headers, .. }, query, body, parsed, deadline } = self;
-        let (app, path, customer) = (Arc::clone(app), Vec::new(), OnceLock::new());
+        let app = Arc::clone(app);
+        let path = Vec::new();
+        let customer = OnceLock::new();
         (RequestContext { app, identity, view, deadline, path, query, headers, body, ticket: None, customer }, parsed)
     }
 }
@@ -230,7 +234,9 @@ async fn enter(
     received: Received,
     origin: &mut Option<HeaderValue>,
 ) -> HandlerResult {
-    let (parts, deadline, asked) = (&received.parts, received.deadline, received.parsed.as_ref().unwrap_or(&NULL));
+    let parts = &received.parts;
+    let deadline = received.deadline;
+    let asked = received.parsed.as_ref().unwrap_or(&NULL);
     check_host(app, &view, &site, &parts.headers)?;
     // A pixel needs no origin: its token is the proof, and mail programs fire it from anywhere.
     let is_pixel = matches!(endpoint, Endpoint::Kevel(kevel::Action::Pixel(_)));
@@ -338,7 +344,8 @@ async fn take_share(ctx: &mut RequestContext) -> Result<(), Problem> {
 
 /// Runs an endpoint's work at its tenant's priority, and charges the processor time to the tenant.
 async fn run(ctx: &RequestContext, work: impl Future<Output = HandlerResult> + Send + 'static) -> HandlerResult {
-    let (app, ticket) = (&ctx.app, ctx.ticket.as_ref());
+    let app = &ctx.app;
+    let ticket = ctx.ticket.as_ref();
     let background = app.config.background.as_ref().filter(|_| ticket.is_none_or(|ticket| ticket.is_background));
     let mut response = match (background, ticket.and_then(|ticket| ticket.meter(app))) {
         (Some(runtime), _) => Box::pin(fairness::run_on(runtime, work)).await?,

@@ -254,7 +254,8 @@ impl Visit {
 
     /// Returns the fallback offers without a decision. A node without a lease returns none: it may miss an exclusion.
     async fn fall_back(&self, Question { slots, blocked, .. }: &Question<'_>, is_within_rates: bool) -> Offers {
-        let (handle, tenant) = (self.ctx.handle(), self.ctx.tenant());
+        let handle = self.ctx.handle();
+        let tenant = self.ctx.tenant();
         let is_leased = handle.leased_for(tenant, Instant::now() + LAST_WORD).await.is_ok();
         let view = handle.tenant(tenant).unwrap_or_else(|| Arc::clone(&self.ctx.view));
         let slots = slots.iter().zip(0..).filter(|_| is_leased);
@@ -305,8 +306,8 @@ fn choices(decided: &Decided) -> impl Iterator<Item = EarlierChoice> {
 fn fallback(view: &TenantView, activity: ActivityKey, slot: u16, blocked: &[CreativeKey]) -> Option<Proposition> {
     let catalog = &view.catalog;
     let body = &catalog.activities().get(activity)?.body;
-    let (placement, offer) =
-        (catalog.placements().by_id(&body.placement_id.0)?, catalog.offers().by_id(&body.fallback_offer_id.0)?);
+    let placement = catalog.placements().by_id(&body.placement_id.0)?;
+    let offer = catalog.offers().by_id(&body.fallback_offer_id.0)?;
     let channel = catalog.channels().by_id(&placement.body.channel_id.0)?;
     let statuses = [body.status, placement.body.status, channel.body.status, offer.body.status];
     if statuses != [Status::Active; 4] || view.snapshot.is_excluded(offer.key) {

@@ -51,7 +51,8 @@ impl Visit {
     ///
     /// Returns false if an outcome is not stored yet, and a retry by the page may help.
     pub(super) async fn record(&self, notices: Vec<Notice>) -> bool {
-        let (ctx, mut reports) = (&self.ctx, Vec::<Report>::new());
+        let ctx = &self.ctx;
+        let mut reports = Vec::<Report>::new();
         for (notice, report) in
             notices.iter().flat_map(|notice| self.reports(notice).into_iter().map(move |report| (notice, report)))
         {

@@ -19,9 +19,11 @@ impl Visit {
     ///
     /// The caller's share is the same at all sites of the tenant.
     fn shares(&self, trust: Trust, customer: &CustomerId) -> Vec<Share> {
-        let (site, tenant, shares) = (&self.site.body, self.ctx.view.number, &self.ctx.app.shares);
-        let (address, percent) =
-            (self.address.map(|address| network(address, HOUSEHOLD_BITS)), site.cap_percent_per_address);
+        let site = &self.site.body;
+        let tenant = self.ctx.view.number;
+        let shares = &self.ctx.app.shares;
+        let address = self.address.map(|address| network(address, HOUSEHOLD_BITS));
+        let percent = site.cap_percent_per_address;
         let both = match trust {
             Trust::Key => [None, None],
             Trust::Token => [shares.of(tenant, ("customer", &customer.0), percent, false), None],
@@ -39,7 +41,8 @@ impl Visit {
         mut request: Request,
         call: Call,
     ) -> Result<(Decided, Option<Degraded>), Error> {
-        let (view, handle) = (&self.ctx.view, self.ctx.handle());
+        let view = &self.ctx.view;
+        let handle = self.ctx.handle();
         let is_free = call.dry_run || view.snapshot.global_caps().next().is_none();
         let shares = if is_free { Vec::new() } else { self.shares(call.trust, &request.customer) };
         if shares.is_empty() {
@@ -69,7 +72,8 @@ impl Visit {
         // A proposition's impression was counted with its decision.
         let is_unproposed = request.outcome == IMPRESSION && request.proposition.is_none();
         let event = if is_unproposed { CountEvent::Impression } else { CountEvent::Outcome(request.outcome) };
-        let (ctx, event) = (&self.ctx, Some(event));
+        let ctx = &self.ctx;
+        let event = Some(event);
         let caps = ctx.view.snapshot.caps(request.offer).iter();
         let counting = caps
             .filter(|cap| cap.scope == CapScope::Global && cap.count_on == event && cap.counts_in(request.placement));

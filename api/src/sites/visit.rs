@@ -147,8 +147,10 @@ impl Visit {
         if !person.proof.is_anonymous() || self.is_bot {
             return false;
         }
-        let (ctx, most) = (&self.ctx, self.site.body.evidence_visitors_per_address);
-        let (address, today) = (self.address.map(|address| network(address, HOUSEHOLD_BITS)), Day::of(ctx.now()));
+        let ctx = &self.ctx;
+        let most = self.site.body.evidence_visitors_per_address;
+        let address = self.address.map(|address| network(address, HOUSEHOLD_BITS));
+        let today = Day::of(ctx.now());
         let is_excess = !ctx.app.evidence_quota.admits(ctx.view.number, address, &person.customer.0, most, today);
         ctx.app.site_meters.excess.add(is_excess.into());
         is_excess
@@ -243,7 +245,8 @@ impl Visit {
         if !self.site.body.merge_on_sign_in || person.proof.is_anonymous() || !may_store {
             return None;
         }
-        let (ctx, from) = (&self.ctx, self.visitor(visitor).customer);
+        let ctx = &self.ctx;
+        let from = self.visitor(visitor).customer;
         // A page shows both ids in every call. This node tries a pair once an hour.
         let pair = (ctx.view.number, &from.0, &person.customer.0);
         let attempt = ctx.app.site_rates.take(pair, Rate::new(1, HOUR), false)?;
@@ -275,7 +278,8 @@ impl Visit {
     /// 429 if a rate limit is exceeded, or 503 if the cluster is unavailable.
     pub(super) async fn own_profile(&self, person: &Person) -> Result<Found, Problem> {
         self.admitted.clone()?;
-        let (ctx, customer) = (&self.ctx, &person.customer);
+        let ctx = &self.ctx;
+        let customer = &person.customer;
         loop {
             let found = ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline).await?;
             if found.customer == *customer || !person.is_visitor() {
@@ -335,7 +339,8 @@ impl Visit {
             Limited::Outcomes => (calls.map(|count| count.saturating_mul(OUTCOMES_PER_DECISION)), SECOND),
             Limited::Consents => ([CONSENTS_PER_HOUR_PER_ADDRESS, CONSENTS_PER_HOUR], HOUR),
         };
-        let (rates, of_caller) = (&self.ctx.app.site_rates, Rate::new(of_caller, period));
+        let rates = &self.ctx.app.site_rates;
+        let of_caller = Rate::new(of_caller, period);
         let counted = (self.ctx.view.number, self.site.key.0, limited);
         let own = match self.address {
             Some(address) => Some(rates.take((counted, network(address, HOUSEHOLD_BITS)), of_caller, false)?),
@@ -348,7 +353,8 @@ impl Visit {
 
     /// Logs a warning about this site, at most once a minute for each `subject`.
     pub(super) fn warn(&self, subject: &str, message: Arguments<'_>) {
-        let (ctx, site) = (&self.ctx, &self.site);
+        let ctx = &self.ctx;
+        let site = &self.site;
         if ctx.app.site_rates.take((ctx.view.number, site.key.0, subject), Rate::new(1, MINUTE), true).is_some() {
             let address = self.address.map(tracing::field::display);
             tracing::warn!(tenant = %ctx.tenant(), site = site.body.site_key, address, "{message}");

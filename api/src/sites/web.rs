@@ -146,7 +146,8 @@ async fn decide(visit: &Visit, body: Decide) -> HandlerResult {
     if known.is_some() {
         visit.sign_in(&visitor, &person).await;
     }
-    let (mut names, mut slots) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut slots = Vec::new();
     for AnySlot(Slot { name, limit }) in body.slots.iter().take(PROPOSITIONS_MAX as usize) {
         match visit.slot_named(name) {
             Some(_) if names.contains(&name) => {}

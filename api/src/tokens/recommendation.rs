@@ -199,7 +199,8 @@ impl TokenKeys {
     /// # Errors
     /// The id has expired, or was not issued for this customer. The error gives no further detail.
     pub fn open(&self, id: &str, tenant: &TenantId, customer: &CustomerId, now: Timestamp) -> Result<Token, Refused> {
-        let ((key, token), customer) = (self.verified(id, tenant).ok_or(Refused::Foreign)?, customer_hash(customer));
+        let (key, token) = self.verified(id, tenant).ok_or(Refused::Foreign)?;
+        let customer = customer_hash(customer);
         if token.customer != key.pseudonym(customer, token.decision) {
             return Err(Refused::Foreign);
         }
@@ -287,7 +288,8 @@ mod tests {
     #[test]
     fn an_id_serves_its_tenant_and_customer_only_until_it_expires() {
         let id = keys().seal(token(1));
-        let (tenant, customer) = (TenantId::new("default"), CustomerId::new("cust_42"));
+        let tenant = TenantId::new("default");
+        let customer = CustomerId::new("cust_42");
         let early = Timestamp(1_785_000_000_000);
         assert_eq!(keys().open(&id, &TenantId::new("other"), &customer, early), Err(Refused::Foreign));
         assert_eq!(keys().open(&id, &tenant, &CustomerId::new("cust_43"), early), Err(Refused::Foreign));

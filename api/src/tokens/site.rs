@@ -156,12 +156,14 @@ mod tests {
 
     #[test]
     fn a_token_opens_only_unchanged_and_at_its_own_site() {
-        let (old, tenant) = (TokenKeys::new(TokenKey::new(1, &[1; 32]), Vec::new()), TenantId::new("t"));
+        let old = TokenKeys::new(TokenKey::new(1, &[1; 32]), Vec::new());
+        let tenant = TenantId::new("t");
         let cipher = SiteCipher { keys: &old, tenant: &tenant, site_id: "s" };
         let token = cipher.seal(&token_of("ann"), &SeededEntropy::new(1));
         let rotated = TokenKeys::new(TokenKey::new(2, &[2; 32]), vec![old.current.clone()]);
         assert_eq!(SiteCipher { keys: &rotated, ..cipher }.open(&token), Some(token_of("ann")));
-        let (foreign, other) = (TokenKeys::new(TokenKey::new(1, &[2; 32]), Vec::new()), TenantId::new("u"));
+        let foreign = TokenKeys::new(TokenKey::new(1, &[2; 32]), Vec::new());
+        let other = TenantId::new("u");
         for elsewhere in [
             SiteCipher { keys: &foreign, ..cipher },
             SiteCipher { tenant: &other, ..cipher },
@@ -179,8 +181,10 @@ mod tests {
 
     #[test]
     fn a_token_shows_neither_the_id_nor_its_exact_length() {
-        let (keys, tenant) = (TokenKeys::new(TokenKey::new(1, &[1; 32]), Vec::new()), TenantId::new("t"));
-        let (cipher, entropy) = (SiteCipher { keys: &keys, tenant: &tenant, site_id: "s" }, SeededEntropy::new(1));
+        let keys = TokenKeys::new(TokenKey::new(1, &[1; 32]), Vec::new());
+        let tenant = TenantId::new("t");
+        let cipher = SiteCipher { keys: &keys, tenant: &tenant, site_id: "s" };
+        let entropy = SeededEntropy::new(1);
         let [short, long, again] =
             ["ann", "annabel@shop.example", "ann"].map(|id| cipher.seal(&token_of(id), &entropy));
         assert!(short.len() == long.len() && short != again);

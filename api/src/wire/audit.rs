@@ -200,7 +200,8 @@ pub fn verify<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Result<Option<Verifi
         let value = value::read_nested(line, JSON_DEPTH_MAX + 1).map_err(|_| wrong("this is no JSON"))?;
         let mut faults = Faults::new();
         let entry = AuditEntry::read(&value, &mut faults).ok_or_else(|| wrong("this is no entry of an audit trail"))?;
-        let (hash, previous) = (entry.hash, entry.previous);
+        let hash = entry.hash;
+        let previous = entry.previous;
         let sealed = entry.sealed().ok_or_else(|| wrong("this is no entry of an audit trail"))?;
         // Also a member that was put in says something that nobody sealed.
         if sealed.hash() != hash.0 || AuditEntry::from(&sealed).write() != value {
@@ -229,7 +230,8 @@ impl HeadSigner {
     /// Returns the signed head of a tenant's audit trail, with `at` as the time of signing.
     pub fn sign(&self, tenant: &TenantId, (number, hash): (u64, [u8; 32]), at: Timestamp) -> SignedHead {
         let public_key = Hex(self.0.verifying_key().to_bytes());
-        let (hash, at) = (Hex(hash), WrittenTime(at));
+        let hash = Hex(hash);
+        let at = WrittenTime(at);
         let mut head = SignedHead { tenant: tenant.to_string(), number, hash, at, public_key, signature: Hex([0; 64]) };
         head.signature = Hex(self.0.sign(head.signed().as_bytes()).to_bytes());
         head

@@ -203,7 +203,8 @@ pub fn is_short(value: &Value) -> bool {
 
 impl Field for Facts {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-        let (NamedValues(named), before) = (NamedValues::read(value, faults)?, faults.count());
+        let NamedValues(named) = NamedValues::read(value, faults)?;
+        let before = faults.count();
         for (name, _) in named.iter().filter(|(_, value)| !is_short(value)) {
             faults.add_at(name, format!("is too long: a list has at most {LIST_ITEMS_MAX} items, a text at most {REQUEST_TEXT_BYTES_MAX} bytes"));
         }

@@ -83,7 +83,8 @@ pub fn read(body: &[u8], bad: &mut BadLines, pace: &dyn Fn()) -> Vec<Line> {
 
 /// Passes the number and the text of each line that is not blank to `take`. Calls `pace` before each line.
 pub fn split(body: &[u8], bad: &mut BadLines, pace: &dyn Fn(), mut take: impl FnMut(usize, &[u8], &mut BadLines)) {
-    let (mut count, mut start) = (0, 0);
+    let mut count = 0;
+    let mut start = 0;
     for (end, number) in memchr::memchr_iter(b'\n', body).chain([body.len()]).zip(1..) {
         let text = &body[std::mem::replace(&mut start, end + 1)..end];
         if text.iter().all(u8::is_ascii_whitespace) {

@@ -33,7 +33,8 @@ impl ExportedLine {
             (OptOutScope::Offer, Some(id)) => Some((EntityKind::Offer, id)),
             (OptOutScope::All, Some(_)) | (_, None) => return None,
         };
-        let (tenant, customer) = (TenantId::new(&self.exported_from), CustomerId::new(&self.customer_id));
+        let tenant = TenantId::new(&self.exported_from);
+        let customer = CustomerId::new(&self.customer_id);
         Some(ExportedOptOut { tenant, customer, target, exported_at: parse_time(&self.exported_at)? })
     }
 }

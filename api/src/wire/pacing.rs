@@ -27,7 +27,8 @@ pub struct PacingEntry<'a> {
 impl<'a> PacingEntry<'a> {
     /// Describes the effect of pacing on one offer.
     pub fn new(catalog: &'a TenantCatalog, offer: OfferKey, paced: PacedScore) -> Self {
-        let (before, worth) = (paced.before, (paced.unit_worth != Worth::HELD).then(|| paced.unit_worth.score()));
+        let before = paced.before;
+        let worth = (paced.unit_worth != Worth::HELD).then(|| paced.unit_worth.score());
         PacingEntry {
             cap: catalog.caps(offer).iter().find(|cap| cap.cap == paced.cap).map_or("a cap", |cap| &cap.key),
             before: Number(round_score(before)),

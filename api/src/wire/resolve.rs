@@ -229,7 +229,8 @@ fn placement(catalog: &TenantCatalog, name: &str, channel: Option<ChannelKey>) -
 /// A reference that matches in several channels is refused, because the wrong channel's opt-outs could apply.
 fn placement_in_any_channel(catalog: &TenantCatalog, reference: &str) -> Result<PlacementKey, &'static str> {
     let placements = catalog.placements();
-    let (mut channel, mut keyed) = (None, None);
+    let mut channel = None;
+    let mut keyed = None;
     for placement in placements.iter() {
         let is_key = placement.body.key.as_deref() == Some(reference);
         if is_key || placement.id == reference || placement.body.name == reference {

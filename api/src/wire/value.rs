@@ -27,7 +27,8 @@ pub fn read(bytes: &[u8]) -> Result<Value, Problem> {
 /// # Errors
 /// [`Problem::Malformed`] with line and column.
 pub fn read_nested(bytes: &[u8], levels: usize) -> Result<Value, Problem> {
-    let (mut reader, has_large_number) = (serde_json::Deserializer::from_slice(bytes), Cell::new(false));
+    let mut reader = serde_json::Deserializer::from_slice(bytes);
+    let has_large_number = Cell::new(false);
     let nested = Nested { left: levels, most: levels, has_large_number: &has_large_number };
     let read = nested.deserialize(&mut reader).and_then(|value| reader.end().map(|()| value));
     let value = read.map_err(|error| malformed(&error))?;
@@ -84,7 +85,8 @@ pub fn fits_when_parsed(json: &[u8], limit: usize) -> bool {
 
 /// Estimates the bytes of memory that `json` takes once parsed, excluding string contents.
 fn parsed_bytes(json: &[u8]) -> usize {
-    let (mut bytes, mut total) = (json.iter(), 0);
+    let mut bytes = json.iter();
+    let mut total = 0;
     while let Some(byte) = bytes.next() {
         total += match byte {
             b'{' => OBJECT_BYTES,
@@ -102,7 +104,8 @@ fn parsed_bytes(json: &[u8]) -> usize {
 }
 
 fn malformed(error: &serde_json::Error) -> Problem {
-    let (line, column) = (error.line().max(1), error.column().max(1));
+    let line = error.line().max(1);
+    let column = error.column().max(1);
     let text = error.to_string();
     let message = text.strip_suffix(&format!(" at line {} column {}", error.line(), error.column())).unwrap_or(&text);
     Problem::Malformed { line, column, message: message.to_owned() }

@@ -40,7 +40,8 @@ async fn a_key_is_told_once_and_never_stored() {
     let node = Node::start().await;
     let made = node.call("POST", KEYS, r#"{"name": "report", "roles": ["viewer", "channel"]}"#).await;
     assert_eq!((made.status, made.header("cache-control")), (StatusCode::CREATED, "no-store"));
-    let (id, key) = (text(&made.json()["id"]), text(&made.json()["key"]));
+    let id = text(&made.json()["id"]);
+    let key = text(&made.json()["key"]);
     assert!(key.starts_with(&format!("pfr_{id}_")) && lets_in(&node, &key).await);
     let listed = node.ok("GET", &format!("{KEYS}/{id}"), "").await;
     assert_eq!((&listed["name"], &listed["roles"]), (&json!("report"), &json!(["viewer", "channel"])));

@@ -44,7 +44,8 @@ async fn an_export_in_pages_is_whole_up_to_the_signed_head() {
     for number in 0..7 {
         node.create("channels", &json!({"name": format!("c{number}")}).to_string()).await;
     }
-    let (mut lines, mut cursor) = (Vec::new(), json!("0"));
+    let mut lines = Vec::new();
+    let mut cursor = json!("0");
     while let Some(at) = cursor.as_str() {
         let page = node.ok("GET", &format!("/api/v1/audit?limit=3&cursor={at}"), "").await;
         lines.extend(page["items"].as_array().unwrap().iter().map(|entry| entry.to_string().into_bytes()));

@@ -114,7 +114,8 @@ fn wrong(schema: &Value, value: &Value) -> Option<String> {
 /// Panics if the document does not say that this call is answered so.
 pub fn check(method: &str, path: &str, reply: &Reply) {
     let Some((name, operation)) = operation(method, path) else { return };
-    let (status, responses) = (reply.status.as_str(), &operation["responses"]);
+    let status = reply.status.as_str();
+    let responses = &operation["responses"];
     let response = match responses.get(status) {
         Some(response) => response,
         None => {

@@ -43,7 +43,8 @@ async fn an_update_replaces_given_members_and_null_resets() {
 async fn if_match_guards_an_update() {
     let node = Node::start().await;
     let reply = node.call("POST", "/api/v1/channels", r#"{"name": "email"}"#).await;
-    let (id, tag) = (reply.json()["id"].as_str().unwrap().to_owned(), reply.header("etag").to_owned());
+    let id = reply.json()["id"].as_str().unwrap().to_owned();
+    let tag = reply.header("etag").to_owned();
     let put = |tag: String| {
         let request = axum::http::Request::builder().method("PUT").uri(format!("/api/v1/channels/{id}"));
         let request = request.header("X-API-Key", "admin-key").header("If-Match", tag);

@@ -43,7 +43,8 @@ async fn troubles(node: &Node) -> Value {
 
 #[tokio::test(start_paused = true)]
 async fn delivery_adds_up_the_decisions_of_all_nodes_and_names_a_missing_one() {
-    let (network, hosts) = (MemoryNetwork::new(), ["first:1", "second:1"]);
+    let network = MemoryNetwork::new();
+    let hosts = ["first:1", "second:1"];
     let nodes = Node::cluster(&network, hosts).await;
     sleep(Duration::from_secs(3)).await;
     let path = format!("/api/v1/offers/{}/delivery", shop(&nodes[0]).await);

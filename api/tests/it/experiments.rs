@@ -115,7 +115,8 @@ async fn a_result_says_what_came_of_both_arms_and_how_sure_that_is() {
     let lift = rate(treated) - rate(held);
     assert!((found["lift"]["absolute"].as_f64().unwrap() - lift).abs() < 1e-11);
     assert!((found["lift"]["relative"].as_f64().unwrap() - lift / rate(held)).abs() < 1e-10);
-    let (test, sequential) = (&found["test"], &found["sequential"]);
+    let test = &found["test"];
+    let sequential = &found["sequential"];
     assert_eq!((&test["sequentialSafe"], &sequential["sequentialSafe"]), (&json!(false), &json!(true)));
     assert!(test["p"].as_f64().unwrap() > 0.0 && sequential["p"].as_f64().unwrap() >= test["p"].as_f64().unwrap());
     let revenue = &found["incrementalRevenuePerCustomer"];
@@ -214,7 +215,8 @@ async fn editing_a_flow_keeps_the_experiment_while_its_key_stays_and_flows_may_s
         recommend(&node, "spring", &format!("c{number}")).await;
     }
     let before = results(&node, "spring").await;
-    let (treated, held) = (arm(&before, "treatment")[0], arm(&before, "control")[0]);
+    let treated = arm(&before, "treatment")[0];
+    let held = arm(&before, "control")[0];
     // A larger share is held out: who was treated and is not any more counts where they began.
     edit(&node, &id, "spring", json!({"enabled": true, "holdoutPercent": 60, "windowDays": 7})).await;
     let mut moved = 0;

@@ -212,10 +212,16 @@ async fn every_field_of_eligibility_budget_and_schedule_has_its_type_default_and
     let budget = |member: &str, value: Value| json!({"budget": {member: value}});
     let schedule = |member: &str, value: Value| json!({"schedule": {member: value}});
     let hours = |start: &str, end: &str| json!({"schedule": {"timeWindow": {"start": start, "end": end}}});
-    let (threshold, recency) = ("/eligibility/propensityThreshold", "/eligibility/recency");
-    let (segments, model) = ("/eligibility/requiredSegments", "/eligibility/modelReference");
-    let (impressions, daily, cost) = ("/budget/maxImpressions", "/budget/maxDailyBudget", "/budget/costPerAction");
-    let (start, end, days) = ("/schedule/startDate", "/schedule/endDate", "/schedule/daysOfWeek");
+    let threshold = "/eligibility/propensityThreshold";
+    let recency = "/eligibility/recency";
+    let segments = "/eligibility/requiredSegments";
+    let model = "/eligibility/modelReference";
+    let impressions = "/budget/maxImpressions";
+    let daily = "/budget/maxDailyBudget";
+    let cost = "/budget/costPerAction";
+    let start = "/schedule/startDate";
+    let end = "/schedule/endDate";
+    let days = "/schedule/daysOfWeek";
     let window = "/schedule/timeWindow";
     let table = [
         line(
@@ -312,8 +318,8 @@ async fn every_field_of_eligibility_budget_and_schedule_has_its_type_default_and
     ];
     check(&node, "/api/v1/offers", &json!({}), &table).await;
     let empty = json!({"name": "empty objects", "eligibility": {}, "budget": {}, "schedule": {}}).to_string();
-    let (empty, plain) =
-        (node.ok("POST", "/api/v1/offers", &empty).await, node.ok("POST", "/api/v1/offers", r#"{"name": "p"}"#).await);
+    let empty = node.ok("POST", "/api/v1/offers", &empty).await;
+    let plain = node.ok("POST", "/api/v1/offers", r#"{"name": "p"}"#).await;
     for (member, unknown) in [("eligibility", "minimum"), ("budget", "total"), ("schedule", "months")] {
         assert_eq!(empty[member], plain[member]);
         let body = json!({"name": "n", member: {unknown: 1}}).to_string();
@@ -384,9 +390,13 @@ async fn every_property_of_a_custom_field_has_its_type_default_and_range() {
     };
     let computed =
         |formula: Value, output: Value| one(json!({"type": "computed", "formula": formula, "outputType": output}));
-    let (name, label, kind) = ("/customFields/0/name", "/customFields/0/label", "/customFields/0/type");
-    let (needed, options) = ("/customFields/0/required", "/customFields/0/options");
-    let (formula, output) = ("/customFields/0/formula", "/customFields/0/outputType");
+    let name = "/customFields/0/name";
+    let label = "/customFields/0/label";
+    let kind = "/customFields/0/type";
+    let needed = "/customFields/0/required";
+    let options = "/customFields/0/options";
+    let formula = "/customFields/0/formula";
+    let output = "/customFields/0/outputType";
     let table = [
         required(
             name,

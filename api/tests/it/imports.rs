@@ -260,7 +260,8 @@ async fn imported_profiles_and_reference_rows_are_listed() {
         "rows:stores": [{"id": "b"}, {"id": "a"}],
     });
     node.ok("POST", "/api/v1/import", &body.to_string()).await;
-    let (mut profiles, mut cursor) = (Vec::new(), Some(String::new()));
+    let mut profiles = Vec::new();
+    let mut cursor = Some(String::new());
     while let Some(query) = cursor {
         let page = node.ok("GET", &format!("/api/v1/profiles{query}"), "").await;
         profiles.extend(page["items"].as_array().unwrap().clone());

@@ -167,7 +167,8 @@ async fn roles_of_a_token_may_what_those_of_a_key_may() {
     let node = Node::start().await.taking(provider.issuer());
     let tokens: Vec<_> =
         Role::ALL.iter().map(|role| provider.token(&json!({"proffer_roles": [role.as_str()]}))).collect();
-    let (mut let_in, mut refused) = (0, 0);
+    let mut let_in = 0;
+    let mut refused = 0;
     for route in routes().iter().filter(|route| route.access != Access::Open) {
         let path = route.path.replace(['{', '}'], "");
         for (role, token) in Role::ALL.iter().zip(&tokens) {
@@ -184,8 +185,10 @@ async fn roles_of_a_token_may_what_those_of_a_key_may() {
 #[tokio::test(start_paused = true)]
 async fn a_caller_shows_one_thing_and_stays_in_one_tenant() {
     let provider = Provider::new();
-    let (token, key) = (format!("bearer {}", provider.token(&json!({}))), key_of(Role::Editor));
-    let (by_token, by_key) = (("Authorization", token.as_str()), ("X-API-Key", key.as_str()));
+    let token = format!("bearer {}", provider.token(&json!({})));
+    let key = key_of(Role::Editor);
+    let by_token = ("Authorization", token.as_str());
+    let by_key = ("X-API-Key", key.as_str());
     let without = Node::start().await;
     let ask = async |node: &Node, headers: &[(&str, &str)]| call(node, headers, "GET", "/api/v1/offers", "").await;
     assert_eq!(ask(&without, &[by_token]).await.status, StatusCode::UNAUTHORIZED, "nobody's tokens are taken");

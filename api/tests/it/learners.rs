@@ -70,7 +70,8 @@ async fn what_some_customers_buy_is_proposed_first_to_others_like_them() {
     assert_eq!(names(&before), ["A", "B"], "nothing is known: by priority");
     // The kiosk shows what is decided, at once; on the web each impression is told.
     for number in 0..40 {
-        let (customer, is_sporty) = (format!("c{number}"), number % 2 == 0);
+        let customer = format!("c{number}");
+        let is_sporty = number % 2 == 0;
         let (kind, bought) = if is_sporty { ("sporty", "B") } else { ("at ease", "A") };
         let channel = if number < 20 { "web" } else { "kiosk" };
         let answer = recommend(&node, &customer, channel, kind).await;

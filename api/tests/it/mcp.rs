@@ -81,7 +81,9 @@ async fn old_and_new_clients_get_their_version_and_need_no_session() {
 #[tokio::test(start_paused = true)]
 async fn a_message_runs_only_if_its_headers_and_its_version_agree_with_it() {
     let node = Node::start().await;
-    let (version, method, name) = ("MCP-Protocol-Version", ("Mcp-Method", "tools/call"), ("Mcp-Name", "search_offers"));
+    let version = "MCP-Protocol-Version";
+    let method = ("Mcp-Method", "tools/call");
+    let name = ("Mcp-Name", "search_offers");
     let new = (version, "2026-07-28");
     for (in_meta, headers, status, code) in [
         (Some(new.1), &[new, method, name][..], 200, None),
@@ -102,7 +104,8 @@ async fn a_message_runs_only_if_its_headers_and_its_version_agree_with_it() {
 #[tokio::test(start_paused = true)]
 async fn strangers_foreign_pages_and_malformed_messages_get_a_problem() {
     let node = Node::start().await;
-    let (key, list) = (("X-API-Key", ADMIN), message("tools/list", json!({})));
+    let key = ("X-API-Key", ADMIN);
+    let list = message("tools/list", json!({}));
     let bearer = format!("Bearer {}", node.reader(Role::Drafter).await);
     let long_number = message("tools/call", json!({"name": "report", "arguments": {"offerId": 7}}))
         .replace('7', "123456789012345678901234");
@@ -131,7 +134,8 @@ async fn strangers_foreign_pages_and_malformed_messages_get_a_problem() {
 #[tokio::test(start_paused = true)]
 async fn a_key_sees_and_calls_only_the_tools_of_its_roles() {
     let node = Node::start().await;
-    let (drafter, reader) = (key_of(Role::Drafter), node.reader(Role::Drafter).await);
+    let drafter = key_of(Role::Drafter);
+    let reader = node.reader(Role::Drafter).await;
     assert_eq!(tools(&node, &drafter).await, "search_offers report draft_change_set");
     assert_eq!(
         tools(&node, &reader).await,

@@ -38,11 +38,14 @@ async fn after_a_merge_both_ids_are_one_customer_and_what_was_decided_before_can
     let node = shop().await;
     // Whichever shards they are in: two of them are in each.
     for number in 0..4 {
-        let (old, new) = (format!("anonymous-{number}"), format!("ann-{number}"));
+        let old = format!("anonymous-{number}");
+        let new = format!("ann-{number}");
         node.ok("PUT", &format!("/api/v1/profiles/{old}"), r#"{"attributes": {"device": "x", "age": 1}}"#).await;
         node.ok("PUT", &format!("/api/v1/profiles/{new}"), r#"{"attributes": {"age": 41}}"#).await;
-        let (first, second) = (recommend(&node, &old).await, recommend(&node, &old).await);
-        let (shown, later) = (respond(&old, &first, "1"), respond(&old, &second, "2"));
+        let first = recommend(&node, &old).await;
+        let second = recommend(&node, &old).await;
+        let shown = respond(&old, &first, "1");
+        let later = respond(&old, &second, "2");
         node.ok("POST", "/api/v1/respond", &shown).await;
 
         let merged = merge(&node, &new, &old).await;

@@ -82,7 +82,8 @@ async fn a_model_scores_is_explained_and_says_where_it_could_not() {
 #[tokio::test(start_paused = true)]
 async fn what_a_bandit_drew_is_drawn_again_in_a_replay_and_anew_in_the_next_decision() {
     let (node, _) = shop("thompson_bandit", json!({})).await;
-    let (mut first, mut scores) = (std::collections::BTreeSet::new(), std::collections::BTreeSet::new());
+    let mut first = std::collections::BTreeSet::new();
+    let mut scores = std::collections::BTreeSet::new();
     for _ in 0..40 {
         let answer = recommend(&node, "ann").await;
         assert!(ratings(&answer).iter().all(|one| one[3] == json!("model")), "{answer}");

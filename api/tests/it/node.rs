@@ -246,7 +246,8 @@ impl Node {
 
     /// Calls, and holds the answer to the interface's document.
     pub async fn send(&self, request: Request<Body>) -> Reply {
-        let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+        let method = request.method().clone();
+        let path = request.uri().path().to_owned();
         let response = self.interface.clone().oneshot(request).await.unwrap();
         let (parts, body) = response.into_parts();
         let bytes = body.collect().await.unwrap().to_bytes().to_vec();

@@ -132,7 +132,8 @@ async fn assert_same_answers(disk: Arc<MemoryDisk>, time: i64, calls: impl Itera
     let mut faults = Vec::new();
     for call in calls {
         let reply = call.send(&node).await;
-        let (place, found) = (format!("{} {} ", call.method, call.path), json_of(&reply));
+        let place = format!("{} {} ", call.method, call.path);
+        let found = json_of(&reply);
         faults.extend(differences(&place, &call.status.into(), &reply.status.as_u16().into()));
         for (pointer, expected) in &call.answer {
             faults.extend(differences(
@@ -217,7 +218,8 @@ impl Script {
 
     /// Runs the steps of a script, whose first lines explain their form.
     async fn run(&mut self, node: &Node, file: &str) -> Vec<Call> {
-        let (script, mut calls) = (fs::read_to_string(folder().join(file)).unwrap(), Vec::new());
+        let script = fs::read_to_string(folder().join(file)).unwrap();
+        let mut calls = Vec::new();
         let lines: Vec<&str> = script.lines().filter(|line| !line.starts_with('#')).collect();
         for step in
             lines.chunk_by(|_, next| next.is_empty() || next.starts_with(' ')).filter(|step| !step[0].is_empty())
@@ -281,7 +283,8 @@ async fn record(path: &Path) {
     }
 
     let backup = node.call_as(Role::Operator, "GET", "/cluster/backup", "").await.bytes;
-    let (disk, time) = (node.disk.copy(), node.clock.wall().0);
+    let disk = node.disk.copy();
+    let time = node.clock.wall().0;
     settle(&node).await;
     let calls = [first.run(&node, "questions.http").await, second.run(&node, "questions.http").await].concat();
     node.stop().await;

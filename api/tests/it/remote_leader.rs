@@ -30,7 +30,8 @@ struct Pair {
 
 impl Pair {
     async fn start() -> Pair {
-        let (network, mut hosts) = (MemoryNetwork::new(), ["first:1", "second:1"]);
+        let network = MemoryNetwork::new();
+        let mut hosts = ["first:1", "second:1"];
         let mut nodes = Node::cluster(&network, hosts).await;
         nodes[0].create("channels", r#"{"name": "web"}"#).await;
         let body = json!({"name": "A", "status": "active", "caps": [{"scope": "global", "limit": 100}]});
@@ -68,13 +69,15 @@ impl Pair {
 
     /// Sends a write about Ann and loses its answer. Meanwhile other writes reset her profile and set `opt_outs`. Asserts that they last.
     async fn overtaken(&self, write: Request<Body>, opt_outs: Value) -> Reply {
-        let ([asked, leader], read) = (self.hosts, async || self.leader.call("GET", PROFILE, "").await.json());
+        let [asked, leader] = self.hosts;
+        let read = async || self.leader.call("GET", PROFILE, "").await.json();
         let reset = async || {
             self.leader.ok("PUT", PROFILE, r#"{"attributes": {"age": 42}, "segments": []}"#).await;
             self.leader.ok("PUT", &format!("{PROFILE}/preferences"), &json!({"optOuts": opt_outs}).to_string()).await;
             read().await
         };
-        let (expected, call) = (reset().await, format!("{} {}", write.method(), write.uri()));
+        let expected = reset().await;
+        let call = format!("{} {}", write.method(), write.uri());
         self.network.slow(leader, asked, Duration::from_millis(60));
         let overtake = timeout(Duration::from_secs(2), async {
             while read().await == expected {
@@ -176,7 +179,8 @@ async fn explanations_metrics_merges_and_traces_arrive_whole() {
     asked.ok("PATCH", "/api/v1/profiles/ann", r#"{"attributes": {"age": 7}}"#).await;
 
     let same = async |path: &str| {
-        let (here, there) = (asked.ok("GET", path, "").await, leader.ok("GET", path, "").await);
+        let here = asked.ok("GET", path, "").await;
+        let there = leader.ok("GET", path, "").await;
         assert_eq!(here, there, "{path}");
         here
     };
@@ -339,7 +343,8 @@ async fn merge_or_deletion_succeeds_wherever_a_merge_overtakes_it() {
     for (method, suffix) in [("POST", "/merge"), ("DELETE", "")] {
         for delay_ms in (5..120).step_by(10) {
             let [new, old] = ["new", "old"].map(|name| format!("{name}-{method}-{delay_ms}"));
-            let (path, from) = (format!("/api/v1/profiles/{new}"), json!({"from": old}).to_string());
+            let path = format!("/api/v1/profiles/{new}");
+            let from = json!({"from": old}).to_string();
             leader.ok("PUT", &path, r#"{"attributes": {"age": 41}}"#).await;
             let slow_path = format!("{path}{suffix}");
             tokio::join!(asked.ok(method, &slow_path, if method == "POST" { &from } else { "" }), async {
@@ -407,9 +412,11 @@ async fn result_too_large_for_its_lane_is_fetched_and_not_decided_again() {
 
 #[tokio::test(start_paused = true)]
 async fn only_the_asked_node_checks_a_token() {
-    let (provider, Pair { asked, leader, .. }) = (Provider::new(), Pair::start().await);
+    let provider = Provider::new();
+    let Pair { asked, leader, .. } = Pair::start().await;
     let token = provider.token(&json!({"proffer_roles": ["channel"]}));
-    let (path, body) = ("/api/v1/profiles/ann", r#"{"attributes": {"age": 41}}"#);
+    let path = "/api/v1/profiles/ann";
+    let body = r#"{"attributes": {"age": 41}}"#;
     let written = call_with(&asked.taking(provider.issuer()), &token, "PUT", path, body).await;
     assert_eq!(written.status, StatusCode::OK, "{written:?}");
     assert_eq!(leader.ok("GET", path, "").await["attributes"]["age"], 41);

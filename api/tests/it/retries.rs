@@ -121,7 +121,8 @@ async fn a_repeated_answer_has_the_bytes_of_the_first() {
         node.clock.advance(std::time::Duration::from_secs(60));
         let again = ask(&node, path, "k", &body).await;
         // A repeated answer was not decided: of what a decision read there is no record.
-        let (mut again_said, mut first_said) = (again.json(), first.json());
+        let mut again_said = again.json();
+        let mut first_said = first.json();
         if let Some(record) = first_said.pointer_mut("/meta/trace/record") {
             assert!(record.is_string(), "{body}");
             *record = again_said["meta"]["trace"]["record"].take();

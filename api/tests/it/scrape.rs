@@ -150,7 +150,8 @@ async fn commands_that_wait_together_are_counted_in_one_entry() {
     let before = counts().await;
     futures_util::future::join_all(paths.iter().map(|path| node.ok("PUT", path, r#"{"segments": ["s"]}"#))).await;
     let after = counts().await;
-    let (commands, entries) = (after[0] - before[0], after[1] - before[1]);
+    let commands = after[0] - before[0];
+    let entries = after[1] - before[1];
     assert!(commands >= 20.0 && (1.0..20.0).contains(&entries), "{commands} commands in {entries} entries");
 }
 

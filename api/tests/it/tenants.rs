@@ -96,16 +96,20 @@ async fn an_id_of_another_tenant_is_answered_like_one_that_never_was() {
         "change-sets" => set["id"].as_str().unwrap(),
         _ => IDS.iter().find(|(of, _)| *of == part).map_or("none", |(_, id)| id),
     };
-    let (mut count, mut found) = (0, Vec::new());
+    let mut count = 0;
+    let mut found = Vec::new();
     for route in routes() {
         if !route.path.starts_with("/api/v1/") || !route.path.contains('{') || route.path.contains("{kind}") {
             continue;
         }
-        let (mut theirs, mut nobodys) = (route.path.to_owned(), route.path.to_owned());
-        let (mut ids, mut kind) = (Vec::new(), "");
+        let mut theirs = route.path.to_owned();
+        let mut nobodys = route.path.to_owned();
+        let mut ids = Vec::new();
+        let mut kind = "";
         for part in route.path.split('/') {
             if part.starts_with('{') {
-                let (id, ghost) = (of_part(kind), GHOSTS[ids.len()]);
+                let id = of_part(kind);
+                let ghost = GHOSTS[ids.len()];
                 theirs = theirs.replace(part, id);
                 nobodys = nobodys.replace(part, ghost);
                 ids.push((id, ghost));
@@ -174,7 +178,8 @@ async fn a_reference_to_something_of_another_tenant_refers_to_nothing() {
     ] {
         let ask =
             async |id: &str| node.call_with(&other, method, &path.replace("ID", id), &body.replace("ID", id)).await;
-        let (reply, ghost) = (ask(id).await, ask(GHOSTS[0]).await);
+        let reply = ask(id).await;
+        let ghost = ask(GHOSTS[0]).await;
         assert!(reply.status.is_client_error(), "{method} {path} {body}: {reply:?}");
         assert_eq!(
             (reply.status, text(&reply)),

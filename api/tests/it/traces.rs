@@ -291,7 +291,8 @@ async fn what_if_over_a_sample_of_profiles_says_how_far_it_is_and_then_what_it_f
     let of_segment = ask(json!({"segment": "third", "request": request})).await;
     assert_eq!(of_segment.last().unwrap()["decisions"], json!(150));
     let sample = json!({"limit": 40, "request": {"channel": "web", "limit": 3}});
-    let (sampled, again) = (ask(sample.clone()).await, ask(sample).await);
+    let sampled = ask(sample.clone()).await;
+    let again = ask(sample).await;
     assert_eq!((sampled.len(), &sampled[0]["decisions"]), (1, &json!(40)));
     assert_eq!(sampled, again, "the same customers");
     assert_eq!(node.counted().await, before);

@@ -84,7 +84,8 @@ fn assert_near(value: &Value, expected: f64) {
 
 #[tokio::test(start_paused = true)]
 async fn models_that_the_libraries_saved_score_as_their_trainers_do() {
-    let (node, mut count) = (Node::start().await, 0);
+    let node = Node::start().await;
+    let mut count = 0;
     for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/models")).unwrap() {
         let path = entry.unwrap().path();
         if path.extension().unwrap() == "csv" {
@@ -109,8 +110,8 @@ async fn models_that_the_libraries_saved_score_as_their_trainers_do() {
 #[tokio::test(start_paused = true)]
 async fn a_model_that_differs_from_its_trainer_is_not_stored_and_the_live_one_stays() {
     let node = shop(0.0).await;
-    let (other, usage) =
-        (STUMPS.replace("0 1\nleaf_count", "0 2\nleaf_count"), node.ok("GET", "/api/v1/usage", "").await);
+    let other = STUMPS.replace("0 1\nleaf_count", "0 2\nleaf_count");
+    let usage = node.ok("GET", "/api/v1/usage", "").await;
     let rows = format!("offer.priority,customer.tier,score\n50,gold,{}\n51,,{}\n", logistic(0.5), logistic(1.0));
     assert_eq!(
         upload(&node, &[("file", STUMPS.as_bytes()), ("check", rows.as_bytes())]).await.json()["check"]["rows"],
@@ -185,7 +186,8 @@ async fn a_decision_names_its_features_counts_the_absent_ones_and_replays_after_
 
 #[tokio::test(start_paused = true)]
 async fn only_a_probability_is_p_and_a_formula_reads_any_value() {
-    let (node, spend) = (shop(0.0).await, STUMPS.replace("binary sigmoid:1", "regression"));
+    let node = shop(0.0).await;
+    let spend = STUMPS.replace("binary sigmoid:1", "regression");
     node.create("algorithm-models", &model_body(&node, "next spend", &spend).await).await;
     node.create("algorithm-models", &model_body(&node, "m 2", &spend).await).await;
     let publish =

@@ -61,11 +61,14 @@ async fn a_holdout_teaches_what_offers_change_and_the_next_decisions_rank_by_it(
     assert_eq!(names(&recommend(&node, "sell", "new", "moved").await), ["B", "A"], "nothing is known: by priority");
 
     // A moves some to buy it, and keeps others from it who would. It takes a hundred of each kind in each arm.
-    let (mut customers, mut buyers, mut arms) = (0, 0, [0; 4]);
+    let mut customers = 0;
+    let mut buyers = 0;
+    let mut arms = [0; 4];
     while arms.iter().any(|arm| *arm < 100) {
         let number = customers;
         customers += 1;
-        let (customer, kind) = (format!("c{number}"), if number % 2 == 0 { "moved" } else { "put off" });
+        let customer = format!("c{number}");
+        let kind = if number % 2 == 0 { "moved" } else { "put off" };
         let answer = recommend(&node, "teach", &customer, kind).await;
         let is_control = answer["meta"]["experiment"]["arm"] == "control";
         arms[2 * usize::from(is_control) + usize::from(kind == "moved")] += 1;

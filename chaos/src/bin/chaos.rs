@@ -103,8 +103,11 @@ impl Args {
         kinds.sort_unstable();
         kinds.dedup();
         let seed = self.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
-        let (nodes, shards, clients) = (usize::from(self.nodes), self.shards, self.clients);
-        let (upgrade_to, out) = (self.upgrade_to.clone(), self.out.clone());
+        let nodes = usize::from(self.nodes);
+        let shards = self.shards;
+        let clients = self.clients;
+        let upgrade_to = self.upgrade_to.clone();
+        let out = self.out.clone();
         Ok(Settings { binary, upgrade_to, out, seed, faults, kinds, nodes, shards, clients })
     }
 }

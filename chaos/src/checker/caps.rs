@@ -45,7 +45,8 @@ pub fn check(history: &[Operation]) -> Verdict {
     for (offer, (global, _)) in limits(history) {
         let (Some(limit), Some(seen)) = (global, offers.get(offer)) else { continue };
         verdict.examined += 1;
-        let (counted, unknown) = (seen.counted, seen.unknown);
+        let counted = seen.counted;
+        let unknown = seen.unknown;
         if counted > limit {
             verdict.violated(format!("{offer}: {counted} impressions were acknowledged, the limit is {limit}"), []);
         }

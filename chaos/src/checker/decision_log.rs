@@ -100,7 +100,8 @@ impl Export {
         let exported = |offer: &str| self.offers.get(offer).copied().unwrap_or_default();
         let is_whole = self.committed_gap().is_none();
         for offer in rows.keys().copied().chain(self.offers.keys().map(String::as_str)) {
-            let (sums, spend) = (exported(offer), rows.get(offer).map_or(0, |row| micros(&row["spend"])));
+            let sums = exported(offer);
+            let spend = rows.get(offer).map_or(0, |row| micros(&row["spend"]));
             if is_whole
                 && (sums.impressions != count(offer, "impressions") || has_propositions && sums.spend_micros != spend)
                 || has_propositions && !self.has_gap() && sums.proposed != count(offer, "proposed")
@@ -115,7 +116,8 @@ impl Export {
                 continue;
             };
             let (acknowledged, unknown) = impressions_of(history, offer);
-            let (in_report, reported) = (count(offer, "impressions"), exported(offer).reported);
+            let in_report = count(offer, "impressions");
+            let reported = exported(offer).reported;
             verdict.examined += in_report as usize;
             if budget.spent != in_report as i64 {
                 verdict.violated(

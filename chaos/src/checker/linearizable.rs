@@ -73,7 +73,8 @@ pub fn search<M: Model>(model: &M, calls: &[Timed<M::Op>], steps_max: u64) -> Fo
     let mut seen: HashSet<(u128, M::State)> = HashSet::new();
     let mut state = model.start();
     let mut path: Vec<Choice<M::State>> = Vec::new();
-    let (mut fewest_left, mut stuck) = (usize::MAX, Vec::new());
+    let mut fewest_left = usize::MAX;
+    let mut stuck = Vec::new();
     let mut steps = 0;
     loop {
         let Some(end) = open.first_return() else { return Found::Order };
@@ -157,7 +158,8 @@ impl Open {
         let head = calls.len();
         let mut order: Vec<usize> = (0..head).collect();
         order.sort_by_key(|at| (calls[*at].invoked_us, *at));
-        let (mut after, mut ahead) = (vec![head; head + 1], vec![head; head + 1]);
+        let mut after = vec![head; head + 1];
+        let mut ahead = vec![head; head + 1];
         let mut last = head;
         for at in order {
             (after[last], ahead[at]) = (at, last);
@@ -188,7 +190,8 @@ impl Open {
     }
 
     fn take<Op>(&mut self, calls: &[Timed<Op>], at: usize) {
-        let (ahead, after) = (self.ahead[at], self.after[at]);
+        let ahead = self.ahead[at];
+        let after = self.after[at];
         (self.after[ahead], self.ahead[after]) = (after, ahead);
         if let Some(end) = calls[at].returned_us {
             self.returns.remove(&(end, at));
@@ -198,7 +201,8 @@ impl Open {
 
     /// Undoes the last `take` that was not undone.
     fn put_back<Op>(&mut self, calls: &[Timed<Op>], at: usize) {
-        let (ahead, after) = (self.ahead[at], self.after[at]);
+        let ahead = self.ahead[at];
+        let after = self.after[at];
         (self.after[ahead], self.ahead[after]) = (at, at);
         if let Some(end) = calls[at].returned_us {
             self.returns.insert((end, at));

@@ -55,7 +55,8 @@ impl Caller {
 fn offers(count: usize, edition: usize) -> Value {
     let caps = json!([{"scope": "profile", "limit": 1_000}]);
     let offer = |number| {
-        let (id, priority) = (format!("o{number}"), 1 + (number + edition) % 100);
+        let id = format!("o{number}");
+        let priority = 1 + (number + edition) % 100;
         json!({"id": id, "name": id, "status": "active", "priority": priority, "caps": caps})
     };
     json!({"offers": (0..count).map(offer).collect::<Vec<_>>()})
@@ -64,7 +65,8 @@ fn offers(count: usize, edition: usize) -> Value {
 /// Makes a call that must succeed. An empty answer is `null`.
 async fn send(request: RequestBuilder) -> anyhow::Result<Value> {
     let answer = request.send().await?;
-    let (status, text) = (answer.status(), answer.text().await?);
+    let status = answer.status();
+    let text = answer.text().await?;
     ensure!(status.is_success(), "{status}: {text}");
     if text.is_empty() { Ok(Value::Null) } else { serde_json::from_str(&text).context("the answer is no JSON") }
 }

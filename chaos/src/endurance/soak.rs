@@ -134,12 +134,18 @@ pub async fn run(settings: &Settings, rate: u32, day_s: u32) -> anyhow::Result<V
     let per_day = u64::from(per_second) * u64::from(day_s);
     let customers = (per_day / 40).clamp(1, 3_000) * 10;
     let imported = (IMPORT_LINES * u64::from(day_s) / 2).min(30_000);
-    let (mut office, mut office_rounds) = (JoinSet::<anyhow::Result<()>>::new(), 0);
-    let (mut ticks, mut visits) = (interval(Duration::from_secs(1) / per_second), JoinSet::new());
+    let mut office = JoinSet::<anyhow::Result<()>>::new();
+    let mut office_rounds = 0;
+    let mut ticks = interval(Duration::from_secs(1) / per_second);
+    let mut visits = JoinSet::new();
     let mut text = "| Day | Outcomes/s | Refused | Memory, MB | Open files | Disk, MB | p99, ms |\n|--:|--:|--:|--:|--:|--:|--:|\n".to_owned();
-    let (mut history, mut faults, begun) = (Vec::new(), Vec::new(), Instant::now());
+    let mut history = Vec::new();
+    let mut faults = Vec::new();
+    let begun = Instant::now();
     for day in 1..=days {
-        let (mut peaks, mut ended, dawn) = (Peaks::default(), Vec::new(), Instant::now());
+        let mut peaks = Peaks::default();
+        let mut ended = Vec::new();
+        let dawn = Instant::now();
         for number in (day - 1) * per_day..day * per_day {
             let due = ticks.tick().await;
             if visits.len() == VISITS_MAX {
@@ -161,8 +167,8 @@ pub async fn run(settings: &Settings, rate: u32, day_s: u32) -> anyhow::Result<V
         ended.extend(std::mem::take(&mut visits).join_all().await);
         faults.extend(ended.iter().find_map(|end| end.as_ref().err()).map(|error| format!("day {day}: {error:#}")));
         let times: Vec<_> = ended.into_iter().flatten().collect();
-        let (refused, reached) =
-            (per_day - times.len() as u64, (times.len() * OUTCOMES.len()) as f64 / dawn.elapsed().as_secs_f64());
+        let refused = per_day - times.len() as u64;
+        let reached = (times.len() * OUTCOMES.len()) as f64 / dawn.elapsed().as_secs_f64();
         peaks.p99_ms = p99_ms(times);
         let Peaks { memory_mb, files, disk_mb, p99_ms } = peaks;
         writeln!(text, "| {day} | {reached:.0} | {refused} | {memory_mb:.0} | {files} | {disk_mb:.0} | {p99_ms:.1} |")?;

@@ -146,8 +146,8 @@ impl Abuse {
 
     /// Builds a call before the measurement, because the attacker shares the machine with the node.
     fn call(self, caller: &Caller, number: usize) -> RequestBuilder {
-        let (post, customer) =
-            (|path, body: Value| caller.request(Method::POST, path).json(&body), format!("c{number}"));
+        let post = |path, body: Value| caller.request(Method::POST, path).json(&body);
+        let customer = format!("c{number}");
         let seen =
             |bytes| post("recommend", json!({"customerId": customer, "attributes": {"seen": "x".repeat(bytes)}}));
         let names = |count| {
@@ -196,8 +196,8 @@ impl Abuse {
         calls: [RequestBuilder; 2],
         mut stop: watch::Receiver<()>,
     ) -> anyhow::Result<Vec<u16>> {
-        let (mut statuses, mut stalled) =
-            (Vec::new(), TcpStream::connect(caller.url.trim_start_matches("http://")).await?);
+        let mut statuses = Vec::new();
+        let mut stalled = TcpStream::connect(caller.url.trim_start_matches("http://")).await?;
         if self == Abuse::Uploads {
             let head = format!(
                 "POST /api/v1/import/profiles HTTP/1.1\r\nHost: node\r\nX-API-Key: {}\r\nContent-Length: 100000\r\n\r\n",
@@ -231,7 +231,8 @@ async fn measure(caller: &Caller, clients: u64, window: Duration) -> (f64, f64) 
     let client = |caller: Caller| async move {
         let mut times = Vec::new();
         while Instant::now() < end {
-            let (sent, customer) = (Instant::now(), format!("c{}", fastrand::u32(..10_000)));
+            let sent = Instant::now();
+            let customer = format!("c{}", fastrand::u32(..10_000));
             let answer = caller.post("recommend", json!({"customerId": customer, "limit": 3})).await;
             times.push(answer.map_or(window, |_| sent.elapsed()));
         }
@@ -254,7 +255,8 @@ async fn round(settings: &Settings, abuse: Abuse, window: Duration) -> anyhow::R
     measure(&victim, settings.clients, WARM_UP).await;
     let alone = measure(&victim, settings.clients, window).await;
 
-    let ((attacking, stop), attacker) = (watch::channel(()), hostile.clone());
+    let (attacking, stop) = watch::channel(());
+    let attacker = hostile.clone();
     // On a thread of its own, so that the other tenant's client does not wait for it.
     #[expect(clippy::disallowed_methods, reason = "this driver is never simulated")]
     let attack = spawn_blocking(move || {
@@ -284,11 +286,13 @@ async fn round(settings: &Settings, abuse: Abuse, window: Duration) -> anyhow::R
 /// When a node cannot be started or set up.
 pub async fn run(settings: &Settings, abuses: &[Abuse]) -> anyhow::Result<Verdict> {
     let abuses = if abuses.is_empty() { &Abuse::value_variants()[..Abuse::UnlimitedFlood as usize] } else { abuses };
-    let (window, mut passed) = (settings.faults / (2 * ROUNDS * abuses.len()) as u32, true);
+    let window = settings.faults / (2 * ROUNDS * abuses.len()) as u32;
+    let mut passed = true;
     let mut text =
         "| Abuse | Its answers | Other tenant alone | Rate kept | p99 | Holds |\n|---|---|--:|--:|--:|---|".to_owned();
     for abuse in abuses {
-        let (mut rounds, mut answers) = (Vec::new(), BTreeMap::<u16, u32>::new());
+        let mut rounds = Vec::new();
+        let mut answers = BTreeMap::<u16, u32>::new();
         for _ in 0..ROUNDS {
             let (measurements, statuses) = round(settings, *abuse, window).await?;
             rounds.push(measurements);
@@ -305,7 +309,8 @@ pub async fn run(settings: &Settings, abuses: &[Abuse]) -> anyhow::Result<Verdic
         eprintln!("{abuse:?}: {kept:.2} of the rate, {slower:.1} times the p99");
         let answers =
             answers.iter().map(|(status, count)| format!("{count} × {status}")).collect::<Vec<_>>().join(", ");
-        let (percent, holds) = (kept * 100.0, if holds { "yes" } else { "NO" });
+        let percent = kept * 100.0;
+        let holds = if holds { "yes" } else { "NO" };
         write!(
             text,
             "\n| {abuse:?} | {answers} | {rate:.0}/s, p99 {p99:.1} ms | {percent:.0} % | × {slower:.1} | {holds} |"

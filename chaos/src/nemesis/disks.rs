@@ -113,7 +113,8 @@ fn flip(data: &Path, draw: &mut Rng) -> anyhow::Result<Option<String>> {
     let file = OpenOptions::new().read(true).write(true).open(&path)?;
     let mut places = Vec::new();
     for _ in 0..draw.usize(1..=FLIPS_MAX) {
-        let (at, bit) = (draw.u64(HEAD_BYTES..end), draw.u8(..8));
+        let at = draw.u64(HEAD_BYTES..end);
+        let bit = draw.u8(..8);
         let mut byte = [0];
         file.read_exact_at(&mut byte, at)?;
         file.write_all_at(&[byte[0] ^ (1 << bit)], at)?;

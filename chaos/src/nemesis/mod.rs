@@ -157,7 +157,8 @@ impl Nemesis {
                 Ok(what) => {
                     let until_us = self.recorder.now_us();
                     self.recorder.note(format!("{}: {what}: over", kind.as_str()));
-                    let (hit_a_leader, keeps_quorum) = (self.hit_a_leader, self.keeps_quorum);
+                    let hit_a_leader = self.hit_a_leader;
+                    let keeps_quorum = self.keeps_quorum;
                     faults.push(Fault { kind, what, from_us, until_us, hit_a_leader, keeps_quorum });
                 }
                 Err(error) => return (faults, Err(error.context(format!("after a {}", kind.as_str())))),
@@ -318,7 +319,8 @@ impl Nemesis {
 
     /// Between two lengths: the shorter, the likelier.
     fn millis(&mut self, least: u64, most: u64) -> Duration {
-        let (low, high) = ((least.max(1) as f64).ln(), (most as f64).ln());
+        let low = (least.max(1) as f64).ln();
+        let high = (most as f64).ln();
         Duration::from_millis((low + (high - low) * self.draw.f64()).exp() as u64)
     }
 

@@ -24,7 +24,8 @@ use crate::supervisor::DEV_KEY;
 pub async fn run(settings: &Settings) -> anyhow::Result<Verdict> {
     let settings = &Settings { kinds: vec![Kind::Kill, Kind::Scale], ..settings.clone() };
     let (cluster, operator) = found(settings).await?;
-    let (urls, http) = (cluster.urls(), reqwest::Client::builder().no_proxy().build()?);
+    let urls = cluster.urls();
+    let http = reqwest::Client::builder().no_proxy().build()?;
     let post = |node: usize, path: &str| {
         http.post(format!("{}/api/v1{path}", urls[node % settings.nodes])).header("X-API-Key", DEV_KEY)
     };
@@ -34,11 +35,13 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Verdict> {
     let recorder = Arc::new(Recorder::start(&settings.out.join("history.jsonl"))?);
     let (open, _members) = watch::channel(cluster.members());
     let mut nemesis = Nemesis::new(cluster, operator, recorder, settings.seed, open);
-    let (begun, calm_since) = (Instant::now(), Cell::new(None));
+    let begun = Instant::now();
+    let calm_since = Cell::new(None);
     let now_ms = || begun.elapsed().as_millis() as u64;
     let mut sale = Sale::new(settings.seed, 0, settings.faults.as_millis() as u64);
     let shopping = async {
-        let (mut calls, mut turn) = (JoinSet::new(), 0);
+        let mut calls = JoinSet::new();
+        let mut turn = 0;
         while !sale.is_over() && calm_since.get().is_none_or(|since: Instant| since.elapsed() < WHOLE_MAX) {
             while let Some(ask) = sale.next_call(now_ms(), calm_since.get().is_some()) {
                 turn += 1;

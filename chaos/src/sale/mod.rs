@@ -97,8 +97,8 @@ pub struct Sale {
 impl Sale {
     /// Draws the shoppers, who arrive from `start_ms` on, within `length_ms`.
     pub fn new(seed: u64, start_ms: u64, length_ms: u64) -> Self {
-        let (mut draws, mut sale) =
-            (Rng::with_seed(seed), Sale { leftovers: vec![Step::Recommend, Step::Redeem], ..Sale::default() });
+        let mut draws = Rng::with_seed(seed);
+        let mut sale = Sale { leftovers: vec![Step::Recommend, Step::Redeem], ..Sale::default() };
         for cart in 0..CARTS {
             let mut steps = match draws.u8(..12) {
                 0 => vec![Step::Hold],
@@ -235,8 +235,10 @@ impl Sale {
 
     /// Returns the sale's figures as a sentence.
     pub fn summary(&self) -> String {
-        let (redeemed, refused, repeated, gifts) =
-            (self.redeemed, self.refusals.len(), self.repeated, self.gifts.len());
+        let redeemed = self.redeemed;
+        let refused = self.refusals.len();
+        let repeated = self.repeated;
+        let gifts = self.gifts.len();
         format!(
             "{CARTS} carts: {redeemed} redeemed, {refused} refused as sold out, {repeated} calls repeated; {gifts} personal codes given"
         )
@@ -271,11 +273,14 @@ mod tests {
 
     /// Runs a sale against a shop with one counter. The shop refuses at `limit`, and sees a hold as taken for `hold_ms`.
     fn violations_of(limit: usize, hold_ms: u64) -> String {
-        let (mut sale, mut taken, mut gifts) = (Sale::new(1, 0, 10_000), BTreeMap::new(), BTreeMap::new());
+        let mut sale = Sale::new(1, 0, 10_000);
+        let mut taken = BTreeMap::new();
+        let mut gifts = BTreeMap::new();
         for now_ms in (0..60_000).step_by(100) {
             taken.retain(|_, until_ms| now_ms < *until_ms);
             while let Some(ask) = sale.next_call(now_ms, true) {
-                let (count, shopper) = (gifts.len(), ask.shopper);
+                let count = gifts.len();
+                let shopper = ask.shopper;
                 let had_unit = ask.path.starts_with("/redemptions") && taken.remove(&shopper).is_some();
                 let body = match &*ask.path {
                     "/recommend" if count == UNITS && !gifts.contains_key(&shopper) => json!({}),

@@ -178,7 +178,8 @@ mod tests {
         let account = AccountId { tenant: 0, cap: CapKey(1), ordinal: 0 };
         let mut duties = Duties::default();
         duties.notices.push((ShardId(0), message(account)));
-        let (answers, generations) = (Vec::new(), BTreeMap::new());
+        let answers = Vec::new();
+        let generations = BTreeMap::new();
         (Acknowledgment { answers, reply, duties, generations, fence: Some(Revision(7)), fenced }, answer)
     }
 

@@ -89,7 +89,8 @@ impl Actor for MetaActor {
         let mut tasks = JoinSet::new();
         let leads = propose.leader();
         task::spawn_in(&mut tasks, async move { adapter.follow(leads).await });
-        let (views, waker) = (Arc::clone(&context.views), myself.clone());
+        let views = Arc::clone(&context.views);
+        let waker = myself.clone();
         task::spawn_in(&mut tasks, async move {
             // Once it is known how far the catalog goes, what is recovered may be worth compiling.
             views.known().await;
@@ -98,9 +99,10 @@ impl Actor for MetaActor {
         let fences = Fences::new(&context, &mut tasks);
         let leader = MetaLeader::new(context.clone(), state, applied);
         check_level(leader.level(), context.can)?;
-        let (granter, inbox) = (Arc::clone(leader.lease_granter()), Arc::clone(&context.inbox));
-        let (granting, actor) =
-            (granter.run(inbox, Arc::clone(&propose), Arc::clone(&context.lease_holder)), myself.clone());
+        let granter = Arc::clone(leader.lease_granter());
+        let inbox = Arc::clone(&context.inbox);
+        let granting = granter.run(inbox, Arc::clone(&propose), Arc::clone(&context.lease_holder));
+        let actor = myself.clone();
         task::spawn_in(&mut tasks, async move {
             // Only a panic ends it. The actor's successor starts another.
             let _panic = AssertUnwindSafe(granting).catch_unwind().await;
@@ -196,7 +198,8 @@ impl MetaBody {
         self.leader().set_leadership(leader);
         match (leader, self.context.inbox.is_up()) {
             (Some(_), false) => {
-                let (woken, granter) = (myself.clone(), Arc::downgrade(self.leader().lease_granter()));
+                let woken = myself.clone();
+                let granter = Arc::downgrade(self.leader().lease_granter());
                 let wake_granter = move || granter.upgrade().iter().for_each(|granter| granter.wake());
                 self.context.inbox.open(Arc::new(move || drop(woken.cast(MetaMsg::Work))), Arc::new(wake_granter));
             }
@@ -210,13 +213,15 @@ impl MetaBody {
 
     fn start_compiles(&mut self, myself: &ActorRef<MetaMsg>) {
         for compile in self.leader().next_compiles() {
-            let (throttle, clock) =
-                (self.context.background.throttle(compile.tenant()), Arc::clone(&self.context.clock));
+            let throttle = self.context.background.throttle(compile.tenant());
+            let clock = Arc::clone(&self.context.clock);
             let run = move || {
                 let begun = clock.thread_time();
                 (compile.run(), clock.thread_time().saturating_sub(begun))
             };
-            let (offload, fatal, myself) = (Arc::clone(&self.offload), Arc::clone(&self.fatal), myself.clone());
+            let offload = Arc::clone(&self.offload);
+            let fatal = Arc::clone(&self.fatal);
+            let myself = myself.clone();
             task::spawn_in(&mut self.tasks, async move {
                 match offload::call(&*offload, Pool::Bulk, run).await {
                     Ok((compiled, time)) => {
@@ -247,7 +252,8 @@ impl MetaBody {
             self.acknowledge();
         }
         if let Some((commands, leader)) = self.run_step(is_long, MetaLeader::next_entry).await? {
-            let (propose, myself) = (Arc::clone(&self.propose), myself.clone());
+            let propose = Arc::clone(&self.propose);
+            let myself = myself.clone();
             task::spawn_in(&mut self.tasks, async move {
                 let proposed = propose.propose(commands, leader).await;
                 let _ = myself.cast(MetaMsg::Proposed(proposed));
@@ -258,7 +264,8 @@ impl MetaBody {
             let _ = myself.cast(MetaMsg::Work);
         }
         self.acknowledge();
-        let (ring, next) = (myself.clone(), self.leader().next_timer());
+        let ring = myself.clone();
+        let next = self.leader().next_timer();
         self.alarm.set(next, move || drop(ring.cast(MetaMsg::Ring)));
         Ok(())
     }

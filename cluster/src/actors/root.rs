@@ -194,7 +194,8 @@ impl Actor for Root {
         match message {
             RootMsg::Revive(recovered) => {
                 // What was recovered may have left this node meanwhile, or be here already.
-                let (group, groups) = (recovered.group(), &body.start.groups);
+                let group = recovered.group();
+                let groups = &body.start.groups;
                 if !body.draining
                     && groups.holds(group)
                     && !body.hosts(group)
@@ -270,7 +271,8 @@ impl RootBody {
         let groups = Arc::clone(&self.start.groups);
         match recovered {
             Recovered::Meta(state, applied) => {
-                let (offload, fatal) = (Arc::clone(&self.start.offload), Arc::clone(&self.start.fatal));
+                let offload = Arc::clone(&self.start.offload);
+                let fatal = Arc::clone(&self.start.fatal);
                 let context = self.start.meta.clone();
                 let start = MetaStart { context, groups, offload, fatal, state, applied };
                 let (actor, _) = Actor::spawn_linked(name(Group::Meta), MetaActor, start, myself).await?;
@@ -340,7 +342,8 @@ impl RootBody {
 
     /// Waits for `back_off`, recovers a group's state from snapshot and log, and has its actor started.
     fn recover(&self, group: Group, back_off: Duration, myself: ActorRef<RootMsg>) {
-        let (groups, fatal) = (Arc::clone(&self.start.groups), Arc::clone(&self.start.fatal));
+        let groups = Arc::clone(&self.start.groups);
+        let fatal = Arc::clone(&self.start.fatal);
         let left = Arc::clone(&self.start.groups);
         let shards = self.start.shards.clone();
         let recovery = task::spawn(async move {

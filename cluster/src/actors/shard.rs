@@ -102,7 +102,9 @@ impl ShardContext {
 
     /// Plans a decision on a background thread, then queues the call again with its plan.
     fn offload(&self, mut pending: Box<Pending>, job: Box<PlanJob>) {
-        let (background, inbox, tenant) = (Arc::clone(&self.background), Arc::clone(&self.inbox), job.tenant().clone());
+        let background = Arc::clone(&self.background);
+        let inbox = Arc::clone(&self.inbox);
+        let tenant = job.tenant().clone();
         let plan = move || {
             (!pending.is_abandoned()).then(|| {
                 pending.stage = CallStage::Planned(Box::new(job.run()));
@@ -163,7 +165,8 @@ impl Actor for ShardActor {
         let mut proposals = JoinSet::new();
         let leads = propose.leader();
         task::spawn_in(&mut proposals, async move { adapter.follow(leads).await });
-        let (mut revisions, actor) = (context.leader.views.watch(), myself.clone());
+        let mut revisions = context.leader.views.watch();
+        let actor = myself.clone();
         task::spawn_in(&mut proposals, async move {
             while revisions.changed().await.is_ok() && actor.cast(ShardMsg::CatalogChanged).is_ok() {
                 tokio::time::sleep(EVIDENCE_REVIEW_DELAY).await;
@@ -274,7 +277,8 @@ impl Actor for ShardActor {
 impl ShardBody {
     /// Publishes the gauges and tallies of the committed state. Fails if the state is at a feature level that this release does not support.
     fn publish_state(&mut self) -> Result<(), ActorProcessingErr> {
-        let (state, Context { shard, learning, .. }) = (self.leader.state(), &self.context.leader);
+        let state = self.leader.state();
+        let Context { shard, learning, .. } = &self.context.leader;
         self.posting.publish(*shard, state, learning);
         self.context.inbox.note(state);
         check_level(state.level(), self.context.can)
@@ -286,8 +290,10 @@ impl ShardBody {
 
     /// Starts one call and performs its effects. While several tenants are active, charges the CPU time to the tenant.
     fn begin(&mut self, pending: Box<Pending>) {
-        let (ShardContext { background, clock, entropy, .. }, request) = (&self.context, &pending.request);
-        let (now, commands) = (self.context.now(), request.command_count());
+        let ShardContext { background, clock, entropy, .. } = &self.context;
+        let request = &pending.request;
+        let now = self.context.now();
+        let commands = request.command_count();
         // Bulk writes and scans have their own pauses.
         let payer = request.tenant().filter(|_| !request.is_bulk() && background.activity.is_shared());
         let charge = payer.map(|tenant| (background.throttle(tenant), clock.thread_time()));
@@ -344,7 +350,8 @@ impl ShardBody {
         }
         self.confirming = true;
         while self.proposals.try_join_next().is_some() {}
-        let (propose, myself) = (Arc::clone(&self.propose), myself.clone());
+        let propose = Arc::clone(&self.propose);
+        let myself = myself.clone();
         task::spawn_in(&mut self.proposals, async move {
             let patience = Duration::from_millis(CONFIRM_MS_MAX);
             let is_leader = tokio::time::timeout(patience, propose.confirm()).await.unwrap_or(false);
@@ -384,7 +391,8 @@ impl ShardBody {
             self.context.inbox.meter.entries.add(1);
             self.context.inbox.meter.commands.add(commands.len() as u64);
             while self.proposals.try_join_next().is_some() {}
-            let (propose, myself) = (Arc::clone(&self.propose), myself.clone());
+            let propose = Arc::clone(&self.propose);
+            let myself = myself.clone();
             task::spawn_in(&mut self.proposals, async move {
                 let proposed = propose.propose(commands, leader).await;
                 // An actor that is gone recovers from the log what it does not hear here.

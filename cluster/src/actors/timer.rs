@@ -53,7 +53,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_late_ring_leaves_one_timer() {
-        let (mut alarm, rings) = (Alarm::default(), Arc::new(AtomicU32::new(0)));
+        let mut alarm = Alarm::default();
+        let rings = Arc::new(AtomicU32::new(0));
         let set = |alarm: &mut Alarm| {
             let rings = Arc::clone(&rings);
             alarm.set(Some(Instant::now() + Duration::from_secs(1)), move || _ = rings.fetch_add(1, Ordering::Relaxed));

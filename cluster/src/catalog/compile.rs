@@ -105,8 +105,10 @@ impl Compiler {
         if state.revision() == before.revision && self.finished.len() < self.queue.len().max(1) {
             return None;
         }
-        let (mut tenants, mut broken) = (before.tenants.clone(), before.broken.clone());
-        let (mut reached, mut held) = (BTreeMap::new(), before.held.clone());
+        let mut tenants = before.tenants.clone();
+        let mut broken = before.broken.clone();
+        let mut reached = BTreeMap::new();
+        let mut held = before.held.clone();
         let mut have_sites_changed = false;
         for Compiled { compile, snapshot } in self.finished.drain(..) {
             let Compile { tenant, number, revision, catalog, .. } = compile;
@@ -253,7 +255,9 @@ mod tests {
             group.change(tenant, Op::CreateTenant);
             group.offer(tenant, "one");
         }
-        let (id, name, mac) = ("key".to_owned(), "key".to_owned(), [7; 32]);
+        let id = "key".to_owned();
+        let name = "key".to_owned();
+        let mac = [7; 32];
         let key =
             NewApiKey { id, name, mac, roles: vec![Role::Editor], expires_at: Timestamp::FOREVER, is_from_file: false };
         group.change("sick", Op::CreateApiKey(key));

@@ -20,7 +20,9 @@ impl Keyring {
         for (tenant, catalog) in catalog.tenants() {
             for key in catalog.api_keys() {
                 for secret in key.secrets() {
-                    let (tenant, id, name) = (tenant.clone(), Some(key.id.clone()), key.name.clone());
+                    let tenant = tenant.clone();
+                    let id = Some(key.id.clone());
+                    let name = key.name.clone();
                     let holder = Identity { tenant, key: id, name, roles: key.roles.clone(), until: secret.until };
                     keys.add(&secret.mac, Arc::new(holder));
                 }
@@ -83,7 +85,8 @@ mod tests {
 
     #[test]
     fn every_bit_of_a_mac_counts() {
-        let (tenant, until) = (TenantId::new("t"), Timestamp::FOREVER);
+        let tenant = TenantId::new("t");
+        let until = Timestamp::FOREVER;
         let holder = Identity { tenant, key: Some("k".to_owned()), name: "k".to_owned(), roles: Vec::new(), until };
         let mac = std::array::from_fn(|index| index as u8);
         let mut ring = Keyring::default();

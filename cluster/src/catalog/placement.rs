@@ -201,7 +201,8 @@ fn chain(plan: &Placement, leaders: &BTreeMap<u64, usize>) -> Option<Vec<(u64, u
         let mut queue = VecDeque::from([start]);
         while let Some(node) = queue.pop_front() {
             if leaders[&node] + 1 < most {
-                let (mut chain, mut at) = (Vec::new(), node);
+                let mut chain = Vec::new();
+                let mut at = node;
                 while at != start {
                     let (group, from) = came_by[&at];
                     chain.push((group, at));

@@ -318,7 +318,8 @@ pub fn check_removal(
         NodeStanding::Up | NodeStanding::Draining => {}
     }
     check_company(roster, node, gone)?;
-    let (before, after) = (now(roster), predict_placement(roster, node, NodeStanding::Removing, gone));
+    let before = now(roster);
+    let after = predict_placement(roster, node, NodeStanding::Removing, gone);
     let members = |placed: &Placed| placed.voters.len() + placed.learners.len();
     let fewer = before
         .iter()
@@ -366,7 +367,8 @@ pub fn check_transfer(roster: &Roster, group: Group, node: u64, gone: &BTreeSet<
 pub fn outlook(roster: &Roster, silent: &BTreeSet<u64>) -> String {
     let mut free = roster.clone();
     free.unpin();
-    let (mut moving, mut led) = (0, 0);
+    let mut moving = 0;
+    let mut led = 0;
     for (group, placed) in wanted(&free, silent).into_iter().filter(|(group, _)| *group != Group::Meta) {
         let Some(record) = roster.group(group) else { continue };
         moving += usize::from(!is_placed(roster, group, &placed));

@@ -167,7 +167,8 @@ impl MetaState {
                 MetaOutcome::Notices(self.book_reports((*shard, *generation), reports, violations))
             }
             MetaOp::Recover(recover) => {
-                let (now, revision) = (self.log_time, Revision(position.index));
+                let now = self.log_time;
+                let revision = Revision(position.index);
                 let done = self.arrange(|roster| roster.recover(recover, now, revision));
                 if let (Ok(()), Group::Shard(shard)) = (&done, recover.group) {
                     self.ledger.begin_generation(shard, now);
@@ -198,7 +199,8 @@ impl MetaState {
                 MetaOutcome::Notices(notices)
             }
             MetaOp::Enroll(info) => {
-                let (shards, index) = (self.shards(), position.index);
+                let shards = self.shards();
+                let index = position.index;
                 enrolled_or_barred(self.arrange(|roster| roster.enroll(info, shards, index)))
             }
             MetaOp::Replace { disk, given_up } => {
@@ -258,7 +260,8 @@ impl MetaState {
         now: Timestamp,
         last: Position,
     ) -> Result<(), String> {
-        let (at, revision) = (self.log_time.max(now), Revision(last.index));
+        let at = self.log_time.max(now);
+        let revision = Revision(last.index);
         self.arrange(|roster| roster.begin_alone(surviving, at, revision))?;
         self.log_time = at;
         self.ledger.reverse_numbers();
@@ -309,7 +312,8 @@ impl MetaState {
         let tenant = &command.tenant;
         let next = u32::try_from(self.numbers.len()).expect("fewer tenants than that");
         let number = *self.numbers.entry(tenant.clone()).or_insert(next);
-        let (mut notices, mut over) = (Vec::new(), Vec::new());
+        let mut notices = Vec::new();
+        let mut over = Vec::new();
         for offer in self.catalog.tenant(tenant).map_or(Vec::new(), |catalog| touched_offers(catalog, &changed.effect))
         {
             self.follow_caps(tenant, number, offer, &mut notices, &mut over);

@@ -80,7 +80,8 @@ pub(super) fn encode_rows<T: Encode + Decode<()>>(
     size: fn(&T) -> usize,
 ) -> impl Iterator<Item = Vec<u8>> {
     std::iter::from_fn(move || {
-        let (mut piece, mut bytes) = (Vec::new(), 0);
+        let mut piece = Vec::new();
+        let mut bytes = 0;
         while bytes < PIECE_BYTES
             && let Some(row) = rows.next()
         {
@@ -125,7 +126,8 @@ mod tests {
         }
         for shard in (0..shards).map(ShardId) {
             let granted = ledger.grant(account(0), shard, 0, u64::from(shards), now).unwrap().granted;
-            let (account, granted_seen) = (account(0), granted);
+            let account = account(0);
+            let granted_seen = granted;
             let report = EscrowReport {
                 account,
                 granted_seen,
@@ -210,11 +212,19 @@ mod tests {
     fn golden_bytes_of_an_account() {
         let pieces: Vec<Vec<u8>> = spread_out(1, 1).encode_chunks().collect();
         let found: String = pieces[1].iter().map(|byte| format!("{byte:02x}")).collect();
-        let (keys, terms) = ("01000000", "fc40420f00fdfffffffffffffffffdfeffffffffffffff010000");
-        let (shard, report) = ("0100fc90d00300000000", "01000000fc90d0030000fc8fd003000002");
-        let (wish_minted_version_soft, as_of_pacing_loans) = ("00000000", "0a0000");
-        let (is_loose, starving, is_soft, version, pacer) = ("00", "00", "00", "00", "00");
-        let (numbers, kind_returned_sold_out) = ("0000", "000000");
+        let keys = "01000000";
+        let terms = "fc40420f00fdfffffffffffffffffdfeffffffffffffff010000";
+        let shard = "0100fc90d00300000000";
+        let report = "01000000fc90d0030000fc8fd003000002";
+        let wish_minted_version_soft = "00000000";
+        let as_of_pacing_loans = "0a0000";
+        let is_loose = "00";
+        let starving = "00";
+        let is_soft = "00";
+        let version = "00";
+        let pacer = "00";
+        let numbers = "0000";
+        let kind_returned_sold_out = "000000";
         let rest = format!("{is_loose}{numbers}{starving}{is_soft}{version}{pacer}{kind_returned_sold_out}");
         assert_eq!(found, format!("{keys}{terms}{shard}{report}{wish_minted_version_soft}{as_of_pacing_loans}{rest}"));
     }

@@ -217,7 +217,8 @@ impl Views {
     /// # Errors
     /// If `next` is older than the views in force, because it could undo an exclusion or the revocation of an API key.
     pub(crate) fn swap(&self, next: InForce) -> Result<(), Violation> {
-        let (revision, before) = (next.revision, self.revision());
+        let revision = next.revision;
+        let before = self.revision();
         if revision < before {
             let details = format!("revision {revision} was compiled after revision {before}");
             return Err(Violation { invariant: Invariant::Revision, group: Group::Meta, details });

@@ -79,7 +79,9 @@ impl Sides {
 
     pub(crate) fn report(self) -> BudgetReport {
         let accounts = self.ledger.iter().map(|row| {
-            let (mut held_units, mut in_flight, mut untold) = (Vec::new(), 0, 0);
+            let mut held_units = Vec::new();
+            let mut in_flight = 0;
+            let mut untold = 0;
             let shards = row.totals.keys().copied();
             let shards: BTreeSet<ShardId> = shards.chain(self.held_of(row.account).map(|(shard, _)| shard)).collect();
             for shard in shards {
@@ -97,7 +99,10 @@ impl Sides {
             }
             // What a soft account counted is out of the pool at once, whether the ledger has heard of it or not.
             let pool = row.pool.saturating_sub(i64::try_from(untold).unwrap_or(i64::MAX));
-            let (cap, ordinal, span, limit) = (row.account.cap, row.account.ordinal, row.span, row.limit);
+            let cap = row.account.cap;
+            let ordinal = row.account.ordinal;
+            let span = row.span;
+            let limit = row.limit;
             AccountReport { cap, ordinal, span, limit, pool, in_flight, shards: held_units, pacer: row.pacer.clone() }
         });
         BudgetReport { accounts: accounts.collect() }

@@ -71,7 +71,9 @@ impl Handle {
         include_visitors: bool,
         deadline: Instant,
     ) -> Result<AudienceCount, Error> {
-        let (tenant, revision, now) = (view.tenant.clone(), view.revision, self.time()?);
+        let tenant = view.tenant.clone();
+        let revision = view.revision;
+        let now = self.time()?;
         let mut all = AudienceCount::default();
         for (_, answer) in
             self.scan_all(Scan::Audience { tenant, revision, rules, include_visitors, now }, deadline).await
@@ -109,7 +111,8 @@ impl Handle {
     ///
     /// The result is incomplete if a shard has no known leader, answers late, or is handing slots over.
     pub async fn survey(&self, tenant: &TenantId, probes: &[Probe], deadline: Instant) -> Survey {
-        let (client, map) = (&self.inner.leader_client, &self.local().shard_map());
+        let client = &self.inner.leader_client;
+        let map = &self.local().shard_map();
         let steps = SURVEY_STEPS / u32::from(map.shards());
         let surveys = map.holders().map(|shard| async move {
             let scan = Scan::Survey { tenant: tenant.clone(), probes: probes.to_vec(), steps };

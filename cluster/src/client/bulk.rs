@@ -83,14 +83,17 @@ impl Handle {
         deadline: Instant,
     ) -> Result<Revision, Error> {
         let asked = rows.len();
-        let (mut counts, mut commands) = (Vec::new(), Vec::new());
+        let mut counts = Vec::new();
+        let mut commands = Vec::new();
         let mut rows = rows.into_iter().peekable();
         while rows.peek().is_some() {
             let rows = next_part(&mut rows, PART_BYTES);
             counts.push(rows.len());
             commands.push(command(Op::PutRows { schema: schema.to_owned(), columns: columns.to_vec(), rows }));
         }
-        let (mut written, mut next, mut revision) = (Written::default(), 0, Revision(0));
+        let mut written = Written::default();
+        let mut next = 0;
+        let mut revision = Revision(0);
         for (count, changed) in counts.into_iter().zip(self.change_many(commands, deadline).await?) {
             match changed {
                 Ok(changed) => {
@@ -131,7 +134,8 @@ impl Handle {
         deadline: Instant,
     ) -> Result<usize, Error> {
         self.known(tenant)?;
-        let (mut asked, mut whole) = (0, Written::default());
+        let mut asked = 0;
+        let mut whole = Written::default();
         let slotted = |(customer, op): (CustomerId, ShardOp)| {
             let first = asked;
             asked += if let ShardOp::Past(past) = &op { past.records.len() } else { 1 };
@@ -139,7 +143,8 @@ impl Handle {
         };
         let mut ops: Vec<Item> = ops.into_iter().map(slotted).collect();
         while !ops.is_empty() {
-            let (map, mut by_shard) = (self.local().shard_map(), BTreeMap::<ShardId, Vec<Item>>::new());
+            let map = self.local().shard_map();
+            let mut by_shard = BTreeMap::<ShardId, Vec<Item>>::new();
             ops.drain(..).for_each(|item| by_shard.entry(map.owner(item.1)).or_default().push(item));
             // The writers end with this call. Otherwise a client could leave any number of them behind.
             let mut writers = JoinSet::new();
@@ -311,7 +316,8 @@ mod tests {
     #[test]
     fn an_earlier_refusal_does_not_hide_an_unknown_outcome() {
         for second in [Error::Unknown, Error::Expired] {
-            let (mut written, refused) = (Written::default(), vec![(0, Error::Expired), (1, second)]);
+            let mut written = Written::default();
+            let refused = vec![(0, Error::Expired), (1, second)];
             let partial = Error::Partial { applied: 0, asked: 2, refused, cause: Box::new(Error::Unknown) };
             written.count(&[(0..1, Slot::of(0)), (1..2, Slot::of(0))], Err(partial));
             assert_eq!(written.into_result(2).unwrap_err().outcome(), Outcome::Unknown);

@@ -57,9 +57,12 @@ impl Handle {
         };
         // Once the shard has decided, its units are taken, whatever fails afterward.
         let doubt = |error: Error| if call.dry_run { error } else { error.in_doubt() };
-        let (mut decide, mut tries) = (Arc::new(DecideRequest { request, call, assumed, alias_hash: None }), 0);
-        let (local, slot) = (self.local(), self.local().slot(&view.tenant, &decide.request.customer));
-        let (shard, revision) = (local.owner(slot), self.revision());
+        let mut decide = Arc::new(DecideRequest { request, call, assumed, alias_hash: None });
+        let mut tries = 0;
+        let local = self.local();
+        let slot = self.local().slot(&view.tenant, &decide.request.customer);
+        let shard = local.owner(slot);
+        let revision = self.revision();
         let founder = local.inbox(shard)?.founder();
         loop {
             let request = |customer: &CustomerId| ShardRequest::Decide(decide_for(&decide, customer));
@@ -89,7 +92,8 @@ impl Handle {
             }
             if tries == EXCLUDED_TRIES || !self.excludes(&decided) {
                 if let Some(decision) = decided.uncommitted.take() {
-                    let (at, day) = (decided.at, view.snapshot.calendar().day_at(decided.at));
+                    let at = decided.at;
+                    let day = view.snapshot.calendar().day_at(decided.at);
                     let body = RecordBody::Decision { day, decision, spend: Vec::new() };
                     self.log(&LogRecord { tenant: view.tenant.clone(), customer: Some(customer), at, body });
                 }
@@ -111,7 +115,8 @@ impl Handle {
         before: &Arc<TenantView>,
         deadline: Instant,
     ) -> Result<Arc<TenantView>, Error> {
-        let (tenant, revision) = (&before.tenant, decided.view);
+        let tenant = &before.tenant;
+        let revision = decided.view;
         let view = self.view_since(before, revision, deadline).await?;
         if view.revision == revision
             || view.revision > revision && is_unchanged(&decided.decision, &view.catalog, revision)
@@ -251,7 +256,8 @@ impl Handle {
     /// # Errors
     /// See [`Error`].
     pub async fn end_alias(&self, tenant: &TenantId, alias: &CustomerId, deadline: Instant) -> Result<(), Error> {
-        let (merge, step) = (MergeId::default(), MergeStep::Unlink);
+        let merge = MergeId::default();
+        let step = MergeStep::Unlink;
         let unlink = Merge { tenant: tenant.clone(), customer: alias.clone(), merge, step };
         self.write_one(tenant, alias, ShardOp::Merge(Box::new(unlink)), Call::until(deadline)).await
     }
@@ -330,7 +336,9 @@ impl Handle {
         request: MakeRequest<'_>,
         deadline: Instant,
     ) -> Result<(CustomerId, CallResult), Error> {
-        let (mut customer, mut moves, mut in_doubt) = (named.clone(), 0, false);
+        let mut customer = named.clone();
+        let mut moves = 0;
+        let mut in_doubt = false;
         loop {
             match self.call(view, &customer, retry, request, deadline).await {
                 Err(Error::Moved { into }) if moves < MOVES_MAX => (customer, moves) = (into, moves + 1),
@@ -384,7 +392,8 @@ pub(super) fn write_request(tenant: &TenantId, op: ShardOp, trust: Trust) -> Sha
 
 /// Readdresses a decision request to `customer`. The idempotency key stays scoped to the original id.
 fn decide_for(decide: &Arc<DecideRequest>, customer: &CustomerId) -> Arc<DecideRequest> {
-    let (named, mut decide) = (&decide.request.customer, Arc::clone(decide));
+    let named = &decide.request.customer;
+    let mut decide = Arc::clone(decide);
     if named != customer {
         let DecideRequest { request, call, alias_hash, .. } = Arc::make_mut(&mut decide);
         *alias_hash = Some(key_scope(named));

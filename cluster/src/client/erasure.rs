@@ -50,7 +50,8 @@ impl Handle {
     /// If a shard does not answer in time.
     pub async fn erasures(&self, since: Timestamp, deadline: Instant) -> Result<ErasureList, Error> {
         let read = |answer| if let ShardAnswer::Erasures(page, next) = answer { Some((page, next)) } else { None };
-        let (mut all, mut next) = (Vec::new(), Some(Listing::WHOLE));
+        let mut all = Vec::new();
+        let mut next = Some(Listing::WHOLE);
         while let Some(at) = next {
             let (page, rest) = self.scan_page(Scan::Erasures { since }, at, read, deadline).await?;
             all.extend(page);
@@ -74,7 +75,8 @@ impl Handle {
         is_visitor: bool,
         call: Call,
     ) -> Result<(), Error> {
-        let (client, view) = (&self.inner.leader_client, &*self.known(tenant)?);
+        let client = &self.inner.leader_client;
+        let view = &*self.known(tenant)?;
         let request =
             &|| write_request(tenant, ShardOp::ListErasure { tenant: tenant.clone(), digest, is_visitor }, call.trust);
         let write = CustomerCall { local: &client.local, view, retry: Retry::Idempotent, request };

@@ -71,7 +71,9 @@ impl Handle {
 
     /// Returns the node's gauges. O(shards); on the catalog's leader, occasionally O(accounts × shards).
     pub async fn gauges(&self) -> Gauges {
-        let (inner, local, holdings) = (&self.inner, self.local(), self.holdings().await);
+        let inner = &self.inner;
+        let local = self.local();
+        let holdings = self.holdings().await;
         let usage = self.local_usage().await;
         let shards = local.inboxes().filter(|(_, inbox)| inbox.is_up());
         Gauges {

@@ -156,7 +156,8 @@ impl Handle {
     /// [`Error::Unavailable`] without a catalog lease, because this node may have missed a revocation.
     pub fn verify_api_key(&self, mac: &[u8; 32]) -> Result<Option<Arc<Identity>>, Error> {
         // In this order: what was revoked before it is looked up is not in what is looked up.
-        let (now, identity) = (self.leased_time()?, self.local().views.identity(mac));
+        let now = self.leased_time()?;
+        let identity = self.local().views.identity(mac);
         Ok(identity.filter(|identity| now < identity.until))
     }
 
@@ -378,9 +379,11 @@ impl Handle {
         linearizable: bool,
         (settled_by, deadline): (Instant, Instant),
     ) -> Result<BudgetReport, Error> {
-        let (mut sides, map) = (Sides::default(), self.local().shard_map());
+        let mut sides = Sides::default();
+        let map = self.local().shard_map();
         let holders: BTreeSet<ShardId> = map.holders().collect();
-        let (mut torn, mut has_unreachable) = (holders.clone(), false);
+        let mut torn = holders.clone();
+        let mut has_unreachable = false;
         for _ in 0..BUDGET_READS_MAX {
             let request = MetaRequest::Budget { tenant: tenant.clone(), offer };
             if let MetaAnswer::Rows(rows) = self.inner.leader_client.call(Group::Meta, &request, deadline).await? {
@@ -445,7 +448,8 @@ impl Handle {
         self.inner.leader_client.peers.store(None);
         self.inner.tasks.lock().expect("no holder panics").abort_all();
         let Local { log, delivery, disk, .. } = self.local();
-        let (delivery, disk) = (Arc::clone(delivery), Arc::clone(disk));
+        let delivery = Arc::clone(delivery);
+        let disk = Arc::clone(disk);
         let _lost = log.run_blocking(move |_| delivery.save(&*disk)).await;
         log.close(self.local().time()).await;
     }

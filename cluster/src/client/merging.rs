@@ -116,7 +116,9 @@ impl Merging {
 
     /// Resolves a frozen source profile: reopens it if its merge was aborted, and removes it if the merge is complete.
     async fn resume_merge(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
-        let (tenant, customer, merge) = (of.tenant.clone(), of.target.clone(), of.merge);
+        let tenant = of.tenant.clone();
+        let customer = of.target.clone();
+        let merge = of.merge;
         let request = ShardRequest::Lookup(tenant, Lookup::Arrival { customer, merge });
         let answer = self
             .leader_client
@@ -177,7 +179,9 @@ impl Merging {
 
     async fn go_on(&self, open: &OpenMerge) {
         let OpenMerge { id, merge, other, arriving, trust, .. } = open;
-        let (tenant, merge, trust) = (&id.tenant, *merge, *trust);
+        let tenant = &id.tenant;
+        let merge = *merge;
+        let trust = *trust;
         let arrives = Pair { tenant, source: other, target: &id.customer, merge, trust };
         let went_on = match arriving {
             Some(Arriving::Expected) => self.bring(arrives, soon()).and_then(|()| self.part(arrives, soon())).await,
@@ -265,7 +269,8 @@ impl Handle {
         call @ Call { deadline, .. }: Call,
     ) -> Result<(), FailedStep> {
         loop {
-            let (merge, step) = (MergeId(self.local().entropy.u64()), MergeStep::Expect { from: from.clone() });
+            let merge = MergeId(self.local().entropy.u64());
+            let step = MergeStep::Expect { from: from.clone() };
             let expect = Box::new(Merge { tenant: tenant.clone(), customer: customer.clone(), merge, step });
             // A second merge could undo a sign-out. So the call never starts over after an unknown outcome.
             self.write_one(tenant, customer, ShardOp::Merge(expect), call).await.map_err(FailedStep::AtMostOnce)?;
@@ -301,7 +306,8 @@ impl Handle {
             // The merge was abandoned, or an erasure has removed it.
             return if in_doubt.get().is_some() { Err(FailedStep::AtMostOnce(Error::Unknown)) } else { Ok(false) };
         };
-        let (merging, of) = (self.inner.merging(), Pair { merge: arrival.merge, ..of });
+        let merging = self.inner.merging();
+        let of = Pair { merge: arrival.merge, ..of };
         if arrival.arriving == Arriving::Expected {
             let brought = merging.bring(of, deadline).await;
             if brought == Err(Error::Unknown) {
@@ -325,7 +331,8 @@ impl Handle {
         customer: &CustomerId,
         call @ Call { deadline, .. }: Call,
     ) -> Result<Vec<Arrival>, Error> {
-        let ((into, merges), merging) = (self.links(tenant, customer, deadline).await?, &self.inner.merging());
+        let (into, merges) = self.links(tenant, customer, deadline).await?;
+        let merging = &self.inner.merging();
         let arrivals = merges.arrivals().to_vec();
         let mut own = match &into {
             Some(target) => self.links(tenant, target, deadline).await?.1.arrivals().to_vec(),

@@ -32,9 +32,11 @@ impl Handle {
     /// Returns the nodes, groups and leaders, as far as this node knows them. O(nodes × groups).
     pub fn report(&self) -> ClusterReport {
         let inner = &self.inner;
-        let (roster, directory) = (self.roster(), &inner.leader_client.directory);
+        let roster = self.roster();
+        let directory = &inner.leader_client.directory;
         let own = directory.own();
-        let (leads, peers) = (directory.counts(), inner.leader_client.peers.load_full());
+        let leads = directory.counts();
+        let peers = inner.leader_client.peers.load_full();
         let nodes = roster.nodes().map(|(node, record)| NodeReport {
             node,
             peer_address: record.info.peer_address.clone(),

@@ -52,8 +52,10 @@ impl Handle {
     /// [`Error::Unavailable`] if a unit is free but does not reach the customer's shard in time; and see [`Error`].
     pub async fn use_code(&self, request: Request, mut call: CodeCall, deadline: Instant) -> Result<Verdict, Error> {
         self.leased_for(&request.tenant, deadline).await?;
-        let (view, now) = (self.known(&request.tenant)?, self.local().time().unwrap_or_default());
-        let (carts, cart) = (&self.inner.checkouts.carts, self.local().slot_key.digest(&request.tenant, &call.cart));
+        let view = self.known(&request.tenant)?;
+        let now = self.local().time().unwrap_or_default();
+        let carts = &self.inner.checkouts.carts;
+        let cart = self.local().slot_key.digest(&request.tenant, &call.cart);
         call.blocked_until = lock(carts).blocked_until(cart, now);
         let verdict = self.find_verdict(&view, CodeRequest { request, call, expects_unit: false }, deadline).await?;
         if verdict == Err(Rejection::UnknownCode) {
@@ -63,7 +65,8 @@ impl Handle {
     }
 
     async fn find_verdict(&self, view: &TenantView, code: CodeRequest, deadline: Instant) -> Result<Verdict, Error> {
-        let (mut code, mut sold_out) = (Arc::new(code), Vec::new());
+        let mut code = Arc::new(code);
+        let mut sold_out = Vec::new();
         loop {
             let request = |customer: &CustomerId| {
                 let mut code = Arc::clone(&code);
@@ -126,7 +129,8 @@ impl Handle {
 
     /// Adds the text of its promotion code to each proposition that has one.
     pub(super) async fn add_codes(&self, decided: &mut Decided, call: &Call) -> Result<(), Error> {
-        let (local, tenant) = (self.local(), &decided.view.tenant);
+        let local = self.local();
+        let tenant = &decided.view.tenant;
         let codes = if call.trust.is_anonymous() { &[][..] } else { &decided.codes };
         // A shard can get the numbers of an import before this node has the list.
         let has_codes = |views: &InForce| {

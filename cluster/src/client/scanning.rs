@@ -23,9 +23,12 @@ impl Handle {
 
     /// Scans all slots, on all shards at once. A shard that gains slots meanwhile can have several results.
     pub(crate) async fn scan_all(&self, scan: Scan, deadline: Instant) -> Vec<(ShardId, Result<ShardAnswer, Error>)> {
-        let (mut unread, mut answered, mut results) = (Slots::all(), BTreeSet::new(), Vec::new());
+        let mut unread = Slots::all();
+        let mut answered = BTreeSet::new();
+        let mut results = Vec::new();
         while !unread.is_empty() {
-            let (map, mut by_shard) = (self.local().shard_map(), BTreeMap::<ShardId, Vec<Slot>>::new());
+            let map = self.local().shard_map();
+            let mut by_shard = BTreeMap::<ShardId, Vec<Slot>>::new();
             unread.iter().for_each(|slot| by_shard.entry(map.owner(slot)).or_default().push(slot));
             let asks = by_shard.into_iter().map(|(shard, slots)| {
                 let slots: Slots = slots.into_iter().collect();
@@ -80,7 +83,8 @@ impl Handle {
 
     /// Returns listings that together cover all slots: one for each range of slots on the same shard.
     pub fn listings(&self) -> Vec<Listing> {
-        let (map, slots) = (self.local().shard_map(), (0..SLOTS).map(Slot).collect::<Vec<_>>());
+        let map = self.local().shard_map();
+        let slots = (0..SLOTS).map(Slot).collect::<Vec<_>>();
         let ranges = slots.chunk_by(|left, right| map.owner(*left) == map.owner(*right));
         ranges.map(|range| Listing { next: range[0], end: range[0].0 + range.len() as u16 }).collect()
     }

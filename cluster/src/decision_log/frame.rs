@@ -44,7 +44,8 @@ impl Frame<'_> {
         let merged = if let RecordBody::Merge(from) = body { Some(hash(from)) } else { None };
         scratch.clear();
         codec::encode_onto(&(customer, body), scratch);
-        let (owners, delay_ms) = ((customer.as_ref().map(hash), merged), time.since_ms(*at));
+        let owners = (customer.as_ref().map(hash), merged);
+        let delay_ms = time.since_ms(*at);
         let frame =
             Frame { offset, items: record.items(), time, delay_ms, tenant: &tenant.0, owners, content: scratch };
         codec::encode_onto(&frame, frames);
@@ -101,7 +102,8 @@ pub(super) struct Block<'a> {
 /// Returns the bytes of a block that precede its `frames`.
 pub(super) fn block_header(to: LogOffset, time: Timestamp, frames: &[u8]) -> Vec<u8> {
     let end = codec::encode(&(to, time));
-    let (length, checksum) = ((end.len() + frames.len()) as u32, crc32c::crc32c_append(crc32c::crc32c(&end), frames));
+    let length = (end.len() + frames.len()) as u32;
+    let checksum = crc32c::crc32c_append(crc32c::crc32c(&end), frames);
     [&length.to_le_bytes(), &checksum.to_le_bytes(), &end[..]].concat()
 }
 

@@ -136,7 +136,8 @@ impl DecisionLog {
 
     fn recover(ports: Ports, key: SlotKey, retention: LogRetention) -> Result<Self, DiskError> {
         let Ports { disk, offload, fatal, clock, .. } = ports;
-        let (names, bytes) = (disk.list()?, Arc::<AtomicU64>::default());
+        let names = disk.list()?;
+        let bytes = Arc::<AtomicU64>::default();
         let has_crashed = names.iter().any(|name| name == RUNNING);
         let found: BTreeSet<Stream> = names.iter().filter_map(|name| segments::stream_of(name)).collect_by_insert();
         let mut streams = BTreeMap::new();
@@ -256,7 +257,8 @@ impl DecisionLog {
 
     /// Writes the queued records and drops old segments, until the task is dropped. `time` gives cluster time.
     pub(crate) async fn keep_writing(self: Arc<Self>, time: impl Fn() -> Option<Timestamp>) {
-        let (mut trimmed, mut was_failing) = (Instant::now(), false);
+        let mut trimmed = Instant::now();
+        let mut was_failing = false;
         loop {
             let _ = timeout(FLUSH_INTERVAL, self.is_due.notified()).await;
             let mut due = self.all_streams();

@@ -122,7 +122,8 @@ impl Queue {
     }
 
     fn push_own(&mut self, record: Option<&LogRecord>, key: &SlotKey) -> Queued {
-        let (offset, time) = (self.run.take().unwrap_or(self.next), self.time);
+        let offset = self.run.take().unwrap_or(self.next);
+        let time = self.time;
         let from = std::mem::replace(&mut self.next, LogOffset { index: offset.index + 1, ..offset });
         self.write(from..self.next, offset, record.map(|record| (record, time)).into_iter(), key)
     }

@@ -125,7 +125,8 @@ impl DecisionLog {
         if chunk.is_end || chunk.next > request.from {
             return StreamAnswer::Found(chunk);
         }
-        let (segments, queue) = (lock(&stream.segments), lock(&stream.queue));
+        let segments = lock(&stream.segments);
+        let queue = lock(&stream.queue);
         let unwritten = (queue.first_unwritten(), queue.time);
         let (resumes, time) =
             segments.after(request.from).map_or(unwritten, |next| (next.from, next.oldest).min(unwritten));
@@ -138,7 +139,9 @@ impl DecisionLog {
         stream: &StreamLog,
         StreamRead { from, filter, items, .. }: &StreamRead,
     ) -> Result<Chunk, DiskError> {
-        let (mut chunk, mut room, mut scanned) = (Chunk { next: *from, ..Chunk::default() }, *items, 0);
+        let mut chunk = Chunk { next: *from, ..Chunk::default() };
+        let mut room = *items;
+        let mut scanned = 0;
         while scanned < SCAN_BYTES_MAX {
             let segments = lock(&stream.segments);
             let Some(segment) = segments.covering(chunk.next) else { break };
@@ -182,7 +185,9 @@ impl DecisionLog {
     fn traces_in(&self, stream: &StreamLog, TraceRead { filter, wanted, most, .. }: &TraceRead) -> Vec<KeptTrace> {
         let erased = self.erasures().set.clone();
         let _unwritten = self.flush(stream);
-        let (mut traces, mut size, no_tenant) = (Vec::new(), 0, TenantId::new(""));
+        let mut traces = Vec::new();
+        let mut size = 0;
+        let no_tenant = TenantId::new("");
         let mut starts: Vec<_> = lock(&stream.segments).ranges().into_iter().map(|range| range.start).collect();
         // A segment that was copied twice while it grew is read once.
         starts.dedup();

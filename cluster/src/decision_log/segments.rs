@@ -134,8 +134,9 @@ impl Segments {
                 Some(&[term, index]) => self.keep_valid_blocks(name, offset(term, index))?,
                 Some(&[term, index, end_term, end_index, oldest, newest]) => {
                     let first = Segment::empty(offset(term, index), Timestamp(oldest as i64));
-                    let (to, newest, bytes) =
-                        (offset(end_term, end_index), Timestamp(newest as i64), self.disk.len(name)?);
+                    let to = offset(end_term, end_index);
+                    let newest = Timestamp(newest as i64);
+                    let bytes = self.disk.len(name)?;
                     self.disk.close(name);
                     self.insert(Segment { to, newest, bytes, ..first });
                 }
@@ -295,7 +296,8 @@ impl Segments {
 
     /// Reads a segment from a block at or before the position `at`. Returns the bytes, and their start in the file.
     pub(super) fn load(&self, segment: &Segment, at: LogOffset) -> Result<(Vec<u8>, u64), DiskError> {
-        let (name, start) = (self.name(segment), if segment.hint.0 <= at { segment.hint.1 } else { 0 });
+        let name = self.name(segment);
+        let start = if segment.hint.0 <= at { segment.hint.1 } else { 0 };
         let mut bytes = vec![0; segment.bytes.saturating_sub(start) as usize];
         let read = self.disk.read_at(&name, start, &mut bytes);
         if !segment.is_open {
@@ -318,7 +320,8 @@ impl Segments {
 
     /// Returns the ranges before `end` that no segment covers.
     pub(super) fn holes(&self, end: LogOffset) -> Vec<Range<LogOffset>> {
-        let (mut holes, mut covered) = (Vec::new(), LogOffset::default());
+        let mut holes = Vec::new();
+        let mut covered = LogOffset::default();
         for (from, to) in self.all.iter().map(|segment| (segment.from.min(end), segment.to)).chain([(end, end)]) {
             holes.extend((covered < from).then_some(covered..from));
             covered = covered.max(to);
@@ -357,8 +360,10 @@ impl Segments {
         if version == Some(segment.scrubbed) {
             return Ok(());
         }
-        let (bytes, scrubbed) = (self.load_whole(&segment)?, version.unwrap_or(segment.scrubbed));
-        let (mut rest, mut kept) = (Vec::with_capacity(bytes.len()), Vec::new());
+        let bytes = self.load_whole(&segment)?;
+        let scrubbed = version.unwrap_or(segment.scrubbed);
+        let mut rest = Vec::with_capacity(bytes.len());
+        let mut kept = Vec::new();
         for block in blocks(&bytes) {
             kept.clear();
             frames(block.frames).filter(|(frame, _)| !goes(frame)).for_each(|(_, own)| kept.extend_from_slice(own));

@@ -58,7 +58,8 @@ fn apply(log: &Arc<DecisionLog>, indexes: std::ops::RangeInclusive<u64>) {
 fn read(log: &DecisionLog, stream: Stream) -> (Vec<LogRecord>, usize) {
     let filter = RecordFilter { tenant: None, customers: Vec::new(), since: Timestamp(0) };
     let mut request = StreamRead { stream, from: LogOffset::default(), filter, items: 7 };
-    let (mut records, mut holes) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut holes = 0;
     loop {
         match log.read(&request, None) {
             StreamAnswer::Found(chunk) => {
@@ -112,7 +113,8 @@ async fn a_spool_has_a_gap_after_a_crash_and_none_after_a_stop() {
 
 #[test]
 fn a_damaged_segment_and_a_skipped_range_are_holes_that_another_node_fills() {
-    let (disk, other) = (Arc::new(MemoryDisk::new()), open(&Arc::default()));
+    let disk = Arc::new(MemoryDisk::new());
+    let other = open(&Arc::default());
     let log = open(&disk);
     apply(&other, 1..=100);
     apply(&log, 1..=40);

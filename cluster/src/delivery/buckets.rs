@@ -127,7 +127,8 @@ impl Bucket {
 
     fn add(&mut self, count: Count, fates: &[(OfferKey, Fate)]) {
         self.total += count;
-        let (known, room) = (self.counts.len(), DELIVERY_COUNTS_PER_OFFER * fates.len() + DELIVERY_COUNTS_SPARE);
+        let known = self.counts.len();
+        let room = DELIVERY_COUNTS_PER_OFFER * fates.len() + DELIVERY_COUNTS_SPARE;
         for &(offer, fate) in fates {
             let find = |fate| self.counts[..known].binary_search_by_key(&(offer, fate), |(key, _)| *key);
             let (fate, found) = match find(fate) {
@@ -218,7 +219,8 @@ mod tests {
 
     #[test]
     fn each_window_forgets_what_lies_before_it() {
-        let (mut history, end) = (History::default(), 30 * DAY_MS);
+        let mut history = History::default();
+        let end = 30 * DAY_MS;
         (0..=end).step_by(600_000).for_each(|at| history.add(Timestamp(at), 1, &[]));
         assert_eq!(history.0.len(), 22);
         let samples = |window, now| sum(&history, window, Timestamp(now)).map(|sum| sum.total.samples);
@@ -228,7 +230,9 @@ mod tests {
 
     #[test]
     fn a_full_bucket_counts_new_reasons_as_other_and_loses_no_sample() {
-        let (mut history, offer, rules) = (History::default(), OfferKey(1), 2 * DELIVERY_COUNTS_SPARE as u32);
+        let mut history = History::default();
+        let offer = OfferKey(1);
+        let rules = 2 * DELIVERY_COUNTS_SPARE as u32;
         for rule in 0..rules {
             history.add(Timestamp(0), 1, &[(offer, Fate::Removed(RemovalReason::Rule(RuleKey(rule))))]);
         }

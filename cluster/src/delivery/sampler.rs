@@ -69,7 +69,8 @@ pub(crate) struct Sample {
 impl Sampler {
     pub(super) fn draw(self: &Arc<Self>, tenant: &TenantId) -> Option<Sample> {
         let debt = self.debts.get_or_insert_with(tenant, Debt::none);
-        let (mut debt, now) = (lock(&debt), Instant::now());
+        let mut debt = lock(&debt);
+        let now = Instant::now();
         let owed = debt.samples_at(now) as u32;
         let halvings = (owed.saturating_add(self.open.load(Relaxed)) / SAMPLES_PER_HALVING).min(HALVINGS_MAX);
         debt.draws += 1;
@@ -84,13 +85,15 @@ impl Sampler {
 impl Drop for Sample {
     fn drop(&mut self) {
         self.sampler.open.fetch_sub(1, Relaxed);
-        let (mut debtors, now) = (lock(&self.sampler.debtors), Instant::now());
+        let mut debtors = lock(&self.sampler.debtors);
+        let now = Instant::now();
         // Tenants in debt share the node's rate.
         debtors.retain(|tenant, paid_at| *tenant != self.tenant && *paid_at > now);
         let payoff = (self.cost * SAMPLE_PAYOFF_PER_COST).max(SAMPLE_PAYOFF_MIN) * (debtors.len() as u32 + 1);
         if let Some(debt) = self.sampler.debts.get(&self.tenant) {
             // The time is read under the lock, so that `since` never goes back.
-            let (mut debt, now) = (lock(&debt), Instant::now());
+            let mut debt = lock(&debt);
+            let now = Instant::now();
             (debt.samples, debt.since) = (debt.samples_at(now) + 1.0, now);
             debt.paid_at = debt.paid_at.max(now) + payoff;
             debtors.insert(self.tenant.clone(), debt.paid_at);
@@ -125,7 +128,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn busy_tenants_share_one_percent_and_their_weights_add_up() {
-        let (sampler, seconds) = (Arc::default(), 600);
+        let sampler = Arc::default();
+        let seconds = 600;
         let mut weights = [Vec::new(), Vec::new()];
         for _ in 0..seconds * 10 {
             weights[0].extend(decide(&sampler, "large", 100));
@@ -142,7 +146,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_first_call_of_a_burst_counts_no_more_than_the_last() {
-        let (sampler, mut by_place) = (Arc::default(), [0_u32; 3]);
+        let sampler = Arc::default();
+        let mut by_place = [0_u32; 3];
         for _ in 0..30_000 {
             by_place.iter_mut().for_each(|sum| *sum += decide(&sampler, "pages", 1).iter().sum::<u32>());
             tokio::time::advance(Duration::from_millis(100)).await;
@@ -152,7 +157,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn few_samples_wait_for_a_background_thread_that_is_starved() {
-        let (sampler, tenant) = (Arc::<Sampler>::default(), TenantId::new("busy"));
+        let sampler = Arc::<Sampler>::default();
+        let tenant = TenantId::new("busy");
         let waiting: Vec<_> = (0..1_000_000).filter_map(|_| sampler.draw(&tenant)).collect();
         assert!(waiting.len() < 90, "{}", waiting.len());
         drop(waiting);
@@ -170,7 +176,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn calls_that_fail_are_not_all_sampled() {
-        let (sampler, tenant) = (Arc::<Sampler>::default(), TenantId::new("refused"));
+        let sampler = Arc::<Sampler>::default();
+        let tenant = TenantId::new("refused");
         assert!((0..10_000).filter_map(|_| sampler.draw(&tenant)).count() < 60);
     }
 }

@@ -37,7 +37,8 @@ enum Saved {
 impl Delivery {
     /// Returns the statistics that this node has saved. Without a valid file, they begin now. Blocks.
     pub(crate) fn load(disk: &dyn Disk, clock: Arc<dyn Clock>) -> Self {
-        let (mut delivery, bytes) = (Delivery::new(clock), read_all(disk, FILE, u64::MAX).unwrap_or_default());
+        let mut delivery = Delivery::new(clock);
+        let bytes = read_all(disk, FILE, u64::MAX).unwrap_or_default();
         disk.close(FILE);
         let Some((checksum, mut rest)) = bytes.split_first_chunk() else { return delivery };
         if crc32c::crc32c(rest) != u32::from_le_bytes(*checksum) {
@@ -96,7 +97,8 @@ impl Delivery {
         let mut bytes = 0_usize;
         loop {
             sleep(SAVE_INTERVAL * (bytes >> 20).clamp(1, 60) as u32).await;
-            let (delivery, disk) = (Arc::clone(&self), Arc::clone(&disk));
+            let delivery = Arc::clone(&self);
+            let disk = Arc::clone(&disk);
             bytes = offload::call(&*offload, Pool::Bulk, move || delivery.save(&*disk)).await.unwrap_or(0);
         }
     }

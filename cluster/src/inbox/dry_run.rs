@@ -73,7 +73,8 @@ impl Inputs {
     /// Runs the engine on this copy of the profile.
     fn run(&self, request: &Request, escrow: &dyn EscrowView, scratch: &mut Scratch) -> Decision {
         let Inputs { view, learned, at, seed, .. } = self;
-        let (reader, id) = (self.overlay.view(&self.state), self.profile_id());
+        let reader = self.overlay.view(&self.state);
+        let id = self.profile_id();
         decide(&view.snapshot, reader.subject(&id), &mut Binding::new(), escrow, learned, request, at, *seed, scratch)
     }
 
@@ -90,7 +91,8 @@ impl Inputs {
     fn decide(&self, is_traced: bool) -> Result<(Decision, Option<Box<Trace>>), Error> {
         let reader = self.overlay.view(&self.state);
         let escrow = Searched::of(&reader, self);
-        let (noting, mut scratch) = (Noting::new(&escrow), Scratch::default());
+        let noting = Noting::new(&escrow);
+        let mut scratch = Scratch::default();
         let decision = self.run(&Request { explain: Explain::Off, ..self.request.clone() }, &noting, &mut scratch);
         if let Some(spender) = decision.remarks.over_budget {
             return Err(self.view.over_budget(spender));
@@ -234,7 +236,8 @@ impl Draft {
     /// Adds the explanation to the decision, if the caller requested one.
     pub(crate) fn explain(mut self: Box<Self>) -> Box<Self> {
         if let Some(inputs) = self.inputs.take() {
-            let (begun, decided) = (Instant::now(), &mut self.decided);
+            let begun = Instant::now();
+            let decided = &mut self.decided;
             decided.decision.explanation = inputs.explain(&decided.decision);
             decided.comparisons = inputs.comparisons(&decided.decision);
             self.took[Stage::Explain as usize] = Some(begun.elapsed());

@@ -189,7 +189,8 @@ impl SplitWrite {
             whole.attempts.in_doubt |= in_doubt;
         }
         let Some(whole) = self.whole.take_if(|_| self.applied + self.refused.len() == self.count) else { return };
-        let (applied, mut refused) = (self.changes, std::mem::take(&mut self.refused));
+        let applied = self.changes;
+        let mut refused = std::mem::take(&mut self.refused);
         refused.sort_by_key(|(index, _)| *index);
         whole.answer(match refused.first().map(|(_, cause)| Box::new(cause.clone())) {
             None => Ok(Served::Answer(ShardAnswer::Applied(applied))),

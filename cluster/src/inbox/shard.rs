@@ -213,7 +213,8 @@ impl ShardInbox {
             self.push_internal(pending);
             return Ok(());
         };
-        let (request, bulk) = (&pending.request, pending.request.is_bulk());
+        let request = &pending.request;
+        let bulk = pending.request.is_bulk();
         let work_ns = self.command_ns.load(Ordering::Relaxed).saturating_mul(request.command_count() as u64);
         let mut waiting = self.lock();
         let place = waiting.has_room(&tenant, bulk, work_ns).then(|| Arc::clone(&self.places).try_acquire_owned());

@@ -85,7 +85,8 @@ mod tests {
 
     #[test]
     fn it_rings_once_until_the_actor_rests_and_for_an_actor_only() {
-        let (wake_signal, rung) = (WakeSignal::default(), Arc::new(AtomicUsize::new(0)));
+        let wake_signal = WakeSignal::default();
+        let rung = Arc::new(AtomicUsize::new(0));
         wake_signal.ring();
         assert!(!wake_signal.is_up());
         let counted = Arc::clone(&rung);

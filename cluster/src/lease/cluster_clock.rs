@@ -145,7 +145,8 @@ mod tests {
         let own = Arc::new(ManualClock::new(Timestamp(0)));
         let clock = ClusterClock::new(Arc::clone(&own) as _);
         let has_warned_after = |round_trip: u32, offset_ms: i64| {
-            let (asked_at, sent) = (clock.boottime(), own.wall().0 - offset_ms);
+            let asked_at = clock.boottime();
+            let sent = own.wall().0 - offset_ms;
             own.advance(round_trip * MS);
             clock.granted(asked_at, grant(sent));
             clock.has_warned.load(Ordering::Relaxed)

@@ -221,7 +221,8 @@ impl Node {
 /// Returns the median of the clock differences in `ahead`, if it exceeds the tolerance.
 fn off_by(ahead: &[i64]) -> Option<i64> {
     // Of an even number both in the middle are as good as each other: the nearer one counts.
-    let (low, high) = (*ahead.get(ahead.len().checked_sub(1)? / 2)?, *ahead.get(ahead.len() / 2)?);
+    let low = *ahead.get(ahead.len().checked_sub(1)? / 2)?;
+    let high = *ahead.get(ahead.len() / 2)?;
     let off = if low > 0 { low } else { high.min(0) };
     (off.abs() > CLOCK_OFF_MS).then_some(off)
 }

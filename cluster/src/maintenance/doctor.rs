@@ -83,7 +83,8 @@ impl Diagnosis {
             }
         }
         for comparison in &self.groups {
-            let (group, Comparison { index, hashes, .. }) = (comparison.group.in_words(), comparison);
+            let group = comparison.group.in_words();
+            let Comparison { index, hashes, .. } = comparison;
             let Some(index) = index else {
                 findings.push(format!("{group} cannot be written"));
                 continue;
@@ -117,7 +118,8 @@ impl Handle {
     /// as a snapshot of every replica. Never fails: anything that cannot be checked is reported as a finding.
     pub async fn diagnose(&self, deadline: Instant) -> Diagnosis {
         let begun = Instant::now();
-        let (report, before) = (self.report(), self.grants(deadline).await);
+        let report = self.report();
+        let before = self.grants(deadline).await;
         let nodes = report.nodes.iter().map(|node| async move {
             let deadline = deadline.min(begun + Duration::from_millis(CONDITION_MS));
             let answer = self.inner.leader_client.call_node(node.node, ToNode::Condition, deadline).await;
@@ -151,7 +153,8 @@ impl Handle {
         nodes: &BTreeMap<u64, Option<Condition>>,
         deadline: Instant,
     ) -> Comparison {
-        let (leader_client, group) = (&self.inner.leader_client, report.shard.map_or(Group::Meta, Group::Shard));
+        let leader_client = &self.inner.leader_client;
+        let group = report.shard.map_or(Group::Meta, Group::Shard);
         let deadline = deadline.min(Instant::now() + Duration::from_millis(COMPARE_MS));
         let mark = match leader_client.call(group, &ToLeader::Mark, deadline).await {
             Ok(Answer::Marked(mark)) => mark,

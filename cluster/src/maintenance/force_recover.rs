@@ -70,7 +70,8 @@ fn check_level(level: Level) -> Result<(), StartError> {
 
 /// Starts a new generation of every group. The last write switches to all new replicas atomically.
 async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> Result<String, StartError> {
-    let (disk, entropy) = (Arc::clone(&ports.disk), Arc::clone(&ports.entropy));
+    let disk = Arc::clone(&ports.disk);
+    let entropy = Arc::clone(&ports.entropy);
     let identity =
         offload::try_call(&*ports.offload, move || identity::start(&*disk, &*entropy)).await.map_err(unread)?;
     let replicas = replicas_of(ports, identity.log, identity.notes.unsynced).await?;
@@ -92,7 +93,8 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
     let roster = Arc::clone(catalog.roster());
     let spent_by = catalog.log_time().plus_ms(GENERATION_GRACE_MS);
     // Each replica may lag by another number of handovers, so a slot's newest data may not be where the map says.
-    let (map, mut states) = (catalog.shard_map(), Vec::new());
+    let map = catalog.shard_map();
+    let mut states = Vec::new();
     for shard in map.all() {
         states.push(match found.get(&shard.into()) {
             Some((replica, _)) => groups.shard_of(shard, *replica).await.map_err(unread)?.1,
@@ -104,7 +106,9 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
     for (shard, mut state) in map.all().zip(states) {
         let recovery = roster.recovery(Group::Shard(shard)).expect("every group was begun anew just now");
         state.begin_generation(recovery.of.generation, (catalog.ledger(), shard), catalog.fence(), spent_by);
-        let (survivor, heir, term_floor) = (recovery.of.survivor, recovery.founder, recovery.term_floor());
+        let survivor = recovery.of.survivor;
+        let heir = recovery.founder;
+        let term_floor = recovery.term_floor();
         let begun = if found.contains_key(&shard.into()) {
             groups.force_recover_shard(shard, (survivor, heir), term_floor, |read| *read = state).await
         } else {
@@ -113,7 +117,8 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
         begun.map_err(unread)?;
     }
     let recovery = roster.recovery(Group::Meta).expect("it was begun anew just now");
-    let (heir, term_floor) = (recovery.founder, recovery.term_floor());
+    let heir = recovery.founder;
+    let term_floor = recovery.term_floor();
     groups.force_recover_catalog(source, heir, term_floor, catalog).await.map_err(unread)?;
     let heirs: BTreeMap<Group, u64> =
         roster.recoveries().map(|(group, recovery)| (group, recovery.founder)).collect_by_insert();

@@ -44,7 +44,8 @@ fn describe(view: &TenantView, day: &Day) -> Vec<String> {
     };
     let finding = |(offer, mut means): (OfferKey, Vec<(f64, Option<FlowKey>)>)| {
         means.sort_dyn_by(|left, right| left.0.total_cmp(&right.0));
-        let ((low, lowest), (high, highest)) = (*means.first()?, *means.last()?);
+        let (low, lowest) = *means.first()?;
+        let (high, highest) = *means.last()?;
         let is_paced = catalog.caps(offer).iter().any(|cap| cap.pacing != Pacing::Asap);
         (is_paced && means.len() > 1 && high >= UNLIKE_FACTOR * low).then_some(())?;
         Some(format!(

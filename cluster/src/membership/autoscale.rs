@@ -78,13 +78,17 @@ impl History {
 
 /// Asks for more shards whenever a shard that this node leads needs them. Runs until its task is dropped.
 pub(crate) async fn autoscale(client: LeaderClient, clock: Arc<dyn Clock>) {
-    let (local, mut history) = (&client.local, History::default());
+    let local = &client.local;
+    let mut history = History::default();
     let busy_us = || -> Vec<u64> { local.shards.iter().map(|inbox| inbox.meter.busy_us.get()).collect() };
     loop {
-        let (begun, process_time, was_busy) = (Instant::now(), clock.process_time(), busy_us());
+        let begun = Instant::now();
+        let process_time = clock.process_time();
+        let was_busy = busy_us();
         sleep(AUTOSCALE_ROUND).await;
-        let (seconds, roster, mut led) =
-            (begun.elapsed().as_secs_f64(), Arc::clone(&local.roster.borrow()), BTreeMap::new());
+        let seconds = begun.elapsed().as_secs_f64();
+        let roster = Arc::clone(&local.roster.borrow());
+        let mut led = BTreeMap::new();
         let used_cores = clock.process_time().saturating_sub(process_time).as_secs_f64() / seconds;
         let is_scaling = roster.scaled().is_some_and(|map| map.slots_to_move() > 0);
         for ((shard, inbox), was_busy) in local.inboxes().zip(was_busy).filter(|_| !is_scaling) {
@@ -93,7 +97,9 @@ pub(crate) async fn autoscale(client: LeaderClient, clock: Arc<dyn Clock>) {
                 led.insert(shard, (bytes, (inbox.meter.busy_us.get() - was_busy) as f64 / 1e6 / seconds));
             }
         }
-        let (shards, max_shards, nodes) = (roster.shards(), roster.autoscale(), roster.nodes().count() as u16);
+        let shards = roster.shards();
+        let max_shards = roster.autoscale();
+        let nodes = roster.nodes().count() as u16;
         if let Some((shards, reason)) =
             history.judge(&Round { shards, max_shards, nodes, cores: clock.cores(), used_cores, led })
         {

@@ -196,7 +196,8 @@ impl Hosting {
             }
             let spent_by = catalog.log_time().max(recovery.at).plus_ms(GENERATION_GRACE_MS);
             let amend_state = |state: &mut ShardState| {
-                let (fence, expected) = (catalog.fence(), catalog.shard_map().expected_of(shard));
+                let fence = catalog.fence();
+                let expected = catalog.shard_map().expected_of(shard);
                 state.force_recover(&expected, recovery.of.generation, (catalog.ledger(), shard), fence, spent_by);
             };
             self.groups.force_recover_shard(shard, (survivor, heir), recovery.term_floor(), amend_state).await?;

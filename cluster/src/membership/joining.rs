@@ -155,14 +155,16 @@ pub(crate) async fn join(
 ) -> Result<(Belonging, BTreeMap<u64, Reach>), StartError> {
     let until = Instant::now() + Duration::from_millis(JOIN_MS_MAX);
     let failed = |reason: String| StartError::Join { reason };
-    let (info, timing) = (newcomer.info.clone(), newcomer.timing);
+    let info = newcomer.info.clone();
+    let timing = newcomer.timing;
     let body = codec::encode(&newcomer);
     let mut last = String::new();
     let mut warn_at = Some(Instant::now() + Duration::from_millis(PEER_START_GRACE_MS));
     while Instant::now() < until {
         for address in addresses {
             let config = PeersConfig::new(None, 0, info.disk, info.boots, &info.peer_address).with(timing);
-            let (network, entropy) = (Arc::clone(&network), Arc::clone(&entropy));
+            let network = Arc::clone(&network);
+            let entropy = Arc::clone(&entropy);
             let within = Duration::from_millis(DELIVERY_MS);
             let asked = ask_address(config, network, entropy, Arc::new(Stranger), address, body.clone(), within).await;
             let reply = match asked {

@@ -71,7 +71,8 @@ pub(crate) async fn open_log(
     let options = if can_report {
         LogOptions { on_corruption: OnCorruption::Isolate, ..options }
     } else {
-        let (disk, boots) = (Arc::clone(&ports.disk), identity.boots);
+        let disk = Arc::clone(&ports.disk);
+        let boots = identity.boots;
         let aside = offload::try_call(&*ports.offload, move || set_aside(&*disk, boots)).await;
         aside.map_err(|reason| StartError::recovery(what, reason))?;
         LogOptions { expected: None, ..options }

@@ -29,7 +29,8 @@ pub(crate) async fn drive_handovers(client: LeaderClient) {
             return;
         }
         // A backup holds back the meta group's steps. Slots that were packed now would wait for it.
-        let (map, meta) = (client.local.shard_map(), &client.local.meta);
+        let map = client.local.shard_map();
+        let meta = &client.local.meta;
         let may_step = meta.is_up() && (map.handover().is_some() || !meta.is_held());
         let log = |error: &Error| tracing::debug!(%error, "a step of a handover failed");
         if !may_step || client.step_handover(&map).await.inspect_err(log).is_err() {

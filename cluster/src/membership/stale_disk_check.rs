@@ -168,7 +168,8 @@ mod tests {
 
     #[test]
     fn a_node_believes_only_a_refusal_of_its_own_present_progress() {
-        let (older, newer) = (reach(3, Some((3, 149))), reach(3, Some((3, 150))));
+        let older = reach(3, Some((3, 149)));
+        let newer = reach(3, Some((3, 150)));
         let reason = StaleDiskCheck::new([(17, newer)].into()).judge(&[(17, older)]).unwrap_err();
         assert!(confirms_refusal(&[(6, newer), (17, older)], &reason));
         assert!(!confirms_refusal(&[(17, newer)], &reason), "the refused hello was overtaken");
@@ -190,7 +191,9 @@ mod tests {
         /// got lost or came late, it is let in.
         #[test]
         fn nobody_is_refused_who_is_what_he_was(steps in prop::collection::vec((0..3_u8, 1..20_u64, any::<bool>()), 1..60)) {
-            let (mut now, stale_disk_check, mut late) = (reach(1, None), StaleDiskCheck::default(), Vec::new());
+            let mut now = reach(1, None);
+            let stale_disk_check = StaleDiskCheck::default();
+            let mut late = Vec::new();
             for (kind, by, is_reported) in steps {
                 let index = now.last.map_or(0, |last| last.index);
                 match kind {

@@ -45,8 +45,10 @@ pub(crate) struct StepDown {
 impl StepDown {
     /// Checks this node's health periodically, until the task is dropped.
     pub(crate) async fn run(self) {
-        let (mut fence, mut newest) = (Lacking::default(), Lacking::default());
-        let (mut transfers, mut was_full) = (JoinSet::new(), false);
+        let mut fence = Lacking::default();
+        let mut newest = Lacking::default();
+        let mut transfers = JoinSet::new();
+        let mut was_full = false;
         loop {
             tokio::time::sleep(Duration::from_millis(STEP_DOWN_POLL_MS)).await;
             let lost = self.lease_holder.lost_for();

@@ -195,8 +195,9 @@ impl Leases {
         if !is_leader {
             return None;
         }
-        let (revisions, wall, now) =
-            ((self.applied.revision, self.applied.fence), self.clock.wall(), self.clock.boottime());
+        let revisions = (self.applied.revision, self.applied.fence);
+        let wall = self.clock.wall();
+        let now = self.clock.boottime();
         for (renew, _) in round.values() {
             self.granter.showed(renew, now);
         }
@@ -239,7 +240,9 @@ impl Leases {
         if self.fences.is_empty() && self.everywhere.is_empty() {
             return;
         }
-        let (granter, nodes, now) = (&self.granter, self.applied.nodes(), self.clock.boottime());
+        let granter = &self.granter;
+        let nodes = self.applied.nodes();
+        let now = self.clock.boottime();
         let is_fenced = |fence: &mut (Revision, _)| granter.may_decide_without(fence.0, &nodes, now).is_none();
         for (_, reply) in self.fences.extract_if(.., is_fenced) {
             let _ = reply.send(());
@@ -257,7 +260,8 @@ impl Leases {
         if self.fences.is_empty() && self.everywhere.is_empty() {
             return None;
         }
-        let (nodes, now) = (self.applied.nodes(), self.clock.boottime());
+        let nodes = self.applied.nodes();
+        let now = self.clock.boottime();
         let lapses = self.fences.iter().filter_map(|(fence, _)| self.granter.may_decide_without(*fence, &nodes, now));
         let lapses = lapses.filter(|until| *until != Duration::MAX);
         let lapses = lapses.min().map(|until| until.saturating_sub(now));
@@ -283,7 +287,8 @@ mod tests {
 
     #[test]
     fn a_clock_that_most_do_not_confirm_is_not_the_time_where_that_is_known() {
-        let (own, known) = (Timestamp(20_000), Timestamp(500));
+        let own = Timestamp(20_000);
+        let known = Timestamp(500);
         assert_eq!(cluster_time(Clocks::Right, own, Some(known)), Some(own));
         assert_eq!(cluster_time(Clocks::Off(19_000), own, Some(known)), Some(Timestamp(1_000)));
         assert_eq!(cluster_time(Clocks::Disagreeing, own, Some(known)), Some(known));

@@ -296,6 +296,7 @@ fn is_news(record: &GroupRecord, report: &Configured) -> bool {
 
 /// Returns the command that keeps a group's members and changes its intended leader.
 fn led_by(roster: &Roster, group: Group, record: &GroupRecord, leader: Option<u64>, pinned: bool) -> MetaOp {
-    let (voters, learners) = (roster.nodes_of(&record.meant().voters), roster.nodes_of(&record.meant().learners));
+    let voters = roster.nodes_of(&record.meant().voters);
+    let learners = roster.nodes_of(&record.meant().learners);
     MetaOp::Retarget { group, voters, learners, leader, pinned }
 }

@@ -80,7 +80,8 @@ impl PeerService {
         match message {
             Message::Leading(claims) => {
                 for claim in claims {
-                    let (node, can_write) = (claim.node, claim.can_write);
+                    let node = claim.node;
+                    let can_write = claim.can_write;
                     if client.directory.hear(from, claim) {
                         // The node lives, though it may be heard by others only.
                         self.heartbeats.hear(node);

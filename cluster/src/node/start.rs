@@ -80,7 +80,8 @@ pub async fn start(config: Config, ports: Ports) -> Result<Handle, StartError> {
 pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> {
     config.check()?;
     let identity_failed = |error: IdentityError| StartError::recovery("the disk's identity", error);
-    let (disk, entropy) = (Arc::clone(&ports.disk), Arc::clone(&ports.entropy));
+    let disk = Arc::clone(&ports.disk);
+    let entropy = Arc::clone(&ports.entropy);
     let identity = match offload::call(&*ports.offload, Pool::Bulk, move || identity::start(&*disk, &*entropy)).await {
         Ok(Err(IdentityError::Disk(DiskError::Full { .. }))) => return Err(StartError::DiskFull),
         Ok(identity) => identity.map_err(identity_failed)?,
@@ -218,10 +219,12 @@ async fn build(
     let NodePosition { founding, node, whereabouts, peer_links } = place;
     log.begin().await?;
 
-    let (views, meta) = (Arc::new(Views::default()), Arc::new(MetaInbox::default()));
+    let views = Arc::new(Views::default());
+    let meta = Arc::new(MetaInbox::default());
     let lease_holder = Arc::new(LeaseHolder::new(Arc::clone(&ports.clock), Arc::clone(&views)));
     let learning = Arc::new(Learning::new(SHARDS_MAX));
-    let (memory, violations) = (Arc::<Memory>::default(), Arc::<Violations>::default());
+    let memory = Arc::<Memory>::default();
+    let violations = Arc::<Violations>::default();
     let background = Arc::new(Background::new(Arc::clone(&ports.offload)));
     let inboxes: Vec<_> = (0..SHARDS_MAX).map(|_| Arc::new(ShardInbox::new())).collect();
     let context = inboxes.iter().zip((0..).map(ShardId)).map(|(inbox, shard)| ShardContext {
@@ -262,7 +265,8 @@ async fn build(
     let (drained_sender, drained) = watch::channel(false);
     let clock = Arc::clone(lease_holder.clock());
     spawn_until_drained(drained.clone(), Arc::clone(&log).keep_writing(move || clock.known()));
-    let (disk, clock) = (Arc::clone(&ports.disk), Arc::clone(&ports.clock));
+    let disk = Arc::clone(&ports.disk);
+    let clock = Arc::clone(&ports.clock);
     let delivery = offload::call(&*ports.offload, Pool::Bulk, move || Arc::new(Delivery::load(&*disk, clock))).await;
     let delivery = delivery.map_err(|lost| StartError::recovery("the delivery statistics", lost))?;
     let saving = Arc::clone(&delivery).keep_saving(Arc::clone(&ports.disk), Arc::clone(&ports.offload));
@@ -324,7 +328,8 @@ async fn build(
     let leader_client = LeaderClient { local: Arc::new(local), directory, peers: peer_links };
     let grantor = Arc::new(NearestGrantor::new(leader_client.clone()));
     spawn_until_drained(drained.clone(), async move { lease_holder.keep(node, boots, grantor).await });
-    let (merging, offload) = (Arc::clone(&learning), Arc::clone(&ports.offload));
+    let merging = Arc::clone(&learning);
+    let offload = Arc::clone(&ports.offload);
     spawn_until_drained(drained.clone(), async move { merging.run(offload).await });
     spawn_until_drained(drained.clone(), keep_up_log(leader_client.clone(), config.erase_within));
     let closing = AtomicBool::new(false);
@@ -369,7 +374,9 @@ struct Standing {
 /// Connects the node to its peers.
 fn meet(node: &mut Built, config: &Config, ports: &Ports, standing: Standing) {
     let Standing { groups, identity_store, belonging, info, heartbeats, stale_disk_check } = standing;
-    let (own, can, timing) = (belonging.node, config.level, config.timing);
+    let own = belonging.node;
+    let can = config.level;
+    let timing = config.timing;
     let leader_client = &node.inner.leader_client;
     let cluster = belonging.founding.cluster_id();
     let config = PeersConfig::new(Some(cluster), own, info.disk, info.boots, &info.peer_address).with(timing);
@@ -454,7 +461,8 @@ impl Handle {
     /// Waits until this node's catalog is current and every group has a leader, then lets the node accept leaderships.
     /// Stops waiting for leaders after a timeout, or if the disk stays full.
     pub async fn wait_until_started(&self) {
-        let (inner, local) = (&self.inner, self.local());
+        let inner = &self.inner;
+        let local = self.local();
         let all_led = async {
             local.views.wait_until_in_force().await;
             // What cannot be led while others are away must not keep this node from answering for what can.

@@ -190,7 +190,8 @@ impl Inner {
 
     /// Frees the files that have no name, and would have none after a power failure.
     fn release(&mut self) {
-        let (now, synced) = (&self.names, &self.names_synced);
+        let now = &self.names;
+        let synced = &self.names_synced;
         self.files.retain(|id, _| now.values().chain(synced.values()).any(|used| used == id));
     }
 }

@@ -148,7 +148,8 @@ impl Task {
     /// Performs a write. While the disk is full, it waits and tries again.
     async fn write_when_room(&self, write: Write) -> io::Result<()> {
         loop {
-            let (log, group) = (&self.log, self.group);
+            let log = &self.log;
+            let group = self.group;
             let result = match &write {
                 Write::Append(first, payloads, false) => log.append_all(group, *first, payloads.clone()).await,
                 Write::Append(first, payloads, true) => log.append_synced(group, *first, payloads.clone()).await,

@@ -156,7 +156,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn two_followers_never_pause_at_once() {
-        let (leader, requests) = (batching(5), [(5..6, 4), (6..7, 5)]);
+        let leader = batching(5);
+        let requests = [(5..6, 4), (6..7, 5)];
         let (first, second) = tokio::join!(sent_by(leader.clone(), &requests), sent_by(leader, &requests));
         assert_eq!((first[1].0, second[1].0), (10, 0));
     }

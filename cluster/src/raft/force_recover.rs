@@ -53,7 +53,8 @@ impl RecoverySource {
     /// # Errors
     /// If the data is unreadable or incomplete.
     pub(crate) async fn of(replica: u64, kind: Kind, ports: &ReplicaPorts) -> Result<RecoverySource, String> {
-        let (group, log) = (GroupId(replica), &ports.log);
+        let group = GroupId(replica);
+        let log = &ports.log;
         let Found { snapshot, pieces, .. } = Replica::find(replica, ports).await.map_err(|error| error.to_string())?;
         let head = read_head(log, group).map_err(|error| error.to_string())?;
         let last = snapshot.as_ref().and_then(|meta| meta.last_log_id);

@@ -129,7 +129,9 @@ impl Hosted {
 impl RaftGroups {
     /// Creates the groups of a node that holds the given replicas.
     pub(crate) fn new(node: u64, founding: Founding, assigned: BTreeMap<Group, u64>, ports: ReplicaPorts) -> Self {
-        let (assigned, hosted, given_up) = (Mutex::new(assigned), Mutex::default(), Mutex::default());
+        let assigned = Mutex::new(assigned);
+        let hosted = Mutex::default();
+        let given_up = Mutex::default();
         RaftGroups {
             node,
             founding,
@@ -155,7 +157,8 @@ impl RaftGroups {
     /// Returns the durable progress of the local replicas that are synced to disk. Omits replicas whose progress is unknown.
     pub(crate) fn reaches(&self) -> Vec<(u64, Reach)> {
         let is_synced = |group: Group| group == Group::Meta || self.ports.log.durability() == Durability::Fsync;
-        let (assigned, hosted) = (self.assigned(), self.hosted());
+        let assigned = self.assigned();
+        let hosted = self.hosted();
         let mut reported = self.reported.lock().expect("no holder panics");
         let reach = |group, replica| hosted.get(&group)?.running()?.reach(reported.get(&replica).copied());
         let synced = assigned.into_iter().filter(|(group, _)| is_synced(*group));
@@ -329,7 +332,8 @@ impl RaftGroups {
             }
         }
         let mut found = Replica::find(self.replica_id(group)?, &self.ports).await.map_err(|error| error.to_string())?;
-        let (pieces, position) = (found.pieces.take(), found.position);
+        let pieces = found.pieces.take();
+        let position = found.position;
         self.hosted().insert(group, Hosted::Found(found));
         Ok((pieces, position))
     }
@@ -401,7 +405,8 @@ impl Groups for RaftGroups {
 
     fn give_up(&self, group: Group, error: &StartError) -> BoxFuture<'_, bool> {
         // After a rollback of all nodes, each would discard its copy of an intact snapshot.
-        let (is_intact, reason) = (matches!(error, StartError::Undecodable { .. }), error.to_string());
+        let is_intact = matches!(error, StartError::Undecodable { .. });
+        let reason = error.to_string();
         Box::pin(async move {
             let Some(identity_store) = &self.identity_store else { return false };
             if is_intact || identity_store.identity().await.notes.alone.contains(&group) {
@@ -423,7 +428,9 @@ impl Groups for RaftGroups {
             let replica = self.replica(group)?;
             let (position, pieces, installs) = replica.examine().await?;
             let term = replica.leading_term();
-            let (id, began, log_end) = (replica.id(), replica.began(), replica.log_end()?);
+            let id = replica.id();
+            let began = replica.began();
+            let log_end = replica.log_end()?;
             let pieces =
                 offload::call(&*self.ports.offload, Pool::Bulk, move || pieces.encode().collect()).await.ok()?;
             Some(Examined { replica: id, began, position, log_end, installs, leads_in_term: term, pieces })

@@ -66,7 +66,8 @@ impl Replica {
         }
         raft.trigger().transfer_leader(to).await.map_err(|_| HandOver::Stuck)?;
         let patience = 2 * self.ports.timing.longest_election();
-        let (mut until, mut was_blocked) = (Instant::now() + patience, false);
+        let mut until = Instant::now() + patience;
+        let mut was_blocked = false;
         while metrics.borrow_watched().current_term == term {
             match tokio::time::timeout_at(until, metrics.changed()).await {
                 Ok(Ok(())) => {}

@@ -143,7 +143,8 @@ impl SnapshotStore {
 
     /// Loads the newest valid snapshot with its pieces.
     pub(super) async fn load(&self) -> io::Result<Option<(SnapshotMeta, Vec<Vec<u8>>)>> {
-        let (snapshots, group) = (self.snapshots.clone(), self.group);
+        let snapshots = self.snapshots.clone();
+        let group = self.group;
         let load = move || -> io::Result<Option<(SnapshotMeta, Vec<Vec<u8>>)>> {
             let loaded = snapshots.load(group).map_err(io::Error::other)?;
             for rejected in &loaded.rejected {
@@ -163,7 +164,9 @@ impl SnapshotStore {
         meta: &SnapshotMeta,
         SnapshotFile { group, index, snapshots }: SnapshotFile,
     ) -> io::Result<Vec<Vec<u8>>> {
-        let (own, own_group, bytes) = (self.snapshots.clone(), self.group, encode_meta(meta));
+        let own = self.snapshots.clone();
+        let own_group = self.group;
+        let bytes = encode_meta(meta);
         let read = move || -> io::Result<Vec<Vec<u8>>> {
             let chunks = snapshots.chunks(group, index).map_err(io::Error::other)?;
             let pieces = chunks.collect::<Result<Vec<_>, _>>().map_err(io::Error::other)?;
@@ -178,7 +181,8 @@ impl SnapshotStore {
     }
 
     async fn keep_only(&self, meta: &SnapshotMeta) -> io::Result<()> {
-        let (snapshots, group) = (self.snapshots.clone(), self.group);
+        let snapshots = self.snapshots.clone();
+        let group = self.group;
         let index = meta.last_log_id.map_or(0, |last| last.index);
         let remove = move || snapshots.remove_before(group, index).map_err(io::Error::other);
         offload::call(&*self.offload, Pool::Bulk, remove).await.map_err(io::Error::other)?
@@ -186,7 +190,9 @@ impl SnapshotStore {
 
     pub(super) async fn write(&self, meta: &SnapshotMeta, pieces: Pieces) -> io::Result<()> {
         let _one = self.building.lock().await;
-        let (snapshots, group, bytes) = (self.snapshots.clone(), self.group, encode_meta(meta));
+        let snapshots = self.snapshots.clone();
+        let group = self.group;
+        let bytes = encode_meta(meta);
         let index = meta.last_log_id.map_or(0, |last| last.index);
         let write = move || {
             let mut draft = snapshots.begin(group, index, &bytes)?;
@@ -329,7 +335,8 @@ impl RaftStateMachine<Types> for RaftMachine {
         // No entry is applied before this returns, so state and description belong together.
         let position = self.applied.as_ref().map(position_of).unwrap_or_default();
         let pieces = Mutex::new(Some((self.machine.share().await, self.machine.prepare_snapshot(position))));
-        let (replay_time, current) = (self.machine.replay_time(), Arc::clone(&self.current));
+        let replay_time = self.machine.replay_time();
+        let current = Arc::clone(&self.current);
         Build {
             snapshot_store: self.snapshot_store.clone(),
             meta,
@@ -379,7 +386,8 @@ mod tests {
 
     impl Offload for Counted {
         fn run(&self, lane: Pool, steps: Vec<Step>) -> Running {
-            let (now, most) = (Arc::clone(&self.now), Arc::clone(&self.most));
+            let now = Arc::clone(&self.now);
+            let most = Arc::clone(&self.most);
             Box::pin(async move {
                 most.fetch_max(now.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
                 tokio::time::sleep(Duration::from_millis(10)).await;
@@ -391,8 +399,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_snapshot_is_built_at_a_time() {
-        let (disk, fatal) = (Arc::new(MemoryDisk::new()), Arc::new(RecordedFatal::default()));
-        let (snapshots, counted) = (Snapshots::open(disk, fatal).unwrap(), Arc::new(Counted::default()));
+        let disk = Arc::new(MemoryDisk::new());
+        let fatal = Arc::new(RecordedFatal::default());
+        let snapshots = Snapshots::open(disk, fatal).unwrap();
+        let counted = Arc::new(Counted::default());
         let building = Arc::default();
         let snapshot_store = |id| SnapshotStore {
             group: GroupId(id),

@@ -78,7 +78,8 @@ impl Replica {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         let stored = &metrics.membership_config;
-        let (replication, answered) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
+        let replication = metrics.replication.as_ref()?;
+        let answered = metrics.heartbeat.as_ref()?;
         let last = metrics.last_log_index.unwrap_or(0);
         let within = self.ports.timing.longest_election();
         let is_there = |replica: &u64| {
@@ -104,9 +105,11 @@ impl Replica {
     /// Returns, by node, how many of the log's present entries each member lacks, if this replica leads. Entries that are in flight get
     /// [`LAG_WAIT_MS`] to arrive, so a member that keeps up has a lag of 0 under any load. A member that does not answer has `None`.
     pub(crate) async fn lags(&self) -> Option<BTreeMap<u64, Option<u64>>> {
-        let (end, until) = (self.log_end()?, Instant::now() + Duration::from_millis(LAG_WAIT_MS));
+        let end = self.log_end()?;
+        let until = Instant::now() + Duration::from_millis(LAG_WAIT_MS);
         loop {
-            let (members, newer) = (self.members()?, self.log_end()?.saturating_sub(end));
+            let members = self.members()?;
+            let newer = self.log_end()?.saturating_sub(end);
             let lag = |replica| members.behind.get(replica).map(|behind: &u64| behind.saturating_sub(newer));
             let lags: BTreeMap<_, _> =
                 members.nodes.iter().map(|(replica, host)| (host.node, lag(replica))).collect_by_insert();

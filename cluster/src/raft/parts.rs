@@ -66,7 +66,8 @@ impl<E, I: Iterator<Item = Result<Vec<u8>, E>>> Packer<I> {
     /// # Errors
     /// If a piece of the snapshot cannot be read.
     pub(super) fn pack(&mut self, bytes_max: usize) -> Result<Fragments, E> {
-        let (mut list, mut room) = (Vec::new(), bytes_max);
+        let mut list = Vec::new();
+        let mut room = bytes_max;
         while room > LENGTH_BYTES {
             let (piece, from) = match self.cut.take() {
                 Some(cut) => cut,
@@ -99,7 +100,9 @@ mod tests {
             bytes_max in 6..300_usize,
         ) {
             let mut packer = Packer::new(pieces.iter().cloned().map(Ok::<_, ()>));
-            let (mut arrived, mut begun, mut is_last) = (Vec::new(), Vec::new(), false);
+            let mut arrived = Vec::new();
+            let mut begun = Vec::new();
+            let mut is_last = false;
             while !is_last {
                 let fragments = packer.pack(bytes_max).unwrap();
                 is_last = fragments.is_last;

@@ -77,7 +77,8 @@ impl Replica {
         }
         if part.number == 0 {
             let meta = decode_meta(&part.meta).map_err(|error| error.to_string())?;
-            let (group, bytes) = (self.snapshot_store.group, part.meta.clone());
+            let group = self.snapshot_store.group;
+            let bytes = part.meta.clone();
             let index = meta.last_log_id.map_or(0, |last| last.index);
             let draft = self.ports.with_snapshots(move |snapshots| snapshots.begin(group, index, &bytes)).await?;
             let from = (part.vote, part.meta.clone());

@@ -27,7 +27,8 @@ pub(super) async fn read_log_id(log: &Log, group: GroupId, index: u64) -> io::Re
 /// # Errors
 /// If the replica's data cannot be read.
 pub(crate) async fn reach(id: u64, ports: &ReplicaPorts) -> io::Result<Reach> {
-    let (log, group) = (&ports.log, GroupId(id));
+    let log = &ports.log;
+    let group = GroupId(id);
     let head = read_head(log, group)?;
     let bounds = log.bounds(group).and_then(|bounds| Some((bounds.first, bounds.next?)));
     let last = match bounds.filter(|(first, next)| first < next) {
@@ -64,7 +65,8 @@ async fn newest_members(id: u64, ports: &ReplicaPorts, first: u64, next: u64) ->
     let mut until = next;
     while until > first {
         let from = until.saturating_sub(SURVEY_ENTRIES).max(first);
-        let (mut at, mut newest) = (from, None);
+        let mut at = from;
+        let mut newest = None;
         while at < until {
             for entry in ports.log.read(GroupId(id), at, until).await.map_err(io::Error::other)? {
                 at = entry.index + 1;

@@ -81,7 +81,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_state_is_kept_until_all_of_it_is_fetched_and_not_for_ever() {
         let snapshots = ConsistentSnapshots::default();
-        let (half, group) = (vec![7; BACKUP_BATCH_BYTES / 2], Group::Meta);
+        let half = vec![7; BACKUP_BATCH_BYTES / 2];
+        let group = Group::Meta;
         let pieces = vec![half.clone(), half.clone(), vec![8]];
         let state = pieces.clone();
         snapshots.keep(1, group, Box::new(state));

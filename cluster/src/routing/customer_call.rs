@@ -98,7 +98,8 @@ impl Request for CustomerCall<'_> {
 impl PeerCall {
     /// Serves a forwarded call, and returns the answer for the forwarding node.
     pub(crate) async fn serve(self, client: &LeaderClient, shard: ShardId, deadline: Instant) -> Result<Answer, Error> {
-        let (PeerCall { revision, span, request }, local) = (self, &client.local);
+        let PeerCall { revision, span, request } = self;
+        let local = &client.local;
         let span = local.spans.get().map_or_else(Span::none, |spans| spans.resume(client.directory.own(), span));
         let serving = async {
             let view = local.catch_up(shard, &request, revision, deadline).await?;
@@ -184,7 +185,9 @@ impl Local {
         mut decide: Arc<DecideRequest>,
         deadline: Instant,
     ) -> Result<Box<Draft>, Error> {
-        let (call, assumed, tenant) = (decide.call, decide.assumed.clone(), &view.tenant);
+        let call = decide.call;
+        let assumed = decide.assumed.clone();
+        let tenant = &view.tenant;
         let is_traced = !call.dry_run && self.draw(view.catalog.settings().traced_share());
         if is_traced {
             Arc::make_mut(&mut decide).call.trace = true;
@@ -244,7 +247,9 @@ impl Local {
         decision: Decision,
     ) {
         inputs.request.explain = EVERY_OFFER;
-        let (delivery, offload, at) = (Arc::clone(&self.delivery), Arc::clone(&self.offload), inputs.at.now);
+        let delivery = Arc::clone(&self.delivery);
+        let offload = Arc::clone(&self.offload);
+        let at = inputs.at.now;
         let count = move || {
             if let Some(missed) = place.as_ref().and_then(|_| inputs.missed(&decision)) {
                 delivery.note_missed(&inputs.request.tenant, at, missed);
@@ -269,7 +274,8 @@ impl Local {
 
     /// Returns the encoded trace if the call has asked for it and it fits into an answer. Logs it, except such a dry run's.
     fn keep_or_carry(&self, decided: &Decided, trace: &Trace, call: &Call) -> Option<Vec<u8>> {
-        let (record, request) = (trace.encode(), &trace.recorded.request);
+        let record = trace.encode();
+        let request = &trace.recorded.request;
         let is_carried = call.trace && record.len() <= TRACE_BYTES_ANSWERED;
         if !call.dry_run || !is_carried {
             let body = RecordBody::Trace {

@@ -275,7 +275,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_others_tell_of_a_node_counts_until_it_is_too_old_and_says_by_whom_it_is_reached() {
-        let (directory, between) = (Directory::new(1), Directory::new(2));
+        let directory = Directory::new(1);
+        let between = Directory::new(2);
         between.hear(3, says(3, 1, &[(SHARD, 7)]));
         tokio::time::advance(Duration::from_millis(200)).await;
         let rumors = between.rumors();

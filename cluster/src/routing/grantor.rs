@@ -49,11 +49,13 @@ impl NearestGrantor {
 impl Grantor for NearestGrantor {
     fn renew(&self, renew: Renew) -> BoxFuture<'_, Option<Grant>> {
         Box::pin(async move {
-            let (client, request) = (&self.leader_client, MetaRequest::Renew(renew));
+            let client = &self.leader_client;
+            let request = MetaRequest::Renew(renew);
             let answer = match self.relay() {
                 None => client.call(Group::Meta, &request, Self::soon()).await.ok()?,
                 Some(relay) => {
-                    let (to, message) = (Recipient::Leader(Group::Meta), Message::Meta(request));
+                    let to = Recipient::Leader(Group::Meta);
+                    let message = Message::Meta(request);
                     client.ask_through(relay, to, &message, Self::soon()).await.ok()?.try_into().ok()?
                 }
             };

@@ -33,7 +33,8 @@ mod tests {
 
     #[test]
     fn answers_are_fetched_once_and_the_oldest_make_room() {
-        let (answers, answer) = (LargeAnswers::default(), vec![7; KEPT_ANSWERS_BYTES_MAX / 3]);
+        let answers = LargeAnswers::default();
+        let answer = vec![7; KEPT_ANSWERS_BYTES_MAX / 3];
         (1..=4).for_each(|number| answers.keep(number, answer.clone()));
         assert_eq!(answers.take(1), None, "the oldest is gone");
         assert!(answers.take(2) == Some(answer));

@@ -13,7 +13,9 @@ use crate::types::limits::{GOSSIP_INTERVAL_MS, GOSSIP_POLL_MS};
 /// Announces which groups this node leads. `boots` is the node's boot count. Runs forever: stop it by dropping its task.
 pub(crate) async fn gossip_leadership(leader_client: LeaderClient, groups: Arc<RaftGroups>, boots: u64) {
     let own = leader_client.directory.own();
-    let (mut last_sent, mut sent_at, mut words) = (None, Instant::now(), 0);
+    let mut last_sent = None;
+    let mut sent_at = Instant::now();
+    let mut words = 0;
     loop {
         let state = (groups.led(), groups.can_write());
         let is_news = last_sent.as_ref() != Some(&state);

@@ -104,7 +104,8 @@ impl Local {
         wanted: Option<WantedTraces>,
         most: usize,
     ) -> Result<Vec<KeptTrace>, Error> {
-        let (log, since) = (Arc::clone(&self.log), self.time().map_or(Timestamp(0), |now| self.log.kept_since(now)));
+        let log = Arc::clone(&self.log);
+        let since = self.time().map_or(Timestamp(0), |now| self.log.kept_since(now));
         let filter = RecordFilter { tenant: Some(tenant.clone()), customers, since };
         let removed = self.roster.borrow().removed().map(|(node, _)| node).collect();
         let request = TraceRead { filter, wanted, most, removed };
@@ -113,7 +114,8 @@ impl Local {
 
     /// Waits until the reports include every record that is in this node's spool now.
     pub(crate) async fn wait_for_fold(&self, deadline: Instant) -> Result<(), Error> {
-        let (end, mut folded) = (self.log.spool_end(), self.log.folded.subscribe());
+        let end = self.log.spool_end();
+        let mut folded = self.log.folded.subscribe();
         if *folded.borrow() < end {
             self.log.wants_fold.notify_one();
         }
@@ -188,7 +190,8 @@ impl Local {
         };
         let mut state = inbox.call(ShardRequest::Scan(scan.clone(), portion.clone()), deadline).await?.into_state()?;
         // `caller` is dropped when the call ends, also by its deadline.
-        let (caller, views) = (Arc::new(()), self.views.load());
+        let caller = Arc::new(());
+        let views = self.views.load();
         let waiting = Arc::downgrade(&caller);
         let run = move || {
             let _counting = counting;

@@ -139,7 +139,8 @@ impl LeaderClient {
         let Some(peers) = self.peers.load_full() else { return };
         let body = codec::encode(message);
         for node in peers.nodes() {
-            let (peers, body) = (Arc::clone(&peers), body.clone());
+            let peers = Arc::clone(&peers);
+            let body = body.clone();
             task::spawn(async move {
                 // Safe to lose: it is said again.
                 let _ = peers.ask_on(node, Lane::Control, Class::Own, body, within).await;

@@ -84,7 +84,8 @@ impl Request for ToLeader {
     }
 
     async fn serve(&self, client: &LeaderClient, group: Group, _deadline: Instant) -> Result<Answer, Error> {
-        let (local, not_led) = (&client.local, || not_led(&group.in_words()));
+        let local = &client.local;
+        let not_led = || not_led(&group.in_words());
         if !local.leads(group)? {
             return Err(not_led());
         }
@@ -160,7 +161,8 @@ impl ToNode {
                 local.read_traces(&tenant, Vec::new(), Some(wanted), most).await.map(Answer::Traces)
             }
             ToNode::ReadLog(request) => {
-                let (log, now) = (Arc::clone(&local.log), local.time());
+                let log = Arc::clone(&local.log);
+                let now = local.time();
                 let tenant =
                     request.filter.tenant.clone().ok_or_else(|| Error::Invalid("a read needs a tenant".to_owned()))?;
                 let answer = local.background.run(&tenant, move || log.read(&request, now)).await?;
@@ -179,11 +181,13 @@ impl ToNode {
             }
             ToNode::InheritLog(node) => Ok(Answer::IsCopyingLog(!Box::pin(client.inherit_log(node, deadline)).await?)),
             ToNode::Days(tenant) => {
-                let (delivery, own) = (Arc::clone(&local.delivery), tenant.clone());
+                let delivery = Arc::clone(&local.delivery);
+                let own = tenant.clone();
                 local.background.run(&tenant, move || delivery.days(&own)).await.map(Answer::Days)
             }
             ToNode::Delivery(query) => {
-                let (delivery, tenant) = (Arc::clone(&local.delivery), query.tenant.clone());
+                let delivery = Arc::clone(&local.delivery);
+                let tenant = query.tenant.clone();
                 local.background.run(&tenant, move || delivery.read(&query)).await.map(Answer::Delivery)
             }
             ToNode::Console => Ok(Answer::Console(local.console_url.clone())),

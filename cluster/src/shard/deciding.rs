@@ -39,7 +39,9 @@ impl ShardLeader {
         seed: u64,
         leader: Leader,
     ) -> Result<Step, Error> {
-        let (request, now, in_force) = (&decide.request, self.log_time(), self.context.views.load());
+        let request = &decide.request;
+        let now = self.log_time();
+        let in_force = self.context.views.load();
         if in_force.is_held(&request.tenant) {
             // Its view lacks an exclusion that may be acknowledged already. The next review tries again.
             return Ok(Step::Wait(CallStage::AwaitsCatalog(in_force.revision)));
@@ -60,14 +62,16 @@ impl ShardLeader {
             && first_call(&self.overlay.view(&self.state), &id, &call, now).is_none()
         {
             // The earlier units are released first. This decision reads the overlay, and so finds them.
-            let (tenant, customer) = (id.tenant.clone(), id.customer.clone());
+            let tenant = id.tenant.clone();
+            let customer = id.customer.clone();
             let release = Release { tenant, customer, decision: earlier, ranks: Vec::new() };
             self.propose_own(ShardOp::Release(release), leader);
         }
 
         let seed = call.idempotency.map_or(seed, |key| seed_of(&id, key));
         let (binding, scratch, frame) = self.caches.of(view, now);
-        let (at, budget) = (Moment { now, frame }, view.catalog.quotas().decision_steps);
+        let at = Moment { now, frame };
+        let budget = view.catalog.quotas().decision_steps;
         let params = Params {
             id,
             call,
@@ -76,7 +80,9 @@ impl ShardLeader {
             alias_hash: decide.alias_hash,
             learned: self.context.learning.of(&view.tenant),
         };
-        let (state, overlay, revision) = (&self.state, &self.overlay, in_force.revision);
+        let state = &self.state;
+        let overlay = &self.overlay;
+        let revision = in_force.revision;
         let waits_until = if let CallStage::AwaitsUnits(until) = stage { Some(until) } else { None };
         let planned = if let CallStage::Planned(done) = stage {
             done.is_fresh(overlay.view(state).profile(&params.id), now).then_some((done.plan, done.revision))

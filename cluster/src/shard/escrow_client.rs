@@ -428,7 +428,8 @@ mod tests {
 
     #[test]
     fn the_ledger_is_not_asked_again_before_its_answer_is_committed() {
-        let (mut escrow_client, mut state) = (EscrowClient::new(Instant::now()), ShardState::new());
+        let mut escrow_client = EscrowClient::new(Instant::now());
+        let mut state = ShardState::new();
         commit(&mut escrow_client, &mut state, granted(1));
         escrow_client.want(&[ACCOUNT]);
         escrow_client.reports(&state);
@@ -445,7 +446,8 @@ mod tests {
 
     #[test]
     fn what_changed_after_a_report_is_not_booked_by_its_answer() {
-        let (mut escrow_client, mut state) = (EscrowClient::new(Instant::now()), ShardState::new());
+        let mut escrow_client = EscrowClient::new(Instant::now());
+        let mut state = ShardState::new();
         commit(&mut escrow_client, &mut state, granted(3));
         escrow_client.reports(&state);
         let report = |state: &ShardState| state.account(ACCOUNT).unwrap().report(ACCOUNT, state.log_time());
@@ -463,7 +465,8 @@ mod tests {
 
     #[test]
     fn a_pool_that_answers_with_nothing_is_left_alone() {
-        let (mut escrow_client, mut state) = (EscrowClient::new(Instant::now()), ShardState::new());
+        let mut escrow_client = EscrowClient::new(Instant::now());
+        let mut state = ShardState::new();
         commit(&mut escrow_client, &mut state, granted(1));
         escrow_client.want(&[ACCOUNT]);
         escrow_client.reports(&state);

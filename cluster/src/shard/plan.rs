@@ -115,7 +115,9 @@ impl PlanJob {
     /// Plans the decision with the tenant's full work budget.
     pub(crate) fn run(&self) -> Offloaded {
         let PlanJob { decide, params, attempts, state, overlay, view, revision } = self;
-        let (request, binding, scratch) = (&decide.request, &mut Binding::new(), &mut Scratch::new());
+        let request = &decide.request;
+        let binding = &mut Binding::new();
+        let scratch = &mut Scratch::new();
         let plan = guarded(|| Planner { request, params, attempts, state, overlay, view, binding, scratch }.plan());
         let profile = overlay.view(state).profile(&params.id).cloned();
         Offloaded { plan, revision: *revision, profile, at: params.at.now }
@@ -135,7 +137,8 @@ impl Planner<'_> {
     pub(super) fn plan(mut self) -> Result<Plan, Error> {
         #[cfg(test)]
         assert_ne!(self.params.seed, PANICKING_SEED);
-        let (reader, id) = (self.overlay.view(self.state), &self.params.id);
+        let reader = self.overlay.view(self.state);
+        let id = &self.params.id;
         let has_pools = !self.view.catalog.code_pools().is_empty();
         let mut plan = match self.repeat() {
             Some(draft) => Plan { draft: draft?, take: None, missed: Vec::new() },
@@ -184,7 +187,8 @@ impl Planner<'_> {
             (true, false) => Contention::Units,
             (true, true) => Contention::Everything,
         };
-        let (mut selections, mut chosen) = (scratch.take_selections(), decision.propositions.iter());
+        let mut selections = scratch.take_selections();
+        let mut chosen = decision.propositions.iter();
         selections.retain(|_| chosen.next().is_some_and(|chosen| contention.keeps(chosen)));
         contention.withhold(&mut decision);
         if contention != Contention::None {
@@ -192,8 +196,10 @@ impl Planner<'_> {
             selections.iter_mut().filter(|how| how.propensity.is_some()).for_each(|how| how.probability = None);
         }
         let trace = call.trace.then(|| {
-            let (refused, learned) = (attempts.masked.clone(), Arc::clone(learned));
-            let (rows, strata) = (scratch.take_rows(), scratch.strata());
+            let refused = attempts.masked.clone();
+            let learned = Arc::clone(learned);
+            let rows = scratch.take_rows();
+            let strata = scratch.strata();
             let read = Read { at, seed, escrow: noted, refused, contention, learned, rows, strata };
             Box::new(Trace::new(reader.subject(id), &request, read, &decision))
         });
@@ -230,10 +236,12 @@ impl Planner<'_> {
             }
         };
         let inputs = (explain != Explain::Off).then(|| {
-            let (state, overlay) = (state.excerpt(id), overlay.excerpt(id));
+            let state = state.excerpt(id);
+            let overlay = overlay.excerpt(id);
             let request = Request { explain, ..request };
             let masked = attempts.masked.clone();
-            let (view, learned) = (Arc::clone(view), Arc::clone(learned));
+            let view = Arc::clone(view);
+            let learned = Arc::clone(learned);
             Box::new(Inputs {
                 state,
                 overlay,

@@ -41,7 +41,8 @@ impl ShardLeader {
 
     /// Reads the committed progress of the current handover, with the outgoing parcel's part that starts at `offset`.
     pub(super) fn read_handover(&self, offset: u64) -> Step {
-        let (generation, epoch) = (self.state.generation(), self.state.share().epoch);
+        let generation = self.state.generation();
+        let epoch = self.state.share().epoch;
         ShardAnswer::Handover(Box::new(HandoverProgress { generation, epoch, part: self.state.outgoing_part(offset) }))
             .into()
     }
@@ -49,7 +50,8 @@ impl ShardLeader {
     /// Reads the end of the shard's stream, and the erasures from `erased_from` on. All erasures count as new to a reader
     /// that knows another `generation`.
     pub(super) fn read_log_head(&self, applied: Position, generation: u64, erased_from: (Timestamp, u64)) -> Step {
-        let (state, log) = (&self.state, self.state.log());
+        let state = &self.state;
+        let log = self.state.log();
         let first = if generation == state.generation() { erased_from } else { Default::default() };
         let head = LogHead {
             end: LogOffset::after(applied),

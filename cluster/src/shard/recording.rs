@@ -98,7 +98,8 @@ impl ShardLeader {
             (ProfileId { tenant: tenant.clone(), customer: customer.clone() }, digest)
         };
         if let ShardOp::Past(past) = op {
-            let ((id, digest), now) = (identify(&past.tenant, &past.customer), self.log_time());
+            let (id, digest) = identify(&past.tenant, &past.customer);
+            let now = self.log_time();
             if let Some(view) = self.context.views.load().tenants.get(&id.tenant) {
                 let own = view.snapshot.customer_calendar(self.overlay.view(&self.state).subject(&id));
                 let frame = own.as_ref().map_or_else(|| self.caches.of(view, now).2, |own| own.frame(now));
@@ -141,7 +142,8 @@ impl ShardLeader {
         provenance: Provenance,
         view: &TenantView,
     ) -> Result<(ShardOp, Vec<AccountId>), Error> {
-        let (now, may_be_replay) = (self.log_time(), self.may_be_replay(provenance.trust, view));
+        let now = self.log_time();
+        let may_be_replay = self.may_be_replay(provenance.trust, view);
         let (_, _, frame) = self.caches.of(view, now);
         let reader = self.overlay.view(&self.state);
         let id = ProfileId { tenant: event.tenant().clone(), customer: event.customer().clone() };

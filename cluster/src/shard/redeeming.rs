@@ -20,15 +20,19 @@ use crate::types::limits::CODE_WAIT_MS;
 impl ShardLeader {
     /// Judges a call about a code, and returns what the leader must do next: answer, wait for a unit, or propose a command.
     pub(super) fn judge_code(&mut self, code: &CodeRequest, stage: CallStage) -> Result<Step, Error> {
-        let (request, now, in_force) = (&code.request, self.log_time(), self.context.views.load());
+        let request = &code.request;
+        let now = self.log_time();
+        let in_force = self.context.views.load();
         if in_force.is_held(&request.tenant) {
             return Ok(Step::Wait(CallStage::AwaitsCatalog(in_force.revision)));
         }
         let view = in_force.tenants.get(&request.tenant);
         let view = view.ok_or_else(|| Error::UnknownTenant(request.tenant.to_string()))?;
         let id = ProfileId { tenant: request.tenant.clone(), customer: request.customer.clone() };
-        let (reader, secret) = (self.overlay.view(&self.state), self.state.share().key);
-        let (subject, read) = (reader.subject(&id), self.overlay.touched_profile(&id));
+        let reader = self.overlay.view(&self.state);
+        let secret = self.state.share().key;
+        let subject = reader.subject(&id);
+        let read = self.overlay.touched_profile(&id);
         if let Some(Err(refusal)) = subject.profile.map(|profile| profile.check_active(now)) {
             return after_commit(read, Err(refused(&refusal)));
         }
@@ -37,8 +41,9 @@ impl ShardLeader {
         let blocked_until = code.call.blocked_until.max(self.failed_tries.blocked_until(customer, now));
         let call = CodeCall { blocked_until, ..code.call.clone() };
         let (binding, _, frame) = self.caches.of(view, now);
-        let (escrow, learned, at) =
-            (&reader.escrow(view.number), &self.context.learning.of(&view.tenant), &Moment { now, frame });
+        let escrow = &reader.escrow(view.number);
+        let learned = &self.context.learning.of(&view.tenant);
+        let at = &Moment { now, frame };
         let situation = Situation { snapshot: &view.snapshot, subject, escrow, learned, request, at };
         let planned = guarded(|| Ok(situation.plan_code(&call, (&view.catalog, &secret), binding)));
         let answer = match planned.inspect_err(|_| self.panicked("judging a code"))? {

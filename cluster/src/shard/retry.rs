@@ -35,7 +35,8 @@ pub(super) fn idempotency(key: CallKey, until: Timestamp) -> Idempotency {
 
 /// Returns the random seed of an idempotent call: XXH3-64 of `tenant NUL customer NUL key`. Retries get the same seed.
 pub(super) fn seed_of(id: &ProfileId, key: CallKey) -> u64 {
-    let (tenant, customer) = (id.tenant.0.as_bytes(), id.customer.0.as_bytes());
+    let tenant = id.tenant.0.as_bytes();
+    let customer = id.customer.0.as_bytes();
     xxh3_64(&[tenant, &[0], customer, &[0], &key.key.to_le_bytes()].concat())
 }
 
@@ -58,7 +59,8 @@ impl Planner<'_> {
     fn replay(&mut self, Keyed { decision: id, at, answer: first, .. }: Keyed) -> Result<Box<Draft>, Error> {
         let Planner { request, params, view, .. } = *self;
         let reader = self.overlay.view(self.state);
-        let (mut request, subject) = (request.clone(), reader.subject(&params.id));
+        let mut request = request.clone();
+        let subject = reader.subject(&params.id);
         if let Some((profile, page)) = subject.profile.zip(params.call.page) {
             request.exclude_offers.extend(profile.offers_beside(id, page));
         }

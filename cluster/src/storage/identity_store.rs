@@ -43,7 +43,8 @@ impl NodeIdentityStore {
         if next == *held {
             return Ok(());
         }
-        let (disk, kept) = (Arc::clone(&self.disk), next.clone());
+        let disk = Arc::clone(&self.disk);
+        let kept = next.clone();
         let written = offload::call(&*self.offload, Pool::Bulk, move || identity::remember(&*disk, &kept)).await;
         written.map_err(|lost| IdentityError::Lost(lost.to_string()))??;
         *held = next;

@@ -98,8 +98,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn frames_of_tasks_that_are_ready_together_share_a_write() {
-        let ((near, mut far), silence) = (duplex(1_000), Duration::from_secs(1));
-        let (mut writer, outbox) = (FrameWriter::new(split(Box::new(near) as Stream).1, silence), Outbox::default());
+        let (near, mut far) = duplex(1_000);
+        let silence = Duration::from_secs(1);
+        let mut writer = FrameWriter::new(split(Box::new(near) as Stream).1, silence);
+        let outbox = Outbox::default();
         let mut speaking = pin!(speak(&mut writer, silence, &outbox));
         let written = [1, 2].map(|id| {
             outbox.push(id, Class::Call, Outgoing::Cancel);

@@ -61,7 +61,8 @@ impl Node {
             };
             Link { state, wanted, task: task::spawn(dialer.keep()).abort_handle() }
         };
-        let (control, bulk) = (link(Lane::Control), link(Lane::Bulk));
+        let control = link(Lane::Control);
+        let bulk = link(Lane::Bulk);
         Node { route, standing, control, bulk, there }
     }
 

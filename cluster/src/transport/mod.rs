@@ -319,7 +319,8 @@ impl Peers {
         within: Duration,
     ) -> Result<Vec<u8>, Unreached> {
         let deadline = deadline(within);
-        let (bytes, max) = (body.len(), lane.body_bytes_max());
+        let bytes = body.len();
+        let max = lane.body_bytes_max();
         if bytes > max {
             return Err(Unreached::TooLarge { bytes, max });
         }
@@ -386,7 +387,8 @@ pub async fn ask_address(
     body: Vec<u8>,
     within: Duration,
 ) -> Result<Vec<u8>, Unreached> {
-    let (bytes, max) = (body.len(), Lane::Bulk.body_bytes_max());
+    let bytes = body.len();
+    let max = Lane::Bulk.body_bytes_max();
     if bytes > max {
         return Err(Unreached::TooLarge { bytes, max });
     }

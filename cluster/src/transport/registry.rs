@@ -81,7 +81,8 @@ impl Registry {
     /// # Errors
     /// The reason why the process cannot be the node that it claims to be.
     pub(super) fn enter(self: &Arc<Self>, hello: &Hello, side: Side) -> Result<Ticket, String> {
-        let (place, replaced) = (place(side, hello.lane), Arc::new(Notify::new()));
+        let place = place(side, hello.lane);
+        let replaced = Arc::new(Notify::new());
         let mut seen = self.seen.lock().expect("no holder panics");
         seen.last += 1;
         let serial = seen.last;
@@ -162,7 +163,8 @@ mod tests {
     use super::*;
 
     fn hello(disk: u128, boots: u64, nonce: u64) -> Hello {
-        let (address, about) = (String::new(), Vec::new());
+        let address = String::new();
+        let about = Vec::new();
         Hello { lowest: 1, highest: 1, cluster: None, node: 1, disk, boots, nonce, lane: Lane::Control, address, about }
     }
 

@@ -49,7 +49,9 @@ pub(super) async fn accept(common: Arc<Common>, service: Arc<dyn Service>, nodes
             refusals.note(from, "too many connections are open");
             continue;
         }
-        let (common, service, nodes) = (Arc::clone(&common), Arc::clone(&service), Arc::clone(&nodes));
+        let common = Arc::clone(&common);
+        let service = Arc::clone(&service);
+        let nodes = Arc::clone(&nodes);
         let refusals = Arc::clone(&refusals);
         task::spawn_in(&mut connections, async move {
             let ended = attend(&common, &service, &nodes, (stream, proof), stranger).await;

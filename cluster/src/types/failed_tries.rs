@@ -43,7 +43,9 @@ mod tests {
 
     #[test]
     fn a_block_ends_with_its_count_and_memory_is_bounded() {
-        let (mut tries, start, end) = (FailedTries::default(), Timestamp(5), Timestamp(5 + FAILED_TRIES_MS));
+        let mut tries = FailedTries::default();
+        let start = Timestamp(5);
+        let end = Timestamp(5 + FAILED_TRIES_MS);
         for _ in 0..FAILED_TRIES_MAX {
             assert_eq!(tries.blocked_until(1, start), None);
             tries.count(1, start);

@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn every_violation_is_counted_and_the_first_in_a_group_is_logged() {
-        let (violations, errors) = (Violations::default(), Arc::new(Errors::default()));
+        let violations = Violations::default();
+        let errors = Arc::new(Errors::default());
         tracing::subscriber::with_default(Arc::clone(&errors), || {
             for (shard, details) in [(1, "first"), (1, "second"), (2, "third")] {
                 let group = Group::Shard(ShardId(shard));

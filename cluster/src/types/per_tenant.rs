@@ -55,7 +55,8 @@ mod tests {
 
     #[test]
     fn values_are_listed_in_the_order_of_their_tenants() {
-        let (map, tenant) = (PerTenant::default(), |number: u32| TenantId::new(format!("t{number:03}").as_str()));
+        let map = PerTenant::default();
+        let tenant = |number: u32| TenantId::new(format!("t{number:03}").as_str());
         for number in (0..100).rev() {
             map.get_or_insert_with(&tenant(number), || number);
         }
@@ -65,7 +66,8 @@ mod tests {
 
     #[test]
     fn creation_holds_no_lock_and_the_first_value_stored_wins() {
-        let (map, tenant) = (PerTenant::default(), TenantId::new("acme"));
+        let map = PerTenant::default();
+        let tenant = TenantId::new("acme");
         let value = map.get_or_insert_with(&tenant, || {
             map.get_or_insert_with(&tenant, || "first");
             "second"

@@ -183,7 +183,8 @@ impl ShardMap {
                     && slots.iter().all(|slot| u16::from(self.owners[usize::from(slot.0)]) == donor.0) =>
             {
                 slots.iter().for_each(|slot| self.owners[usize::from(slot.0)] = recipient.0 as u8);
-                let (slots, loans) = (slots.clone(), loans.clone());
+                let slots = slots.clone();
+                let loans = loans.clone();
                 self.handover = Some(Handover { donor, recipient, slots, loans, is_received: false });
                 self.epoch = epoch;
             }
@@ -207,7 +208,8 @@ mod tests {
 
     /// Makes the next move as one handover.
     fn hand_over(map: &mut ShardMap) -> Option<Move> {
-        let (next, epoch) = (map.next_move()?, map.epoch() + 1);
+        let next = map.next_move()?;
+        let epoch = map.epoch() + 1;
         let slots = map.slots_of(next.donor).iter().rev().take(next.slots.into()).collect();
         for step in [
             MapStep::Assign { slots, loans: Vec::new(), generation: 0 },

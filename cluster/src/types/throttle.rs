@@ -108,7 +108,9 @@ pub struct Permit {
 impl Throttle {
     pub(crate) fn new(all_calls: Arc<AtomicU64>, processors: usize) -> Arc<Self> {
         let (own_calls, debts, queues, call_queues) = Default::default();
-        let (is_on, processors, now) = (true.into(), processors.try_into().unwrap_or(u32::MAX), Instant::now());
+        let is_on = true.into();
+        let processors = processors.try_into().unwrap_or(u32::MAX);
+        let now = Instant::now();
         let call_debt = Mutex::new(CallDebt { paid_at: now, load: 0.0, sampled: (now, all_calls.load(Relaxed)) });
         Arc::new(Throttle { all_calls, own_calls, is_on, debts, queues, processors, call_debt, call_queues })
     }
@@ -144,7 +146,8 @@ impl Throttle {
 
     /// Adds the pause for `time` of processor time to the pause that the tenant owes.
     pub fn charge(&self, time: Duration) {
-        let (mut debt, now) = (self.call_debt(), Instant::now());
+        let mut debt = self.call_debt();
+        let now = Instant::now();
         let paid_at = debt.paid_at.max(now) + self.call_pause(time, &debt);
         debt.paid_at = paid_at.min(now + CALL_PAUSE_CREDIT + CALL_PAUSE_MAX);
     }
@@ -153,7 +156,8 @@ impl Throttle {
     ///
     /// This pause has no upper limit, and holds also if the caller has left or has called another node.
     pub(crate) fn charge_edit(&self, time: Duration) {
-        let (pause, now) = ((time * COMPUTATION_PAUSE_FACTOR).mul_f64(self.call_debt().load), Instant::now());
+        let pause = (time * COMPUTATION_PAUSE_FACTOR).mul_f64(self.call_debt().load);
+        let now = Instant::now();
         let mut debt = self.debt(Work::Edit);
         debt.paused_until = Some(debt.paused_until.map_or(now, |end| end.max(now)) + pause);
     }
@@ -206,7 +210,8 @@ impl Throttle {
     /// Locks the record of the pause owed for calls, and refreshes its measurement of other tenants' load.
     fn call_debt(&self) -> MutexGuard<'_, CallDebt> {
         let mut debt = self.call_debt.lock().expect("no holder panics");
-        let ((then, calls_then), now) = (debt.sampled, Instant::now());
+        let (then, calls_then) = debt.sampled;
+        let now = Instant::now();
         if now - then >= LOAD_SAMPLE_TIME {
             let calls = self.foreign_calls();
             let rate = calls.saturating_sub(calls_then) as f64 / (now - then).as_secs_f64();
@@ -229,12 +234,14 @@ impl Throttle {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let (mut debt, calls) = (self.throttle.debt(self.work), self.throttle.foreign_calls());
+        let mut debt = self.throttle.debt(self.work);
+        let calls = self.throttle.foreign_calls();
         let unpaid = calls.saturating_sub(self.foreign_calls.max(debt.paid_calls));
         if unpaid == 0 {
             return;
         }
-        let (now, (factor, longest)) = (Instant::now(), self.work.pause());
+        let now = Instant::now();
+        let (factor, longest) = self.work.pause();
         let pause = ((now - self.begun) * factor).min(PAUSE_PER_FOREIGN_CALL * unpaid.try_into().unwrap_or(u32::MAX));
         let owed = debt.paused_until.map_or(now, |end| end.max(now));
         *debt = Debt { paused_until: Some((owed + pause).min(now + longest).max(owed)), paid_calls: calls };
@@ -269,7 +276,9 @@ mod tests {
     async fn rate(micros: u64, foreign: u32, processors: usize) -> f64 {
         let all = Arc::default();
         let [own, other] = [(); 2].map(|()| Throttle::new(Arc::clone(&all), processors));
-        let (begun, mut counted, mut calls) = (Instant::now(), 0, 0);
+        let begun = Instant::now();
+        let mut counted = 0;
+        let mut calls = 0;
         while begun.elapsed() < Duration::from_secs(12) {
             let _turn = own.admit_call(Caller::Client).await;
             tokio::time::sleep(Duration::from_millis(1)).await;

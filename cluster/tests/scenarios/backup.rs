@@ -103,7 +103,8 @@ async fn a_copy_of_a_working_cluster_becomes_another_that_sells_what_is_left_and
     for number in 0..20 {
         assert_eq!(age(&other, number).await.unwrap(), Some(Value::Number(number as f64)));
     }
-    let (mut empty, mut number) = (0, 100);
+    let mut empty = 0;
+    let mut number = 100;
     while empty < 10 {
         let taken = decide(&other, number).await.unwrap().decision.propositions.len();
         (empty, number) = (if taken == 0 { empty + 1 } else { 0 }, number + 1);
@@ -122,7 +123,8 @@ async fn a_backup_right_after_a_merge_and_a_sign_out_is_whole() {
     let cluster = Cluster::of("signed-out", 3).await;
     change(cluster.node(1), command(Op::CreateTenant)).await;
     let (source, target) = pair(&cluster, 0);
-    let (from, into) = (customer(source), customer(target));
+    let from = customer(source);
+    let into = customer(target);
     cluster
         .at(1, async |node: &Handle| node.merge_profiles(&tenant(), &into, &from, Call::until(soon())).await)
         .await
@@ -153,7 +155,8 @@ async fn whoever_was_being_merged_while_a_copy_was_taken_is_there_once() {
     for (round, pairs) in pairs.chunks(6).enumerate() {
         let merging = join_all(pairs.iter().zip(1..).map(async |((source, target), wait)| {
             sleep(Duration::from_millis(wait)).await;
-            let (from, into) = (customer(*source), customer(*target));
+            let from = customer(*source);
+            let into = customer(*target);
             let merge = async |node: &Handle| node.merge_profiles(&tenant(), &into, &from, Call::until(soon())).await;
             cluster.at(1, merge).await
         }));

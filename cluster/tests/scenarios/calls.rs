@@ -103,7 +103,8 @@ async fn offer_excluded_while_its_decision_travels_is_not_shown() {
 #[tokio::test(start_paused = true)]
 async fn leader_counts_a_peers_call_as_activity_of_its_tenant() {
     let (cluster, Parts { far, customer, between, .. }) = open("noticed").await;
-    let (activity, number) = (cluster.node(far).activity(), cluster.node(far).tenant(&tenant()).unwrap().number);
+    let activity = cluster.node(far).activity();
+    let number = cluster.node(far).tenant(&tenant()).unwrap().number;
     assert!(!activity.is_active());
     decide(cluster.node(between), customer).await.unwrap();
     assert!(activity.is_contended(number + 1) && !activity.is_contended(number));

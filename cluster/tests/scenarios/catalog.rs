@@ -64,7 +64,8 @@ impl Bench {
     fn leading(founding: Founding, state: MetaState, applied: Position) -> Self {
         let inbox = Arc::new(MetaInbox::default());
         inbox.open(Arc::new(|| {}), Arc::new(|| {}));
-        let (views, clock) = (Arc::new(Views::default()), Arc::new(TokioClock::new()));
+        let views = Arc::new(Views::default());
+        let clock = Arc::new(TokioClock::new());
         views.expect(Revision(0));
         let shard = Arc::new(ShardInbox::new());
         let context = Context {

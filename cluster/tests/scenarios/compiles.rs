@@ -136,7 +136,8 @@ async fn a_slow_compile_delays_no_decision_edit_or_exclusion_of_others() {
 async fn a_slow_check_or_apply_costs_no_tenant_its_lease() {
     let (node, machine) = two_tenants("slow-apply").await;
     machine.are_changes_slow.store(true, Ordering::SeqCst);
-    let (begun, before) = (Instant::now(), node.revision());
+    let begun = Instant::now();
+    let before = node.revision();
     let (changed, ()) = tokio::join!(node.change(offer("three", 90, vec![]), begun + 3 * SLOW), async {
         while begun.elapsed() < 2 * SLOW {
             assert!(node.leased_time().is_ok(), "{:?}", begun.elapsed());
@@ -187,7 +188,8 @@ async fn costly_changes_get_an_entry_each_so_others_pass_between() {
 #[tokio::test(start_paused = true)]
 async fn a_costly_edit_pauses_the_next_edit_but_no_exclusion() {
     let (node, machine) = two_tenants("paused").await;
-    let (busy, number) = (node.clone(), node.tenant(&neighbor()).unwrap().number);
+    let busy = node.clone();
+    let number = node.tenant(&neighbor()).unwrap().number;
     tokio::spawn(async move {
         for _ in 0..10_000 {
             busy.activity().note(number);
@@ -216,7 +218,8 @@ async fn an_import_that_began_alone_is_throttled_once_another_tenant_calls() {
     let offers = (0..OFFERS).map(|number| bulky_offer(&format!("o{number}"))).collect();
     // The neighbor begins to call during the first compile.
     machine.is_next_slow.store(true, Ordering::SeqCst);
-    let (busy, number) = (node.clone(), node.tenant(&neighbor()).unwrap().number);
+    let busy = node.clone();
+    let number = node.tenant(&neighbor()).unwrap().number;
     tokio::spawn(async move {
         for _ in 0..100 {
             sleep(Duration::from_secs(1)).await;

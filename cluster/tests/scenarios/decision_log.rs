@@ -30,7 +30,9 @@ async fn trimmed_cluster(name: &'static str, retention: LogRetention) -> Cluster
 
 /// Reads the log from `since` to its end, at the first node.
 async fn read(cluster: &Cluster, since: Timestamp) -> Result<Vec<LogEntry>, Error> {
-    let (node, mut cursor, mut entries) = (cluster.node(1), LogCursor::starting_at(since), Vec::new());
+    let node = cluster.node(1);
+    let mut cursor = LogCursor::starting_at(since);
+    let mut entries = Vec::new();
     let view = node.tenant(&tenant()).unwrap();
     loop {
         let page = node.read_log(&view, (cursor, 1_000), None, Instant::now() + Duration::from_secs(30)).await?;

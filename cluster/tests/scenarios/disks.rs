@@ -334,7 +334,8 @@ async fn a_snapshot_ahead_of_its_log_is_gone_on_from_in_memory_only() {
 
 #[tokio::test(start_paused = true)]
 async fn a_larger_state_takes_its_next_snapshot_later_also_after_a_restart() {
-    let (disk, shard) = (Arc::new(MemoryDisk::new()), Group::Shard(ShardId(0)));
+    let disk = Arc::new(MemoryDisk::new());
+    let shard = Group::Shard(ShardId(0));
     // The earliest snapshot is due after 2,000 bytes.
     let options = LogOptions { sizes: LogSizes { snapshot: 32_000, ..LogSizes::default() }, ..LogOptions::default() };
     let node = Kept::on(&disk, options).await;

@@ -86,7 +86,8 @@ impl Calls {
             let [offer] = offers[..] else { panic!("{decision:?}") };
             let mut bought = None;
             if number % 2 == 1 {
-                let (other, value) = (OfferKey(offer.0 ^ 1), number as i64 * 1_000_000);
+                let other = OfferKey(offer.0 ^ 1);
+                let value = number as i64 * 1_000_000;
                 let what = if number % 4 == 1 { offer } else { other };
                 bought = (what == offer).then_some(value);
                 for (entry, is_again) in entries.into_iter().zip([false, true]) {
@@ -238,7 +239,8 @@ impl Offload for Slow {
         if lane != Pool::Background || ms == 0 {
             return job;
         }
-        let (under_way, most) = (Arc::clone(&self.under_way), Arc::clone(&self.most));
+        let under_way = Arc::clone(&self.under_way);
+        let most = Arc::clone(&self.most);
         most.fetch_max(under_way.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
         // It goes to its end, whether or not anybody waits for it.
         let job = tokio::spawn(async move {

@@ -157,7 +157,9 @@ pub(super) fn update(id: &str, patch: Value) -> Command {
 
 /// Lets channels in with the secret whose MAC is this byte throughout.
 pub(super) fn api_key(mac: u8, expires_at: Timestamp) -> Op {
-    let (id, name, roles) = ("key".to_owned(), "key".to_owned(), vec![Role::Channel]);
+    let id = "key".to_owned();
+    let name = "key".to_owned();
+    let roles = vec![Role::Channel];
     Op::CreateApiKey(NewApiKey { id, name, roles, mac: [mac; 32], expires_at, is_from_file: false })
 }
 
@@ -183,7 +185,8 @@ pub(super) async fn decide(handle: &Handle, number: usize) -> Result<Decided, Er
 
 /// Makes one attempt at a decision, so that a test sees the failures that a call would retry.
 pub(super) async fn decide_once(handle: &Handle, number: usize, call: Call) -> Result<(), Error> {
-    let (client, view) = (&handle.inner.leader_client, &*handle.known(&tenant())?);
+    let client = &handle.inner.leader_client;
+    let view = &*handle.known(&tenant())?;
     let request = &|| {
         ShardRequest::Decide(Arc::new(DecideRequest {
             request: request(customer(number)),

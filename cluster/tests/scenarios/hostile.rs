@@ -284,7 +284,8 @@ async fn run(seed: u64) -> Seen {
     for client in clients {
         client.await.unwrap();
     }
-    let (global, profile) = (key_of(&handle, "global"), key_of(&handle, "profile"));
+    let global = key_of(&handle, "global");
+    let profile = key_of(&handle, "profile");
     groups.heal();
     tokio::time::sleep(Duration::from_secs(5)).await;
     let (used, reserved) = spent(&handle, global).await;
@@ -318,7 +319,8 @@ async fn run(seed: u64) -> Seen {
 
 #[tokio::test(start_paused = true)]
 async fn no_cap_is_exceeded_and_a_key_counts_once_whatever_the_log_does() {
-    let (mut proposals, mut unknown) = (0, 0);
+    let mut proposals = 0;
+    let mut unknown = 0;
     for seed in 1..=u64::from(proffer_fuzz::soak(3)) {
         let seen = run(seed).await;
         proposals += seen.proposals;

@@ -78,7 +78,8 @@ async fn factors(cluster: &Cluster, entry: usize, number: usize) -> (OfferKey, F
 async fn what_is_counted_at_one_node_is_decided_with_at_every_other_within_a_second() {
     let cluster = Cluster::of("learn", 4).await;
     open(&cluster).await;
-    let (one, two) = (key_of(cluster.node(1), "one"), key_of(cluster.node(1), "two"));
+    let one = key_of(cluster.node(1), "one");
+    let two = key_of(cluster.node(1), "two");
     let (first, factors_then) = factors(&cluster, 2, 900).await;
     assert_eq!((first, factors_then.source), (one, PropensitySource::Default), "nothing is known: by priority");
     show(&cluster, 3, 0..30, one).await;

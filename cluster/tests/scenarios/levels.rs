@@ -49,7 +49,8 @@ async fn the_level_is_raised_when_the_last_node_is_upgraded_and_no_older_one_is_
     cluster.at_level(NEWER).await;
     let seen = cluster.at(3, async |node| age(node, 1).await).await.unwrap();
     assert_eq!(seen, Some(Value::Number(3.0)));
-    let (mut backup, mut file) = (cluster.node(1).back_up().await.unwrap(), Vec::new());
+    let mut backup = cluster.node(1).back_up().await.unwrap();
+    let mut file = Vec::new();
     while let Some(bytes) = backup.next().await.unwrap() {
         file.extend(bytes);
     }

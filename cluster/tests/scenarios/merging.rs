@@ -60,7 +60,9 @@ async fn is_merged(cluster: &Cluster, entry: usize, (source, target): (usize, us
 
 /// The first steps of a merge, and no more: whoever drove it is gone.
 async fn begin(cluster: &Cluster, (source, target): (usize, usize), steps: usize) {
-    let (tenant, source, target) = (tenant(), customer(source), customer(target));
+    let tenant = tenant();
+    let source = customer(source);
+    let target = customer(target);
     let merge = MergeId(7 + steps as u64);
     let of = Pair { tenant: &tenant, source: &source, target: &target, merge, trust: Default::default() };
     let inner = &cluster.node(1).inner;
@@ -95,7 +97,8 @@ async fn two_profiles_of_different_shards_become_one_for_every_node_and_for_caps
     show(&cluster, 1, source, 2).await;
     show(&cluster, 2, target, 1).await;
     let merge = async |from: usize, into: usize| {
-        let (from, into_id) = (customer(from), customer(into));
+        let from = customer(from);
+        let into_id = customer(into);
         cluster.at(3, async |node| node.merge_profiles(&tenant(), &into_id, &from, Call::until(soon())).await).await
     };
     let decided = cluster.at(1, async |node| decide(node, target).await).await.unwrap();
@@ -140,7 +143,8 @@ async fn a_merge_that_cannot_be_is_refused_to_everybody_who_asks_for_it_and_the_
         };
         cluster.at(1, async |node| node.put_profile(&write, soon()).await).await.unwrap();
     }
-    let (from, into) = (customer(source), customer(target));
+    let from = customer(source);
+    let into = customer(target);
     let merge = async |after: u64| {
         sleep(Duration::from_millis(after)).await;
         cluster.at(1, async |node| node.merge_profiles(&tenant(), &into, &from, Call::until(soon())).await).await
@@ -159,7 +163,8 @@ async fn a_profile_that_cannot_be_deleted_now_keeps_the_ids_that_lead_to_it() {
     let (first, target) = pair(&cluster, 1);
     let (second, _) = pair(&cluster, 2);
     show(&cluster, 1, first, 2).await;
-    let (from, into) = (customer(first), customer(target));
+    let from = customer(first);
+    let into = customer(target);
     let merge = async |node: &crate::Handle| node.merge_profiles(&tenant(), &into, &from, Call::until(soon())).await;
     cluster.at(1, merge).await.unwrap();
     begin(&cluster, (second, target), 0).await;
@@ -174,7 +179,8 @@ async fn a_profile_that_cannot_be_deleted_now_keeps_the_ids_that_lead_to_it() {
 }
 
 async fn release(node: &crate::Handle, number: usize, decided: &crate::requests::Decided) -> Result<(), Error> {
-    let (tenant, customer) = (tenant(), customer(number));
+    let tenant = tenant();
+    let customer = customer(number);
     let request = Release { tenant, customer, decision: decided.id, ranks: Vec::new() };
     node.release(request, Call::until(soon())).await
 }
@@ -231,7 +237,9 @@ async fn a_link_that_is_cut_between_two_shards_delays_a_merge_and_nobody_stays_s
     // Somebody's message comes when the target has given up long ago.
     let (source, target) = pair(&cluster, turn + 1);
     show(&cluster, 1, source, 2).await;
-    let (tenant, from, into) = (tenant(), customer(source), customer(target));
+    let tenant = tenant();
+    let from = customer(source);
+    let into = customer(target);
     let inner = &cluster.node(1).inner;
     let of = Pair { tenant: &tenant, source: &from, target: &into, merge: MergeId(99), trust: Default::default() };
     inner.merging().seal(of, soon()).await.unwrap();
@@ -249,7 +257,10 @@ async fn a_merge_whose_first_step_is_lost_has_an_unknown_outcome_and_can_be_sent
     show(&cluster, 1, source, 2).await;
     let leader = leader(&cluster, target);
     let entry = leader % 3 + 1;
-    let (node, tenant, from, into) = (cluster.node(entry), tenant(), customer(source), customer(target));
+    let node = cluster.node(entry);
+    let tenant = tenant();
+    let from = customer(source);
+    let into = customer(target);
     let call = Call::until(Instant::now() + Duration::from_secs(30));
     let (first_step, merged, ()) = tokio::join!(
         node.write_one(&tenant, &into, expect((source, target)), call),
@@ -275,7 +286,10 @@ async fn a_call_that_was_cut_off_from_its_merge_undoes_no_later_sign_out_or_eras
         }
         let leader = leader(&cluster, target);
         let entry = leader % 3 + 1;
-        let (others, tenant, from, into) = ([leader, entry % 3 + 1], tenant(), customer(source), customer(target));
+        let others = [leader, entry % 3 + 1];
+        let tenant = tenant();
+        let from = customer(source);
+        let into = customer(target);
         cluster.network.slow(&address(leader), &address(entry), Duration::from_millis(10));
         let call = Call::until(Instant::now() + Duration::from_secs(60));
         let (merged, ()) = tokio::join!(cluster.node(entry).merge_profiles(&tenant, &into, &from, call), async {

@@ -250,7 +250,8 @@ async fn a_slow_bulk_write_takes_turns_and_keeps_its_order() {
     let large = Value::map((0..8_000).map(|number| (format!("{number:x}"), Value::Bool(true))));
     handle.patch_profiles(&tenant(), vec![patch(large)], deadline).await.unwrap();
     let entries = || handle.local().inbox(ShardId(0)).unwrap().meter.entries.get();
-    let (before, patches) = (entries(), (0..300).map(|number| patch(object([("n", Value::Number(number.into()))]))));
+    let before = entries();
+    let patches = (0..300).map(|number| patch(object([("n", Value::Number(number.into()))])));
     assert_eq!(handle.patch_profiles(&tenant(), patches.collect(), deadline).await, Ok(300));
     assert!(entries() > before + 1, "the patches would fit into one entry");
     let profile = handle.get_profile(&tenant(), &customer(0), deadline).await.unwrap().unwrap();
@@ -286,7 +287,8 @@ async fn an_answer_that_an_exclusion_overtakes_is_decided_again() {
         assert!(pending);
         change(&handle, update("bad", object([("emergencyExcluded", Value::Bool(true))]))).await;
         let decided = deciding.await.unwrap();
-        let (bad, good) = (key_of(&handle, "bad"), key_of(&handle, "good"));
+        let bad = key_of(&handle, "bad");
+        let good = key_of(&handle, "good");
         let offers: Vec<_> = decided.decision.propositions.iter().map(|proposition| proposition.offer).collect();
         let profile = handle.get_profile(&tenant(), &customer(1), soon()).await.unwrap();
         let held =
@@ -325,7 +327,8 @@ async fn units_that_every_shard_wants_at_once_are_all_sold() {
     const CLIENTS: usize = 48;
     let (_, handle) = with_tenant("wanted", 16).await;
     change(&handle, offer("one", 50, vec![global_cap(LIMIT as u64)])).await;
-    let (sold, begun) = (Cell::new(0), Instant::now());
+    let sold = Cell::new(0);
+    let begun = Instant::now();
     join_all((0..CLIENTS).map(async |client| {
         for number in (client..).step_by(CLIENTS) {
             if sold.get() == LIMIT {

@@ -50,7 +50,8 @@ impl Cluster {
             let group = report.groups.iter().find(|group| group.shard == Some(shard)).unwrap();
             if let Some(leader) = group.leader {
                 let mut followers = group.voters.iter().copied().filter(|node| *node != leader);
-                let (survivor, other) = (followers.next().unwrap(), followers.next().unwrap());
+                let survivor = followers.next().unwrap();
+                let other = followers.next().unwrap();
                 let lost = [self.number_of(leader), self.number_of(other)];
                 return Loss { shard, lost, survivor: self.number_of(survivor) };
             }
@@ -304,7 +305,8 @@ async fn wherever_the_power_goes_what_is_left_is_handed_on_whole_and_goes_on_in_
     let amend_state = |state: &mut ShardState| {
         state.begin_generation(1, (&Ledger::default(), ShardId(0)), Revision(0), Timestamp(NOON));
     };
-    let (mut is_whole, mut failed) = (false, 0);
+    let mut is_whole = false;
+    let mut failed = 0;
     for (calls, torn) in (0..).flat_map(|calls| [0, 7, usize::MAX].map(|torn| (calls, torn))) {
         if is_whole && torn == 0 {
             break;
@@ -353,7 +355,8 @@ async fn one_disk_of_three_is_made_all_there_is_of_the_cluster_and_sells_nothing
     for node in &cluster.nodes {
         node.wait_for_revision(&tenant(), changed.revision, soon()).await.unwrap();
     }
-    let (mut sold, mut customers) = (0, 0..);
+    let mut sold = 0;
+    let mut customers = 0..;
     for number in customers.by_ref().take(20) {
         cluster.at(1, async |node| put(node, number, number as f64).await).await.unwrap();
         sold += takes(&cluster, 1, number).await.unwrap();

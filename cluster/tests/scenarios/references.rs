@@ -23,7 +23,8 @@ fn create(kind: EntityKind, id: &str, body: Value) -> proffer_engine::catalog::C
 /// Three nodes; `one` is offered where the row that the request's city names says so.
 async fn with_cities(name: &'static str) -> Cluster {
     let cluster = Cluster::of(name, 3).await;
-    let (text, node) = (|word: &str| Value::text(word), cluster.node(1));
+    let text = |word: &str| Value::text(word);
+    let node = cluster.node(1);
     let field = |name: &str, kind: &str| {
         let is_unique = Value::Bool(name == "city");
         object([("name", text(name)), ("dataType", text(kind)), ("isUnique", is_unique)])

@@ -34,7 +34,8 @@ fn frames(disk: &MemoryDisk) -> (String, Vec<(usize, Option<u64>)>) {
     let name = disk.list().unwrap().into_iter().find(|name| name.ends_with(".log")).unwrap();
     let bytes = read_all(disk, &name, u64::MAX).unwrap();
     let word = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap());
-    let (mut at, mut frames) = (48, Vec::new());
+    let mut at = 48;
+    let mut frames = Vec::new();
     while at + 40 <= bytes.len() {
         let is_mark = word(at) == u32::from_le_bytes(*b"MARK");
         let group = u64::from_le_bytes(bytes[at + 12..at + 20].try_into().unwrap());

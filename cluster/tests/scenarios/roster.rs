@@ -34,7 +34,8 @@ const LED: Leader = Leader { term: 1, replica: 1 };
 const SHARDS: u16 = 4;
 
 fn says(disk: u128, boots: u64) -> NodeInfo {
-    let (peer_address, http_address) = (format!("n{disk}:7"), format!("n{disk}:8"));
+    let peer_address = format!("n{disk}:7");
+    let http_address = format!("n{disk}:8");
     NodeInfo { disk, boots, peer_address, http_address, zone: String::new() }
 }
 
@@ -59,8 +60,10 @@ impl Bench {
         let inbox = Arc::new(MetaInbox::default());
         inbox.open(Arc::new(|| {}), Arc::new(|| {}));
         let whereabouts = Whereabouts::of(info);
-        let (heartbeats, roster) = (Arc::clone(&whereabouts.heartbeats), whereabouts.roster.subscribe());
-        let (views, clock) = (Arc::new(Views::default()), Arc::new(TokioClock::new()));
+        let heartbeats = Arc::clone(&whereabouts.heartbeats);
+        let roster = whereabouts.roster.subscribe();
+        let views = Arc::new(Views::default());
+        let clock = Arc::new(TokioClock::new());
         let context = Context {
             inbox: Arc::clone(&inbox),
             shards: (0..SHARDS).map(|_| Arc::new(ShardInbox::new())).collect(),
@@ -186,7 +189,8 @@ async fn who_joins_is_told_its_id_or_why_not() {
 #[tokio::test(start_paused = true)]
 async fn nodes_that_join_get_replicas_and_leaderships_and_give_them_back_when_drained() {
     let mut bench = Bench::founded();
-    let (two, three) = (bench.join(102), bench.join(103));
+    let two = bench.join(102);
+    let three = bench.join(103);
     bench.pass(5, &[]).await;
     let roster = bench.roster();
     for (group, record) in roster.groups() {
@@ -218,7 +222,9 @@ async fn nodes_that_join_get_replicas_and_leaderships_and_give_them_back_when_dr
 #[tokio::test(start_paused = true)]
 async fn a_node_that_is_not_heard_can_be_removed_soon_and_is_replaced_in_the_end() {
     let mut bench = Bench::founded();
-    let (two, three, four) = (bench.join(102), bench.join(103), bench.join(104));
+    let two = bench.join(102);
+    let three = bench.join(103);
+    let four = bench.join(104);
     bench.pass(5, &[]).await;
     let remove = Operation::Remove { node: four, reduce_redundancy: false };
     assert!(bench.operate(remove).unwrap_err().contains("drain it first"));
@@ -240,7 +246,8 @@ async fn a_node_that_is_not_heard_can_be_removed_soon_and_is_replaced_in_the_end
 #[tokio::test(start_paused = true)]
 async fn a_leadership_that_was_transferred_stays_until_all_is_leveled() {
     let mut bench = Bench::founded();
-    let (two, _) = (bench.join(102), bench.join(103));
+    let two = bench.join(102);
+    let _ = bench.join(103);
     bench.pass(5, &[]).await;
     let transfer = |shard| Operation::Transfer { group: Group::Shard(ShardId(shard)), node: two };
     for shard in 0..SHARDS {
@@ -267,7 +274,8 @@ async fn a_node_that_joins_while_the_planner_is_due_keeps_the_replica_that_it_wa
     let (node, replica) = enrolled(answer);
 
     // The meta group reaches its target before the planner's next round.
-    let (roster, at) = (bench.roster(), Position { leader: LED, index: bench.index });
+    let roster = bench.roster();
+    let at = Position { leader: LED, index: bench.index };
     let meta = roster.group(Group::Meta).unwrap();
     let report = Configured { group: Group::Meta, members: meta.meant().clone(), at, targets: meta.targets };
     bench.inbox.send(MetaRequest::Configured(report), Instant::now()).unwrap();

@@ -46,7 +46,8 @@ async fn with_reservations(name: &'static str, nodes: usize, cap: Value) -> (Clu
 }
 
 fn rolling_cap() -> Value {
-    let (per, window) = (("per", Value::text("day")), ("window", Value::text("rolling")));
+    let per = ("per", Value::text("day"));
+    let window = ("window", Value::text("rolling"));
     object([("scope", Value::text("global")), ("limit", Value::Number(LIMIT as f64)), per, window])
 }
 
@@ -86,7 +87,9 @@ async fn check_nothing_is_lost(node: &Handle, decisions: &[Decided]) {
         assert!(!shown.late && !shown.over_cap && !shown.duplicate, "{shown:?}");
     }
     assert_eq!(used(node).await, (0, CUSTOMERS as i128));
-    let (mut empty, mut number, mut sold) = (0, 1_000, 0);
+    let mut empty = 0;
+    let mut number = 1_000;
+    let mut sold = 0;
     // A customer who gets nothing asks again, so that the last units reach one shard.
     let tries = |sold: usize| if sold + CUSTOMERS < LIMIT as usize { 10 } else { 4 };
     while empty < tries(sold) {
@@ -99,7 +102,8 @@ async fn check_nothing_is_lost(node: &Handle, decisions: &[Decided]) {
 
 /// Starts a node alone on `disk`, and returns the units of rolling caps that each shard has lent.
 async fn loans_at(name: &str, disk: &Arc<MemoryDisk>) -> Vec<i128> {
-    let (node, mut loans) = (begin(name, disk).await, Vec::new());
+    let node = begin(name, disk).await;
+    let mut loans = Vec::new();
     for shard in (0..node.status().shards).map(ShardId) {
         let state = node.local().state(shard, soon()).await.unwrap();
         loans.push(state.accounts().map(|(_, account)| account.lent()).sum());
@@ -140,7 +144,8 @@ async fn everything_follows_its_customer_to_a_new_shard() {
 #[tokio::test(start_paused = true)]
 async fn calls_and_scans_wait_for_moving_slots_and_count_each_customer_once() {
     let (cluster, decisions) = with_reservations("moving", 3, global_cap(LIMIT)).await;
-    let (node, mut rounds) = (cluster.node(2), 0);
+    let node = cluster.node(2);
+    let mut rounds = 0;
     for (number, decision) in decisions.iter().enumerate() {
         impression(node, number, key_of(node, "one"), Some((decision.id, decision.at)), 2).await.unwrap();
     }
@@ -148,7 +153,8 @@ async fn calls_and_scans_wait_for_moving_slots_and_count_each_customer_once() {
     scale(node, 8).await.unwrap();
     until("the first handover", || node.roster().scaled().is_some_and(|map| map.epoch() > 0)).await;
     while !is_scaled(node, 8) {
-        let (begun, tenant) = (Instant::now(), &tenant());
+        let begun = Instant::now();
+        let tenant = &tenant();
         let retries = futures_util::future::join_all((0..CUSTOMERS).map(async |number| {
             let first = Some((decisions[number].id, decisions[number].at));
             assert!(impression(node, number, key_of(node, "one"), first, 2).await.unwrap().duplicate);
@@ -161,7 +167,8 @@ async fn calls_and_scans_wait_for_moving_slots_and_count_each_customer_once() {
             .into_iter()
             .flat_map(|age| (0..CUSTOMERS).map(move |number| (customer(number), patch(age))));
         let listed = async {
-            let (mut all, mut next) = (Vec::new(), Some(Listing::WHOLE));
+            let mut all = Vec::new();
+            let mut next = Some(Listing::WHOLE);
             while let Some(at) = next {
                 let (page, rest) = node.customers(tenant, None, false, at, soon()).await.unwrap();
                 all.extend(page);
@@ -186,7 +193,8 @@ async fn calls_and_scans_wait_for_moving_slots_and_count_each_customer_once() {
 #[tokio::test(start_paused = true)]
 async fn an_attribute_is_never_unknown_while_its_only_profile_moves() {
     let cluster = Cluster::of("scaled-names", 3).await;
-    let (node, tenant) = (cluster.node(1), &tenant());
+    let node = cluster.node(1);
+    let tenant = &tenant();
     let changed = change(node, command(Op::CreateTenant)).await;
     node.wait_everywhere(None, changed.revision, soon()).await.unwrap();
     let names = || (0..CUSTOMERS).map(|number| format!("a{number}"));
@@ -252,7 +260,8 @@ async fn one_surviving_disk_keeps_every_profile_whenever_it_stopped_during_scali
     slow_down(&cluster);
     // Once the meta group is idle, the first copy has the entry that adds the shards, and none of their replicas.
     sleep(Duration::from_secs(10)).await;
-    let (leader, mut disks) = (cluster.catalog_leader().await, Vec::new());
+    let leader = cluster.catalog_leader().await;
+    let mut disks = Vec::new();
     let copying = async {
         sleep(Duration::from_millis(1)).await;
         assert!(cluster.node(leader).roster().scaled().is_none());
@@ -282,7 +291,8 @@ async fn a_forced_recovery_after_scaling_or_a_restore_keeps_the_loans_of_a_rolli
     let (cluster, _) = with_reservations("scaled-rolling-lost", 1, rolling_cap()).await;
     scale(cluster.node(1), 5).await.unwrap();
     until("scaled", || is_scaled(cluster.node(1), 5)).await;
-    let (file, restored) = (Cursor::new(take(cluster.node(1)).await.0), Arc::new(MemoryDisk::new()));
+    let file = Cursor::new(take(cluster.node(1)).await.0);
+    let restored = Arc::new(MemoryDisk::new());
     restore(ports(Arc::clone(&restored) as _, 93).0, file, None, Vec::new(), Some(7)).await.unwrap();
     for (name, disk) in [("scaled", Arc::new(cluster.disk(1).copy())), ("restored", restored)] {
         let before = loans_at(&format!("rolling-{name}"), &disk).await;

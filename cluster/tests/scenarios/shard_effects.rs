@@ -90,9 +90,11 @@ async fn a_decision_behind_the_fence_waits_for_the_catalog_or_a_new_leader() {
 #[tokio::test(start_paused = true)]
 async fn a_decision_takes_nothing_while_its_view_lacks_an_exclusion() {
     let mut bench = capped();
-    let (views, before) = (std::sync::Arc::clone(&bench.views), bench.views.load());
+    let views = std::sync::Arc::clone(&bench.views);
+    let before = bench.views.load();
     let hold = |held| {
-        let (revision, tenants) = (before.revision, before.tenants.clone());
+        let revision = before.revision;
+        let tenants = before.tenants.clone();
         views.swap(InForce { revision, tenants, held, ..InForce::default() }).unwrap();
     };
     hold([tenant()].into());
@@ -108,7 +110,8 @@ async fn a_decision_takes_nothing_while_its_view_lacks_an_exclusion() {
 #[tokio::test(start_paused = true)]
 async fn a_log_that_goes_back_is_a_violation_and_changes_nothing() {
     let mut bench = capped();
-    let (at, fence) = (|index| Position { leader: LED, index }, bench.views.revision());
+    let at = |index| Position { leader: LED, index };
+    let fence = bench.views.revision();
     bench.write(vec![ShardOp::Fence(fence)]);
     bench.run_until_idle();
     bench.write(vec![put(1, [])]);

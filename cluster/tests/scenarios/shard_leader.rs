@@ -140,7 +140,8 @@ async fn a_name_that_was_taken_back_leaves_no_trace_in_decisions() {
 
 #[tokio::test(start_paused = true)]
 async fn reservations_that_expire_one_after_another_share_a_tick() {
-    let (mut bench, step) = (with_escrow(), Duration::from_millis(1));
+    let mut bench = with_escrow();
+    let step = Duration::from_millis(1);
     for customer in 0..200 {
         drop(bench.decide(customer, Call::until(soon())));
         bench.run_until_idle();
@@ -159,7 +160,8 @@ async fn reservations_that_expire_one_after_another_share_a_tick() {
 
 #[tokio::test(start_paused = true)]
 async fn ticks_share_the_entries_of_steady_decisions() {
-    let (mut bench, step) = (with_escrow(), Duration::from_millis(10));
+    let mut bench = with_escrow();
+    let step = Duration::from_millis(10);
     for customer in 0..20 {
         drop(bench.decide(customer, Call::until(soon())));
         bench.run_until_idle();

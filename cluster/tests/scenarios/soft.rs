@@ -150,7 +150,8 @@ async fn raised_a_soft_cap_delivers_again_and_made_strict_it_sells_only_what_is_
     assert!(!show(&handle, customers[5], one, 3).await.expect("three are left").over_cap);
     change(&handle, update("one", object([("caps", Value::list([cap(4, "strict")]))]))).await;
     let until = Instant::now() + Duration::from_secs(60);
-    let (mut sold, mut key) = (0, 10);
+    let mut sold = 0;
+    let mut key = 10;
     while Instant::now() < until {
         key += 1;
         sold += u64::from(show(&handle, customers[7], one, key).await.is_some_and(|seen| !seen.over_cap));

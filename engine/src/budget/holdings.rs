@@ -57,7 +57,9 @@ impl Holdings {
     }
 
     fn add(&mut self, account: &Account) {
-        let (mut free, mut reserved, mut spent) = (0, 0, 0);
+        let mut free = 0;
+        let mut reserved = 0;
+        let mut spent = 0;
         for (_, report) in account.reports() {
             free += i128::from(report.free);
             reserved += i128::from(report.reserved);

@@ -150,7 +150,8 @@ pub(crate) fn resolve<T: Authored>(
     reference: &mut Ref,
     faults: &mut Faults,
 ) -> Option<T::Key> {
-    let (table, noun) = (T::table(tenant), T::KIND.noun());
+    let table = T::table(tenant);
+    let noun = T::KIND.noun();
     let message = match table.resolve(reference) {
         Resolved::Found(key) => {
             reference.0.clone_from(&table.get(key).expect("a resolved key has a row").id);

@@ -147,7 +147,8 @@ fn entity_records<T: Stored>(tenant: &TenantCatalog) -> Records<'_> {
 fn rows_of(schema: SchemaKey, table: &ReferenceTable) -> impl Iterator<Item = Record> + '_ {
     let mut rows = table.iter().peekable();
     std::iter::from_fn(move || {
-        let (mut piece, mut bytes) = (Vec::new(), 0);
+        let mut piece = Vec::new();
+        let mut bytes = 0;
         while bytes < PIECE_BYTES
             && let Some(row) = rows.next()
         {

@@ -141,7 +141,8 @@ impl<'a> InForce<'a> {
         flow: FlowKey,
         mut visit: impl FnMut(&Unrolled<'a>),
     ) -> Result<(), UnrollError> {
-        let (mut open, mut ways) = (vec![Vec::new()], 0);
+        let mut open = vec![Vec::new()];
+        let mut ways = 0;
         while let Some(choices) = open.pop() {
             let unrolled = self.unroll(flow, &choices)?;
             visit(&unrolled);

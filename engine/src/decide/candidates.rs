@@ -170,7 +170,8 @@ impl<'a, 'b> SlotContext<'a, 'b> {
         let on_channel = || range.clone().map(|place| (place, &block.contents.items()[place]));
         let on_channel = || on_channel().filter(|(_, content)| content.channel == channel && self.takes(content));
         let only = |wanted: PlacementKey| move |(_, content): &(usize, &Content)| content.placement == wanted;
-        let (mut lost_to_rule, mut lost_to_request) = (false, false);
+        let mut lost_to_rule = false;
+        let mut lost_to_request = false;
         let mut usable = |(place, content): &(usize, &'b Content)| {
             if rules_bind && self.is_lost(number, *place as u32, offer_index) {
                 lost_to_rule = true;

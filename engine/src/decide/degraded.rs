@@ -86,7 +86,8 @@ fn is_emptied_by_silence<'a>(
     let slot = SlotContext::new(ctx, evaluation, lane.slot_scope, lane.candidate_set);
     let may_ask_all = !evaluation.late_everywhere.is_empty() || !evaluation.late_by_slot.is_empty();
     ctx.snapshot.parts.iter().any(|part| {
-        let (block, columns) = (&part.block, &part.block.rule_columns[rules]);
+        let block = &part.block;
+        let columns = &part.block.rule_columns[rules];
         let asks = |position: u32| {
             may_ask_all
                 || columns.late.as_ref().is_some_and(|late| late.has(position))
@@ -96,7 +97,8 @@ fn is_emptied_by_silence<'a>(
         competing.filter(|position| asks(*position)).any(|position| {
             let offer_index = part.first() + position;
             let at = OfferFacts::new(&evaluation.facts, ctx.shared, block, position);
-            let (by_rule, by_own) = (at.is_expected_blindly(), at.is_gated_blindly());
+            let by_rule = at.is_expected_blindly();
+            let by_own = at.is_gated_blindly();
             if !(by_rule || by_own) || mandatory.contains(&offer_index) {
                 return false;
             }

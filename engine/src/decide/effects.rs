@@ -259,7 +259,9 @@ fn policy_takes(
     binding: &mut Binding,
     decision: &Decision,
 ) -> Vec<PolicyTake> {
-    let (snapshot, request, at) = (ctx.snapshot, ctx.request, ctx.at);
+    let snapshot = ctx.snapshot;
+    let request = ctx.request;
+    let at = ctx.at;
     let mut found = Vec::new();
     let policies = &snapshot.policies[..];
     let selected = |flow: &Flow| {
@@ -318,7 +320,8 @@ fn counted_by(
     tally: Tally,
     candidate: &Candidate,
 ) -> Vec<Counted> {
-    let (scopes, slot_scope) = (&policy.scopes, candidate.slot_scope);
+    let scopes = &policy.scopes;
+    let slot_scope = candidate.slot_scope;
     let one = match tally {
         Tally::ByScope => {
             let category = ctx.category(candidate.offer_index).filter(|category| scopes.categories.contains(category));

@@ -206,8 +206,10 @@ fn assemble(
     lanes: &[OpenSlot],
     outcomes: &mut [Filled],
 ) -> Decision {
-    let (ctx, evaluation) = (filling.ctx, filling.evaluation);
-    let (request, flow) = (ctx.request, evaluation.flow);
+    let ctx = filling.ctx;
+    let evaluation = filling.evaluation;
+    let request = ctx.request;
+    let flow = evaluation.flow;
     let degraded = is_degraded(ctx, evaluation, (&filling.pools.available, &filling.mandatory), lanes, outcomes);
     let is_withheld = routing.control() == Some(ControlGroupAction::NoOffers);
     let ghosts = if is_withheld { withhold(ctx, outcomes) } else { Vec::new() };
@@ -259,7 +261,8 @@ fn explain(
 /// Copies the profile without the policy holds and implied impressions of `earlier`, so that no choice counts twice.
 #[cold]
 fn before_answer(snapshot: &Snapshot, profile: &Profile, earlier: &[EarlierChoice]) -> Box<Profile> {
-    let (mut before, mut exposures) = (Box::new(profile.clone()), profile.exposures.to_vec());
+    let mut before = Box::new(profile.clone());
+    let mut exposures = profile.exposures.to_vec();
     for choice in earlier {
         let is_implied = snapshot.shared.channels.get(&choice.channel).is_some_and(|channel| channel.implicit);
         let own = exposures.iter().rposition(|seen| seen.offer == choice.offer && seen.at() >= choice.at);

@@ -136,7 +136,8 @@ fn logged_value<'a>(name: &str, subject: Subject<'a>, request: &'a Request) -> O
         Namespace::Attributes => of_request(&request.attributes),
         Namespace::Context => of_request(&request.context),
         _ => {
-            let (attributes, symbol) = (&subject.profile?.attributes, subject.symbols.find(&path)?);
+            let attributes = &subject.profile?.attributes;
+            let symbol = subject.symbols.find(&path)?;
             attributes.binary_search_by_key(&symbol, |(own, _)| *own).ok().map(|index| &attributes[index].1)
         }
     };

@@ -395,7 +395,8 @@ pub(crate) fn qualify(ctx: &DecisionContext<'_>, evaluation: &mut FlowEvaluation
 /// Evaluates the indexed rules one by one to find which exceeded the work budget, because the index cannot tell.
 #[cold]
 fn charge_indexed_rules(ctx: &DecisionContext<'_>, evaluation: &FlowEvaluation<'_>) {
-    let (meter, rules) = (&evaluation.facts.meter, ctx.snapshot.parts.iter().flat_map(|part| part.block.rules.iter()));
+    let meter = &evaluation.facts.meter;
+    let rules = ctx.snapshot.parts.iter().flat_map(|part| part.block.rules.iter());
     meter.within(ctx.steps, || {
         for rule in rules.take_while(|_| !meter.is_exceeded()) {
             if let Predicate::Request(check) = &rule.predicate {

@@ -60,7 +60,8 @@ impl Situation<'_> {
             self.find_code(&call.code, catalog, secret)?.ok_or(blocked.unwrap_or(Rejection::UnknownCode))?;
         let at = self.snapshot.customer_instant(self.subject, self.at.now).unwrap_or(*self.at);
         let respond = self.redemption(catalog, offer, &call.step, &at);
-        let (order, cart) = (self.known_order(&respond), DecisionId(xxh3_64(call.cart.as_bytes())));
+        let order = self.known_order(&respond);
+        let cart = DecisionId(xxh3_64(call.cart.as_bytes()));
         if let Some(blocked) = blocked.filter(|_| order.is_none() && self.held(offer).next().is_none()) {
             return Err(blocked.into());
         }
@@ -72,7 +73,8 @@ impl Situation<'_> {
             is_repeat: false,
         };
         let hold = |units| {
-            let (tenant, customer) = (self.request.tenant.clone(), self.request.customer.clone());
+            let tenant = self.request.tenant.clone();
+            let customer = self.request.customer.clone();
             Some(ShardOp::Hold(Box::new(Hold { tenant, customer, offer, cart, units })))
         };
         let record = |respond| Some(measure_respond(catalog, self.subject.profile, respond, &at));
@@ -188,7 +190,8 @@ impl Situation<'_> {
             return Err(Rejection::UnknownCode);
         }
         let place = self.snapshot.place(offer).ok_or(Rejection::Unavailable)?;
-        let (part, position) = (&self.snapshot.parts[place.part], place.position);
+        let part = &self.snapshot.parts[place.part];
+        let position = place.position;
         let hours = &part.block.hours[position as usize];
         if self.at.now < hours.from {
             return Err(Rejection::UnknownCode);
@@ -224,7 +227,9 @@ impl Situation<'_> {
 
     /// Checks that each cap has a unit for the customer. The customer's own hold counts as free.
     fn check_units(&self, offer: OfferKey, units: &[CapTake], accepted: &Accepted) -> Result<(), Obstacle> {
-        let (now, stranger, mut accounts) = (self.at.now, Profile::default(), Vec::new());
+        let now = self.at.now;
+        let stranger = Profile::default();
+        let mut accounts = Vec::new();
         for unit in units {
             match unit.account {
                 TakeAccount::Profile { limit, window } => {

@@ -36,8 +36,10 @@ impl Situation<'_> {
         let Situation { snapshot, subject, escrow, learned, request, at } = *self;
         binding.follow(&snapshot.names, subject.symbols);
         binding.open.follow(snapshot.parts.iter().map(|part| &part.block.schedules), at);
-        let (shared, profile) = (&*snapshot.shared, subject.profile);
-        let (measured, local) = (measured(snapshot, profile, request, at), snapshot.customer_instant(subject, at.now));
+        let shared = &*snapshot.shared;
+        let profile = subject.profile;
+        let measured = measured(snapshot, profile, request, at);
+        let local = snapshot.customer_instant(subject, at.now);
         let ctx = DecisionContext {
             snapshot,
             shared,

@@ -167,7 +167,9 @@ pub(crate) fn exhausted(
 /// Returns the worth of one unit of all of an offer's global caps, or `None` if any cap has no unit left.
 /// The flag is true if the result can be cached for all slots, until the minute ends or the escrow changes.
 pub(crate) fn units(ctx: &DecisionContext<'_>, caps: &[CapPlan], slot_scope: SlotScope) -> Option<(Stocked, bool)> {
-    let (mut sum, mut dearest, mut lasts) = (Worth::ZERO, None::<(CapKey, Worth)>, true);
+    let mut sum = Worth::ZERO;
+    let mut dearest = None::<(CapKey, Worth)>;
+    let mut lasts = true;
     for cap in caps.iter().filter(|cap| cap.scope == CapScope::Global) {
         lasts &= cap.strict && cap.placement.is_none() && !cap.gives_codes;
         if !cap.counts_in(slot_scope.placement) {

@@ -286,7 +286,8 @@ impl Trace {
         if codec::encode(&self.recorded.decision) == codec::encode(decision) {
             return None;
         }
-        let (recorded, replayed) = (format!("{:#?}", self.recorded.decision), format!("{decision:#?}"));
+        let recorded = format!("{:#?}", self.recorded.decision);
+        let replayed = format!("{decision:#?}");
         let mut path: Vec<&str> = Vec::new();
         let mut lines = recorded.lines().zip(replayed.lines());
         let found = lines.find(|(one, other)| {
@@ -486,7 +487,8 @@ mod tests {
             categories: vec![(CategoryKey(2), tally(20, 1))],
             ..Tallies::default()
         };
-        let (plain, trace) = (trace().encode(), trace_of(tallies.clone()));
+        let plain = trace().encode();
+        let trace = trace_of(tallies.clone());
         let bytes = trace.encode();
         let read = Trace::decode(&bytes).unwrap();
         assert_eq!((&read, read.learned.tallies()), (&trace, &tallies));
@@ -501,7 +503,9 @@ mod tests {
         let cohort = |converted| Cohort::new(100, converted, 1);
         let cohorts = Cohorts { treated: cohort(30), control: cohort(10) };
         let of = |model| (StratumKey { model, offer: OfferKey(70), stratum: 0 }, cohorts);
-        let (nobodys, one, other) = (of(None), of(Some(ModelKey(4))), of(Some(ModelKey(5))));
+        let nobodys = of(None);
+        let one = of(Some(ModelKey(4)));
+        let other = of(Some(ModelKey(5)));
         let mut trace = trace_of(Tallies { strata: vec![nobodys, one, other], ..Tallies::default() });
         assert_eq!(trace.encode(), self::trace().encode(), "τ was not read");
         for (place, cohorts) in [nobodys, one, other] {

@@ -204,7 +204,8 @@ impl Checker<'_> {
 
     /// Records an error unless both operands can have the same type.
     fn require_alike(&mut self, left: NodeId, right: NodeId, operator: &str, position: Position) {
-        let (left, right) = (self.known(left), self.known(right));
+        let left = self.known(left);
+        let right = self.known(right);
         if !left.fits(right) {
             self.note(position, format!("{operator} between a {left} and a {right}"));
         }

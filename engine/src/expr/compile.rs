@@ -303,7 +303,8 @@ impl Emitter<'_> {
     }
 
     fn finish(self) -> Program {
-        let (mut facts, mut offer_fields) = (Vec::new(), Vec::new());
+        let mut facts = Vec::new();
+        let mut offer_fields = Vec::new();
         let mut reads_time = false;
         for instruction in &self.code {
             match *instruction {

@@ -257,7 +257,8 @@ mod tests {
 
     #[test]
     fn the_spender_of_most_steps_is_named_though_another_spent_the_last() {
-        let (meter, [often, once]) = (Meter::new(100), [1, 2].map(|key| Spender::Rule(RuleKey(key))));
+        let meter = Meter::new(100);
+        let [often, once] = [1, 2].map(|key| Spender::Rule(RuleKey(key)));
         assert!((0..40).all(|_| meter.charge(often, || meter.spend(2))));
         assert!(!meter.charge(once, || meter.spend(30)));
         assert_eq!(meter.top_spender(), Some(often));

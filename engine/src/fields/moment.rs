@@ -48,7 +48,8 @@ impl Field for MinuteOfDay {
             let two_digits = |part: &str| {
                 (part.len() == 2 && part.bytes().all(|byte| byte.is_ascii_digit())).then(|| part.parse::<u16>().ok())?
             };
-            let (hours, minutes) = (two_digits(hours)?, two_digits(minutes)?);
+            let hours = two_digits(hours)?;
+            let minutes = two_digits(minutes)?;
             (hours < 24 && minutes < 60).then_some(MinuteOfDay(hours * 60 + minutes))
         });
         faults.require(minute, "must be a time of day HH:mm")

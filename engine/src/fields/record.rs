@@ -146,7 +146,8 @@ macro_rules! default_is_empty {
     ($($ty:ty),+) => {$(
         impl Default for $ty {
             fn default() -> Self {
-                let (empty, mut faults) = ($crate::value::Value::map::<&str>([]), $crate::fields::fault::Faults::new());
+                let empty = $crate::value::Value::map::<&str>([]);
+                let mut faults = $crate::fields::fault::Faults::new();
                 $crate::fields::record::Field::read(&empty, &mut faults).expect("every member has a default")
             }
         }

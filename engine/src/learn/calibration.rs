@@ -30,7 +30,8 @@ pub fn calibration_step(value: f64, offer: OfferKey, seed: u64) -> i8 {
 fn fit(counted: &[(i8, Tally)]) -> f64 {
     let sum = |count: fn(&Tally) -> u64| counted.iter().map(|(_, tally)| count(tally) as f64).sum::<f64>();
     let positive = sum(|tally| tally.positive).min(sum(|tally| tally.shown));
-    let (mut low, mut high) = (-SHIFT_MAX, SHIFT_MAX);
+    let mut low = -SHIFT_MAX;
+    let mut high = SHIFT_MAX;
     while low < high {
         let middle = (low + high) >> 1;
         let shift = (f64::from(middle) + 0.5) * RESOLUTION;

@@ -64,7 +64,8 @@ impl Draws {
     /// normal variables*, SIAM Review 6, 1964).
     fn normals(&mut self) -> (f64, f64) {
         loop {
-            let (x, y) = (2.0 * self.uniform() - 1.0, 2.0 * self.uniform() - 1.0);
+            let x = 2.0 * self.uniform() - 1.0;
+            let y = 2.0 * self.uniform() - 1.0;
             let square = x * x + y * y;
             if square < 1.0 && square > 0.0 {
                 let factor = libm::sqrt(-2.0 * libm::log(square) / square);
@@ -82,7 +83,8 @@ impl Draws {
             let root = 1.0 + c * normal;
             if root > 0.0 {
                 let v = root * root * root;
-                let (u, square) = (self.uniform(), normal * normal);
+                let u = self.uniform();
+                let square = normal * normal;
                 // The first test settles almost all without a logarithm.
                 if u < 1.0 - 0.0331 * square * square || libm::log(u) < 0.5 * square + d * (1.0 - v + libm::log(v)) {
                     return d * v;
@@ -105,10 +107,12 @@ impl Draws {
     pub fn beta(&mut self, a: f64, b: f64) -> f64 {
         let (first, second) = self.normals();
         if a >= 1.0 && b >= 1.0 {
-            let (x, y) = (self.gamma(a, first), self.gamma(b, second));
+            let x = self.gamma(a, first);
+            let y = self.gamma(b, second);
             return x / (x + y);
         }
-        let (x, y) = (self.log_gamma(a, first), self.log_gamma(b, second));
+        let x = self.log_gamma(a, first);
+        let y = self.log_gamma(b, second);
         1.0 / (1.0 + libm::exp(y - x))
     }
 }
@@ -139,7 +143,8 @@ mod tests {
 
     #[test]
     fn nothing_that_is_drawn_is_0_or_1() {
-        let (least, most) = (within_unit(0), within_unit(u64::MAX));
+        let least = within_unit(0);
+        let most = within_unit(u64::MAX);
         assert!(0.0 < least && most < 1.0, "{least} {most}");
         assert_eq!(least, 1.0 - most, "as far from one end as from the other");
     }

@@ -62,9 +62,12 @@ impl ArmResult {
             return ArmResult::of(tally);
         }
         let total: f64 = phases.iter().map(ExperimentTally::weight).sum();
-        let (mut rate, mut revenue, mut squares) = (0.0, 0.0, 0.0);
+        let mut rate = 0.0;
+        let mut revenue = 0.0;
+        let mut squares = 0.0;
         for phase in phases {
-            let (weight, arm) = (phase.weight(), arm(phase));
+            let weight = phase.weight();
+            let arm = arm(phase);
             rate += weight * arm.share().rate().unwrap_or(0.0);
             revenue += weight * arm.sample().map_or(0.0, |sample| sample.mean);
             squares += weight * weight / arm.customers as f64;
@@ -197,7 +200,8 @@ mod tests {
     #[test]
     fn a_large_lift_wins_the_sequential_test_and_so_does_a_small_one_in_a_large_sample() {
         let found = ExperimentResult::of(&[phase((165, 608), (13, 253))]);
-        let (test, always) = (found.test.unwrap(), found.always_valid.unwrap());
+        let test = found.test.unwrap();
+        let always = found.always_valid.unwrap();
         assert!((test.z - 7.26).abs() < 0.01 && always.p < 1e-7, "{test:?} {always:?}");
         assert!(
             (always.interval.lower - 0.125).abs() < 0.001 && (always.interval.upper - 0.315).abs() < 0.001,
@@ -235,9 +239,11 @@ mod tests {
 
     #[test]
     fn a_phase_with_an_empty_arm_changes_no_comparison() {
-        let (both, nobody_held, all_held) =
-            (phase((30, 200), (20, 200)), phase((900, 1_000), (0, 0)), phase((0, 0), (1, 50)));
-        let (alone, found) = (ExperimentResult::of(&[both]), ExperimentResult::of(&[nobody_held, both, all_held]));
+        let both = phase((30, 200), (20, 200));
+        let nobody_held = phase((900, 1_000), (0, 0));
+        let all_held = phase((0, 0), (1, 50));
+        let alone = ExperimentResult::of(&[both]);
+        let found = ExperimentResult::of(&[nobody_held, both, all_held]);
         let compared =
             |of: ExperimentResult| (of.absolute_lift, of.relative_lift, of.test, of.always_valid, of.incremental);
         assert_eq!((compared(found), found.treatment.rate), (compared(alone), Some(0.15)));

@@ -126,7 +126,8 @@ impl Problem<'_> {
             (0..size).for_each(|place| curvature[place * size + place] = RIDGE);
             for row in self.rows {
                 let p = 1.0 / (1.0 + libm::exp(-self.log_odds(row, &weights)));
-                let (miss, variance) = (row.shown * p - row.positive, row.shown * p * (1.0 - p));
+                let miss = row.shown * p - row.positive;
+                let variance = row.shown * p * (1.0 - p);
                 for one in &row.weights {
                     slope[*one] += miss;
                     row.weights.iter().for_each(|other| curvature[one * size + other] += variance);
@@ -402,7 +403,9 @@ mod tests {
             turned.reverse();
             let apart = learned(&turned, 3);
             for (model, offer, one, other) in (0..2).flat_map(|model| (0..4).flat_map(move |offer| (0..4).flat_map(move |one| (0..3).map(move |other| (model, offer, one, other))))) {
-                let (model, offer, groups) = (ModelKey(model), OfferKey(offer), Groups::of([one, other]));
+                let model = ModelKey(model);
+                let offer = OfferKey(offer);
+                let groups = Groups::of([one, other]);
                 let toward = |learned: &Learned| learned.regressions().of(model, groups).toward(offer).map(f64::to_bits);
                 prop_assert_eq!(toward(&apart), toward(&together));
                 // The table has what the regression says.

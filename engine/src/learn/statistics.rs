@@ -103,7 +103,8 @@ pub fn wilson(rate: f64, size: f64) -> Interval {
     let half = NORMAL_975 * libm::sqrt(rate * (1.0 - rate) / size + square / (4.0 * size * size));
     let scale = 1.0 + square / size;
     // Rounding must not leave the rate outside.
-    let (lower, upper) = ((middle - half) / scale, (middle + half) / scale);
+    let lower = (middle - half) / scale;
+    let upper = (middle + half) / scale;
     Interval { lower: lower.clamp(0.0, rate), upper: upper.clamp(rate, 1.0) }
 }
 
@@ -141,7 +142,8 @@ fn unbiased(size: f64, strata: usize) -> f64 {
 /// is the pooled z-test. Returns `None` if every stratum has an empty group or no variation in outcomes.
 pub fn two_proportions(strata: &[[Share; 2]]) -> Option<Test> {
     let count = compared(strata).count();
-    let (mut sum, mut variance) = (0.0, 0.0);
+    let mut sum = 0.0;
+    let mut variance = 0.0;
     for (weight, difference, [first, second]) in compared(strata) {
         let size = first.of as f64 + second.of as f64;
         let pooled = (first.hits.min(first.of) as f64 + second.hits.min(second.of) as f64) / size;
@@ -187,7 +189,9 @@ pub fn welch(strata: &[[Sample; 2]]) -> Option<MeanDifference> {
 /// 2021). It assumes that S is about normal.
 pub fn always_valid(strata: &[[Share; 2]]) -> Option<AlwaysValid> {
     let count = compared(strata).count();
-    let (mut total, mut sum, mut spread) = (0.0, 0.0, MIXTURE);
+    let mut total = 0.0;
+    let mut sum = 0.0;
+    let mut spread = MIXTURE;
     for (weight, difference, [first, second]) in compared(strata) {
         total += weight;
         sum += weight * difference;
@@ -258,7 +262,8 @@ pub fn student_t_quantile(p: f64, degrees: f64) -> f64 {
         return expanded(NORMAL_975, degrees);
     }
     let above = 1.0 - p;
-    let (mut low, mut high) = (0.0, 1.0);
+    let mut low = 0.0;
+    let mut high = 1.0;
     while student_t_above(high, degrees) > above && high < 1e9 {
         high *= 2.0;
     }
@@ -305,7 +310,8 @@ mod tests {
 
     #[test]
     fn the_reference_of_the_domain() {
-        let (treated, held) = (share(540, 9_000), share(40, 1_000));
+        let treated = share(540, 9_000);
+        let held = share(40, 1_000);
         let Test { z, p } = two_proportions(&[[treated, held]]).unwrap();
         assert!(close(z, 2.566_917, 5e-7) && close(p, 0.010_261, 5e-7), "{z} {p}");
         for (of, lower, upper) in [(treated, 0.055_279, 0.065_097), (held, 0.029_511, 0.054_010)] {
@@ -393,7 +399,8 @@ mod tests {
         for x in [0.01, 0.2, 0.5, 0.77, 0.999] {
             assert!(close(incomplete_beta(x, 3.5, 1.0), libm::pow(x, 3.5), 1e-14), "{x}");
             assert!(close(incomplete_beta(x, 1.0, 7.0), 1.0 - libm::pow(1.0 - x, 7.0), 1e-14), "{x}");
-            let (square, cube) = (x * x, x * x * x);
+            let square = x * x;
+            let cube = x * x * x;
             assert!(
                 close(incomplete_beta(x, 2.0, 3.0), 6.0 * square - 8.0 * cube + 3.0 * square * square, 1e-14),
                 "{x}"

@@ -133,12 +133,15 @@ mod tests {
     proptest! {
         #[test]
         fn what_shards_counted_apart_sums_to_what_one_would_have_counted(seen in observations()) {
-            let (mut apart, mut together) = (vec![Evidence::default(); 4], Evidence::default());
+            let mut apart = vec![Evidence::default(); 4];
+            let mut together = Evidence::default();
             for (shard, offer, category, positive) in seen {
                 let category = category.map(CategoryKey);
                 let groups = Groups::of([offer as u8 % 2, shard % 2]);
                 let feature_bins = (0..offer % 3).map(|model| FeatureBins { model: ModelKey(model), offer: None, groups }).collect();
-                let (offer, source, day) = (OfferKey(offer), Source::Known, Day(shard.into()));
+                let offer = OfferKey(offer);
+                let source = Source::Known;
+                let day = Day(shard.into());
                 // Each was shown, and maybe came to something.
                 let one = Observation { offer, category, feature_bins, source, day, shown: true, positive };
                 apart[usize::from(shard)].observe(&one);

@@ -119,10 +119,12 @@ impl Surfaces {
         if !Surfaces::is_known_apart(&total) {
             return None;
         }
-        let (treated, control) = (Arm::new(total.treated), Arm::new(total.control));
+        let treated = Arm::new(total.treated);
+        let control = Arm::new(total.control);
         let mut surfaces = Surfaces { treated, control, spread: NEGLIGIBLE * NEGLIGIBLE, imputed: (0.0, 0.0) };
         surfaces.spread = surfaces.spread.max(surfaces.between(strata.clone()));
-        let (mut sums, mut sizes) = ((0.0, 0.0), (0.0, 0.0));
+        let mut sums = (0.0, 0.0);
+        let mut sizes = (0.0, 0.0);
         for cohorts in strata {
             let (one, other) = surfaces.impute(cohorts);
             sums = (sums.0 + one, sums.1 + other);
@@ -134,7 +136,8 @@ impl Surfaces {
 
     /// Returns the inverse sampling variance of the difference between a stratum's arms, or 0 if an arm is empty.
     fn precision(&self, cohorts: &Cohorts) -> f64 {
-        let (treated, control) = (cohorts.treated.size() as f64, cohorts.control.size() as f64);
+        let treated = cohorts.treated.size() as f64;
+        let control = cohorts.control.size() as f64;
         if treated == 0.0 || control == 0.0 {
             return 0.0;
         }
@@ -154,7 +157,10 @@ impl Surfaces {
             };
             (weight, rate(treated) - rate(control))
         });
-        let (mut count, mut sum, mut squares, mut mean) = (0.0, 0.0, 0.0, 0.0);
+        let mut count = 0.0;
+        let mut sum = 0.0;
+        let mut squares = 0.0;
+        let mut mean = 0.0;
         for (weight, effect) in effects.clone() {
             count += 1.0;
             sum += weight;
@@ -202,7 +208,8 @@ impl Surfaces {
             let response = arm.response(cohort);
             (response, variance(response) / (cohort.size() as f64 + SMOOTHING + 1.0))
         };
-        let (with, without) = (of(&self.treated, cohorts.treated), of(&self.control, cohorts.control));
+        let with = of(&self.treated, cohorts.treated);
+        let without = of(&self.control, cohorts.control);
         let tau = match learner {
             Learner::T => with.0 - without.0,
             Learner::X => self.by_imputation(cohorts),
@@ -376,7 +383,8 @@ mod tests {
             [cohorts((900, 9_000), (40, 1_000)), cohorts((900, 9_000), (40, 1_000)), cohorts((90, 900), (2, 100))];
         let surfaces = Surfaces::new(alike.iter()).unwrap();
         let taus = |learner| alike.map(|cohorts| surfaces.effect(learner, &cohorts).tau);
-        let (by_response, by_imputation) = (taus(Learner::T), taus(Learner::X));
+        let by_response = taus(Learner::T);
+        let by_imputation = taus(Learner::X);
         assert!(by_response[2] > 0.075, "{by_response:?}");
         assert!(by_imputation.iter().all(|tau| (0.055..0.075).contains(tau)), "{by_imputation:?}");
     }
@@ -395,7 +403,8 @@ mod tests {
     #[test]
     fn strata_without_a_hundred_in_each_arm_have_the_offers_effect_on_everybody() {
         let whole = cohorts((90, 900), (17, 193));
-        let (tiny, empty) = (cohorts((9, 90), (3, 10)), cohorts((90, 900), (0, 0)));
+        let tiny = cohorts((9, 90), (3, 10));
+        let empty = cohorts((90, 900), (0, 0));
         let surfaces = Surfaces::new([whole, tiny, empty].iter()).unwrap();
         let tau = 190.0 / 1_892.0 - 21.0 / 205.0;
         for learner in Learner::ALL {
@@ -453,7 +462,8 @@ mod tests {
         let one = (0..3_usize, any::<bool>(), 0..3_u32, 0..4_u8, any::<bool>(), any::<bool>()).prop_map(
             |(shard, named, offer, stratum, control, converted)| {
                 let place = StratumKey { model: named.then_some(ModelKey(7)), offer: OfferKey(offer), stratum };
-                let (phase, (source, day)) = (Phase(5_000 - 1_000 * shard as u16), Default::default());
+                let phase = Phase(5_000 - 1_000 * shard as u16);
+                let (source, day) = Default::default();
                 (shard, Contribution { place, control, phase, source, day, converted })
             },
         );

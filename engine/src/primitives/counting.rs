@@ -77,7 +77,9 @@ mod tests {
 
     fn frame() -> CalendarFrame {
         let span = |from, until| Span { from: Timestamp(from), until: Timestamp(until) };
-        let (day, week, month) = (span(4, 5), span(3, 10), span(1, 31));
+        let day = span(4, 5);
+        let week = span(3, 10);
+        let month = span(1, 31);
         CalendarFrame { valid: day, weekday: 0, minute_of_day: 0, day, week, month }
     }
 

@@ -76,7 +76,8 @@ impl OpenHours {
     /// Resolves an offer's schedule on the tenant's calendar.
     pub fn of(schedule: &Schedule, calendar: &Calendar) -> Self {
         let window = schedule.time_window.as_ref();
-        let (start, end) = (window.map(|window| window.start.0), window.map(|window| window.end.0));
+        let start = window.map(|window| window.start.0);
+        let end = window.map(|window| window.end.0);
         OpenHours {
             from: schedule.start_date.as_ref().map_or(Self::ALWAYS.from, |start| calendar.resolve(start)),
             until: schedule.end_date.as_ref().map_or(Self::ALWAYS.until, |end| calendar.resolve_end(end)),

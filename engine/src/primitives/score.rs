@@ -156,7 +156,8 @@ pub struct RelevanceSignals {
 /// Returns the relevance (R): the weighted mean of the enabled signals, at least [`RELEVANCE_FLOOR`].
 /// Returns 1 if no signal applies.
 pub fn relevance(weights: &Relevance, signals: &RelevanceSignals, now: Timestamp) -> f64 {
-    let (mut sum, mut total) = (0.0, 0.0);
+    let mut sum = 0.0;
+    let mut total = 0.0;
     let mut add = |weight: f64, signal: f64| {
         sum += weight * signal;
         total += weight;
@@ -400,7 +401,8 @@ mod tests {
             let [p, r, i, e] = weights.map(|weight| f64::from(weight) / total);
             let factors = prieu(factors[0], factors[1], factors[2], factors[3], tau);
             let weights = [p, r, i, e, uplift];
-            let (found, expected) = (score(factors.log_score(weights)), power_form(&factors, weights));
+            let found = score(factors.log_score(weights));
+            let expected = power_form(&factors, weights);
             prop_assert!((found - expected).abs() < 1e-12, "{found} {expected}");
         }
     }

@@ -286,7 +286,8 @@ mod tests {
     #[test]
     fn four_at_once_are_four_in_turn() {
         let rows: [Bits; 6] = std::array::from_fn(|index| Bits::of(200, [index as u32, 190 + index as u32]));
-        let (mut once, mut turn) = (Bits::of(200, [100]), Bits::of(200, [100]));
+        let mut once = Bits::of(200, [100]);
+        let mut turn = Bits::of(200, [100]);
         or_all(&mut once.0, rows.iter().map(|row| &row.0[..]));
         rows.iter().for_each(|row| or(&mut turn.0, &row.0));
         assert_eq!(once, turn);

@@ -280,7 +280,8 @@ impl Compiler<'_> {
     /// Returns an inactive flow with default settings, and with the authored flow's key and, if it is published, its
     /// version and experiment.
     fn unpublished(&mut self) -> Flow {
-        let (catalog, authored) = (self.catalog, self.authored);
+        let catalog = self.catalog;
+        let authored = self.authored;
         let published = catalog.current_version(authored.key);
         let experiment = published.and_then(|version| version.config.flow_config.experiment.as_ref());
         Flow {
@@ -330,9 +331,13 @@ impl Compiler<'_> {
         };
         let mut flow = self.unpublished();
         flow.active = is_active(self.authored.key) && unrolled.called.iter().all(|called| is_active(*called));
-        let (names, parts) = (&mut *self.names, &mut *self.parts);
-        let (mut inventories, mut rules, mut policies) = (Vec::new(), None, None);
-        let (mut score, mut formula) = (None::<&Score>, None::<&ExpressionScore>);
+        let names = &mut *self.names;
+        let parts = &mut *self.parts;
+        let mut inventories = Vec::new();
+        let mut rules = None;
+        let mut policies = None;
+        let mut score = None::<&Score>;
+        let mut formula = None::<&ExpressionScore>;
         let mut objectives = None::<&Objectives>;
         for step in &unrolled.steps {
             match step.node {
@@ -416,7 +421,8 @@ fn learners<'k>(catalog: &TenantCatalog, keys: impl Iterator<Item = &'k str>) ->
 /// Compiles an enrichment source into a loading step. Returns `None` if the source's schema is not active.
 fn load(catalog: &TenantCatalog, names: &mut Names, parts: &mut Parts, source: &EnrichSource) -> Option<Loading> {
     let schema = catalog.schemas().by_id(&source.schema_id.0).filter(|schema| schema.body.status == Status::Active)?;
-    let (schema, entity_type) = (schema.key, schema.body.entity_type);
+    let entity_type = schema.body.entity_type;
+    let schema = schema.key;
     let namespace = names.namespace(&source.prefix)?;
     let fields = source.fields.clone();
     Some(match entity_type {

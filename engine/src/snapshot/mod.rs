@@ -64,7 +64,8 @@ pub(crate) struct Part {
 impl Part {
     fn new(block: Arc<OfferBlock>, offset: usize) -> Self {
         let present = Bits::all(block.len);
-        let (live, excluded) = (Bits::clone(&block.live), Bits::clone(&block.excluded));
+        let live = Bits::clone(&block.live);
+        let excluded = Bits::clone(&block.excluded);
         Part { words: words_for(block.len), block, offset, present, live, excluded }
     }
 

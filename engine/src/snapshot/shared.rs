@@ -235,7 +235,8 @@ impl Shared {
     /// Makes every flow rank by `model` without exploring. A plan that reads no propensity is replaced by one that reads
     /// nothing else.
     pub(crate) fn score_by(&mut self, model: ModelKey) {
-        let (plans, priority_plan) = (self.parts.plans.values_mut(), self.priority_plan);
+        let plans = self.parts.plans.values_mut();
+        let priority_plan = self.priority_plan;
         plans
             .iter_mut()
             .enumerate()
@@ -333,7 +334,8 @@ fn activities(
 }
 
 fn compute(catalog: &TenantCatalog, names: &mut Names) -> (Vec<ComputedField>, BTreeMap<CategoryKey, Vec<u32>>) {
-    let (mut fields, mut of) = (Vec::new(), BTreeMap::<CategoryKey, Vec<u32>>::new());
+    let mut fields = Vec::new();
+    let mut of = BTreeMap::<CategoryKey, Vec<u32>>::new();
     for category in catalog.categories().iter() {
         let first = fields.len();
         for (index, field) in category.body.custom_fields.iter().enumerate() {

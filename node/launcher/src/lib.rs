@@ -86,7 +86,8 @@ impl Process {
         let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr).spawn();
         let child = child.with_context(|| format!("cannot run {}", command.get_program().display()))?;
         let mut process = Process { child, url: Arc::default(), log: log.map(Path::to_owned) };
-        let (stdout, url) = (process.child.stdout.take().context("stdout is piped")?, Arc::clone(&process.url));
+        let stdout = process.child.stdout.take().context("stdout is piped")?;
+        let url = Arc::clone(&process.url);
         std::thread::Builder::new().spawn(move || {
             let mut lines = BufReader::new(stdout).lines().map_while(Result::ok);
             url.get_or_init(|| lines.find_map(|line| line.strip_prefix("listening on ").map(str::to_owned)));

@@ -67,7 +67,8 @@ mod tests {
             last = now;
         }
         assert!(!last.is_zero());
-        let (year_2025, year_2100) = (Timestamp(1_735_689_600_000), Timestamp(4_102_444_800_000));
+        let year_2025 = Timestamp(1_735_689_600_000);
+        let year_2100 = Timestamp(4_102_444_800_000);
         assert!((year_2025..year_2100).contains(&SystemClock.wall()));
     }
 }

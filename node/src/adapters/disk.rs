@@ -292,7 +292,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_log_is_padded_while_it_is_written_and_opens_whenever_its_process_ends() {
-        let (running, killed) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+        let running = TempDir::new().unwrap();
+        let killed = TempDir::new().unwrap();
         let segment = |number: u8| format!("wal-{number:020}.log");
         let is_padded =
             |number| fs::metadata(running.path().join(segment(number))).unwrap().len() > PADDING_BYTES as u64;

@@ -82,7 +82,8 @@ impl Network for TlsNetwork {
 /// Accepts connections and runs their TLS handshakes concurrently, so that a slow peer delays no other.
 async fn accept(listener: TcpListener, certificates: Arc<ArcSwap<PeerTls>>, callers: mpsc::Sender<io::Result<Caller>>) {
     let mut shaking = JoinSet::new();
-    let (places, refusals) = (Arc::new(Connections::new(PEER_HANDSHAKES_MAX)), Arc::new(RefusalLog::default()));
+    let places = Arc::new(Connections::new(PEER_HANDSHAKES_MAX));
+    let refusals = Arc::new(RefusalLog::default());
     loop {
         let accepted = tokio::select! {
             biased;
@@ -102,7 +103,8 @@ async fn accept(listener: TcpListener, certificates: Arc<ArcSwap<PeerTls>>, call
             continue;
         };
         let refusals = Arc::clone(&refusals);
-        let (acceptor, callers) = (TlsAcceptor::from(Arc::clone(&certificates.load().accepts)), callers.clone());
+        let acceptor = TlsAcceptor::from(Arc::clone(&certificates.load().accepts));
+        let callers = callers.clone();
         task::spawn_in(&mut shaking, async move {
             match timeout(PEER_HANDSHAKE_TIMEOUT, greet(&acceptor, stream, from)).await {
                 // Nobody accepts any more if the node ends.
@@ -178,7 +180,8 @@ mod tests {
     async fn silent_strangers_do_not_keep_a_node_from_its_handshake() {
         let directory = tempfile::tempdir().unwrap();
         make(directory.path(), &["a".to_owned(), "b".to_owned()], 9).unwrap();
-        let ((address, _a), (_, b)) = (node(directory.path(), "a").await, node(directory.path(), "b").await);
+        let (address, _a) = node(directory.path(), "a").await;
+        let (_, b) = node(directory.path(), "b").await;
         // While a blocking task runs, paused time stands still: no stranger times out.
         tokio::time::pause();
         let (_done, waiting) = std::sync::mpsc::channel::<()>();
@@ -199,7 +202,8 @@ mod tests {
         tick_while_idle();
         let directory = tempfile::tempdir().unwrap();
         make(directory.path(), &["a".to_owned(), "b.internal,10.0.0.7".to_owned()], 9).unwrap();
-        let ((address, a), (_, b)) = (node(directory.path(), "a").await, node(directory.path(), "b.internal").await);
+        let (address, a) = node(directory.path(), "a").await;
+        let (_, b) = node(directory.path(), "b.internal").await;
         let (dialed, accepted) = tokio::join!(b.dial(&address), a.accept());
         dialed.unwrap();
         let proof = accepted.unwrap().proof.unwrap();
@@ -218,10 +222,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn who_shows_no_certificate_or_one_of_another_authority_does_not_get_in() {
         tick_while_idle();
-        let (directory, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let directory = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         make(directory.path(), &["a".to_owned()], 9).unwrap();
         make(other.path(), &["a".to_owned()], 9).unwrap();
-        let ((address, a), (_, stranger)) = (node(directory.path(), "a").await, node(other.path(), "a").await);
+        let (address, a) = node(directory.path(), "a").await;
+        let (_, stranger) = node(other.path(), "a").await;
         let error = stranger.dial(&address).await.err().expect("its authority is unknown there");
         assert!(error.to_string().contains("certificate"), "{error}");
         let mut plain = TcpStream::connect(&address).await.unwrap();

@@ -184,7 +184,8 @@ async fn download(client: &Client, path: &str, file: &Path) -> anyhow::Result<()
 
 /// Adds the cluster's list of erased customers to `file`. Old entries stay, because a restored cluster may lack them.
 async fn save_erasures(client: &Client, file: &Path) -> anyhow::Result<String> {
-    let (earlier, part) = (file.exists().then(|| read_erasures(file)).transpose()?, Part::of(file));
+    let earlier = file.exists().then(|| read_erasures(file)).transpose()?;
+    let part = Part::of(file);
     download(client, "/cluster/erasures", &part.0).await?;
     let (list, mut document) = read_erasures(&part.0)?;
     if let Some((_, earlier)) = earlier {
@@ -272,7 +273,8 @@ const COPY_PREFIX: &str = "opt-outs.before-";
 
 /// Copies an export of opt-outs, which the restored cluster's next export would replace. Returns the file to import.
 fn keep_copy(file: &Path) -> String {
-    let (time, name) = (jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ"), file.file_name().unwrap_or_default());
+    let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ");
+    let name = file.file_name().unwrap_or_default();
     let copy = file.with_file_name(format!("{COPY_PREFIX}{time}.{}", name.display()));
     match fs::copy(file, &copy) {
         Ok(_) => copy.display().to_string(),

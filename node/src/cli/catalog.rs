@@ -278,7 +278,8 @@ fn missing(here: &Catalog, catalog: &Catalog) -> anyhow::Result<Vec<Missing>> {
     }
     let mut missing = Vec::new();
     for kind in EntityKind::REFERRED_FIRST.into_iter().rev() {
-        let (word, name) = (kind.as_str(), if kind == EntityKind::Flow { "key" } else { "name" });
+        let word = kind.as_str();
+        let name = if kind == EntityKind::Flow { "key" } else { "name" };
         let of_file = catalog.get(word).into_iter().flatten();
         let words = |entity: &'_ Map<String, Value>| -> Vec<String> {
             ["id", name].iter().filter_map(|member| entity.get(*member)?.as_str().map(str::to_owned)).collect()

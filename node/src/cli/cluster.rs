@@ -223,7 +223,8 @@ impl ClusterCommand {
 
 /// Repeats a removal while nodes copy the decision log, for at most `seconds`.
 async fn repeat_while_copying(remove: impl AsyncFn() -> anyhow::Result<Value>, seconds: u32) -> anyhow::Result<Value> {
-    let (deadline, mut told) = (Instant::now() + Duration::from_secs(seconds.into()), String::new());
+    let deadline = Instant::now() + Duration::from_secs(seconds.into());
+    let mut told = String::new();
     loop {
         let reason = match remove().await {
             Err(error) if error.to_string().contains(STILL_COPYING) => error.to_string(),

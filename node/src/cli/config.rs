@@ -69,7 +69,8 @@ fn arguments() -> Vec<Arg> {
 fn options(matches: &ArgMatches, file: Option<&Path>) -> Vec<[String; 3]> {
     let in_file = file.map(|file| read(file).unwrap_or_default()).unwrap_or_default();
     let option = |arg: &Arg| {
-        let (name, id) = (arg.get_long()?, arg.get_id().as_str());
+        let name = arg.get_long()?;
+        let id = arg.get_id().as_str();
         let values = matches.get_raw(id).into_iter().flatten().map(|value| value.to_string_lossy().into_owned());
         let from = match matches.value_source(id) {
             Some(ValueSource::CommandLine) => "command line".to_owned(),
@@ -94,7 +95,8 @@ pub fn parse(arguments: Vec<OsString>) -> Result<(Cli, ArgMatches), clap::Error>
         let refused = |why: String| Cli::command().error(ErrorKind::ValueValidation, why);
         let mut options = read(&file).map_err(refused)?;
         let is_given = |option: &str| {
-            let (matches, id) = (innermost(&matches), option.replace('-', "_"));
+            let matches = innermost(&matches);
+            let id = option.replace('-', "_");
             let is_off = matches.try_get_one::<bool>(&id).ok().flatten() == Some(&false);
             matches.value_source(&id).is_some_and(|source| source != ValueSource::DefaultValue) && !is_off
         };

@@ -51,7 +51,8 @@ const ROWS: usize = 10_000;
 pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
     let members = args.members.as_deref().map(read_members).transpose()?;
     let has_shop = args.data == Data::Rewards;
-    let (clock, mut composition) = (Arc::new(LateClock::default()), Composition::alone(args.listen));
+    let clock = Arc::new(LateClock::default());
+    let mut composition = Composition::alone(args.listen);
     if has_shop {
         composition = Composition { has_shop, clock: clock.clone(), ..composition };
     }

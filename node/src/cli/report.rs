@@ -55,7 +55,8 @@ pub struct ReportArgs {
 /// When the node refuses the request or cannot be reached.
 pub async fn run(args: ReportArgs) -> anyhow::Result<()> {
     let [from, to] = [&args.from, &args.to].map(|day| query_escaped(day.as_deref().unwrap_or_default()));
-    let (format, groups) = (if args.csv { "csv" } else { "json" }, args.group_by.join(","));
+    let format = if args.csv { "csv" } else { "json" };
+    let groups = args.group_by.join(",");
     let mut body = Vec::new();
     Client::new(args.target)?
         .download(&format!("/api/v1/reports?from={from}&to={to}&groupBy={groups}&format={format}"), &mut body)

@@ -295,7 +295,8 @@ impl ServeArgs {
             _ => bail!("--peer-cert, --peer-key and --peer-ca go together"),
         };
 
-        let (jwks, sign_in) = (self.provider.jwks()?, self.provider.sign_in()?);
+        let jwks = self.provider.jwks()?;
+        let sign_in = self.provider.sign_in()?;
         let begin = self.begin()?;
         Ok(Composition {
             listen: self.listen,
@@ -429,7 +430,8 @@ pub fn stop_signal() -> impl Future<Output = anyhow::Result<()>> {
     let signals = [SignalKind::interrupt(), SignalKind::terminate()].map(signal);
     async move {
         let [interrupt, terminate] = signals;
-        let (mut interrupt, mut terminate) = (interrupt?, terminate?);
+        let mut interrupt = interrupt?;
+        let mut terminate = terminate?;
         tokio::select! {
             biased;
             _ = interrupt.recv() => {}
@@ -467,9 +469,11 @@ mod tests {
 
     #[test]
     fn a_cluster_is_founded_or_joined_and_never_by_accident() {
-        let (empty, full) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let empty = tempfile::tempdir().unwrap();
+        let full = tempfile::tempdir().unwrap();
         std::fs::write(full.path().join("identity"), "").unwrap();
-        let (empty, full) = (empty.path().display(), full.path().display());
+        let empty = empty.path().display();
+        let full = full.path().display();
         assert_eq!(begin("--bootstrap"), Ok(Begin::Bootstrap { shards: default_shards() }));
         assert_eq!(begin("--dev --shards 4"), Ok(Begin::Bootstrap { shards: 4 }));
         let join = |addresses: &[&str]| Ok(Begin::Join(addresses.iter().map(ToString::to_string).collect()));

@@ -54,7 +54,8 @@ pub fn member(seed: u64, number: usize) -> Value {
     let income = 30_000 + (draw(seed, number, "income a") % 46) * 1_000 + (draw(seed, number, "income b") % 46) * 1_000;
     let gender = ["F", "M", "M", "F", "O"][(draw(seed, number, "gender") % 5) as usize];
     let year = 2013 + draw(seed, number, "year") % 6;
-    let (month, day) = (1 + draw(seed, number, "month") % 12, 1 + draw(seed, number, "day") % 28);
+    let month = 1 + draw(seed, number, "month") % 12;
+    let day = 1 + draw(seed, number, "day") % 28;
     let tier = ["gold", "silver", "silver", "basic", "basic"][(draw(seed, number, "gold") % 5) as usize];
     let country = ["DE", "DE", "AT", "CH", "FR", "NL"][(draw(seed, number, "country") % 6) as usize];
     json!({

@@ -83,7 +83,8 @@ pub(super) async fn visit(client: &Client, number: usize) -> anyhow::Result<()> 
     let attempt = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
     let visitor = number % DEMO_VISITORS;
     let (channel, flow) = [("web", "rewards"), ("mobile", "app"), ("email", "rewards"), ("mobile", "app")][number % 4];
-    let (member, customer) = (coffee::member(SEED, visitor), format!("visitor-{visitor}"));
+    let member = coffee::member(SEED, visitor);
+    let customer = format!("visitor-{visitor}");
     let profile = json!({"attributes": member["attributes"], "segments": member["segments"]});
     client.put(&format!("/profiles/{customer}"), &profile).await?;
     let request = json!({"customerId": customer, "channel": channel, "decisionFlowKey": flow});
@@ -92,7 +93,8 @@ pub(super) async fn visit(client: &Client, number: usize) -> anyhow::Result<()> 
     let buys = |one_in| coffee::draw(SEED, number, "buys").is_multiple_of(one_in);
     let mut purchase = json!({"customerId": customer, "outcome": "conversion", "conversionValue": 9, "idempotencyKey": format!("bought-{attempt}")});
     // Two of three visitors see the first offer.
-    let (proposed, place) = (propositions(&answer), coffee::draw(SEED, number, "sees") as usize % 6);
+    let proposed = propositions(&answer);
+    let place = coffee::draw(SEED, number, "sees") as usize % 6;
     let has_bought = if let Some(shown) = proposed.get(place.saturating_sub(3)).or(proposed.first()) {
         let decision = answer.recommendation_id;
         respond(client, &answer, shown.rank, "impression", &format!("shown-{attempt}")).await?;

@@ -33,7 +33,8 @@ fn run_in(directory: &Path, node: &Node, line: &str) -> String {
 
 #[test]
 fn a_failed_download_leaves_no_file() {
-    let (root, node) = (tempfile::tempdir().unwrap(), Node::start(None));
+    let root = tempfile::tempdir().unwrap();
+    let node = Node::start(None);
     for line in ["create backup --key wrong", "erasures list --key wrong"] {
         assert!(run_in(root.path(), &node, line).contains("401"));
         assert_eq!(std::fs::read_dir(&root).unwrap().count(), 0, "{line}");
@@ -42,7 +43,9 @@ fn a_failed_download_leaves_no_file() {
 
 #[test]
 fn keep_deletes_only_the_oldest_backups_of_the_same_cluster_and_only_after_a_success() {
-    let (root, lost, node) = (tempfile::tempdir().unwrap(), Node::start(None), Node::start(None));
+    let root = tempfile::tempdir().unwrap();
+    let lost = Node::start(None);
+    let node = Node::start(None);
     let create = |node: &Node| {
         let said = run_in(root.path(), node, "create . --keep 2");
         said.split_once("written to ./").unwrap_or_else(|| panic!("{said}")).1.trim().to_owned()

@@ -55,7 +55,8 @@ async fn every_node_gives_the_same_decision_and_sees_what_another_has_written() 
     insist(async || first.post("/import?wait=all", &import).await).await;
     for number in 0..24 {
         let customer = format!("c{number}");
-        let (write, read) = (cluster.client(number % NODES), cluster.client((number + 1) % NODES));
+        let write = cluster.client(number % NODES);
+        let read = cluster.client((number + 1) % NODES);
         let profile = json!({"attributes": {"age": 41}});
         insist(async || write.put(&format!("/profiles/{customer}"), &profile).await).await;
         let seen = insist(async || read.get(&format!("/profiles/{customer}")).await).await;

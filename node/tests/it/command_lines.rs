@@ -16,7 +16,8 @@ fn markdown_files(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(folder).expect("the folder can be read") {
         let entry = entry.expect("the entry can be read");
-        let (name, path) = (entry.file_name().to_string_lossy().into_owned(), entry.path());
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let path = entry.path();
         if name.starts_with('.') || SKIPPED.contains(&&*name) {
             continue;
         }
@@ -31,7 +32,9 @@ fn markdown_files(folder: &Path) -> Vec<PathBuf> {
 
 /// Splits the command that begins `line` into words without quotes. It ends at a comment, a redirection or the next command.
 fn words_of(line: &str) -> Vec<String> {
-    let (mut words, mut quote, mut depth) = (vec![String::new()], None, 0);
+    let mut words = vec![String::new()];
+    let mut quote = None;
+    let mut depth = 0;
     for letter in line.chars() {
         let word = words.last_mut().expect("there is a first");
         match (letter, quote) {
@@ -105,7 +108,9 @@ fn curl_fault(words: &[String]) -> Option<String> {
 
 /// Returns the faults of the commands in the `sh` and `shell` blocks and the inline code of a Markdown text.
 fn faults_of(page: &str) -> Vec<String> {
-    let (page, mut language, mut faults) = (page.replace("\\\n", " "), None, Vec::new());
+    let page = page.replace("\\\n", " ");
+    let mut language = None;
+    let mut faults = Vec::new();
     for line in page.lines().map(str::trim) {
         if let Some(named) = line.strip_prefix("```") {
             language = language.is_none().then_some(named);

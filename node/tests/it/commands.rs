@@ -277,7 +277,8 @@ fn a_refused_call_ends_with_an_error_and_its_reason() {
 
 #[tokio::test]
 async fn a_catalog_is_exported_compared_and_brought_to_another_node() {
-    let (first, second) = (Node::start(None), Node::start(None));
+    let first = Node::start(None);
+    let second = Node::start(None);
     let files = tempfile::tempdir().expect("a temporary directory");
     let file = files.path().join("catalog.json").display().to_string();
     let ok = |node: &Node, arguments: &[&str]| {
@@ -335,7 +336,8 @@ fn an_exported_trail_is_verified_and_one_that_somebody_else_signed_is_not() {
     let node = Node::start(None);
     let files = tempfile::tempdir().expect("a temporary directory");
     let path = |name: &str| files.path().join(name).display().to_string();
-    let (export, head) = (path("audit.jsonl"), path("head.json"));
+    let export = path("audit.jsonl");
+    let head = path("head.json");
     std::fs::write(&export, run(&node, &["audit", "export"]).stdout).expect("written");
     let signed = run(&node, &["audit", "head"]).stdout;
     std::fs::write(&head, &signed).expect("written");
@@ -352,8 +354,10 @@ fn an_exported_trail_is_verified_and_one_that_somebody_else_signed_is_not() {
 
 #[tokio::test]
 async fn an_older_catalog_file_undoes_no_revocation() {
-    let (node, files) = (Node::start(None), tempfile::tempdir().expect("a temporary directory"));
-    let (client, file) = (node.client(), files.path().join("catalog.json").display().to_string());
+    let node = Node::start(None);
+    let files = tempfile::tempdir().expect("a temporary directory");
+    let client = node.client();
+    let file = files.path().join("catalog.json").display().to_string();
     let catalog = |arguments: &[&str]| {
         let output = run(&node, &[&["catalog"], arguments].concat());
         (output.status.success(), text(&output.stdout), text(&output.stderr))

@@ -97,7 +97,8 @@ async fn differences_are_grouped_by_reason_and_nothing_is_recorded() {
 #[tokio::test]
 async fn invalid_lines_are_named_and_the_others_are_compared() {
     let shop = shop().await;
-    let (good, long) = (line("ann", 1, &["Bike"]), format!("{}\n", "x".repeat(3 << 20)));
+    let good = line("ann", 1, &["Bike"]);
+    let long = format!("{}\n", "x".repeat(3 << 20));
     let invalid = [
         ("{\"request\":\n", "is not valid JSON"),
         (&long, "is longer than"),

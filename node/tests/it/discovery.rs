@@ -77,7 +77,8 @@ async fn client(node: &Process) -> Client {
 
 #[tokio::test]
 async fn a_first_node_that_lost_its_data_waits_for_the_others_and_joins_them() {
-    let (_alone, machines) = (ALONE.lock().await, Machines::new());
+    let _alone = ALONE.lock().await;
+    let machines = Machines::new();
     let nodes = [0, 1, 2].map(|number| machines.start(number, 3));
     let first = client(&nodes[0]).await;
     wait_whole(&first, 3, PATIENCE).await.unwrap();

@@ -117,7 +117,8 @@ async fn offer(nodes: &Nodes, known: &Known, name: &str) -> String {
     let made = insist(async || first.post("/offers?wait=all", &body).await).await;
     let id = made["id"].as_str().expect("an offer has an id").to_owned();
     for number in 0..NODES {
-        let (client, customer) = (nodes.client(number), format!("c{number}"));
+        let client = nodes.client(number);
+        let customer = format!("c{number}");
         let given =
             insist(async || client.post("/recommend", &json!({"customerId": customer, "channel": "web"})).await);
         let given = given.await;
@@ -134,7 +135,8 @@ async fn offer(nodes: &Nodes, known: &Known, name: &str) -> String {
 /// Excludes it through any of these until that is acknowledged; how long it took.
 async fn exclude(clients: Vec<Client>, offer: String) -> Duration {
     let begun = Instant::now();
-    let (path, patch) = (format!("/offers/{offer}"), json!({"emergencyExcluded": true}));
+    let path = format!("/offers/{offer}");
+    let patch = json!({"emergencyExcluded": true});
     for turn in 0.. {
         let asked = clients[turn % clients.len()].put(&path, &patch);
         match timeout(ACKNOWLEDGED_MAX, asked).await {
@@ -180,7 +182,8 @@ async fn suffer(nodes: &mut Nodes, known: &Arc<Known>, fault: Fault, offer: Stri
     let client = nodes.client(victim);
     let sent: Vec<_> = (0..3 * SENT_TO_STOPPED)
         .map(|number| {
-            let (client, known) = (client.clone(), Arc::clone(known));
+            let client = client.clone();
+            let known = Arc::clone(known);
             let customer = format!("c{}", number % CUSTOMERS);
             tokio::spawn(async move {
                 let key = format!("stopped-{took:?}-{number}");
@@ -204,7 +207,8 @@ async fn suffer(nodes: &mut Nodes, known: &Arc<Known>, fault: Fault, offer: Stri
 
 /// Excludes an offer under each of these faults, under load: how long each acknowledgment took, and in words how it went.
 async fn exclude_under(faults: &[Fault]) -> (Vec<Duration>, String) {
-    let (mut times, mut output) = (Vec::new(), String::new());
+    let mut times = Vec::new();
+    let mut output = String::new();
     let mut nodes = Nodes::start(NODES, SHARDS).await;
     let first = nodes.client(0);
     insist(async || first.post("/channels?wait=all", &json!({"name": "web"})).await).await;
@@ -216,7 +220,8 @@ async fn exclude_under(faults: &[Fault]) -> (Vec<Duration>, String) {
     for (round, fault) in faults.iter().enumerate() {
         let scarce = offer(&nodes, &known, &format!("offer {round}")).await;
         sleep(Duration::from_millis(300)).await;
-        let (offered, answered) = (known.offered.load(Ordering::Relaxed), known.answered.load(Ordering::Relaxed));
+        let offered = known.offered.load(Ordering::Relaxed);
+        let answered = known.answered.load(Ordering::Relaxed);
         assert!(offered > 0, "the load was none");
         let (took, by_stopped) = suffer(&mut nodes, &known, *fault, scarce).await;
         nodes.whole().await;
@@ -239,7 +244,8 @@ async fn exclude_under(faults: &[Fault]) -> (Vec<Duration>, String) {
         let given = insist(async || client.post("/recommend", &wish).await).await;
         assert!(given["count"] == 1 && given["decisions"][0]["offerId"] == *always, "{given}");
     }
-    let (answered, refused) = (known.answered.load(Ordering::Relaxed), known.refused.load(Ordering::Relaxed));
+    let answered = known.answered.load(Ordering::Relaxed);
+    let refused = known.refused.load(Ordering::Relaxed);
     (times, output + &format!("{answered} answered, {refused} refused"))
 }
 

@@ -104,7 +104,8 @@ async fn the_advised_command_survives_any_name_and_shows_no_key() {
 
 #[test]
 fn a_rejected_row_keeps_the_rows_that_continue_it() {
-    let (shop, bad) = (Shop::start(), "a,A,101\na,,\n");
+    let shop = Shop::start();
+    let bad = "a,A,101\na,,\n";
     shop.import("offers.csv --group-by id --rejected bad.csv", &format!("id,name,priority\n{bad}b,B,1\nb,,\n"))
         .unwrap();
     assert_eq!(shop.read("bad.csv"), format!("id,name,priority\n{bad}"));
@@ -267,7 +268,8 @@ async fn a_bad_line_that_restricts_is_never_set_aside() {
 #[tokio::test]
 async fn a_consenting_customer_in_a_file_of_opt_outs_keeps_the_offers() {
     let shop = Shop::offering_if("age", "not_exists", Value::Null).await;
-    let (accepts, left) = ("Accepts Email Marketing", "Unsubscribed from all email");
+    let accepts = "Accepts Email Marketing";
+    let left = "Unsubscribed from all email";
     for (id, column, stays, leaves) in
         [("a", accepts, "yes", "no"), ("b", left, "false", "true"), ("c", left, "", "true")]
     {

@@ -127,7 +127,8 @@ async fn a_line_without_a_config_does_not_publish_the_stored_draft() {
 
 #[tokio::test]
 async fn a_file_that_is_already_applied_can_still_be_published() {
-    let (source, copy) = (shop(true).await, Shop::start());
+    let source = shop(true).await;
+    let copy = Shop::start();
     export(&source, &copy);
     copy.run("proffer catalog apply catalog.json").unwrap();
     let said = copy.run(APPLY).unwrap();

@@ -51,7 +51,8 @@ async fn a_cluster_grows_from_three_to_five_and_shrinks_again_and_no_call_fails(
 
     // The founder, and one that has just come.
     let begun = Instant::now();
-    let (leaving, stays) = ([0, 3], 1);
+    let leaving = [0, 3];
+    let stays = 1;
     let mut ids = Vec::new();
     for number in leaving {
         let id = id_of(&nodes, number).await;
@@ -126,7 +127,8 @@ async fn a_rolling_upgrade_fails_no_call_and_keeps_the_older_release_out() {
     nodes.tell(&[]);
     let log = tempfile::NamedTempFile::new().expect("a temporary file");
     let older = Process::spawn(nodes.command(2), Some(log.path())).expect("it runs");
-    let (mut said, deadline) = (String::new(), Instant::now() + PATIENCE);
+    let mut said = String::new();
+    let deadline = Instant::now() + PATIENCE;
     while !said.contains("feature level 2") && Instant::now() < deadline {
         sleep(Duration::from_millis(100)).await;
         said = std::fs::read_to_string(log.path()).expect("it is text");

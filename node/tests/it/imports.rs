@@ -208,7 +208,8 @@ async fn the_later_row_of_a_customer_wins_across_calls() {
 
 #[tokio::test]
 async fn an_older_sheet_lifts_no_emergency_exclusion() {
-    let (shop, sheet) = (Shop::start(), "name,priority,emergencyExcluded\nWine,70,FALSE\n");
+    let shop = Shop::start();
+    let sheet = "name,priority,emergencyExcluded\nWine,70,FALSE\n";
     shop.import("offers.csv", sheet).unwrap();
     let client = shop.node.client();
     client.call(reqwest::Method::PUT, "/api/v1/offers/Wine", &json!({"emergencyExcluded": true})).await.unwrap();

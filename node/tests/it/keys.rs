@@ -39,7 +39,8 @@ fn serve(data: &Path, more: &[&str]) -> Command {
 #[test]
 fn a_cluster_is_entered_by_a_drawn_key_which_never_comes_back_once_it_is_revoked() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (data, file) = (directory.path().join("data"), directory.path().join("admin.key"));
+    let data = directory.path().join("data");
+    let file = directory.path().join("admin.key");
     let refused = serve(&data, &["--bootstrap"]).output().expect("the binary runs");
     assert!(!refused.status.success() && text(&refused.stderr).contains("proffer keys draw"), "{refused:?}");
 
@@ -68,7 +69,8 @@ fn a_cluster_is_entered_by_a_drawn_key_which_never_comes_back_once_it_is_revoked
 #[test]
 fn what_was_open_is_closed_by_a_key_or_not_started() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let (data, file) = (directory.path().join("data"), directory.path().join("admin.key"));
+    let data = directory.path().join("data");
+    let file = directory.path().join("admin.key");
     assert!(Node::start(Some(&data)).terminate());
     let refused = serve(&data, &[]).output().expect("the binary runs");
     assert!(!refused.status.success() && text(&refused.stderr).contains("--admin-key-file"), "{refused:?}");
@@ -89,7 +91,8 @@ fn whoever_would_open_or_close_a_cluster_by_entering_it_does_not_get_in() {
     let place = |name: &str| directory.path().join(name);
     std::fs::write(place("admin.key"), text(&run(&["keys", "draw"], "", "").stdout)).expect("written");
     let file = place("admin.key").display().to_string();
-    let (open, closed) = (&["--dev"][..], &["--bootstrap", "--admin-key-file", &file][..]);
+    let open = &["--dev"][..];
+    let closed = &["--bootstrap", "--admin-key-file", &file][..];
     for (name, founded, entered, expected) in
         [("a", open, &[][..], "--admin-key-file"), ("b", closed, open, "without it")]
     {

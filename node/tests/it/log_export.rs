@@ -66,8 +66,10 @@ async fn records_traces_and_delivery_statistics_outlive_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_export_keeps_its_position_and_refuses_to_continue_another_one() {
-    let (node, folder) = (Node::start(None), tempfile::tempdir().expect("a temporary directory"));
-    let (url, folder) = (&node.url, folder.path());
+    let node = Node::start(None);
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let url = &node.url;
+    let folder = folder.path();
     add_offer(&node.client()).await;
     let stream = "export log --cursor-file cursor --types proposition";
     assert!(printed(url, folder, stream).is_empty());
@@ -85,12 +87,14 @@ async fn an_export_keeps_its_position_and_refuses_to_continue_another_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: ops/test-long runs it"]
 async fn removed_nodes_leave_their_records_and_traces_behind() {
-    let (mut nodes, folder) = (Nodes::start(3, 2).await, tempfile::tempdir().expect("a temporary directory"));
+    let mut nodes = Nodes::start(3, 2).await;
+    let folder = tempfile::tempdir().expect("a temporary directory");
     add_offer(&nodes.client(0)).await;
     for number in 0..30 {
         recommend(&nodes.client(number % 3), &format!("c{number}")).await;
     }
-    let (url, client) = (nodes.url(0), nodes.client(0));
+    let url = nodes.url(0);
+    let client = nodes.client(0);
     let export = || printed(&url, folder.path(), "export log --types proposition");
     let by_id = |mut records: Vec<Value>| {
         records.sort_by_key(|record| record["id"].to_string());

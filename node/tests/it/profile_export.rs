@@ -55,7 +55,8 @@ async fn export_with(shop: &Shop, between: impl AsyncFnOnce() -> bool) -> Result
             };
             let request = reqwest::Client::new().get(format!("{}{path}", shop.node.url));
             let answer = request.header("X-API-Key", "proffer-dev-key").send().await.expect("the node answers");
-            let (status, body) = (answer.status(), answer.bytes().await.expect("a body"));
+            let status = answer.status();
+            let body = answer.bytes().await.expect("a body");
             let head = format!("HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", body.len());
             let sent = &body[..if is_whole { body.len() } else { body.len() / 2 }];
             stream.write_all(&[head.as_bytes(), sent].concat()).await.expect("the client reads");

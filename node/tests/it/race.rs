@@ -97,7 +97,8 @@ async fn exactly_the_limit_is_sold_while_leaders_are_killed_and_nothing_acknowle
 
     let (endpoints, _called) = nodes.endpoints();
     let retrying = |turn| RetryingClient::new(Arc::clone(&endpoints), turn, PATIENCE, PATIENCE).expect("a client");
-    let (stop, known) = (Arc::new(AtomicBool::new(false)), Arc::new(Known::default()));
+    let stop = Arc::new(AtomicBool::new(false));
+    let known = Arc::new(Known::default());
     let workers: Vec<_> = (0..CLIENTS)
         .map(|worker| tokio::spawn(buy(retrying(worker), worker, Arc::clone(&stop), Arc::clone(&known))))
         .collect();

@@ -47,7 +47,8 @@ impl Load {
 }
 
 async fn write(clients: Vec<Client>, writer: usize, stop: Arc<AtomicBool>) -> usize {
-    let (mut number, mut turn) = (0, writer);
+    let mut number = 0;
+    let mut turn = writer;
     while !stop.load(Ordering::Relaxed) {
         let body = json!({"attributes": {"number": number}});
         // A write of the same again changes nothing: whatever became of the one before, this one counts.

@@ -103,7 +103,8 @@ async fn a_restore_leaves_out_the_customers_who_were_erased_since() {
 async fn a_restore_and_an_import_replay_exported_opt_outs_but_not_those_of_erased_customers() {
     let root = tempfile::tempdir().unwrap();
     let node = serve(&root.path().join("old"), &[]);
-    let (client, proffer) = (node.client(), |line| run(root.path(), &node.url, line));
+    let client = node.client();
+    let proffer = |line| run(root.path(), &node.url, line);
     let opt_out = async |customer: &str, channel: &str| {
         let body = json!({"optOuts": [{"scope": "channel", "id": channel}]});
         client.put(&format!("/profiles/{customer}/preferences"), &body).await.unwrap();
@@ -185,7 +186,8 @@ async fn a_node_that_is_low_on_memory_takes_no_more_data_and_still_erases() {
 
 #[test]
 fn a_key_comes_from_a_file_and_a_public_file_is_warned_of() {
-    let (root, node) = (tempfile::tempdir().unwrap(), Node::start(None));
+    let root = tempfile::tempdir().unwrap();
+    let node = Node::start(None);
     let file = root.path().join("key");
     std::fs::write(&file, "proffer-dev-key\n").unwrap();
     for (mode, warns) in [(0o644, true), (0o600, false)] {

@@ -49,7 +49,8 @@ async fn decisions(shop: &Shop) -> Vec<Value> {
 
 #[tokio::test]
 async fn a_copy_has_the_settings_and_decides_as_its_source() {
-    let (source, copy) = (shop().await, Shop::start());
+    let source = shop().await;
+    let copy = Shop::start();
     source.node.client().put("/settings", &json!({"requireApproval": true})).await.unwrap();
     copy.node.client().post("/offers", &json!({"name": "Left over"})).await.unwrap();
     copy.write("catalog.json", &export(&source).to_string());
@@ -65,7 +66,8 @@ async fn a_copy_has_the_settings_and_decides_as_its_source() {
 
 #[tokio::test]
 async fn a_bad_setting_keeps_the_whole_file_out() {
-    let (good, copy) = (export(&shop().await), Shop::start());
+    let good = export(&shop().await);
+    let copy = Shop::start();
     let empty = export(&copy);
     for name in ["timeZone", "defaultFlowKey", "typo"] {
         let mut file = good.clone();

@@ -49,7 +49,8 @@ impl Caller {
     async fn call(&mut self, method: &Method, path: &str, body: &Value, key: Option<&str>) -> Option<Value> {
         let request = Request::new(method.clone(), format!("/api/v1{path}"), body.clone());
         let request = Request { key: key.map(str::to_owned), may_repeat: true, ..request };
-        let (begun, Caller { client, leaving, seen }) = (Instant::now(), self);
+        let begun = Instant::now();
+        let Caller { client, leaving, seen } = self;
         seen.calls += 1;
         let on_retry = |FailedAttempt { node, status, why }: &FailedAttempt| match *status {
             Some(StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS) => {
@@ -98,7 +99,8 @@ async fn shop(mut caller: Caller, worker: usize, stop: Arc<AtomicBool>) -> (Call
         if is_written {
             acknowledged.written.insert(customer.clone(), turn);
         }
-        let (wish, key) = (json!({"customerId": customer, "channel": "web"}), format!("d-{worker}-{turn}"));
+        let wish = json!({"customerId": customer, "channel": "web"});
+        let key = format!("d-{worker}-{turn}");
         if let Some(answer) = caller.call(&Method::POST, "/recommend", &wish, Some(&key)).await {
             let id = answer["recommendationId"].clone();
             let shown = json!({"customerId": customer, "recommendationId": id, "rank": 1, "outcome": "impression"});
@@ -164,7 +166,8 @@ impl Shoppers {
         let offers = insist(async || first.get("/offers").await).await;
         let offer = offers["items"][0]["id"].as_str().expect("an offer has an id").to_owned();
         let (endpoints, called) = nodes.endpoints();
-        let (leaving, stop) = (watch::Sender::new(BTreeSet::new()), Arc::new(AtomicBool::new(false)));
+        let leaving = watch::Sender::new(BTreeSet::new());
+        let stop = Arc::new(AtomicBool::new(false));
         let start = |worker| {
             let client = RetryingClient::new(Arc::clone(&endpoints), worker, DEADLINE, DEADLINE).expect("a client");
             let caller = Caller { client, leaving: leaving.subscribe(), seen: Seen::default() };
@@ -195,7 +198,9 @@ impl Shoppers {
     /// there was of it, in words.
     pub async fn end(self, nodes: &Nodes) -> String {
         self.stop.store(true, Ordering::Relaxed);
-        let (mut calls, mut longest, mut failures) = (0, Duration::ZERO, Vec::new());
+        let mut calls = 0;
+        let mut longest = Duration::ZERO;
+        let mut failures = Vec::new();
         let mut again: BTreeMap<String, usize> = BTreeMap::new();
         let mut checks = Vec::new();
         for shopper in self.running {
@@ -220,7 +225,8 @@ impl Shoppers {
         assert!(recorded > 100, "the load was small: {recorded}");
 
         // Every outcome was acknowledged, so exactly these were counted; the budget hears of it in a moment.
-        let (client, deadline) = (nodes.client(nodes.running()[0]), Instant::now() + PATIENCE);
+        let client = nodes.client(nodes.running()[0]);
+        let deadline = Instant::now() + PATIENCE;
         loop {
             let budget = insist(async || client.get(&format!("/offers/{}/budget", self.offer)).await).await;
             let spent = budget["spent"].as_u64().expect("a number");

@@ -52,7 +52,8 @@ async fn nodes_with_certificates_find_each_other_and_clients_that_trust_them() {
     }
 
     run(directory, &["certs", "init", "--out", "other", "node-1"]);
-    let (plain, nobody) = (Node::start(None), ReservedPort::new().expect("there are free ports"));
+    let plain = Node::start(None);
+    let nobody = ReservedPort::new().expect("there are free ports");
     for (mistaken, hint) in [
         (Target { ca: None, ..target.clone() }, "--ca"),
         (Target { ca: Some(directory.join("other/ca.pem")), ..target.clone() }, "--ca"),

@@ -35,8 +35,10 @@ async fn visit(client: &Client, customer: &str, flow: &str, outcomes: fn(&str) -
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_becomes_training_rows_and_estimates_only_where_it_explored() {
-    let (node, folder) = (Node::start(None), Path::new(env!("CARGO_MANIFEST_DIR")).join("../api/tests/models"));
-    let (client, url) = (node.client(), node.url.as_str());
+    let node = Node::start(None);
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../api/tests/models");
+    let client = node.client();
+    let url = node.url.as_str();
     let offers = json!([{"name": "Usual", "status": "active", "priority": 90}, {"name": "Better", "status": "active", "priority": 10}]);
     insist(async || client.post("/import", &json!({"channels": [{"name": "web"}], "offers": offers})).await).await;
     for (key, formula, epsilon) in [("fixed", "E", 0.0), ("exploring", "E", 0.8), ("reversed", "1 - E", 0.0)] {

@@ -161,14 +161,16 @@ impl Handovers {
 
     /// Returns the messages that the map and the shards call for.
     fn next_mail(&self, state: &State) -> Vec<Mail> {
-        let ([donor, recipient], epoch) = (&state.shards, state.map.epoch());
+        let [donor, recipient] = &state.shards;
+        let epoch = state.map.epoch();
         let packed = |epoch| donor.outgoing_part(0).filter(|part| part.label.epoch == epoch);
         let receive = |epoch| packed(epoch).map(|part| Mail::Shard(1, HandoverStep::Receive(part)));
         let discard = Mail::Shard(0, HandoverStep::Discard { epoch });
         let mail = match (state.map.handover(), state.map.next_move()) {
             (None, None) => [None, None, None],
             (None, Some(next)) => {
-                let (epoch, most) = (epoch + 1, next.slots.min(self.slots_per_handover()));
+                let epoch = epoch + 1;
+                let most = next.slots.min(self.slots_per_handover());
                 let assign = |slots| {
                     Mail::Map(epoch, MapStep::Assign { slots, loans: Vec::new(), generation: donor.generation() })
                 };
@@ -229,7 +231,8 @@ impl Model for Handovers {
 
     fn init_states(&self) -> Vec<State> {
         let shards = [Slots::all(), Slots::none()].map(|slots| ShardState::holding(SlotKey::default(), slots));
-        let (mut map, earlier) = (ShardMap::even(1), (self.bounds.recoveries > 0).then(|| shards.clone()));
+        let mut map = ShardMap::even(1);
+        let earlier = (self.bounds.recoveries > 0).then(|| shards.clone());
         map.grow(2);
         let mut state =
             State { map, shards, earlier, mail: BTreeMap::new(), counted: BTreeMap::new(), bytes: Vec::new() };
@@ -267,7 +270,8 @@ impl Model for Handovers {
             }
             Step::Recover { shard, lags } => {
                 let mut survivor = if lags { &state.earlier.as_ref()?[shard] } else { &state.shards[shard] }.clone();
-                let (id, generation) = (ShardId(shard as u16), state.shards[shard].generation() + 1);
+                let id = ShardId(shard as u16);
+                let generation = state.shards[shard].generation() + 1;
                 let expected = state.map.expected_of(id);
                 survivor.force_recover(&expected, generation, (&Ledger::default(), id), Revision(1), Timestamp(5));
                 next.earlier.as_mut()?[shard] = survivor.clone();

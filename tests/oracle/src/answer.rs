@@ -395,7 +395,8 @@ impl Choosing<'_, '_> {
     /// Chooses an offer for a slot unless there is no room or earlier choices bar it.
     fn consider(&mut self, filling: &mut Filling, competing: Competing) {
         let Competing { offer, creative, scored } = competing;
-        let (case, row) = (self.case, &self.offers[offer]);
+        let case = self.case;
+        let row = &self.offers[offer];
         if self.filled == self.most || filling.picks.len() == filling.slot.limit {
             let ties = |pick: &Pick| pick.log_score == Some(scored.log_score) && by_standing(&pick.offer, row).is_eq();
             let is_tied = filling.picks.iter().any(ties);
@@ -408,7 +409,8 @@ impl Choosing<'_, '_> {
             return (self.note)(offer, reason);
         }
         self.chosen.0.push(choice(case, row, creative.as_ref(), &filling.slot, false));
-        let (score, kind) = (score::score(scored.log_score), PropositionKind::Regular);
+        let score = score::score(scored.log_score);
+        let kind = PropositionKind::Regular;
         filling.picks.push(Pick {
             offer: Arc::clone(row),
             creative,
@@ -474,7 +476,8 @@ fn ranked(case: &Case<'_>, offers: &[Arc<OfferRow>], standings: &[Standing]) -> 
         .collect();
     competing.sort_by(|left, right| {
         let by_score = right.scored.log_score.total_cmp(&left.scored.log_score);
-        let (left, right) = (&offers[left.offer], &offers[right.offer]);
+        let left = &offers[left.offer];
+        let right = &offers[right.offer];
         let by_turn = || case.turn(left).total_cmp(&case.turn(right)).then(left.key.cmp(&right.key));
         by_score.then(by_standing(left, right)).then_with(by_turn)
     });

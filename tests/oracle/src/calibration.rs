@@ -27,7 +27,9 @@ impl Case<'_> {
     /// Returns the shift with which the expected outcomes plus the shift equal the observed ones, to the nearest 1/1024.
     fn shift(&self, model: &ModelRow, offer: OfferKey) -> Option<f64> {
         let version = model.body.calibrated_version()?;
-        let (mut rows, mut shown, mut positive) = (Vec::new(), 0, 0);
+        let mut rows = Vec::new();
+        let mut shown = 0;
+        let mut positive = 0;
         for (place, tally) in
             self.tallies.receptions.iter().filter(|(at, _)| (at.model, at.offer) == (model.key, offer))
         {

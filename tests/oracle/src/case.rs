@@ -119,7 +119,8 @@ impl<'a> Case<'a> {
         let mut zones =
             values.filter(|(name, _)| Some(symbols.name(*name).to_string()) == catalog.settings().zone_attribute());
         let own = zones.find_map(|(_, zone)| Calendar::new(zone.as_text()?, catalog.settings().week_start).ok());
-        let (tenant_frame, at) = (at.frame, Instant { frame: own.map_or(at.frame, |own| own.frame(at.now)), ..at });
+        let tenant_frame = at.frame;
+        let at = Instant { frame: own.map_or(at.frame, |own| own.frame(at.now)), ..at };
         Case {
             catalog,
             calendar,

@@ -84,14 +84,16 @@ impl Case<'_> {
     }
 
     fn take(&self, cap: &CapDefinition, offer: OfferKey, slot: &Slot) -> Option<Vec<CapTake>> {
-        let (count_on, mut expires_at) = (counted_event(self.catalog, cap)?, self.expiry(cap, slot));
+        let count_on = counted_event(self.catalog, cap)?;
+        let mut expires_at = self.expiry(cap, slot);
         let accounts = match cap.scope {
             CapScope::Profile => {
                 let limit = cap.limit.saturating_sub(self.backfill(cap, offer));
                 vec![TakeAccount::Profile { limit, window: cap_window(cap.per, cap.window, &self.at.frame) }]
             }
             CapScope::Global => {
-                let (free, next) = (self.escrow.free(cap.cap, self.now())?, self.next_period(cap, slot));
+                let free = self.escrow.free(cap.cap, self.now())?;
+                let next = self.next_period(cap, slot);
                 if next.is_none() {
                     expires_at = expires_at.min(free.until);
                 }

@@ -20,7 +20,8 @@ pub(super) fn metric_value(
     candidate: Option<(OfferKey, Option<CategoryKey>)>,
 ) -> Value {
     let mut steps = path.splitn(2, '.');
-    let (name, property) = (steps.next(), steps.next());
+    let name = steps.next();
+    let property = steps.next();
     let found = catalog.metrics().iter().find(|row| Some(row.body.name.as_str()) == name);
     let Some(metric) = found.filter(|row| row.body.status == Status::Active) else { return Value::Null };
     let by = |dimension: Dimension| metric.body.group_by.contains(&dimension);

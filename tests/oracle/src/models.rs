@@ -41,7 +41,8 @@ impl Case<'_> {
         let Some(ModelConfig::ChampionChallenger(config)) = model.body.typed().filter(|_| in_force) else {
             return None;
         };
-        let (tenant, customer) = (&self.request.tenant, self.bucketing_id());
+        let tenant = &self.request.tenant;
+        let customer = self.bucketing_id();
         let drawn = draw(tenant, "challenger", model.body.key.as_deref().unwrap_or_default(), customer);
         Some(match config.percent >= 100.0 || drawn * 100.0 < config.percent {
             true => (config.challenger, config.champion),
@@ -104,9 +105,11 @@ impl Case<'_> {
             Some(ModelConfig::ThompsonBandit(config)) => {
                 let tally = self.tallies.offers.iter().find(|(key, _)| *key == offer.key);
                 let tally = tally.map(|(_, tally)| *tally).unwrap_or_default();
-                let (good, weight) = (tally.positive.min(tally.shown), config.prior_weight);
+                let good = tally.positive.min(tally.shown);
+                let weight = config.prior_weight;
                 let prior = self.without_own(offer).value;
-                let (a, b) = (good as f64 + weight * prior, (tally.shown - good) as f64 + weight * (1.0 - prior));
+                let a = good as f64 + weight * prior;
+                let b = (tally.shown - good) as f64 + weight * (1.0 - prior);
                 drawn(Draws::of_offer(self.seed, Purpose::Posterior, offer.key).beta(a, b))
             }
             Some(ModelConfig::EpsilonGreedy(config)) => {
@@ -297,9 +300,11 @@ impl Case<'_> {
         let evidence = |one: &Predictor, value: &Value| {
             if let Some(normals) = &one.gaussian {
                 let Some(x) = number(value) else { return 0.0 };
-                let (good, bad) = (&normals.positive, &normals.negative);
+                let good = &normals.positive;
+                let bad = &normals.negative;
                 let far = |mean: f64, deviation: f64| (x - mean) / deviation;
-                let (to_good, to_bad) = (far(good.mean, good.deviation), far(bad.mean, bad.deviation));
+                let to_good = far(good.mean, good.deviation);
+                let to_bad = far(bad.mean, bad.deviation);
                 let spread = libm::log(bad.deviation) - libm::log(good.deviation);
                 return spread + 0.5 * (to_bad * to_bad - to_good * to_good);
             }
@@ -323,7 +328,8 @@ impl Case<'_> {
         expression: impl Fn(&T) -> &str,
         adds: impl Fn(&T, &Value) -> Option<f64>,
     ) -> Option<f64> {
-        let (mut of_request, mut of_offer) = (constant, 0.0);
+        let mut of_request = constant;
+        let mut of_offer = 0.0;
         for feature in features {
             let text = expression(feature);
             let added = adds(feature, &self.evaluate(text, offer))?;

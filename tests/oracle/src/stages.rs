@@ -115,7 +115,8 @@ impl Case<'_> {
     fn hours(&self, offer: &OfferRow) -> OpenHours {
         let schedule = &offer.body.schedule;
         let window = schedule.time_window.as_ref();
-        let (start, end) = (window.map(|window| window.start.0), window.map(|window| window.end.0));
+        let start = window.map(|window| window.start.0);
+        let end = window.map(|window| window.end.0);
         OpenHours {
             from: schedule.start_date.as_ref().map_or(OpenHours::ALWAYS.from, |moment| self.calendar.resolve(moment)),
             until: schedule

@@ -13,7 +13,8 @@ impl Case<'_> {
 }
 
 fn arrival_time(seed: u64, key: u64) -> f64 {
-    let (mut start, mut size) = (0.0, 16_384_u64);
+    let mut start = 0.0;
+    let mut size = 16_384_u64;
     loop {
         let mut product = 1.0;
         for earlier in 0_u64.. {

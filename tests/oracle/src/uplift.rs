@@ -21,7 +21,8 @@ impl Case<'_> {
         };
         let row = self.row(named).filter(|row| row.body.status == Status::Active)?;
         let Some(ModelConfig::Uplift(config)) = row.body.typed() else { return None };
-        let (mut number, mut before) = (0, 1);
+        let mut number = 0;
+        let mut before = 1;
         for feature in &config.features {
             let value = self.evaluate_for_everybody(&feature.expression);
             let bin = feature.bins.iter().position(|bin| is_in(&value, bin.from, bin.to, &bin.values, &self.calendar));

@@ -23,8 +23,10 @@ impl Run {
         {
             return self.violated("the sale was not set up within a minute".to_owned());
         }
-        let (begun_ms, shards) = (self.sim.now_ms, known_shards(&self.sim));
-        let (mut sale, mut calls) = (Sale::new(self.report.seed, begun_ms, faults_ms), Vec::new());
+        let begun_ms = self.sim.now_ms;
+        let shards = known_shards(&self.sim);
+        let mut sale = Sale::new(self.report.seed, begun_ms, faults_ms);
+        let mut calls = Vec::new();
         // The last units go at about 40 % of the time.
         let [split_ms, kill_ms] = [(); 2].map(|()| self.draws.between(faults_ms / 5, faults_ms / 2));
         while !sale.is_over() && !self.is_enough() && self.sim.now_ms < begun_ms + faults_ms + OVER_MS_MAX {

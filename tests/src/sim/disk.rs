@@ -172,7 +172,8 @@ impl Disk for SimDisk {
         match &mut lies.fails_in {
             Some(0) => {
                 lies.fails_in = None;
-                let (synced, written) = (self.inner.synced_len(name), self.inner.len(name)?);
+                let synced = self.inner.synced_len(name);
+                let written = self.inner.len(name)?;
                 lies.lost.insert(name.to_owned(), (synced, usize::try_from(written).unwrap_or(synced)));
                 Err(DiskError::Io { operation: "sync", name: name.to_owned(), reason: "input/output error".to_owned() })
             }
@@ -226,7 +227,8 @@ mod tests {
 
     #[test]
     fn what_only_the_last_sync_covers_does_not_rot() {
-        let (disk, draws) = (SimDisk::default(), Draws::new(1, "disk", 0));
+        let disk = SimDisk::default();
+        let draws = Draws::new(1, "disk", 0);
         disk.create("wal-1").unwrap();
         disk.append("wal-1", b"marked").unwrap();
         disk.sync_data("wal-1").unwrap();
@@ -241,7 +243,8 @@ mod tests {
 
     #[test]
     fn what_a_failed_sync_lost_is_gone_with_the_power_whatever_later_syncs_say() {
-        let (disk, draws) = (SimDisk::default(), Draws::new(1, "disk", 0));
+        let disk = SimDisk::default();
+        let draws = Draws::new(1, "disk", 0);
         disk.create("a").unwrap();
         disk.sync_dir().unwrap();
         disk.append("a", b"kept").unwrap();

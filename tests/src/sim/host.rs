@@ -137,10 +137,13 @@ impl Host {
         let start = number * 1_000_000 + self.starts;
         let runtime =
             Builder::new_current_thread().enable_time().start_paused(true).build().expect("threads need none");
-        let (stage, fatal) = (Arc::new(Mutex::new(Stage::Starting)), Arc::new(RecordedFatal::default()));
+        let stage = Arc::new(Mutex::new(Stage::Starting));
+        let fatal = Arc::new(RecordedFatal::default());
         let host = network.host(self.number, start, &address(self.number));
-        let (disk, wall, pace, seed) =
-            (Arc::clone(&self.disk), Arc::clone(&self.wall), Arc::clone(&self.pace), self.seed);
+        let disk = Arc::clone(&self.disk);
+        let wall = Arc::clone(&self.wall);
+        let pace = Arc::clone(&self.pace);
+        let seed = self.seed;
         let config = Config {
             begin: self.begin.clone(),
             timing: self.timing,
@@ -157,7 +160,8 @@ impl Host {
             ..Config::default()
         };
         let is_founder = self.starts == 1 && matches!(self.begin, Begin::Bootstrap { .. });
-        let (shared, dying) = (Arc::clone(&stage), Arc::clone(&fatal));
+        let shared = Arc::clone(&stage);
+        let dying = Arc::clone(&fatal);
         let began = runtime.block_on(async move {
             let began = Instant::now();
             let ports = Ports {
@@ -312,7 +316,9 @@ async fn serve(
     is_founder: bool,
     launched: impl FnOnce(&Handle),
 ) -> Result<(Handle, Interface), String> {
-    let (clock, entropy, offload) = (Arc::clone(&ports.clock), Arc::clone(&ports.entropy), Arc::clone(&ports.offload));
+    let clock = Arc::clone(&ports.clock);
+    let entropy = Arc::clone(&ports.entropy);
+    let offload = Arc::clone(&ports.offload);
     let handle = launch(config, ports).await.map_err(|error| error.to_string())?;
     launched(&handle);
     let signing: [u8; 32] = Sha256::digest(handle.secret()).into();
@@ -331,7 +337,9 @@ async fn admit(handle: &Handle, clock: &dyn Clock) -> Result<(), String> {
     let tenant = TenantId::new(TENANT);
     let actor = Actor::system("start");
     let mac = Pepper::of_cluster(&handle.secret()).mac(KEY.as_bytes());
-    let (id, name, roles) = ("key".to_owned(), "key".to_owned(), Role::ALL.to_vec());
+    let id = "key".to_owned();
+    let name = "key".to_owned();
+    let roles = Role::ALL.to_vec();
     let key = Op::CreateApiKey(NewApiKey { id, name, roles, mac, expires_at: Timestamp::FOREVER, is_from_file: false });
     for op in [Op::CreateTenant, key] {
         loop {

@@ -231,7 +231,8 @@ impl Fabric {
         if dial.result.is_some() {
             return Vec::new();
         }
-        let (from, to) = (dial.from, state.addresses.get(&dial.to).copied());
+        let from = dial.from;
+        let to = state.addresses.get(&dial.to).copied();
         if let Some(to) = to
             && (state.way(from, to).is_cut || state.way(to, from).is_cut)
         {

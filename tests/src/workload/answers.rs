@@ -18,7 +18,9 @@ pub(crate) fn responded(reply: &Reply) -> Responded {
 /// Parses the balance of a cap. A missing field gets a value that breaks every sum.
 pub(crate) fn budget(reply: &Reply) -> Budget {
     let of = |name: &str| reply.body[name].as_i64().unwrap_or(i64::MIN / 8);
-    let (free, reserved, spent) = (of("free"), of("reserved"), of("spent"));
+    let free = of("free");
+    let reserved = of("reserved");
+    let spent = of("spent");
     Budget { limit: of("limit"), pool: of("pool"), in_flight: of("inFlight"), free, reserved, spent }
 }
 

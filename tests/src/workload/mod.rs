@@ -253,7 +253,8 @@ impl Workload {
 
     /// Returns the entities that the catalog must contain, as `POST` bodies with a role each.
     pub fn wanted(&self) -> Vec<(&'static str, Value, Option<Role>)> {
-        let (scarce, few) = (self.draws.between(30, 150), self.draws.between(1, 3));
+        let scarce = self.draws.between(30, 150);
+        let few = self.draws.between(1, 3);
         let lapse = self.draws.between(1, LAPSE_S_MAX);
         let global = |limit: u64| json!([{"scope": "global", "limit": limit, "reservationSeconds": lapse}]);
         let offer = |name: String, priority: u64, more: Value| {
@@ -487,7 +488,8 @@ impl Workload {
             return self.end(now, number, outcome);
         }
         // Sent and heard within a millisecond each: an answer comes after what was heard in the same one.
-        let (sent_us, returned_us) = (attempt.sent_ms * 1_000, now * 1_000 + 999);
+        let sent_us = attempt.sent_ms * 1_000;
+        let returned_us = now * 1_000 + 999;
         self.tally.ok += 1;
         self.tally.answered_after_doubt += u64::from(client.is_in_doubt);
         let invoked_us = wish.began_ms * 1_000;

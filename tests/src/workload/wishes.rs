@@ -127,7 +127,8 @@ impl Workload {
                 (wish.method, wish.path, wish.key) = ("POST", "/recommend".to_owned(), key);
             }
         }
-        let (id, call) = (wish.operation as u64, wish.call.clone());
+        let id = wish.operation as u64;
+        let call = wish.call.clone();
         let operation =
             Operation { id, client: number as u64, invoked_us: now * 1_000, call, outcome: Outcome::Unknown };
         self.history.push(operation);

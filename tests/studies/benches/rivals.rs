@@ -55,7 +55,9 @@ fn attributes(load: &Workload, profile: &Profile) -> Vec<(String, f64)> {
 
 fn kernel(load: &Workload, profile: &Profile) -> (Duration, u32) {
     let snapshot = Snapshot::compile(&load.tenant, load.tenant_catalog(), load.revision());
-    let (mut binding, mut scratch, at) = (Binding::new(), Scratch::new(), load.at());
+    let mut binding = Binding::new();
+    let mut scratch = Scratch::new();
+    let at = load.at();
     let request = proffer_engine::decide::request::Request { slots: Vec::new(), ..load.wide() };
     let subject = Subject { profile: Some(profile), symbols: &load.symbols };
     let (time, decision) =

@@ -12,7 +12,8 @@ fn the_certificate_and_the_dual_bound_lie_above_the_optimum_and_the_earnings_bel
         shop.use_minute_rounds();
         shop.serve(&before);
         shop.certifies = true;
-        let (served, optimum) = (shop.serve(&visits), optimum(&market, &visits));
+        let served = shop.serve(&visits);
+        let optimum = optimum(&market, &visits);
         let certificate = served.certificates[0].unwrap();
         assert!((certificate.earned - served.earned).abs() < 1e-6 && served.over == 0, "{certificate:?}");
         assert!(served.earned <= optimum && optimum <= certificate.at_most.min(dual_bound(&market, &visits)) + 1e-6);

@@ -313,7 +313,8 @@ record! {
 
 /// `GET /cluster/status`: returns the state of the cluster and of each node.
 pub async fn status(ctx: Arc<RequestContext>) -> HandlerResult {
-    let (report, health) = (ctx.handle().report(), ctx.handle().status());
+    let report = ctx.handle().report();
+    let health = ctx.handle().status();
     let answer = Status {
         cluster: format!("{:032x}", report.cluster),
         node: NodeName(report.node),

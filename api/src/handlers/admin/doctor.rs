@@ -63,7 +63,8 @@ pub struct Replica {
 
 impl From<(u64, Option<Condition>)> for Node {
     fn from((node, condition): (u64, Option<Condition>)) -> Self {
-        let (answers, condition) = (condition.is_some(), condition.as_ref());
+        let answers = condition.is_some();
+        let condition = condition.as_ref();
         Node {
             node: NodeName(node),
             answers,

@@ -17,7 +17,8 @@ use crate::response::{at_revision, json_ok};
 use crate::wire::value::Json;
 
 pub(super) fn serve(routes: Routes) -> Routes {
-    let (quotas, content) = ("/cluster/tenants/{tenant}/quotas", Content::Read(Quotas::shape));
+    let quotas = "/cluster/tenants/{tenant}/quotas";
+    let content = Content::Read(Quotas::shape);
     routes
         .tag(tags::SETTINGS)
         .on(

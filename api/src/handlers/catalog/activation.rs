@@ -55,7 +55,8 @@ impl<'a> Activation<'a> {
     /// Returns an entity's temporary status during the import, or `None` if its activation needs no delay.
     fn interim_status(&self, kind: EntityKind, id: &str) -> Option<String> {
         use EntityKind::{Category, Channel, Creative, Placement, SubCategory};
-        let (before, active) = (&*self.ctx.view.catalog, Status::Active.as_str());
+        let before = &*self.ctx.view.catalog;
+        let active = Status::Active.as_str();
         let status_in =
             |catalog: &TenantCatalog| Some(catalog.get(kind, id)?.as_map()?.get("status")?.as_text()?.to_owned());
         // No rule binds a fallback offer, and an activity needs it and its creatives to be active.
@@ -98,7 +99,8 @@ impl<'a> Activation<'a> {
 
     /// Returns true if the current time is between the offer's start and end dates.
     fn is_open(&self, offer: &Offer) -> bool {
-        let (calendar, now) = (Calendar::of(self.after.settings()), self.ctx.now());
+        let calendar = Calendar::of(self.after.settings());
+        let now = self.ctx.now();
         offer.schedule.start_date.as_ref().is_none_or(|start| calendar.resolve(start) <= now)
             && offer.schedule.end_date.as_ref().is_none_or(|end| now < calendar.resolve_end(end))
     }

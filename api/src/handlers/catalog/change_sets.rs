@@ -197,9 +197,12 @@ impl StoredChangeSet {
 
     /// Describes a set in full. An unpublished one is tried against the catalog of `view`, and against the stored profiles.
     async fn whole(ctx: &RequestContext, view: &Arc<TenantView>, set: &Arc<ChangeSet>) -> Value {
-        let (mut summary, mut found) = (Self::summary(set), set.warnings.clone());
+        let mut summary = Self::summary(set);
+        let mut found = set.warnings.clone();
         if set.publication.is_none() {
-            let (view, set, now) = (Arc::clone(view), Arc::clone(set), ctx.now());
+            let view = Arc::clone(view);
+            let set = Arc::clone(set);
+            let now = ctx.now();
             // The action may have been applied already, so a busy node leaves this check out instead of failing.
             match offloaded(&ctx.app, move || reads_of(&view, &set, now)).await {
                 Ok(Ok(reads)) => found.extend(warnings::of_reads(ctx, &reads).await),
@@ -209,7 +212,8 @@ impl StoredChangeSet {
         }
         let effect = |Write { subject, name, before, after, new_caps, .. }: &Write| {
             let (kind, id) = subject.kind_and_id();
-            let (kind, id) = (kind.to_owned(), id.map(str::to_owned));
+            let kind = kind.to_owned();
+            let id = id.map(str::to_owned);
             ChangeSetEffect {
                 kind,
                 id,
@@ -219,14 +223,16 @@ impl StoredChangeSet {
                 new_caps: new_caps.clone(),
             }
         };
-        let (changes, effects) = (Some(set.changes.clone()), Some(set.writes.iter().map(effect).collect()));
+        let changes = Some(set.changes.clone());
+        let effects = Some(set.writes.iter().map(effect).collect());
         StoredChangeSet { changes, effects, warnings: Some(found), ..summary }.write()
     }
 }
 
 /// Returns the customer data that a set's entities read, or the reason why the set conflicts with the catalog.
 fn reads_of(view: &TenantView, set: &ChangeSet, now: Timestamp) -> Result<CustomerReads, String> {
-    let (after, mut reads) = (view.catalog.preview(&view.tenant, set, now)?, CustomerReads::default());
+    let after = view.catalog.preview(&view.tenant, set, now)?;
+    let mut reads = CustomerReads::default();
     for write in &set.writes {
         if let Subject::Entity(kind, id) = &write.subject {
             reads.add(&after, *kind, id, &write.after);
@@ -237,7 +243,9 @@ fn reads_of(view: &TenantView, set: &ChangeSet, now: Timestamp) -> Result<Custom
 
 /// Adds the routes of change sets.
 pub(crate) fn routes(routes: Routes) -> Routes {
-    let (all, one, set) = ("/api/v1/change-sets", "/api/v1/change-sets/{id}", Content::Read(StoredChangeSet::shape));
+    let all = "/api/v1/change-sets";
+    let one = "/api/v1/change-sets/{id}";
+    let set = Content::Read(StoredChangeSet::shape);
     let action = |path, access| write("POST", path, access).answers(&[200], set);
     routes
         .tag(tags::CHANGE_SETS)
@@ -329,7 +337,8 @@ async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
             problem.into_faults().into_iter().map(|fault| fault.message).collect::<String>(),
         )
     })?;
-    let (limit, before) = (limit(&ctx)?, ctx.query.get("cursor"));
+    let limit = limit(&ctx)?;
+    let before = ctx.query.get("cursor");
     let mut sets = ctx.view.catalog.change_sets().rev().filter(|set| {
         before.is_none_or(|before| *set.id < *before) && status.is_none_or(|status| set.status() == status)
     });
@@ -353,7 +362,8 @@ async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
 
 /// Responds with the set that `action` would create, and stores nothing.
 async fn rehearse(ctx: &RequestContext, action: SetAction) -> HandlerResult {
-    let (view, command) = (Arc::clone(&ctx.view), ctx.command(Op::ChangeSet { id: new_set_id(ctx), action }));
+    let view = Arc::clone(&ctx.view);
+    let command = ctx.command(Op::ChangeSet { id: new_set_id(ctx), action });
     let set = offloaded(&ctx.app, move || {
         let mut copy = Catalog::of_tenant(view.tenant.clone(), TenantCatalog::clone(&view.catalog));
         let id = copy.rehearse(Revision(view.revision.0 + 1), &command)?.id;
@@ -398,7 +408,8 @@ async fn reject(ctx: Arc<RequestContext>) -> HandlerResult {
 }
 
 async fn publish(ctx: Arc<RequestContext>) -> HandlerResult {
-    let (Publication { hash, at }, set) = (ctx.options()?, find(&ctx)?);
+    let Publication { hash, at } = ctx.options()?;
+    let set = find(&ctx)?;
     // The shards are asked about the content that this node has, so only that content may be published.
     if hash.is_some_and(|hash| hash != set.hash) {
         let message = "the change set has another hash, so it was edited: read it again".to_owned();

@@ -72,7 +72,9 @@ async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
 fn read<'t>(text: &'t str, room: u64, catalog: &TenantCatalog, pause: &dyn Fn()) -> Result<Vec<&'t str>, Problem> {
     let is_header = |code: &str| ["code", "codes", "column1"].iter().any(|header| code.eq_ignore_ascii_case(header));
     let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim).zip(1_usize..);
-    let (mut codes, mut line_of, mut faults) = (Vec::new(), HashMap::new(), Faults::new());
+    let mut codes = Vec::new();
+    let mut line_of = HashMap::new();
+    let mut faults = Faults::new();
     let mut fault = |line: usize, message: &dyn Fn() -> String| {
         faults.within("lines", |faults| faults.add_at_with(&line.to_string(), message))
     };

@@ -138,9 +138,12 @@ async fn delete(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
 
 /// Deletes an entity; `?dryRun` only validates. Checks for customer history first, unless an admin forces the deletion.
 pub async fn delete_one(ctx: &RequestContext, kind: EntityKind, id: String) -> HandlerResult {
-    let (force, dry_run, catalog) = (ctx.query.flag("force")?, ctx.query.flag("dryRun")?, &ctx.view.catalog);
+    let force = ctx.query.flag("force")?;
+    let dry_run = ctx.query.flag("dryRun")?;
+    let catalog = &ctx.view.catalog;
     // Anybody who may delete an offer may force that past its outcomes, but only an admin past its opt-outs.
-    let (subject, is_forced_by_admin) = (Subject::Entity(kind, id.clone()), force && ctx.actor().admin);
+    let subject = Subject::Entity(kind, id.clone());
+    let is_forced_by_admin = force && ctx.actor().admin;
     let has_history =
         !is_forced_by_admin && ctx.handle().has_history_of(&ctx.view, &subject, force, ctx.deadline).await?;
     let op = Op::Delete { kind, id, force, has_history };

@@ -57,7 +57,9 @@ record! {
 
 /// Lists the newest changes of an offer, as far back as the audit trail reaches. O(audit trail).
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
-    let (view, limit, id) = (Arc::clone(&ctx.view), limit(&ctx)?, ctx.param("id"));
+    let view = Arc::clone(&ctx.view);
+    let limit = limit(&ctx)?;
+    let id = ctx.param("id");
     let offer = view.catalog.find(EntityKind::Offer, id).ok_or_else(|| Problem::not_found(format!("offer {id:?}")))?;
     let items = offloaded(&ctx.app, move || changes_of(&view.catalog, &offer, limit)).await?;
     Ok(json_ok(&Json(&OfferHistory { items }.write())))

@@ -30,7 +30,8 @@ use crate::wire::field::NamedValues;
 pub(crate) fn entity_routes(routes: Routes) -> Routes {
     let routes = KINDS.iter().fold(routes, |routes, (kind, all, one)| entities::serve(routes, *kind, all, one));
     let below = EntityKind::SubCategory;
-    let (subs, sub) = ("/api/v1/categories/{id}/sub-categories", "/api/v1/categories/{id}/sub-categories/{subId}");
+    let subs = "/api/v1/categories/{id}/sub-categories";
+    let sub = "/api/v1/categories/{id}/sub-categories/{subId}";
     routes
         .tag(tags::entities(below))
         .on(listed(route("GET", subs, READ), below).query(&["status", "limit", "cursor"]), sub_categories::list)
@@ -207,8 +208,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_import_passes_its_check_with_a_key_newer_than_the_view() {
-        let (app, tenant) = (crate::gate::tests::app(Duration::from_secs(5)).await, TenantId::new("default"));
-        let (view, key) = (app.handle.tenant(&tenant).unwrap(), Some("new".to_owned()));
+        let app = crate::gate::tests::app(Duration::from_secs(5)).await;
+        let tenant = TenantId::new("default");
+        let view = app.handle.tenant(&tenant).unwrap();
+        let key = Some("new".to_owned());
         let identity =
             Identity { tenant, key, name: "new".to_owned(), roles: vec![Role::Admin], until: Timestamp::FOREVER };
         let ctx = RequestContext {

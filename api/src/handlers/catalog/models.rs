@@ -126,7 +126,8 @@ async fn read_form(ctx: &RequestContext) -> Result<[Option<Bytes>; 3], Problem> 
     let boundary = ctx.headers.get(CONTENT_TYPE).and_then(|given| multer::parse_boundary(given.to_str().ok()?).ok());
     let boundary = boundary.ok_or(Problem::UnsupportedMediaType { accepted: "multipart/form-data" })?;
     let body = futures_util::stream::iter([Ok::<_, std::convert::Infallible>(ctx.body.clone())]);
-    let (mut form, mut fields) = (multer::Multipart::new(body, boundary), [None, None, None]);
+    let mut form = multer::Multipart::new(body, boundary);
+    let mut fields = [None, None, None];
     let malformed = |_| Problem::invalid("", "is not valid multipart/form-data");
     while let Some(field) = form.next_field().await.map_err(malformed)? {
         let known = FIELDS.iter().position(|name| field.name() == Some(name)).filter(|index| fields[*index].is_none());
@@ -227,7 +228,9 @@ async fn score(ctx: Arc<RequestContext>) -> HandlerResult {
         if rows.len() > SCORED_ROWS_MAX {
             return Err(Problem::invalid("/rows", format!("must have at most {SCORED_ROWS_MAX} items")));
         }
-        let (mut faults, mut scores, mut columns) = (Faults::new(), Vec::new(), BTreeMap::new());
+        let mut faults = Faults::new();
+        let mut scores = Vec::new();
+        let mut columns = BTreeMap::new();
         faults.each_in("rows", rows.iter().take_while(|_| proceed()), |row, faults| {
             let mut inputs = vec![None; forest.head.features.len()];
             for (name, value) in row.iter().take(2 * inputs.len() + 1) {

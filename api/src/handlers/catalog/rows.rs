@@ -75,7 +75,8 @@ pub(super) struct RowPage<'a>(PageOf<BTreeMap<&'a str, Json<'a>>>);
 
 /// `GET /api/v1/schemas/{id}/rows?cursor`: lists a page of reference rows, sorted by name. O(rows).
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
-    let (catalog, after) = (&ctx.view.catalog, ctx.query.get("cursor"));
+    let catalog = &ctx.view.catalog;
+    let after = ctx.query.get("cursor");
     let schema = find(catalog, ctx.param("id"))?;
     if schema.body.entity_type != SchemaEntity::Reference {
         return Err(Problem::invalid("/path/id", "is a customer schema: GET /profiles lists its rows"));
@@ -84,7 +85,9 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let key = fields.iter().position(|field| field.is_unique).unwrap_or_default();
     let rows = catalog.reference_rows(schema.key).into_iter().flat_map(|rows| rows.iter());
     let mut rows = rows.map(|row| (row.get(key).and_then(Value::as_text), row)).skip_while(|(name, _)| *name <= after);
-    let (mut items, mut bytes, mut last) = (Vec::new(), 0, None);
+    let mut items = Vec::new();
+    let mut bytes = 0;
+    let mut last = None;
     while items.len() < PAGE_MAX
         && bytes < LISTED_BYTES_MAX
         && let Some((name, row)) = rows.next()
@@ -100,7 +103,8 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
 
 /// `GET /api/v1/schemas/{id}/rows/{name}`: returns the reference row whose unique field has the value `name`.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
-    let (id, name) = (ctx.param("id"), ctx.param("name"));
+    let id = ctx.param("id");
+    let name = ctx.param("name");
     let catalog = &ctx.view.catalog;
     let schema = find(catalog, id)?;
     let row = catalog.reference_rows(schema.key).and_then(|rows| rows.get(name));
@@ -161,14 +165,16 @@ pub fn check(
     pace: &dyn Fn(),
 ) -> Result<Rows, Problem> {
     let mut rows = Vec::with_capacity(lines.len());
-    let (is_shared, mut earlier) = (schema.body.entity_type == SchemaEntity::Reference, BTreeMap::new());
+    let is_shared = schema.body.entity_type == SchemaEntity::Reference;
+    let mut earlier = BTreeMap::new();
     for line in lines {
         pace();
         let value =
             if is_shared && !replace { completed(catalog, schema, line, &mut earlier) } else { line.value.clone() };
         match catalog.check_row(schema.key, &value) {
             Ok(row) if !is_shared && is_placeholder(&row.key) => {
-                let (mut faults, keys) = (Faults::new(), schema.body.fields.iter().filter(|field| field.is_unique));
+                let mut faults = Faults::new();
+                let keys = schema.body.fields.iter().filter(|field| field.is_unique);
                 keys.for_each(|key| faults.add_at(&key.name, PLACEHOLDER_ID));
                 bad.add(line.number, faults.into_vec());
             }

@@ -40,7 +40,8 @@ struct Tag<'a> {
 
 /// `GET /tags?limit&cursor`: lists a page of the tags that offers have, sorted by name.
 pub async fn tags(ctx: Arc<RequestContext>) -> HandlerResult {
-    let (limit, after) = (limit(&ctx)?, ctx.query.get("cursor"));
+    let limit = limit(&ctx)?;
+    let after = ctx.query.get("cursor");
     let mut tags = ctx.view.catalog.tags().skip_while(|(name, _)| after.is_some_and(|after| *name <= after));
     let items: Vec<_> = tags.by_ref().take(limit).map(|(name, offers)| Tag { name, offers }).collect();
     let next_cursor = tags.next().and(items.last()).map(|last| last.name.to_owned());

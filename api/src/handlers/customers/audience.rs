@@ -53,7 +53,8 @@ pub async fn count(ctx: Arc<RequestContext>) -> HandlerResult {
     if rules.len() > AUDIENCE_RULES_MAX {
         return Err(Problem::invalid("/rules", format!("must have at most {AUDIENCE_RULES_MAX} items")));
     }
-    let (view, to_check) = (Arc::clone(&ctx.view), rules.clone());
+    let view = Arc::clone(&ctx.view);
+    let to_check = rules.clone();
     let audience = offloaded(&ctx.app, move || Audience::new(&view.catalog, &view.snapshot, &to_check)).await?;
     let audience = audience.map_err(|(index, refusal)| {
         let locate = |fault: Fault| Fault { pointer: format!("/rules/{index}{}", fault.pointer), ..fault };

@@ -75,14 +75,15 @@ pub(crate) fn exporter_id(ctx: &RequestContext) -> String {
 /// Returns the impressions and outcomes of a profile that caps and policies count.
 fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &'a str) -> Vec<ListedRecord<'a>> {
     let record = |at, outcome, offer| {
-        let (outcome, offer_id) = (catalog.outcomes().word(outcome)?, catalog.offers().id_of(offer)?);
+        let outcome = catalog.outcomes().word(outcome)?;
+        let offer_id = catalog.offers().id_of(offer)?;
         Some(ListedRecord { timestamp: iso(at), outcome, offer_id, exported_by, ..ListedRecord::default() })
     };
     let impressions = profile.exposures.iter().filter_map(|seen| {
         let record = record(seen.at(), IMPRESSION, seen.offer)?;
         let creative = catalog.creatives().get(seen.creative).filter(|row| row.body.offer_id.0 == record.offer_id);
-        let (channel, placement_id) =
-            (catalog.channels().id_of(seen.channel), catalog.placements().id_of(seen.placement()));
+        let channel = catalog.channels().id_of(seen.channel);
+        let placement_id = catalog.placements().id_of(seen.placement());
         Some(ListedRecord { creative_id: creative.map(|row| &*row.id), channel, placement_id, ..record })
     });
     let outcomes = profile.interactions.iter().flat_map(|history| &history.outcomes);
@@ -125,16 +126,21 @@ fn hash_of(customer: &CustomerId) -> u64 {
 
 /// `GET /profiles?cursor&history`: lists a page of all profiles. The cursor names hash slots, so it stays valid while shards split.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
-    let (handle, tenant, has_history) = (ctx.handle(), ctx.tenant(), ctx.query.flag("history")?);
+    let handle = ctx.handle();
+    let tenant = ctx.tenant();
+    let has_history = ctx.query.flag("history")?;
     let cursor = ctx.query.get("cursor").map_or(Some((Listing::WHOLE, None)), parse_cursor);
     let (at, last) =
         cursor.ok_or_else(|| Problem::invalid("/query/cursor", "must be the nextCursor of an earlier page"))?;
-    let (read_at, exporter) = (iso(handle.time()?), exporter_id(&ctx));
+    let read_at = iso(handle.time()?);
+    let exporter = exporter_id(&ctx);
     let (customers, next) = handle.customers(tenant, None, true, at, ctx.deadline).await?;
     // If the last id is gone, the slots are read from their start: a repeated profile is better than a lost one.
     let done = last.and_then(|last| customers.iter().position(|customer| hash_of(customer) == last));
     let mut unread = &customers[done.map_or(0, |index| index + 1)..];
-    let (mut found, mut bytes, mut next_cursor) = (Vec::new(), 0, next.map(Listing::cursor));
+    let mut found = Vec::new();
+    let mut bytes = 0;
+    let mut next_cursor = next.map(Listing::cursor);
     while !unread.is_empty() {
         let (chunk, rest) = unread.split_at(unread.len().min(PROFILES_READ_AT_ONCE));
         let reads = chunk.iter().map(|customer| handle.find_profile(tenant, customer, ctx.deadline));

@@ -40,7 +40,8 @@ pub(super) struct OptOutPage(PageOf<ExportedLine>);
 
 /// `GET /opt-outs`: lists a page of all opt-outs. Omits opt-outs of deleted entities, which an import would refuse.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
-    let (handle, tenant) = (ctx.handle(), ctx.tenant());
+    let handle = ctx.handle();
+    let tenant = ctx.tenant();
     let at = ctx.query.get("cursor").map_or(Some(Listing::WHOLE), Listing::parse);
     let at = at.ok_or_else(|| Problem::invalid("/query/cursor", "must be the nextCursor of an earlier page"))?;
     let exported_at = iso(handle.time()?);
@@ -113,7 +114,8 @@ fn is_named(entry: &OptOutEntry<'_>) -> bool {
 
 /// Validates the body as a `T`, and returns the opt-outs in each list named in `members`. Reports all faults at once.
 fn read_lists<T: Field, const N: usize>(ctx: &RequestContext, members: [&str; N]) -> Result<[Vec<OptOut>; N], Problem> {
-    let (body, mut faults) = (ctx.json()?, Faults::new());
+    let body = ctx.json()?;
+    let mut faults = Faults::new();
     T::read(&body, &mut faults);
     let lists = members.map(|member| {
         faults.within(member, |faults| {

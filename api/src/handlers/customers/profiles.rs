@@ -142,7 +142,8 @@ fn check_parts(ctx: &RequestContext, attributes: &Members, segments: &[String], 
 
 /// Applies a JSON Merge Patch to a profile.
 pub async fn patch(ctx: Arc<RequestContext>) -> HandlerResult {
-    let (customer, mut faults) = (written_customer(&ctx)?, Faults::new());
+    let customer = written_customer(&ctx)?;
+    let mut faults = Faults::new();
     let (named, patch) = read_patch(&ctx, &ctx.json()?, Replaces::Segments, &mut faults).unwrap_or_default();
     if named.is_some_and(|named| *named.0 != *ctx.param("customerId")) {
         faults.add_at("customerId", "differs from the path's");
@@ -200,7 +201,8 @@ pub fn read_patch(
     replaces: Replaces,
     faults: &mut Faults,
 ) -> Option<(Option<CustomerId>, ProfilePatch)> {
-    let (body, members) = (PatchProfile::read(value, faults)?, value.as_map()?);
+    let body = PatchProfile::read(value, faults)?;
+    let members = value.as_map()?;
     let clears =
         |member: &str, is_replaced: bool| members.get(member).is_some_and(|given| is_replaced || given.is_null());
     let owned = |names: Names| names.0.into_iter().map(|name| name.to_string());
@@ -368,7 +370,8 @@ pub(super) fn rows<'a>(catalog: &'a TenantCatalog, profile: &'a ProfileView) -> 
 }
 
 fn describe(ctx: &RequestContext, Found { customer, profile, view }: Found) -> Response {
-    let (catalog, profile) = (&*view.catalog, &profile.unwrap_or_default());
+    let catalog = &*view.catalog;
+    let profile = &profile.unwrap_or_default();
     let opt_outs = profile.interactions.as_ref().map_or(&[][..], |interactions| &interactions.opt_outs);
     let described = Profile {
         customer_id: &customer.0,

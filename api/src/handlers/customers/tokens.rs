@@ -22,7 +22,8 @@ pub(super) struct IssuedCustomerToken {
 
 /// Issues a customer token. Nothing is stored.
 pub(super) async fn issue(ctx: Arc<RequestContext>) -> HandlerResult {
-    let (id, catalog) = (ctx.param("id"), &ctx.view.catalog);
+    let id = ctx.param("id");
+    let catalog = &ctx.view.catalog;
     let site = catalog.sites().by_id(id).or_else(|| catalog.site(id));
     let site = site.ok_or_else(|| Problem::not_found(format!("site {id:?}")))?;
     let body: NewCustomerToken = typed(&ctx.json()?)?;

@@ -149,7 +149,8 @@ fn chosen<'a>(
 ) -> Option<Chosen<'a>> {
     let offer = catalog.offers().get(chosen.offer)?;
     let creative = catalog.creatives().get(chosen.creative);
-    let (format, wanted) = (&body.response_format, &body.response_format.include_metadata.option);
+    let format = &body.response_format;
+    let wanted = &body.response_format.include_metadata.option;
     let words = Words { catalog, compact: false };
     let content = creative.filter(|_| format.include_content);
     let characteristics = || -> BTreeMap<_, _> {

@@ -53,7 +53,8 @@ impl Lines for Batch {
             Step::Decided(customer, answer) => line_with("decision", Some(&customer), "answer", &answer),
             Step::Failed(customer, problem) => line_with("problem", customer.as_ref(), "problem", &problem),
             Step::Done(Progress { decided, failed, .. }) => {
-                let (profiles, seconds) = (decided + failed, begun.elapsed().as_secs_f64());
+                let profiles = decided + failed;
+                let seconds = begun.elapsed().as_secs_f64();
                 let profiles_per_second = if seconds > 0.0 { profiles as f64 / seconds } else { 0.0 };
                 line(&Word::Done { profiles, decided, failed, seconds, profiles_per_second })
             }

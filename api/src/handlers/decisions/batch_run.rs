@@ -151,7 +151,8 @@ impl BatchSpec {
         let answered = recommend::answer(Arc::new(call), self.slots, self.slots == Slots::Any);
         let answered = timeout_at(deadline, answered).await.unwrap_or(Err(Problem::Timeout));
         let response = answered.unwrap_or_else(Problem::into_response);
-        let (status, body) = (response.status(), body_of(response).await);
+        let status = response.status();
+        let body = body_of(response).await;
         match status {
             StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => Fate::Unavailable(body),
             _ if status.is_success() => Fate::Decided(body),
@@ -172,7 +173,8 @@ impl BatchSpec {
 
     /// Returns the next page of customers, and the cursor of the page after it.
     async fn list(&self, at: Listing) -> Result<(Vec<CustomerId>, Option<Listing>), Problem> {
-        let (ctx, segment) = (&self.ctx, self.segment.as_deref());
+        let ctx = &self.ctx;
+        let segment = self.segment.as_deref();
         let attempt = move || async move {
             let deadline = Instant::now() + ctx.app.config.request_timeout;
             let listed = ctx.handle().customers(ctx.tenant(), segment, self.include_visitors, at, deadline).await;

@@ -47,7 +47,8 @@ impl Reported<'_> {
     ) -> (Option<Amount>, Option<OrderReport>) {
         let (member, value, _) = self.value;
         let id = |given: Option<&Name>, name| given.map(|id| id.0.to_string()).or_else(|| readable(self.detail(name)?));
-        let (order_id, refund_id) = (id(self.order_id, "orderId"), id(self.refund_id, "refundId"));
+        let order_id = id(self.order_id, "orderId");
+        let refund_id = id(self.refund_id, "refundId");
         let is_money = self.is_money || self.currency.is_some() || order_id.is_some();
         let is_refund = refund_id.is_some() || is_money && value.is_some_and(|value| value < 0.0);
         if is_refund && order_id.is_none() {

@@ -95,16 +95,15 @@ pub(super) async fn answer(ctx: Arc<RequestContext>, slots: Slots, dry_run: bool
     let at = if dry_run { instant(&body, &ctx.view, ctx.now()) } else { None };
     let call = Call { idempotency, supersedes, dry_run, trace: body.trace, page, at, ..Call::until(ctx.deadline) };
     let funnels = if body.debug { Box::pin(slot_funnels(&ctx, &body, &request, &call)).await? } else { Vec::new() };
-    let (slots, channel) = (request.slots.clone(), request.channel);
+    let slots = request.slots.clone();
+    let channel = request.channel;
     let decided = ctx.handle().decide_assuming(request, call, body.assumed()).await?;
     let id = if dry_run { None } else { Some(seal(&ctx, &decided, &named)) };
     let record = decided.trace.as_ref().map(|record| traces::seal(&ctx.app.config.token_keys, record));
     let mut removed = None;
     if decided.decision.explanation.is_some() {
-        let (words, warnings) = (
-            Words { catalog: &decided.view.catalog, compact: false },
-            Box::pin(warnings::of_decision(&ctx, &decided)).await,
-        );
+        let words = Words { catalog: &decided.view.catalog, compact: false };
+        let warnings = Box::pin(warnings::of_decision(&ctx, &decided)).await;
         removed = Some(RemovedList { removed: words.removed(&decided), warnings });
     }
     let mut answer = write(&decided, &body, channel, &slots, &funnels, (id.as_deref(), record), removed);

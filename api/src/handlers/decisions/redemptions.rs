@@ -127,7 +127,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 async fn answer(ctx: Arc<RequestContext>, step: MakeStep) -> HandlerResult {
     let json = ctx.json()?;
-    let (body, mut faults): (Redemption, _) = (typed(&json)?, Faults::new());
+    let body: Redemption = typed(&json)?;
+    let mut faults = Faults::new();
     // JavaScript writes NaN as null, which must not skip the check of the minimum.
     if body.subtotal.is_none() && json.as_map().is_some_and(|members| members.contains_key("subtotal")) {
         faults.add_at("subtotal", "must be a number, or be left out");

@@ -149,7 +149,8 @@ struct ListedTrace<'a> {
 
 impl<'a> ListedTrace<'a> {
     fn new(catalog: &'a TenantCatalog, node: u64, summary: &'a TraceSummary) -> Self {
-        let (mut placements, mut activities) = (Vec::new(), Vec::new());
+        let mut placements = Vec::new();
+        let mut activities = Vec::new();
         for slot in &summary.slots {
             match *slot {
                 SlotTarget::Placement(key) => {
@@ -206,8 +207,8 @@ pub(super) fn decision_id(id: &str) -> Option<DecisionId> {
 /// `GET /api/v1/traces/{id}`: returns a trace from the node that holds it.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let id = ctx.param("id");
-    let (decisions, ever) =
-        (decision_id(id).into_iter().collect(), Span { from: Timestamp(0), until: Timestamp::FOREVER });
+    let decisions = decision_id(id).into_iter().collect();
+    let ever = Span { from: Timestamp(0), until: Timestamp::FOREVER };
     let kept = ctx.handle().find_traces(ctx.tenant(), decisions, ever, ctx.deadline).await?.pop();
     let kept = kept.ok_or_else(|| Problem::not_found(format!("trace {id:?}")))?;
     let entry = Entry {

@@ -192,7 +192,8 @@ fn otherwise(decision: &Decision, body: Option<&Offer>, offer: OfferKey) -> (&'s
 }
 
 fn summary(decided: &Decided, customer: &str, offer: OfferKey, removed: Option<&RemovedEntry<'_>>) -> Vec<String> {
-    let (catalog, decision) = (&*decided.view.catalog, &decided.decision);
+    let catalog = &*decided.view.catalog;
+    let decision = &decided.decision;
     let name = |offer| format!("{:?}", catalog.offers().get(offer).map_or("", |row| &row.body.name));
     let chosen: Vec<String> = decision.propositions.iter().map(|chosen| name(chosen.offer)).collect();
     if let Some(index) = decision.propositions.iter().position(|chosen| chosen.offer == offer) {

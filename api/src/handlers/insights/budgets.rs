@@ -199,13 +199,16 @@ impl AccountPacing {
 
 /// `GET /api/v1/budgets`: lists the paced and the exhausted budgets, worst first. O(offers + accounts · log).
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
-    let (limit, now, view) = (limit(&ctx)?, ctx.now(), &*ctx.view);
+    let limit = limit(&ctx)?;
+    let now = ctx.now();
+    let view = &*ctx.view;
     let (days, accounts) = tokio::join!(
         biased;
         ctx.handle().days(ctx.tenant(), ctx.deadline),
         ctx.handle().spending(ctx.tenant(), ctx.deadline)
     );
-    let (accounts, calendar) = (accounts?, view.snapshot.calendar());
+    let accounts = accounts?;
+    let calendar = view.snapshot.calendar();
     let mut items = entries(view, &accounts, now);
     let total = items.len();
     items.truncate(limit);
@@ -229,7 +232,8 @@ fn most_spent<'a>(
 ) -> Vec<BudgetForecast<'a>> {
     let mut all = Vec::new();
     for offer in view.catalog.offers().iter().filter(|offer| offer.body.status == Status::Active) {
-        let (offer_id, offer_name) = (&*offer.id, &*offer.body.name);
+        let offer_id = &*offer.id;
+        let offer_name = &*offer.body.name;
         all.extend(forecasts(view, offer, accounts, now).into_iter().map(|budget| BudgetForecast {
             offer_id,
             offer_name,
@@ -289,7 +293,8 @@ fn summary(calendar: &Calendar, cap: &CapDefinition, pacer: &Pacer, now: Timesta
     let outlook = pacer.outlook(now);
     let when = |at: Timestamp| {
         // `2026-12-24T18:05:00+01:00`: the date and the time of day.
-        let (text, today) = (calendar.format(at), calendar.span_at(Period::Day, now));
+        let text = calendar.format(at);
+        let today = calendar.span_at(Period::Day, now);
         match at {
             _ if at == today.until => "midnight".to_owned(),
             _ if today.contains(at) => text[11..16].to_owned(),
@@ -297,8 +302,8 @@ fn summary(calendar: &Calendar, cap: &CapDefinition, pacer: &Pacer, now: Timesta
         }
     };
     let Some(until) = outlook.lasts_until else {
-        let (left_over, verb) =
-            (amount(cap, outlook.left_over).0, if now < pacer.timetable().open.until { "will be" } else { "are" });
+        let left_over = amount(cap, outlook.left_over).0;
+        let verb = if now < pacer.timetable().open.until { "will be" } else { "are" };
         return format!(
             "About {left_over} {verb} left over. Too few customers want it, or another limit stops it, so a higher budget brings nothing."
         );
@@ -326,7 +331,8 @@ fn certify(view: &TenantView, day: &Day, accounts: &[Spending]) -> Option<Certif
     });
     let found = day.earnings.certificate(left_over.sum())?;
     let is_first_day = paced().any(|(_, pacer)| pacer.began_in(day.span));
-    let (share, at_least) = (found.earned / found.at_most, found.is_loose || is_first_day);
+    let share = found.earned / found.at_most;
+    let at_least = found.is_loose || is_first_day;
     let caveat = match (is_first_day, found.is_loose) {
         (true, _) => " A budget had its first day, so the true share is probably much higher.",
         (false, true) => " The measure ignores other limits, which did bind, so the true share is higher.",

@@ -81,7 +81,8 @@ struct DeliveryBucket {
 
 /// `GET /api/v1/offers/{id}/delivery`: reports how often an offer was proposed, and why it was left out.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
-    let (catalog, now) = (&*ctx.view.catalog, ctx.now());
+    let catalog = &*ctx.view.catalog;
+    let now = ctx.now();
     let offer = in_path(&ctx, catalog.offers(), "offer")?;
     let query = DeliveryQuery { tenant: ctx.tenant().clone(), now, offer: Some(offer.key) };
     let (gathered, budget) = tokio::join!(
@@ -164,7 +165,8 @@ fn is_candidate(fate: Fate) -> bool {
 
 /// Returns the reasons why an offer was not proposed, with their counts, most frequent first.
 pub(super) fn reasons(catalog: &TenantCatalog, counts: &[((OfferKey, Fate), Count)]) -> Vec<DeliveryReason> {
-    let (words, total) = (Words { catalog, compact: false }, sum(counts, |_| true));
+    let words = Words { catalog, compact: false };
+    let total = sum(counts, |_| true);
     let describe = |&((offer, fate), count): &((OfferKey, Fate), Count)| {
         let entry = match fate {
             Fate::Proposed => None,

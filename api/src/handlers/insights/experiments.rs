@@ -269,7 +269,8 @@ fn split_by<'a>(catalog: &'a TenantCatalog, key: &str) -> Result<(Contest, Split
 
 /// Returns a flag that is true if any flow version ever had the experiment, and the flows that have it now.
 fn flows_of<'a>(catalog: &'a TenantCatalog, key: &str) -> (bool, Vec<Flow<'a>>) {
-    let (mut is_known, mut found) = (key == GLOBAL_HOLDOUT && catalog.settings().global_holdout.is_some(), Vec::new());
+    let mut is_known = key == GLOBAL_HOLDOUT && catalog.settings().global_holdout.is_some();
+    let mut found = Vec::new();
     for row in catalog.flows().iter() {
         let of = |version: &'a FlowVersion| {
             let experiment = version.config.flow_config.experiment.as_ref()?;
@@ -513,7 +514,8 @@ mod tests {
             let wanted = Wanted { offer, outcome, ..Wanted::default() };
             answer("e", wanted, vec![flow(action)], &report(900, held, Vec::new())).notes
         };
-        let (none, by_priority) = (ControlGroupAction::NoOffers, ControlGroupAction::PriorityOnly);
+        let none = ControlGroupAction::NoOffers;
+        let by_priority = ControlGroupAction::PriorityOnly;
         assert_eq!(noted(none, (None, None), 100), [SHOWN, LATER]);
         assert_eq!(noted(none, (None, Some("conversion")), 100), [LATER]);
         assert_eq!(noted(none, (Some("A"), None), 100), [SHOWN]);

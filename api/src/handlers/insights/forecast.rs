@@ -64,7 +64,8 @@ pub(super) fn forecasts(
     accounts: &[Spending],
     now: Timestamp,
 ) -> Vec<Forecast> {
-    let (calendar, schedule) = (view.snapshot.calendar(), &offer.body.schedule);
+    let calendar = view.snapshot.calendar();
+    let schedule = &offer.body.schedule;
     let forecast = |cap: &CapDefinition| {
         let of_cap = accounts[accounts.partition_point(|account| account.cap < cap.cap)..].iter();
         let account = of_cap.take_while(|account| account.cap == cap.cap).find(|account| account.span.contains(now))?;
@@ -83,7 +84,8 @@ pub(super) fn forecasts(
             spent: account.spent,
             cost: cap.cost.max(1),
         };
-        let (is_money, amount) = (cap.origin == CapOrigin::BudgetDaily, |units| amount(cap, units));
+        let is_money = cap.origin == CapOrigin::BudgetDaily;
+        let amount = |units| amount(cap, units);
         let (runs_out_at, pace) = match account.pacer.as_ref() {
             Some(pacer) if pacer.is_running(now) => {
                 let outlook = pacer.outlook(now);
@@ -149,7 +151,8 @@ impl Progress {
     /// Classifies a budget's pace. The budget started between `span.from` and `changed_at`, so it counts as early or
     /// late only if that is true for every start time in this range.
     fn pace(&self, now: Timestamp) -> Pace {
-        let (used, runs_out_at) = (self.spent as f64 / self.limit as f64, self.runs_out_at(now));
+        let used = self.spent as f64 / self.limit as f64;
+        let runs_out_at = self.runs_out_at(now);
         let is_early = |at: Timestamp| match self.span.until {
             Timestamp::FOREVER => at.since_ms(now) < DAY_MS,
             _ => self.share_of_time(self.span.from, at) < ON_PACE,

@@ -95,7 +95,8 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
                 (Weights { everybody: number(shift), features: Vec::new() }, Vec::new())
             }
         };
-        let (Tally { shown, positive }, propensity) = (sum(counted), number(whole));
+        let Tally { shown, positive } = sum(counted);
+        let propensity = number(whole);
         Some(OfOffer {
             offer_id: &offer.id,
             offer_name: &offer.body.name,

@@ -130,7 +130,9 @@ const SUM_COLUMNS: &str =
 /// `GET /api/v1/reports?from&to&groupBy&offerId&format`: returns the sums of a period. O(stored rows of the period).
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let today = ctx.view.snapshot.calendar().day_at(ctx.now());
-    let (days, grouping, is_csv) = (period(&ctx, today)?, grouping(&ctx)?, wants_csv(&ctx)?);
+    let days = period(&ctx, today)?;
+    let grouping = grouping(&ctx)?;
+    let is_csv = wants_csv(&ctx)?;
     let report = ctx.handle().sum_log(&ctx.view, days.clone(), grouping, ctx.deadline).await?;
     offloaded(&ctx.app, move || {
         let table = Table::new(report, days, today, grouping);
@@ -144,7 +146,8 @@ fn period(ctx: &RequestContext, today: Day) -> Result<RangeInclusive<Day>, Probl
         let fault = || Problem::invalid(&format!("/query/{name}"), "must be a date, such as 2026-06-01");
         ctx.query.get(name).filter(|text| !text.is_empty()).map(|text| Day::parse(text).ok_or_else(fault)).transpose()
     };
-    let (from, to) = (read("from")?, read("to")?.unwrap_or(today));
+    let from = read("from")?;
+    let to = read("to")?.unwrap_or(today);
     let from = from.unwrap_or(Day(to.0.saturating_sub(REPORT_DAYS_DEFAULT - 1)));
     if from > to {
         return Err(Problem::invalid("/query/from", format!("must not be after the last day, {}", to.date())));
@@ -193,7 +196,8 @@ struct Table {
 
 impl Table {
     fn new(report: Report, days: RangeInclusive<Day>, today: Day, by: Grouping) -> Self {
-        let (calendar, oldest) = (report.view.snapshot.calendar(), today.0.saturating_sub(REPORT_DAYS as u16));
+        let calendar = report.view.snapshot.calendar();
+        let oldest = today.0.saturating_sub(REPORT_DAYS as u16);
         let gaps =
             report.gaps.iter().flat_map(|gap| calendar.day_at(gap.from).0.max(oldest)..=calendar.day_at(gap.until).0);
         let incomplete_days = gaps.map(Day).filter(|day| days.contains(day)).collect();
@@ -209,7 +213,8 @@ impl Table {
 
     fn row<'a>(&'a self, (day, of): ReportKey, sums: &ReportSums, text: fn(&str) -> Cow<'_, str>) -> Row<'a> {
         let Table { report: Report { view, rows, complete_from, .. }, by, incomplete_days, .. } = self;
-        let (catalog, place) = (&*view.catalog, OfferPlace::new(view, of));
+        let catalog = &*view.catalog;
+        let place = OfferPlace::new(view, of);
         let group = |is_grouped: bool, value: Option<&'a str>| is_grouped.then(|| value.map(text));
         let rate = |part: u64, whole: u64| (whole > 0).then(|| Number(part as f64 / whole as f64));
         let [repeat, over_cap, holdout, expired, bot, ignored] = sums.uncounted;
@@ -248,8 +253,8 @@ impl Table {
     }
 
     fn json(&self) -> Response {
-        let (date, Report { complete_from, unreachable, view, .. }) =
-            (|day: &Day| day.date().to_string(), &self.report);
+        let date = |day: &Day| day.date().to_string();
+        let Report { complete_from, unreachable, view, .. } = &self.report;
         let answer = Answer {
             items: self,
             from: date(self.days.start()),

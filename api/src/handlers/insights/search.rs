@@ -27,7 +27,8 @@ struct FoundOffer<'a> {
 
 /// `GET /api/v1/offer-search`: finds offers by id or by a part of their name. O(offers · log).
 pub async fn offers(ctx: Arc<RequestContext>) -> HandlerResult {
-    let (limit, only_excluded) = (limit(&ctx)?, ctx.query.flag("excluded")?);
+    let limit = limit(&ctx)?;
+    let only_excluded = ctx.query.flag("excluded")?;
     let text = ctx.query.get("text").unwrap_or_default().trim();
     let lower = text.to_lowercase();
     let all = ctx.view.catalog.offers().iter().rev().filter(|offer| offer.body.emergency_excluded || !only_excluded);

@@ -67,14 +67,16 @@ enum TroubleKind {
 
 /// `GET /api/v1/troubles`: lists the delivery problems of active offers. O(offers · log).
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
-    let (limit, now) = (limit(&ctx)?, ctx.now());
+    let limit = limit(&ctx)?;
+    let now = ctx.now();
     let query = DeliveryQuery { tenant: ctx.tenant().clone(), now, offer: None };
     let (gathered, accounts) = tokio::join!(
         biased;
         ctx.handle().delivery(query, ctx.deadline),
         ctx.handle().spending(ctx.tenant(), ctx.deadline)
     );
-    let (accounts, last_day) = (accounts?, LastDay::of(&gathered, now));
+    let accounts = accounts?;
+    let last_day = LastDay::of(&gathered, now);
     let active = ctx.view.catalog.offers().iter().filter(|offer| offer.body.status == Status::Active);
     let mut found = Vec::new();
     for offer in active {

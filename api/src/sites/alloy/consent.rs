@@ -29,7 +29,8 @@ pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> R
         .filter_map(|choice| consents(choice, vendor))
         .reduce(|one, other| one && other);
     let is_given = said.unwrap_or(!was_out);
-    let (visitor, person) = (visit.visitor(&browser.ecid), browser.person(body.at("identityMap")));
+    let visitor = visit.visitor(&browser.ecid);
+    let person = browser.person(body.at("identityMap"));
     // A new visitor who agrees has nothing to lift, so no shard is asked.
     let may_change = said.is_some() && (!is_given || browser.is_known || !person.proof.is_anonymous());
     let named = (person != visitor && person.proof != Proof::Claimed).then_some(&person);

@@ -58,7 +58,8 @@ impl<'a> Browser<'a> {
             .or_else(|| stored.clone())
             .or_else(|| in_map(event.at("xdm")))
             .or_else(|| in_map(body));
-        let (is_known, has_cookie) = (known.is_some(), known.is_some() && known == stored);
+        let is_known = known.is_some();
+        let has_cookie = known.is_some() && known == stored;
         let ecid = known.unwrap_or_else(|| new_ecid(visit.draw_visitor(request_id)).into());
         Browser { visit, body, ecid, is_known, has_cookie }
     }

@@ -23,7 +23,8 @@ pub(super) fn read(visit: &Visit, xdm: &Value) -> Vec<Notice> {
     if decisioning.is_null() {
         return Vec::new();
     }
-    let (kinds, tokens) = (decisioning.at("propositionEventType"), tokens(visit, decisioning));
+    let kinds = decisioning.at("propositionEventType");
+    let tokens = tokens(visit, decisioning);
     let happened = OUTCOMES.into_iter().filter(|(_, name, event_type)| match kinds.as_map() {
         Some(_) => kinds.at(name).as_whole().is_some_and(|count| count > 0) || *kinds.at(name) == Value::Bool(true),
         None => xdm.at("eventType").as_text() == Some(event_type),
@@ -45,7 +46,8 @@ fn tokens(visit: &Visit, decisioning: &Value) -> Vec<EventToken> {
     let propositions = decisioning.at("propositions").items().iter().take(PROPOSITIONS_MAX as usize);
     let offers = visit.ctx.view.catalog.offers();
     let narrowed = propositions.filter_map(|proposition| {
-        let (mut token, items) = (visit.open(proposition.at("id").as_text()?)?, proposition.at("items").items());
+        let mut token = visit.open(proposition.at("id").as_text()?)?;
+        let items = proposition.at("items").items();
         let listed: Vec<_> = items.iter().filter_map(|item| offers.key_of(item.at("id").as_text()?)).collect();
         token.offers.retain(|(_, shown)| items.is_empty() || listed.contains(&shown.offer));
         Some(token)

@@ -50,8 +50,8 @@ impl<'a> Scopes<'a> {
     /// Reads `query.personalization`. If several scopes name the same activity and placement, only the first is kept.
     pub(super) fn read(visit: &'a Visit, personalization: &'a Value) -> Self {
         let names = ["decisionScopes", "surfaces"].into_iter().flat_map(|list| personalization.at(list).items());
-        let (mut scopes, mut is_view) =
-            (Scopes { schemas: personalization.at("schemas").items(), ..Scopes::default() }, false);
+        let mut scopes = Scopes { schemas: personalization.at("schemas").items(), ..Scopes::default() };
+        let mut is_view = false;
         for scope in names.take(PROPOSITIONS_MAX as usize).filter_map(Value::as_text) {
             match Asked::of(visit, scope) {
                 _ if scope == VIEW => is_view = true,
@@ -255,7 +255,8 @@ const JSON_ITEM: &str = schema!("json-content-item");
 
 /// Returns an item's schema and data.
 fn data<'a>(item: &Item<'a>, shape: Shape<'a>) -> (&'static str, Data<'a>) {
-    let (content, content_type) = (item.content.value(), item.creative.body.content_type.as_str());
+    let content = item.content.value();
+    let content_type = item.creative.body.content_type.as_str();
     let as_given = || Body::Content { content: content.clone() };
     let as_text = |text: String| Body::Content { content: Value::text(text) };
     let json_offer = |json: &str| (schema!(offer "json"), "application/json", as_text(without_markup(json)));

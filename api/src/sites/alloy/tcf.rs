@@ -57,14 +57,19 @@ impl Choices {
         core.position = 152;
         let purposes = core.take(24)?;
         core.position = 213;
-        let (consented, _legitimate_interests, mut forbidden) = (core.vendors()?, core.vendors()?, Vec::new());
+        let consented = core.vendors()?;
+        let _legitimate_interests = core.vendors()?;
+        let mut forbidden = Vec::new();
         for _ in 0..core.take(12)? {
-            let (purpose, restriction, ranges) = (core.take(6)?, core.take(2)?, core.ranges()?);
+            let purpose = core.take(6)?;
+            let restriction = core.take(2)?;
+            let ranges = core.ranges()?;
             if PURPOSES.contains(&purpose) && restriction != REQUIRE_CONSENT {
                 forbidden.extend(ranges);
             }
         }
-        let (mut disclosed, mut publisher) = (None, None);
+        let mut disclosed = None;
+        let mut publisher = None;
         for mut segment in segments {
             match segment.take(3)? {
                 DISCLOSED_VENDORS_SEGMENT => disclosed = Some(segment.vendors()?),
@@ -129,7 +134,8 @@ impl Bits<'_> {
 
     /// Reads vendors, which are written either as ranges or as one bit for each id.
     fn vendors(&mut self) -> Option<Vendors> {
-        let (highest, is_ranged) = (self.take(16)?, self.take(1)? == 1);
+        let highest = self.take(16)?;
+        let is_ranged = self.take(1)? == 1;
         if is_ranged {
             return self.ranges().map(Vendors::new);
         }
@@ -142,7 +148,8 @@ impl Bits<'_> {
 
     fn ranges(&mut self) -> Option<Vec<Range>> {
         let ranges = (0..self.take(12)?).map(|_| {
-            let (has_end, first) = (self.take(1)? == 1, self.take(16)?);
+            let has_end = self.take(1)? == 1;
+            let first = self.take(16)?;
             Some((first, if has_end { self.take(16).filter(|last| first <= *last)? } else { first }))
         });
         ranges.collect()

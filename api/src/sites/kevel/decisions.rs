@@ -51,7 +51,8 @@ pub(super) async fn decide(visit: &Visit, body: &Value) -> HandlerResult {
     let (groups, positions) = group(visit, body)?;
     let mut answers = Vec::with_capacity(groups.len());
     for (place, Group { context, slots }) in groups.into_iter().enumerate() {
-        let (beside, blocked) = (&answers[..], blocked.clone());
+        let beside = &answers[..];
+        let blocked = blocked.clone();
         let question =
             Question { context, place, beside, explain, blocked, has_consent, ..Question::new(&person, slots) };
         let offers = visit.decide(question).await;
@@ -59,9 +60,11 @@ pub(super) async fn decide(visit: &Visit, body: &Value) -> HandlerResult {
     }
 
     let base = pixel_base(visit);
-    let (mut decisions, mut explanations) = (serde_json::Map::new(), serde_json::Map::new());
+    let mut decisions = serde_json::Map::new();
+    let mut explanations = serde_json::Map::new();
     for (index, (placement, position)) in placements.iter().zip(positions).enumerate() {
-        let (name, offers) = (request::div_name(index, placement), position.map(|(group, _)| &answers[group]));
+        let name = request::div_name(index, placement);
+        let offers = position.map(|(group, _)| &answers[group]);
         let items = position.map(|(group, slot)| answers[group].items(slot)).unwrap_or_default();
         if explains {
             explanations.insert(name.clone(), explanation(offers, &items));
@@ -85,14 +88,17 @@ fn count(placement: &Value) -> Option<u32> {
 /// # Errors
 /// 400 if an atomic channel's placements fall into different groups, because one decision must fill them together.
 fn group(visit: &Visit, body: &Value) -> Result<(Vec<Group>, Vec<Option<Position>>), Problem> {
-    let (placements, view) = (body.at("placements").items(), &visit.ctx.view);
+    let placements = body.at("placements").items();
+    let view = &visit.ctx.view;
     let slot = |(index, placement)| Some((index, (activity_of(visit, placement)?, count(placement).unwrap_or(1))));
     let (indexes, mut slots): (Vec<_>, Vec<_>) = placements.iter().enumerate().filter_map(slot).unzip();
     visit.fit(&mut slots);
     let facts =
         FACTS.into_iter().map(|name| (name, body.at(name))).chain([("user.group", body.at("user").at("group"))]);
     let shared: BTreeMap<_, _> = context(view, facts).into_iter().collect();
-    let (mut groups, mut positions, mut atomic) = (Vec::<Group>::new(), vec![None; placements.len()], BTreeMap::new());
+    let mut groups = Vec::<Group>::new();
+    let mut positions = vec![None; placements.len()];
+    let mut atomic = BTreeMap::new();
     for (index, slot) in indexes.into_iter().zip(slots) {
         let mut facts = shared.clone();
         facts.extend(context(view, members(placements[index].at("properties"))));
@@ -137,7 +143,8 @@ fn activity_of(visit: &Visit, placement: &Value) -> Option<ActivityKey> {
 
 /// Returns the base URL of the site's tracking pixels.
 fn pixel_base(visit: &Visit) -> String {
-    let (site, origin) = (&visit.site.body, visit.own_origin());
+    let site = &visit.site.body;
+    let origin = visit.own_origin();
     format!("{origin}/kevel/{}", site.site_key)
 }
 

@@ -46,7 +46,8 @@ pub(super) fn div_name(index: usize, placement: &Value) -> String {
 /// # Errors
 /// 400, with a pointer to each member that Proffer cannot honor.
 pub(super) fn check(body: &Value, has_key: bool) -> Result<(), Problem> {
-    let (placements, mut faults) = (body.at("placements").items(), Faults::new());
+    let placements = body.at("placements").items();
+    let mut faults = Faults::new();
     if !(1..=PROPOSITIONS_MAX as usize).contains(&placements.len()) {
         return Err(Problem::invalid("/placements", format!("must have 1 to {PROPOSITIONS_MAX} items")));
     }
@@ -71,7 +72,8 @@ pub(super) fn check(body: &Value, has_key: bool) -> Result<(), Problem> {
         }
     }
     faults.within("consent", |faults| require(body.at("consent"), "gdpr", is_flag, "true or false", faults));
-    let (network, mut names) = (super::network(body).ok(), BTreeSet::new());
+    let network = super::network(body).ok();
+    let mut names = BTreeSet::new();
     for (index, placement) in placements.iter().enumerate() {
         faults.within("placements", |faults| {
             faults.within(&index.to_string(), |faults| {

@@ -69,7 +69,8 @@ pub(super) fn person(visit: &Visit, key: &str) -> Person {
 }
 
 pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> HandlerResult {
-    let (ctx, query) = (&visit.ctx, &visit.ctx.query);
+    let ctx = &visit.ctx;
+    let query = &visit.ctx.query;
     let in_body = body.at("userKey").as_id().filter(|_| matches!(call, UserCall::Consent));
     let in_query = query.get("userKey").filter(|key| !key.is_empty());
     let key = in_query.or(in_body.as_deref()).ok_or_else(|| Problem::invalid("/query/userKey", "is required"))?;
@@ -154,7 +155,8 @@ async fn read(visit: &Visit, person: &Person, key: &str) -> HandlerResult {
     admit(visit, person)?;
     let found = visit.own_profile(person).await?;
     let is_opted_out = visit.is_opted_out(&found);
-    let (is_new, profile) = (found.profile.is_none(), found.profile.unwrap_or_default());
+    let is_new = found.profile.is_none();
+    let profile = found.profile.unwrap_or_default();
     let custom: BTreeMap<_, _> = profile.attributes.iter().map(|(name, value)| (name, Json(value))).collect_by_insert();
     let user =
         json!({"key": key, "isNew": is_new, "custom": custom, "interests": profile.segments, "optOut": is_opted_out});
@@ -164,7 +166,8 @@ async fn read(visit: &Visit, person: &Person, key: &str) -> HandlerResult {
 /// Applies `changes`, which have the form of the body of `PATCH /profiles/{customerId}`.
 async fn patch(visit: &Visit, person: &Person, changes: Value) -> Result<(), Problem> {
     admit(visit, person)?;
-    let (ctx, mut faults) = (&visit.ctx, Faults::new());
+    let ctx = &visit.ctx;
+    let mut faults = Faults::new();
     let read = read_patch(ctx, &changes, Replaces::Nothing, &mut faults);
     let (_, mut patch) = read.filter(|_| faults.is_empty()).ok_or_else(|| Problem::Invalid(faults.into_vec()))?;
     // Segments come from pixels, whose errors a page does not see.

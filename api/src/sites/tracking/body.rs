@@ -87,7 +87,8 @@ fn inflate(ctx: &RequestContext, limit: usize) -> Result<Cow<'_, [u8]>, Problem>
 
 /// Replaces `NaN` and `Infinity` outside strings with `null`. Python writes these words, which are not JSON.
 fn without_nan(mut text: &[u8]) -> Vec<u8> {
-    let (mut clean, mut is_in_string) = (Vec::with_capacity(text.len()), false);
+    let mut clean = Vec::with_capacity(text.len());
+    let mut is_in_string = false;
     while let Some(&byte) = text.first() {
         let word =
             [&b"NaN"[..], b"Infinity", b"-Infinity"].into_iter().find(|word| !is_in_string && text.starts_with(word));

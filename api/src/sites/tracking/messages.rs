@@ -106,7 +106,8 @@ impl Sender<'_> {
     /// A retry can help one of the messages.
     async fn attempt(self, messages: &[Message]) -> Result<Vec<Failure>, Problem> {
         let first_retryable = |failures: &[Failure]| failures.iter().position(|(_, problem)| problem.retryable());
-        let (id, unfinished) = (self.batch_id(messages), &self.ctx.app.unfinished_batches);
+        let id = self.batch_id(messages);
+        let unfinished = &self.ctx.app.unfinished_batches;
         let mut failures = unfinished.take(id).unwrap_or_default();
         let mut remaining: BTreeSet<usize> = match first_retryable(&failures) {
             // A later rejection is tried again too, because the message that is missing may have caused it.
@@ -118,7 +119,8 @@ impl Sender<'_> {
         failures.extend(self.apply_batch(messages, &remaining).await);
 
         let Some(place) = first_retryable(&failures) else { return Ok(failures) };
-        let (problem, has_progress) = (failures[place].1.clone(), failures.len() - place < messages.len());
+        let problem = failures[place].1.clone();
+        let has_progress = failures.len() - place < messages.len();
         if !has_progress {
             return Err(problem);
         }
@@ -180,7 +182,8 @@ impl Sender<'_> {
     /// Writes a rejected message to the decision log. A server's record names the customer and the order, so that the shop
     /// can find the message. The customer's erasure covers that record.
     async fn reject(self, message: &Message, problem: &Problem) -> Rejected {
-        let (ctx, message_id) = (self.ctx, shortened(&message.id));
+        let ctx = self.ctx;
+        let message_id = shortened(&message.id);
         let reason = shortened(&problem.clone().map_pointers(in_message).detail());
         if self.page.is_none_or(|page| page.take(Limited::Calls).is_some()) {
             let event = Some(shortened(message.name())).filter(|name| !name.is_empty());
@@ -188,7 +191,8 @@ impl Sender<'_> {
             let order = customer.as_ref().and(message.json.at("properties").at("order_id").as_id());
             let order = order.map(|id| shortened(&id));
             let rejected = RejectedEvent { message_id: message_id.clone(), event, order, reason: reason.clone() };
-            let (at, body) = (ctx.handle().time().unwrap_or_else(|_| ctx.now()), RecordBody::Rejected(rejected.into()));
+            let at = ctx.handle().time().unwrap_or_else(|_| ctx.now());
+            let body = RecordBody::Rejected(rejected.into());
             ctx.handle().log(&LogRecord { tenant: ctx.tenant().clone(), customer, at, body });
         }
         Rejected { message_id, reason }
@@ -196,7 +200,8 @@ impl Sender<'_> {
 
     /// Returns the id of the profile that a message is about, after merges; `None` if that is unknown or was erased since.
     async fn profile_id(self, message: &Message) -> Option<CustomerId> {
-        let (ctx, person) = (self.ctx, self.subject(message).ok()?);
+        let ctx = self.ctx;
+        let person = self.subject(message).ok()?;
         self.check_not_erased(&person, message.time.clone().unwrap_or(Timestamp(0))).await.ok()?;
         Some(ctx.handle().find_profile(ctx.tenant(), &person.customer, ctx.deadline).await.ok()?.customer)
     }
@@ -272,7 +277,9 @@ impl Sender<'_> {
     }
 
     async fn identify(self, message: &Message, at: Timestamp) -> Result<(), Problem> {
-        let (ctx, json, person) = (self.ctx, &message.json, self.subject(message)?);
+        let ctx = self.ctx;
+        let json = &message.json;
+        let person = self.subject(message)?;
         if let (Some(page), Some(browser)) = (self.page, json.at("anonymousId").as_person_id())
             && page.site.body.merge_on_sign_in
             && !person.proof.is_anonymous()
@@ -291,11 +298,12 @@ impl Sender<'_> {
         if traits.is_empty() {
             return Ok(());
         }
-        let (traits, mut faults) = (Value::map(traits.into_iter().map(|(name, of)| (name, of.clone()))), Faults::new());
+        let traits = Value::map(traits.into_iter().map(|(name, of)| (name, of.clone())));
+        let mut faults = Faults::new();
         let read = read_patch(ctx, &Value::map([("attributes", traits)]), Replaces::Nothing, &mut faults);
         Problem::check(faults)?;
-        let (mut patch, (call, CallKey { key, body })) =
-            (read.unwrap_or_default().1, self.call(&message.id, "identify", &person));
+        let mut patch = read.unwrap_or_default().1;
+        let (call, CallKey { key, body }) = self.call(&message.id, "identify", &person);
         let until = ctx.now().plus_ms(ctx.view.catalog.quotas().outcome_key_ms());
         (patch.as_of, patch.idempotency) = (Some(at), Some(Idempotency { key, body, until }));
         if self.may_store(message, &person, at).await? {
@@ -305,11 +313,14 @@ impl Sender<'_> {
     }
 
     async fn track(self, message: &Message, at: Timestamp) -> Result<(), Problem> {
-        let (ctx, name, properties) = (self.ctx, message.name(), message.json.at("properties"));
+        let ctx = self.ctx;
+        let name = message.name();
+        let properties = message.json.at("properties");
         if name.is_empty() {
             return Err(Problem::invalid("/event", "is required"));
         }
-        let (shop, is_counted) = (ShopEvent::of(name), warnings::of_event(&ctx.view.catalog, name).is_none());
+        let shop = ShopEvent::of(name);
+        let is_counted = warnings::of_event(&ctx.view.catalog, name).is_none();
         if shop.is_none() && !is_counted {
             return Ok(());
         }
@@ -367,7 +378,8 @@ impl Sender<'_> {
 
     /// Returns the profile that a server's `previousId` names: a customer's only if that exists, and the id is no anonymous one.
     async fn previous_profile(self, message: &Message, id: CustomerId) -> Result<CustomerId, Problem> {
-        let (ctx, visitor) = (self.ctx, CustomerId(servers_visitor(&id.0)));
+        let ctx = self.ctx;
+        let visitor = CustomerId(servers_visitor(&id.0));
         let is_customer = message.json.at("anonymousId").as_id().as_ref() != Some(&id.0)
             && ctx.handle().find_profile(ctx.tenant(), &visitor, ctx.deadline).await?.profile.is_none()
             && ctx.handle().find_profile(ctx.tenant(), &id, ctx.deadline).await?.profile.is_some();
@@ -380,7 +392,8 @@ impl Sender<'_> {
         if user.is_some() && user == previous {
             return Ok(());
         }
-        let (ctx, target) = (self.ctx, self.person("/userId", user)?);
+        let ctx = self.ctx;
+        let target = self.person("/userId", user)?;
         if target.proof.is_anonymous() {
             return Err(Problem::Forbidden("an alias needs an API key or a customer token".to_owned()));
         }

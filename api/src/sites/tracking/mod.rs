@@ -129,7 +129,8 @@ fn as_api_key(key: &str) -> HeaderMap {
 
 /// Answers a page's call.
 pub(super) async fn serve(visit: &Visit, action: Action) -> HandlerResult {
-    let (site, origin) = (&visit.site, visit.own_origin());
+    let site = &visit.site;
+    let origin = visit.own_origin();
     match action {
         Action::SegmentSettings => {
             let (protocol, host) = origin.split_once("://").unwrap_or_default();

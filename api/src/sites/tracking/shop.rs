@@ -63,7 +63,8 @@ impl ShopEvent {
         properties: &Value,
         message_id: &Arc<str>,
     ) -> Result<Vec<(&'static str, Value)>, Problem> {
-        let (order_id, mut members) = (properties.at("order_id").as_id(), Vec::new());
+        let order_id = properties.at("order_id").as_id();
+        let mut members = Vec::new();
         let name = ["total", "revenue", "value"].into_iter().find(|name| !properties.at(name).is_null());
         let mut value = name.and_then(|name| number(properties.at(name)));
         if let Some(name) = name.filter(|_| value.is_none() && event.is_some()) {
@@ -138,7 +139,8 @@ impl Sender<'_> {
         event: &EventRequest,
         person: &Person,
     ) -> Result<(), Problem> {
-        let (catalog, properties) = (&self.ctx.view.catalog, message.json.at("properties"));
+        let catalog = &self.ctx.view.catalog;
+        let properties = message.json.at("properties");
         let is_refund = event.order.as_ref().is_some_and(|order| order.refund.is_some());
         let (outcome, mut offers, older_id) = match shop {
             ShopEvent::Viewed => ("impression", BTreeSet::new(), properties.at("id").as_id()),
@@ -188,7 +190,8 @@ impl Sender<'_> {
         is_promoted: bool,
         person: &Person,
     ) -> Result<(), Problem> {
-        let (ctx, catalog) = (self.ctx, &self.ctx.view.catalog);
+        let ctx = self.ctx;
+        let catalog = &self.ctx.view.catalog;
         let mut named = respond::read(ctx, &typed(body)?, &message.id).await?;
         named.client_time = event.at;
         if body.at("outcome").as_text() == Some("conversion") {

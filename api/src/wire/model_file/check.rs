@@ -57,10 +57,14 @@ pub fn check(
     csv: &[u8],
     proceed: &dyn Fn() -> bool,
 ) -> Result<Checked, String> {
-    let (head, mut reader) = (&*forest.head, csv::Reader::from_reader(csv.take(CHECK_LINE_BYTES_MAX)));
+    let head = &*forest.head;
+    let mut reader = csv::Reader::from_reader(csv.take(CHECK_LINE_BYTES_MAX));
     let unreadable = |error: csv::Error| format!("is not valid CSV: {error}");
     let (columns, score_column) = columns(head, expressions, reader.headers().map_err(unreadable)?)?;
-    let (mut rows, mut sum, mut scale, mut worst) = (0, 0.0, 1.0_f64, (0.0, 0, 0.0, 0.0));
+    let mut rows = 0;
+    let mut sum = 0.0;
+    let mut scale = 1.0_f64;
+    let mut worst = (0.0, 0, 0.0, 0.0);
     let mut record = csv::StringRecord::new();
     // Without a limit for each line, a line of commas would take 16 times its size in memory.
     while reader.get_ref().limit() > 0 {
@@ -115,7 +119,8 @@ fn columns(
     expressions: &BTreeMap<String, String>,
     header: &csv::StringRecord,
 ) -> Result<(Vec<usize>, usize), String> {
-    let (mut columns, mut others) = (vec![None; head.features.len()], Vec::new());
+    let mut columns = vec![None; head.features.len()];
+    let mut others = Vec::new();
     // pandas writes its index as a column without a name.
     for (column, name) in header.iter().enumerate().filter(|(_, name)| !name.is_empty()) {
         let features = features_named(head, expressions, name);

@@ -59,7 +59,8 @@ fn damaged(bytes: &[u8], names: &[&str]) {
         let inputs = vec![input; forest.head.features.len()];
         let _any = (forest.value(&inputs), forest.effects(&inputs));
     }
-    let ((hash, pieces), mut catalog) = (FilePiece::with_hash(&forest), Catalog::new());
+    let (hash, pieces) = FilePiece::with_hash(&forest);
+    let mut catalog = Catalog::new();
     for op in [Op::CreateTenant]
         .into_iter()
         .chain(pieces.into_iter().map(|piece| Op::PutModelFile { hash: hash.clone(), piece }))

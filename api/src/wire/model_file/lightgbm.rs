@@ -65,7 +65,8 @@ pub(super) fn read(file: &[u8], options: &FileOptions) -> Result<Read, String> {
     check_outputs(header.text("num_class")?, "classes")?;
     check_outputs(header.text("num_tree_per_iteration")?, "trees in each iteration")?;
     let objective = header.text("objective").map_err(|_| "has a custom objective, which is not supported")?;
-    let (link, features) = (link(objective)?, features(header.text("feature_names")?.split(' '))?);
+    let link = link(objective)?;
+    let features = features(header.text("feature_names")?.split(' '))?;
     if header.text("max_feature_idx")?.parse() != Ok(features.len() - 1) {
         return Err(damaged("the number of feature names is wrong"));
     }
@@ -121,11 +122,16 @@ fn link(objective: &str) -> Result<Link, String> {
 }
 
 fn add_tree(tree: &Section<'_>, features: usize, trees: &mut Trees) -> Result<(), String> {
-    let (values, counts) = (tree.numbers::<f64>("leaf_value")?, tree.numbers::<f64>("leaf_count")?);
-    let (read, kinds) = (tree.numbers::<u16>("split_feature")?, tree.numbers::<u8>("decision_type")?);
-    let (left, right) = (tree.numbers::<i64>("left_child")?, tree.numbers::<i64>("right_child")?);
-    let (thresholds, bounds) = (tree.numbers::<f64>("threshold")?, tree.numbers::<usize>("cat_boundaries")?);
-    let (words, linear) = (tree.numbers::<u32>("cat_threshold")?, linear_leaves(tree)?);
+    let values = tree.numbers::<f64>("leaf_value")?;
+    let counts = tree.numbers::<f64>("leaf_count")?;
+    let read = tree.numbers::<u16>("split_feature")?;
+    let kinds = tree.numbers::<u8>("decision_type")?;
+    let left = tree.numbers::<i64>("left_child")?;
+    let right = tree.numbers::<i64>("right_child")?;
+    let thresholds = tree.numbers::<f64>("threshold")?;
+    let bounds = tree.numbers::<usize>("cat_boundaries")?;
+    let words = tree.numbers::<u32>("cat_threshold")?;
+    let linear = linear_leaves(tree)?;
     if tree.text("num_leaves")?.parse() != Ok(values.len()) || read.len() + 1 != values.len() {
         return Err(damaged(format!("tree {} has the wrong number of leaves", trees.all.len())));
     }
@@ -145,7 +151,9 @@ fn add_tree(tree: &Section<'_>, features: usize, trees: &mut Trees) -> Result<()
                 .map(|leaves| leaves.get(!node as usize).cloned().ok_or_else(|| damaged("a linear leaf is missing")));
             return Ok(Node::Leaf(at(&values, !node)?, at(&counts, !node).unwrap_or(1.0), linear.transpose()?));
         }
-        let (kind, threshold, feature) = (at(&kinds, node)?, at(&thresholds, node)?, at(&read, node)?);
+        let kind = at(&kinds, node)?;
+        let threshold = at(&thresholds, node)?;
+        let feature = at(&read, node)?;
         let (inputs, is_missing_left, is_zero_missing) = match kind >> 2 {
             0..=2 if kind & CATEGORICAL != 0 => (Inputs::OneOf(codes(threshold)?), false, false),
             // Training had no missing values, so a missing value is compared as 0.

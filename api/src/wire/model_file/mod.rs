@@ -196,7 +196,8 @@ impl Trees {
         }
         let mut builder = Builder { tree: Tree::default(), node: &node, visited: BTreeSet::new(), codes: 0 };
         builder.add(root).map_err(|reason| format!("{reason} (tree {number})"))?;
-        let (tree, bytes) = (builder.tree, self.bytes);
+        let tree = builder.tree;
+        let bytes = self.bytes;
         self.bytes += decoded_size(&tree);
         if !tree.is_valid(features) {
             return Err(damaged(format!("tree {number} reads a feature that the model lacks")));
@@ -251,7 +252,8 @@ impl Builder<'_> {
                 if self.codes * size_of::<u32>() > MODEL_PART_BYTES_MAX {
                     return Err(TOO_MANY_CATEGORIES.to_owned());
                 }
-                let (index, first) = (self.tree.splits.len(), self.tree.leaves.len());
+                let index = self.tree.splits.len();
+                let first = self.tree.leaves.len();
                 self.tree.splits.push(Split { test, left_leaves: 0, mean: 0.0 });
                 let (left_mean, left_weight) = self.add(left)?;
                 self.tree.splits[index].left_leaves = (self.tree.leaves.len() - first) as u16;

@@ -179,7 +179,9 @@ pub(super) fn unreadable(error: impl ToString) -> String {
 
 /// Reads XGBoost's JSON, which may have the words `NaN` and `Infinity` for numbers.
 pub(super) fn from_json(file: &[u8]) -> Result<Document, String> {
-    let (mut json, mut rest, mut is_quoted) = (Vec::with_capacity(file.len()), file, false);
+    let mut json = Vec::with_capacity(file.len());
+    let mut rest = file;
+    let mut is_quoted = false;
     while let [byte, after @ ..] = rest {
         let (taken, written): (usize, &[u8]) = match byte {
             b'\\' if !after.is_empty() => (2, &rest[..2]),
@@ -229,7 +231,8 @@ pub(super) fn lower(document: Document, options: &FileOptions) -> Result<Read, S
     {
         return Err(damaged("the number of trees or of their weights is wrong"));
     }
-    let (mut kept, mut warnings) = (model.trees.len(), Vec::new());
+    let mut kept = model.trees.len();
+    let mut warnings = Vec::new();
     if let Some(best) = attributes.best_iteration.filter(|_| !options.all_trees) {
         let best: u32 = best.parse().map_err(|_| damaged("best_iteration is not a number"))?;
         kept = kept.min(at(&model.iteration_indptr, u64::from(best) + 1)? as usize);
@@ -341,13 +344,15 @@ impl Encoding {
 impl Tree {
     /// Reads one node. `weight` is the tree's dropout weight.
     fn node(&self, node: i64, weight: f32) -> Result<Node, String> {
-        let (left, right) = (at(&self.left_children, node)?.into(), at(&self.right_children, node)?.into());
+        let left = at(&self.left_children, node)?.into();
+        let right = at(&self.right_children, node)?.into();
         let condition = at(&self.split_conditions, node)?.unwrap_or(f32::NAN);
         if left == -1 {
             let cover = at(&self.sum_hessian, node).ok().flatten().unwrap_or(1.0);
             return Ok(Node::Leaf(f64::from(condition * weight), cover.into(), None));
         }
-        let (feature, is_missing_left) = (at(&self.split_indices, node)?, at(&self.default_left, node)? != 0);
+        let feature = at(&self.split_indices, node)?;
+        let is_missing_left = at(&self.default_left, node)? != 0;
         let test = |left, is_missing_left| Test {
             feature: feature.try_into().unwrap_or(u16::MAX),
             left,
@@ -366,7 +371,8 @@ impl Tree {
     fn codes(&self, node: i64) -> Result<Vec<u32>, String> {
         let set =
             self.categories_nodes.binary_search(&(node as i32)).map_err(|_| damaged("a split has no categories"))?;
-        let (start, size) = (at(&self.categories_segments, set)? as usize, at(&self.categories_sizes, set)? as usize);
+        let start = at(&self.categories_segments, set)? as usize;
+        let size = at(&self.categories_sizes, set)? as usize;
         let codes =
             self.categories.get(start..start + size).ok_or_else(|| damaged("a set of categories is out of range"))?;
         let mut codes = codes.to_vec();

@@ -239,7 +239,8 @@ async fn a_drafter_can_neither_fill_the_quota_nor_push_out_history() {
     shop.operate("PUT", "tenants/default/quotas", json!({"changeSetBytes": 256 << 10})).await;
     let trace =
         shop.post("simulate", json!({"customerId": "ann", "trace": true})).await["meta"]["trace"]["record"].clone();
-    let (audit, set) = (shop.get("audit").await, shop.draft(Role::Drafter, launch()).await);
+    let audit = shop.get("audit").await;
+    let set = shop.draft(Role::Drafter, launch()).await;
     shop.draft(Role::Drafter, launch()).await;
     let third = shop.by(Role::Drafter, "POST", "change-sets", json!({"name": "More", "changes": launch()})).await;
     assert_refused(&third, 409, "changeSetBytes");

@@ -181,7 +181,8 @@ async fn a_cap_that_is_removed_and_added_again_shows_as_a_new_cap() {
 #[tokio::test(start_paused = true)]
 async fn a_revert_that_pauses_also_pauses_a_rule_that_reaches_beyond_the_new_offer() {
     for other in [json!({"scope": "channel", "scopeId": "web"}), json!({"scope": "segment", "scopeId": "vip"})] {
-        let (shop, mut changes) = (Shop::open().await, launch());
+        let shop = Shop::open().await;
+        let mut changes = launch();
         changes[2]["set"] = json!({"name": "Gold", "ruleType": "segment_required", "config": {"requiredSegments": ["gold"]},
             "scopes": [{"scope": "offer", "scopeId": "B"}, other]});
         let set = shop.publish(changes).await;

@@ -107,7 +107,8 @@ async fn a_list_of_several_pieces_is_stored_and_counts_against_the_quota() {
     let catalog = stored.catalog().tenant(&TenantId::new("default")).unwrap();
     assert!(catalog.imported_codes().map(|(_, code)| code).eq(&codes));
 
-    let (path, quota) = ("/cluster/tenants/default/quotas", r#"{"catalogBytes": 400000}"#);
+    let path = "/cluster/tenants/default/quotas";
+    let quota = r#"{"catalogBytes": 400000}"#;
     assert!(shop.node.call_as(proffer_engine::catalog::Role::Operator, "PUT", path, quota).await.status.is_success());
     let refused = shop.upload("P", &codes.join("\nx").replacen('0', "x", 1)).await;
     assert!(refused.json().to_string().contains("catalogBytes"), "{}", refused.json());

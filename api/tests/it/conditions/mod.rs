@@ -13,7 +13,8 @@ fn check_table(name: &str, rows: &[Vec<String>]) {
     let mut lines: Vec<String> = rows.iter().map(|row| format!("| {} |", row.join(" | "))).collect();
     lines.insert(1, format!("|{}", "---|".repeat(rows[0].len())));
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/conditions.md");
-    let (page, mark) = (std::fs::read_to_string(path).unwrap(), format!("<!-- {name} -->\n"));
+    let page = std::fs::read_to_string(path).unwrap();
+    let mark = format!("<!-- {name} -->\n");
     let (before, rest) = page.split_once(&mark).unwrap();
     let (table, after) = rest.split_once("\n\n").unwrap();
     if std::env::var_os("UPDATE_DOCS").is_some() {

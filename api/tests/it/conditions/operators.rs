@@ -111,7 +111,8 @@ impl Draw {
 
     /// Gives each rule an offer, and asks a node once for each column.
     async fn check(&self) {
-        let (shop, cases) = (Shop::open().await, self.rules());
+        let shop = Shop::open().await;
+        let cases = self.rules();
         let entities = cases.iter().map(|(rule_type, config, _)| {
             let name = config.to_string();
             let rule =
@@ -139,7 +140,8 @@ proptest! {
 
     #[test]
     fn drawn_attributes_are_admitted_as_the_table_says(number in -900..900_i32, word in "[a-zäß ]{0,6}", day in 10..28_u32) {
-        let (price, date) = (f64::from(number) / 4.0, |day: u32| json!(format!("2026-02-{day}")));
+        let price = f64::from(number) / 4.0;
+        let date = |day: u32| json!(format!("2026-02-{day}"));
         let postcode = 11_000 + number;
         let runtime = PausedRuntime::new();
         for (of_type, a, b, wrong) in [

@@ -48,7 +48,8 @@ async fn no_policy_takes_a_config_that_would_switch_it_off() {
         "list and value swapped",
     ])];
     for &policy in PolicyType::ALL {
-        let (shop, (mut config, member)) = (shop_with(policy).await, config_of(policy));
+        let shop = shop_with(policy).await;
+        let (mut config, member) = config_of(policy);
         let unknown = verdict(&names(&shop.simulate("stranger").await));
         let mut cells = row(&[&format!("`{}`", policy.as_str()), unknown, &format!("`{member}`")]);
         let faulty = match config[member].as_array() {

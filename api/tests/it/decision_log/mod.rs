@@ -47,7 +47,8 @@ async fn respond(node: &Node, answer: &Value, mut body: Value) -> Value {
 
 /// Reads from `cursor` to the first empty page. Returns the records except watermarks, and the last cursor.
 pub async fn read(node: &Node, query: &str, cursor: &str) -> (Vec<Value>, String) {
-    let (mut records, mut cursor) = (Vec::new(), cursor.to_owned());
+    let mut records = Vec::new();
+    let mut cursor = cursor.to_owned();
     loop {
         let page = node.ok("GET", &format!("/api/v1/decision-log?cursor={cursor}&{query}"), "").await;
         page["nextCursor"].as_str().unwrap().clone_into(&mut cursor);
@@ -130,7 +131,8 @@ async fn outcomes_join_their_proposition_and_a_retry_leaves_no_record() {
     )
     .await;
 
-    let (id, found) = (&records(&node, "proposition").await[0]["decisionId"], records(&node, "outcome").await);
+    let id = &records(&node, "proposition").await[0]["decisionId"];
+    let found = records(&node, "outcome").await;
     assert!(found.iter().all(|outcome| outcome["decisionId"] == *id && outcome["rank"] == 1), "{found:?}");
     assert_eq!(
         columns(
@@ -175,7 +177,8 @@ async fn pages_of_any_size_have_each_record_once_and_an_empty_page_keeps_its_cur
 #[tokio::test(start_paused = true)]
 async fn a_damaged_or_foreign_cursor_and_other_bad_parameters_are_refused() {
     let node = bank().await;
-    let ((_, cursor), (_, of_ann)) = (read(&node, "", "").await, read(&node, "customerId=ann", "").await);
+    let (_, cursor) = read(&node, "", "").await;
+    let (_, of_ann) = read(&node, "customerId=ann", "").await;
     let trace = node.ok("POST", "/api/v1/recommend?trace=true", r#"{"customerId": "c", "channel": "web"}"#).await;
     let trace = trace["meta"]["trace"]["record"].as_str().unwrap();
     for query in

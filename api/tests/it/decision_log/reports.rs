@@ -82,7 +82,8 @@ async fn csv_has_a_name_for_each_column_and_no_formula() {
     let query = "groupBy=day,offer,category,creative,channel,placement";
     let reply = node.call("GET", &format!("/api/v1/reports?{query}&format=csv"), "").await;
     let mut reader = csv::Reader::from_reader(&reply.bytes[..]);
-    let (header, row) = (reader.headers().unwrap().clone(), reader.records().next().unwrap().unwrap());
+    let header = reader.headers().unwrap().clone();
+    let row = reader.records().next().unwrap().unwrap();
     let json = &node.ok("GET", &format!("/api/v1/reports?{query}"), "").await["items"][0];
     for (name, cell) in header.iter().zip(&row) {
         let expected = match json.pointer(&format!("/{}", name.replace('.', "/"))).unwrap() {

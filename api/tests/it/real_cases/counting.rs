@@ -159,7 +159,8 @@ async fn a_visitor_keeps_arm_and_variant_after_signing_in() {
         (answer["meta"]["experiment"]["arm"].clone(), answer["decisions"][0]["creativeId"].clone())
     };
     for number in 0..12 {
-        let (user, first) = (format!("user-{number}"), seen(&format!("phone-{number}")).await);
+        let user = format!("user-{number}");
+        let first = seen(&format!("phone-{number}")).await;
         shop.node.clock.advance(Duration::from_secs(1));
         seen(&format!("laptop-{number}")).await;
         for device in ["phone", "laptop"] {

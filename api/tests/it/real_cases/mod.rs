@@ -128,7 +128,8 @@ impl Shop {
 
     /// Reports the impression of an answer's first proposition.
     pub async fn show(&self, answer: &Value) -> Value {
-        let (customer, id) = (&answer["customerId"], &answer["recommendationId"]);
+        let customer = &answer["customerId"];
+        let id = &answer["recommendationId"];
         self.report(
             "respond",
             json!({"customerId": customer, "recommendationId": id, "rank": 1, "outcome": "impression"}),

@@ -149,7 +149,8 @@ async fn traffic(shop: &Shop, customers: usize) {
 
 #[tokio::test(start_paused = true)]
 async fn traffic_does_not_change_the_value_of_a_model() {
-    let (expression, e) = ("attributes.visits", std::f64::consts::E);
+    let expression = "attributes.visits";
+    let e = std::f64::consts::E;
     let points = json!([{"to": 1, "points": -2}, {"from": 1, "points": 2}]);
     let low = 0.5 / (e * e);
     let likelihoods =

@@ -234,7 +234,8 @@ async fn the_last_unit_is_sold_again_after_a_refund_on_any_shard_that_the_order_
         let shop = shop(caps(1, json!({"enforcement": enforcement}))).await;
         let mut has_crossed = false;
         for turn in 0..6 {
-            let (guest, member) = (format!("guest-{turn}"), format!("member-{turn}"));
+            let guest = format!("guest-{turn}");
+            let member = format!("member-{turn}");
             until_offered(&shop, &guest).await;
             let order = with(outcome("1", 80), json!({"customerId": guest}));
             assert_eq!(shop.report("respond", order).await["overCap"], false);

@@ -126,7 +126,8 @@ async fn a_released_answer_is_not_repeated_past_a_strict_policy() {
 
 #[tokio::test(start_paused = true)]
 async fn a_retried_opt_in_does_not_undo_a_later_opt_out() {
-    let (shop, opt_in) = (Shop::open().await, json!({"optIn": [{"scope": "all"}]}));
+    let shop = Shop::open().await;
+    let opt_in = json!({"optIn": [{"scope": "all"}]});
     keyed(&shop, "PATCH", "profiles/ben/preferences", &opt_in).await;
     opt_out(&shop).await;
     keyed(&shop, "PATCH", "profiles/ben/preferences", &opt_in).await;
@@ -135,7 +136,8 @@ async fn a_retried_opt_in_does_not_undo_a_later_opt_out() {
 
 #[tokio::test(start_paused = true)]
 async fn a_retry_does_not_put_an_offer_on_its_page_twice() {
-    let (shop, slot) = (Shop::open().await, json!({"customerId": "ben", "pageKey": "view"}));
+    let shop = Shop::open().await;
+    let slot = json!({"customerId": "ben", "pageKey": "view"});
     shop.put("offers/a", json!({"caps": []})).await;
     let first = keyed(&shop, "POST", "recommend", &slot).await.json();
     assert_eq!(keyed(&shop, "POST", "recommend", &slot).await.json(), first);

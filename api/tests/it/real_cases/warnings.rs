@@ -90,7 +90,8 @@ async fn a_segment_that_no_profile_is_in_is_pointed_out() {
 #[tokio::test(start_paused = true)]
 async fn every_author_is_warned_of_a_type_but_only_a_customer_reader_of_data() {
     let shop = shop_with_members().await;
-    let (editor, reader) = (crate::node::key_of(Role::Editor), shop.node.reader(Role::Editor).await);
+    let editor = crate::node::key_of(Role::Editor);
+    let reader = shop.node.reader(Role::Editor).await;
     let glod = json!({"name": "Rule", "ruleType": "segment_required", "config": {"requiredSegments": ["glod"]}});
     for (body, part, reveals_data) in [
         (rule("zip", "eq", json!(10115)), r#""zip" is stored as text"#, false),

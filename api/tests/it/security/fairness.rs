@@ -37,7 +37,8 @@ fn stall<'a>(
 #[tokio::test(start_paused = true)]
 async fn slow_uploads_take_the_places_of_neither_another_tenant_nor_the_doctor() {
     let shop = Shop::open().await;
-    let (other, line) = (shop.neighbor().await, json!({"customerId": "ann"}));
+    let other = shop.neighbor().await;
+    let line = json!({"customerId": "ann"});
     let _slow = stall(&shop, "import/profiles", 4, 100);
     assert_eq!(shop.attempt(ADMIN, "POST", "import/profiles", line.clone()).await.status, 429);
     assert_eq!(shop.attempt(&other, "POST", "import/profiles", line).await.status, 200);
@@ -47,7 +48,8 @@ async fn slow_uploads_take_the_places_of_neither_another_tenant_nor_the_doctor()
 #[tokio::test(start_paused = true)]
 async fn large_bodies_fill_only_their_tenants_share_and_their_key_can_be_revoked() {
     let shop = Shop::open().await;
-    let (other, ann) = (shop.neighbor().await, json!({"customerId": "ann"}));
+    let other = shop.neighbor().await;
+    let ann = json!({"customerId": "ann"});
     let slow = stall(&shop, "recommend", 64, 1024 * 1024 - 1);
     assert_refused(&shop.attempt(ADMIN, "POST", "recommend", ann.clone()).await, 429, "of this tenant");
     assert_eq!(shop.attempt(&other, "POST", "recommend", ann.clone()).await.status, 200);
@@ -119,7 +121,8 @@ async fn small_calls_that_take_much_processor_time_pause_unless_the_tenant_is_tr
 #[tokio::test(start_paused = true)]
 async fn the_rate_of_a_tenant_holds_over_all_its_keys_and_for_no_other_tenant() {
     let shop = Shop::open().await;
-    let (other, ann) = (shop.neighbor().await, json!({"customerId": "ann"}));
+    let other = shop.neighbor().await;
+    let ann = json!({"customerId": "ann"});
     shop.set_quotas(json!({"callsPerSecond": 2})).await;
     for key in [ADMIN, "channel-key"] {
         assert_eq!(shop.attempt(key, "POST", "recommend", ann.clone()).await.status, 200);
@@ -135,7 +138,8 @@ async fn the_rate_of_a_tenant_holds_over_all_its_keys_and_for_no_other_tenant() 
 async fn refused_uploads_are_read_slowly_while_customers_are_served() {
     let shop = Shop::open().await;
     let refuse = async || {
-        let (begun, frame) = (Instant::now(), Ok::<_, Infallible>(Bytes::from(vec![b' '; 1 << 20])));
+        let begun = Instant::now();
+        let frame = Ok::<_, Infallible>(Bytes::from(vec![b' '; 1 << 20]));
         let body = Body::from_stream(stream::iter(vec![frame; 10]));
         assert_eq!(shop.node.send(Request::post("/api/v1/import").body(body).unwrap()).await.status, 401);
         begun.elapsed()
@@ -149,7 +153,8 @@ async fn refused_uploads_are_read_slowly_while_customers_are_served() {
 /// Returns a body with 60 offers of 4 KB, which a throttled import writes in about 15 parts.
 fn many_offers(priority: u8) -> Value {
     let offer = |number| {
-        let (id, description) = (format!("o{number}"), "x".repeat(4_000));
+        let id = format!("o{number}");
+        let description = "x".repeat(4_000);
         json!({"id": id, "name": id, "description": description, "priority": priority, "emergencyExcluded": false})
     };
     json!({"offers": (0..60).map(offer).collect::<Vec<_>>()})

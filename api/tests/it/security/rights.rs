@@ -30,7 +30,8 @@ async fn an_operator_takes_a_tenant_back_from_a_thief_and_the_audit_trail_shows_
         let made = shop.attempt(&stolen, "POST", "api-keys", json!({"name": role, "roles": [role]})).await.json();
         ["id", "key"].map(|member| made[member].as_str().unwrap().to_owned())
     };
-    let ([spare_id, spare], [_, viewer]) = (make("admin").await, make("viewer").await);
+    let [spare_id, spare] = make("admin").await;
+    let [_, viewer] = make("viewer").await;
 
     let revoked = shop.node.call_as(Role::Operator, "DELETE", "/cluster/tenants/other/admin-keys", "").await;
     assert_eq!(revoked.status, 204);
@@ -119,7 +120,8 @@ async fn an_editor_changes_nothing_that_a_mandatory_offer_depends_on() {
     shop.activity().await;
     shop.flow(json!([]), json!({})).await;
     shop.creative("banner", "Dear {{ customer.name }}").await;
-    let (paused, creative) = (json!({"status": "paused"}), json!({"name": "x", "offerId": "A", "channelId": "web"}));
+    let paused = json!({"status": "paused"});
+    let creative = json!({"name": "x", "offerId": "A", "channelId": "web"});
     for (method, path, body) in [
         ("POST", "creatives", creative.clone()),
         ("POST", "import", json!({"creatives": [creative]})),

@@ -239,7 +239,8 @@ fn documented_limit(row: &str) -> Option<(&str, u64)> {
 async fn the_page_of_limits_agrees_with_a_node() {
     let shop = Shop::open().await;
     shop.recommend("ann").await;
-    let (quotas, usage) = (shop.get("quotas").await, shop.get("usage").await);
+    let quotas = shop.get("quotas").await;
+    let usage = shop.get("usage").await;
     let metrics = String::from_utf8(shop.node.call_as(Role::Operator, "GET", "/metrics", "").await.bytes).unwrap();
     let mut limits: BTreeMap<_, _> = quotas
         .as_object()

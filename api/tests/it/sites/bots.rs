@@ -21,7 +21,8 @@ async fn fetch(shop: &Shop, method: &str, url: &Value, headers: &[(&str, &str)])
 async fn a_scanner_or_a_prefetch_is_redirected_and_only_the_persons_click_counts() {
     let shop = shop(json!({})).await;
     let target = format!("{ORIGIN}/sale");
-    let (ad, before) = (shop.ads("v", json!({"clickUrl": target})).await[0].clone(), shop.node.counted().await);
+    let ad = shop.ads("v", json!({"clickUrl": target})).await[0].clone();
+    let before = shop.node.counted().await;
     for (method, header) in [
         ("HEAD", ("Accept", "*/*")),
         ("GET", GOOGLEBOT[0]),
@@ -54,7 +55,8 @@ async fn a_crawler_gets_only_uncapped_offers_and_leaves_no_trace_in_any_protocol
         let shop = Shop::open(caps, json!({"mergeOnSignIn": true})).await;
         shop.node.ok("PUT", "/api/v1/channels/web?wait=all", r#"{"impressionMode": "implicit"}"#).await;
         tokio::time::sleep(Duration::from_secs(2)).await;
-        let (token, before) = (shop.token("web", json!({})).await, shop.node.counted().await);
+        let token = shop.token("web", json!({})).await;
+        let before = shop.node.counted().await;
         for who in [json!({"visitor": "v", "requestId": "1"}), json!({"visitor": "v", "customer": token})] {
             let reply = shop.ask(&GOOGLEBOT, who).await;
             let offer = &reply.json()["slots"]["hero"][0];
@@ -77,7 +79,8 @@ async fn kevel(shop: &Shop, headers: &[(&str, &str)], filters: Value) -> String 
 
 #[tokio::test(start_paused = true)]
 async fn enable_bot_filtering_overrides_the_default_of_pages_and_of_servers() {
-    let (shop, key) = (shop(json!({})).await, key_of(Role::Channel));
+    let shop = shop(json!({})).await;
+    let key = key_of(Role::Channel);
     let server = [GOOGLEBOT[0], ("X-Adzerk-ApiKey", &key)];
     assert_eq!(kevel(&shop, &server, Value::Null).await, "Bike");
     assert_eq!(kevel(&shop, &server, json!(true)).await, "Book");

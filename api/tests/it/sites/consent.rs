@@ -30,7 +30,8 @@ impl Shop {
 
     /// Returns the lines of all pages of `GET /opt-outs`.
     async fn exported(&self) -> Vec<Value> {
-        let (mut lines, mut query) = (Vec::new(), String::new());
+        let mut lines = Vec::new();
+        let mut query = String::new();
         loop {
             let page = self.node.ok("GET", &format!("/api/v1/opt-outs{query}"), "").await;
             lines.extend(page["items"].as_array().unwrap().iter().cloned());
@@ -134,7 +135,8 @@ async fn only_an_admin_deletes_what_a_customer_a_visitor_or_an_alias_has_opted_o
 
 /// Sends two opt-outs during an outage of so many seconds, and checks how many end up stored and lost.
 async fn opt_out_during(outage: u64, stored: u64, lost: u64) {
-    let (network, hosts) = (MemoryNetwork::new(), ["first:1", "second:1"]);
+    let network = MemoryNetwork::new();
+    let hosts = ["first:1", "second:1"];
     let [first, second] = Node::quiet_cluster(&network, hosts).await;
     first.ok("POST", "/api/v1/import?wait=all", &catalog(&json!([]), &json!({})).to_string()).await;
     sleep(Duration::from_secs(3)).await;
@@ -193,7 +195,8 @@ async fn a_call_with_gpc_gets_fallback_offers_and_stores_nothing_if_its_site_say
     let earlier = shop.hero(json!({"visitor": "v"})).await;
     let ads = shop.ads("kim", json!({})).await;
     let access = json!({"profileAccess": true});
-    let (web, alloy) = (shop.token("Web", json!({})).await, shop.token("Alloy", json!({})).await);
+    let web = shop.token("Web", json!({})).await;
+    let alloy = shop.token("Alloy", json!({})).await;
     let kevel = shop.token("Kevel", access).await;
     let state = async || {
         let mut all = vec![shop.node.ok("GET", "/api/v1/offers/Bike/budget", "").await["reserved"].clone()];
@@ -268,7 +271,8 @@ async fn a_late_report_of_a_page_does_not_bring_an_erased_customer_back() {
     for days in [0, 1] {
         let shop = Shop::plain().await;
         let who = json!({"customer": shop.token("web", json!({})).await});
-        let (hers, anonymous) = (shop.hero(who).await, shop.hero(json!({"visitor": "v"})).await);
+        let hers = shop.hero(who).await;
+        let anonymous = shop.hero(json!({"visitor": "v"})).await;
         shop.node.clock.advance(Duration::from_secs(days * 13 * 3_600));
         sleep(Duration::from_secs(1)).await;
         for (customer, offer) in [("ann", hers), ("visitor:web:v", anonymous)] {

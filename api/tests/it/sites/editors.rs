@@ -84,7 +84,8 @@ async fn active_html_reaches_only_the_pages_of_a_site_that_allows_it() {
 #[tokio::test(start_paused = true)]
 async fn json_content_is_escaped_once_as_an_object_and_as_text() {
     let shop = Shop::plain().await;
-    let (title, wanted) = (r#"say "a\b""#, json!({"title": r#"say "a\b""#, "all": [r#"say "a\b""#]}));
+    let title = r#"say "a\b""#;
+    let wanted = json!({"title": title, "all": [title]});
     let template = json!({"title": "{{context.q}}", "all": ["{{context.q}}"]});
     for content in [template.clone(), json!(template.to_string())] {
         edit(&shop, "PUT", "creatives/Bike", json!({"contentType": "application/json", "content": content})).await;
@@ -95,7 +96,8 @@ async fn json_content_is_escaped_once_as_an_object_and_as_text() {
 
 #[tokio::test(start_paused = true)]
 async fn json_content_brings_no_markup_into_a_body() {
-    let (shop, markup) = (Shop::plain().await, "<img src=x onerror=void(0)>");
+    let shop = Shop::plain().await;
+    let markup = "<img src=x onerror=void(0)>";
     let object = json!({"title": markup});
     for content in [json!(markup), json!(object.to_string()), object.clone()] {
         edit(&shop, "PUT", "creatives/Bike", json!({"contentType": "application/json", "content": content})).await;

@@ -37,7 +37,8 @@ async fn a_site_key_belongs_to_one_tenant_and_its_tokens_stay_there() {
         .call_as(Role::Operator, "POST", "/cluster/tenants/other/api-keys", r#"{"name": "a", "roles": ["admin"]}"#)
         .await
         .json();
-    let (shop, key) = (Shop { node }, key["key"].as_str().unwrap());
+    let shop = Shop { node };
+    let key = key["key"].as_str().unwrap();
     let theirs =
         r#"{"name": "Theirs", "kind": "proffer", "siteKey": "web", "allowedOrigins": ["https://www.shop.example"]}"#;
     let refused = shop.node.call_with(key, "POST", "/api/v1/sites", theirs).await;

@@ -154,7 +154,8 @@ async fn no_flood_of_any_table_makes_a_call_with_a_key_fail() {
     ];
     let mut filled = BTreeSet::new();
     for (flood, (table, quota)) in floods.into_iter().flat_map(|flood| TABLES.map(|table| (flood, table))) {
-        let (shop, case) = (open().await, format!("{flood:?} against {table}"));
+        let shop = open().await;
+        let case = format!("{flood:?} against {table}");
         shop.set_quotas(json!({table: quota})).await;
         // The flood ends when 12 calls in a row have added nothing: they were refused, or evicted as much as they added.
         let mut most = used(&shop, table).await;
@@ -224,7 +225,8 @@ async fn pages_stop_taking_memory_before_calls_with_a_key_do() {
 
 #[tokio::test(start_paused = true)]
 async fn a_pixel_with_a_key_keeps_its_key_when_pages_have_filled_their_table() {
-    let (shop, key) = (open().await, key_of(Role::Channel));
+    let shop = open().await;
+    let key = key_of(Role::Channel);
     shop.set_quotas(json!({"siteOutcomeKeys": 0})).await;
     let request = json!({"placements": [{"networkId": 23, "adTypes": [5]}], "user": {"key": "ann"}});
     let ads = browse(&shop.node, "POST", "/api/v2", &[("X-Adzerk-ApiKey", &key)], &request).await.json();

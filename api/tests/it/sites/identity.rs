@@ -61,7 +61,8 @@ async fn a_stranger_cannot_repeat_the_answer_that_a_customer_got() {
 #[tokio::test(start_paused = true)]
 async fn a_profile_needs_a_key_or_a_token_with_profile_access() {
     let shop = Shop::open(json!([]), json!({"trustClaimedIds": true})).await;
-    let (narrow, wide) = (shop.token("23", json!({})).await, shop.token("23", json!({"profileAccess": true})).await);
+    let narrow = shop.token("23", json!({})).await;
+    let wide = shop.token("23", json!({"profileAccess": true})).await;
     let calls = [
         ("GET", "/read?"),
         ("POST", "/custom?"),
@@ -72,7 +73,9 @@ async fn a_profile_needs_a_key_or_a_token_with_profile_access() {
     let call = async |(method, path), user: &str, headers: &[(&str, &str)]| {
         browse(&shop.node, method, &format!("/udb/23{path}userKey={user}"), headers, &json!({"income": 1})).await
     };
-    let (before, viewer, channel) = (shop.node.counted().await, key_of(Role::Viewer), key_of(Role::Channel));
+    let before = shop.node.counted().await;
+    let viewer = key_of(Role::Viewer);
+    let channel = key_of(Role::Channel);
     for one in calls {
         assert_eq!(call(one, "ann", &[]).await.status, StatusCode::UNAUTHORIZED);
         assert_eq!(call(one, &narrow, &[]).await.status, StatusCode::FORBIDDEN);
@@ -132,8 +135,8 @@ async fn a_visitor_who_signs_in_keeps_the_arm_of_the_experiment() {
     shop.node.ok("PUT", "/api/v1/activities/hero?wait=all", r#"{"decisionFlowKey": "shop"}"#).await;
     let mut held_out = 0;
     for number in 0..16 {
-        let (visitor, token) =
-            (format!("v{number}"), shop.token("web", json!({"customerId": format!("c{number}")})).await);
+        let visitor = format!("v{number}");
+        let token = shop.token("web", json!({"customerId": format!("c{number}")})).await;
         let before = shop.hero(json!({"visitor": visitor})).await;
         assert_eq!(shop.hero(json!({"visitor": visitor, "customer": token})).await["offerId"], before["offerId"]);
         held_out += usize::from(before.is_null());
@@ -190,7 +193,8 @@ async fn a_customer_token_ends_with_its_key_or_the_sites_token_version() {
 
 #[tokio::test(start_paused = true)]
 async fn a_server_that_opts_out_or_forgets_a_user_reaches_the_visitor_too() {
-    let (shop, key) = (Shop::plain().await, key_of(Role::Channel));
+    let shop = Shop::plain().await;
+    let key = key_of(Role::Channel);
     let call = async |method, path| browse(&shop.node, method, path, &[("X-Adzerk-ApiKey", &key)], &Value::Null).await;
     call("GET", "/udb/23/optout/i.gif?userKey=ann").await;
     assert_eq!((shop.ads("ann", json!({})).await, shop.opt_outs("ann").await.len()), (json!([]), 1));

@@ -75,7 +75,8 @@ async fn the_placements_of_an_atomic_channel_need_one_context() {
 #[tokio::test(start_paused = true)]
 async fn what_proffer_cannot_honor_is_refused_and_takes_nothing() {
     let shop = shop().await;
-    let (before, plain) = (shop.node.counted().await, json!({"networkId": 23, "divName": "a", "adTypes": [5]}));
+    let before = shop.node.counted().await;
+    let plain = json!({"networkId": 23, "divName": "a", "adTypes": [5]});
     let of_placement = json!({"adId": 7, "flightId": 7, "campaignId": 7, "adQuery": {"size": {"in": ["XL"]}}, "floorPrice": 1.5, "floorCpc": 1,
         "contentKeys": {"article": "1"}, "overrides": {"flights": {}}, "skipSelection": true, "properties": "asia", "networkId": 24, "divName": "a"});
     for (member, value) in of_placement.as_object().unwrap() {

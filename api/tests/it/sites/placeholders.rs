@@ -65,7 +65,8 @@ async fn a_placeholder_is_never_merged_at_sign_in() {
 
 #[tokio::test(start_paused = true)]
 async fn with_a_key_a_placeholder_is_refused_on_every_route_that_decides_or_writes() {
-    let (shop, key) = (shop().await, key_of(Role::Channel));
+    let shop = shop().await;
+    let key = key_of(Role::Channel);
     let schema = json!({"name": "crm", "entityType": "customer", "fields": [{"name": "id", "dataType": "varchar", "isUnique": true}]});
     shop.node.create("schemas", &schema.to_string()).await;
     let before = shop.node.counted().await;

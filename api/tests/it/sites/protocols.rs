@@ -65,8 +65,8 @@ async fn a_notification_counts_its_tokens_or_its_items_or_everything() {
 async fn a_new_visitors_retry_is_the_same_visitor_and_takes_one_unit() {
     let shop = Shop::open(json!([{"scope": "global", "limit": 1_000}]), json!({})).await;
     sleep(Duration::from_secs(2)).await;
-    let (body, mut ids) =
-        (json!({"events": [{"query": {"personalization": {"decisionScopes": ["hero"]}}}]}), Vec::new());
+    let body = json!({"events": [{"query": {"personalization": {"decisionScopes": ["hero"]}}}]});
+    let mut ids = Vec::new();
     for request in ["a", "a", "a", "b"] {
         let answer = shop.post(&format!("{INTERACT}&requestId={request}"), body.clone()).await.json();
         ids.push(answer["handle"][0]["payload"][0]["id"].as_str().unwrap().to_owned());
@@ -102,7 +102,8 @@ async fn kevel_placements_get_their_own_ads_or_null() {
 
 #[tokio::test(start_paused = true)]
 async fn without_its_shard_a_page_is_answered_and_its_impression_waits() {
-    let (network, hosts) = (MemoryNetwork::new(), ["first:1", "second:1"]);
+    let network = MemoryNetwork::new();
+    let hosts = ["first:1", "second:1"];
     let [first, second] = Node::cluster(&network, hosts).await;
     first.ok("POST", "/api/v1/import?wait=all", &catalog(&json!([]), &json!({})).to_string()).await;
     sleep(Duration::from_secs(3)).await;
@@ -155,7 +156,8 @@ async fn an_image_arrives_as_an_image() {
     shop.node
         .ok("PUT", "/api/v1/creatives/Bike?wait=all", r#"{"contentType": "image/png", "content": "/a.png?b&c"}"#)
         .await;
-    let (html, ad) = (r#"<img src="/a.png?b&amp;c" alt="">"#, shop.ads("v", json!({})).await[0]["contents"][0].clone());
+    let html = r#"<img src="/a.png?b&amp;c" alt="">"#;
+    let ad = shop.ads("v", json!({})).await[0]["contents"][0].clone();
     assert_eq!([&ad["body"], &ad["data"]["imageUrl"]], [html, "/a.png?b&c"]);
     assert_eq!(propositions(&shop, "1", json!(["hero"])).await[0]["items"][0]["data"]["content"], html);
     assert_eq!(

@@ -10,7 +10,8 @@ use super::{Shop, name};
 async fn tied_offers_share_the_visitors_of_a_slot() {
     let shop = Shop::open(json!([]), json!({"callsPerSecondPerAddress": 0})).await;
     shop.node.ok("PUT", "/api/v1/offers/Bike", r#"{"priority": 50, "split": 2}"#).await;
-    let (mut known, mut unknown) = (0_u32, 0_u32);
+    let mut known = 0_u32;
+    let mut unknown = 0_u32;
     for visitor in 0..90 {
         known += u32::from(name(&shop.hero(json!({"visitor": format!("visitor-{visitor}")})).await) == "Bike");
         unknown += u32::from(name(&shop.hero(json!({})).await) == "Bike");

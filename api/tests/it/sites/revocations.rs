@@ -32,7 +32,8 @@ async fn write_back(shop: &Shop, kind: &str, copy: &Value, member: &str) {
 #[tokio::test(start_paused = true)]
 async fn a_token_version_never_goes_down() {
     let shop = Shop::plain().await;
-    let (stolen, staging) = (shop.token("web", json!({})).await, call(&shop, "GET", "sites/Web", &Value::Null).await);
+    let stolen = shop.token("web", json!({})).await;
+    let staging = call(&shop, "GET", "sites/Web", &Value::Null).await;
     assert!(knows_ann(&shop, &stolen).await);
     call(&shop, "PUT", "sites/Web", &json!({"tokenVersion": 1})).await;
     write_back(&shop, "sites", &staging, "tokenVersion").await;
@@ -50,7 +51,8 @@ async fn a_token_version_never_goes_down() {
 #[tokio::test(start_paused = true)]
 async fn a_site_that_is_created_again_takes_no_token_of_the_deleted_one() {
     let shop = Shop::plain().await;
-    let (stolen, mut site) = (shop.token("web", json!({})).await, call(&shop, "GET", "sites/Web", &Value::Null).await);
+    let stolen = shop.token("web", json!({})).await;
+    let mut site = call(&shop, "GET", "sites/Web", &Value::Null).await;
     call(&shop, "DELETE", "sites/Web", &Value::Null).await;
     assert_eq!(
         shop.node.call("POST", "/api/v1/import/sites", &site.to_string()).await.status,

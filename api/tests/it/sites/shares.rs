@@ -81,7 +81,8 @@ async fn every_kind_of_cap_gives_a_share_in_each_of_its_windows() {
         (json!({"limit": 100, "per": "day", "window": "rolling"}), [10, 0, 10]),
         (json!({"limit": 100, "countOn": "click", "enforcement": "strict"}), [10, 10, 10]),
     ] {
-        let (shop, mut taken) = (budgeted(cap.clone(), json!({})).await, Vec::new());
+        let shop = budgeted(cap.clone(), json!({})).await;
+        let mut taken = Vec::new();
         for hours in [0, 13, 15] {
             pass(&shop, hours * HOUR).await;
             taken.push(bikes(&shop, &[], 12).await);
@@ -135,7 +136,8 @@ async fn one_address_cannot_price_a_paced_offer_out() {
     let cap = json!({"limit": 1_000, "per": "day", "pacing": "value"});
     let mut outcomes = Vec::new();
     for site in [json!({"capPercentPerAddress": 100}), json!({})] {
-        let (shop, mut taken) = (budgeted(cap.clone(), site).await, 0);
+        let shop = budgeted(cap.clone(), site).await;
+        let mut taken = 0;
         for _ in 0..30 {
             taken += bike_offers(&shop, &[], 4).await.len();
             shop.node.clock.advance(Duration::from_secs(2));
@@ -176,7 +178,8 @@ async fn a_robot_cannot_choose_its_address() {
     };
     let mut got = [0; 3];
     for number in 0..20 {
-        let (forged, appended) = (format!("198.51.100.{number}"), format!("198.51.100.{number}, 203.0.113.9"));
+        let forged = format!("198.51.100.{number}");
+        let appended = format!("198.51.100.{number}, 203.0.113.9");
         got[0] += bike_offers(&shop, &[("X-Forwarded-For", &forged)], 1).await.len();
         got[1] += bike_offers(&shop, &[("peer", "10.0.0.1"), ("X-Forwarded-For", &appended)], 1).await.len();
         got[2] += bike_offers(&shop, &[("peer", &format!("2001:db8:0:{number:x}::1"))], 1).await.len();

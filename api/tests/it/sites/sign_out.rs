@@ -55,7 +55,8 @@ async fn a_page_that_only_stops_sending_the_token_is_signed_out_too() {
 
 #[tokio::test(start_paused = true)]
 async fn a_merged_kevel_key_is_a_visitor_again_for_pages_and_for_servers() {
-    let (shop, key) = (shop().await, key_of(Role::Channel));
+    let shop = shop().await;
+    let key = key_of(Role::Channel);
     for visitor in ["visitor:23:v", "visitor:23:pfv_1", "visitor:23:pfv_2", "visitor:23:pfv_3"] {
         merge(&shop, visitor).await;
     }
@@ -72,7 +73,8 @@ async fn a_merged_kevel_key_is_a_visitor_again_for_pages_and_for_servers() {
 async fn a_second_customer_on_the_browser_gets_nothing_of_the_first() {
     for browses_between in [false, true] {
         let shop = shop().await;
-        let (ann, bob) = (shop.token("web", json!({})).await, shop.token("web", json!({"customerId": "bob"})).await);
+        let ann = shop.token("web", json!({})).await;
+        let bob = shop.token("web", json!({"customerId": "bob"})).await;
         shop.report(&shop.hero(json!({"visitor": "v", "customer": ann})).await["token"], "impression").await;
         if browses_between {
             shop.report(&shop.hero(json!({"visitor": "v"})).await["token"], "impression").await;
@@ -132,7 +134,8 @@ async fn the_browsers_opt_out_holds_beside_any_id_or_token() {
     for site in [json!({}), json!({"mergeOnSignIn": true}), json!({"trustClaimedIds": true})] {
         let shop = shop_with(site).await;
         let token = shop.token("stream", json!({})).await;
-        let (ann, bob) = (json!({"CRM": [{"id": token}]}), json!({"CRM": [{"id": "bob"}]}));
+        let ann = json!({"CRM": [{"id": token}]});
+        let bob = json!({"CRM": [{"id": "bob"}]});
         assert_eq!(shop.alloy(&[], ann.clone()).await, "Bike");
         for (general, expected) in [("out", ["", ""]), ("in", ["Bike", "Book"])] {
             let body = json!({"consent": [{"value": {"general": general}}], "identityMap": {"ECID": [{"id": "42"}]}});

@@ -58,9 +58,12 @@ async fn a_page_reaches_only_the_activities_of_its_site() {
 #[tokio::test(start_paused = true)]
 async fn forged_foreign_and_expired_tokens_count_nothing() {
     let shop = Shop::plain().await;
-    let (own, ad) = (shop.hero(json!({})).await["token"].clone(), shop.ads("v", json!({})).await[1].clone());
-    let (pixel, click) = (ad["impressionUrl"].as_str().unwrap(), ad["clickUrl"].as_str().unwrap());
-    let (before, text) = (shop.node.counted().await, own.as_str().unwrap());
+    let own = shop.hero(json!({})).await["token"].clone();
+    let ad = shop.ads("v", json!({})).await[1].clone();
+    let pixel = ad["impressionUrl"].as_str().unwrap();
+    let click = ad["clickUrl"].as_str().unwrap();
+    let before = shop.node.counted().await;
+    let text = own.as_str().unwrap();
     let foreign = pixel.split_once("e=").unwrap().1;
     for token in [foreign, &text[..text.len() - 1], "", "pfe_", &shop.token("web", json!({})).await] {
         shop.report(&json!(token), "click").await;
@@ -183,7 +186,8 @@ async fn no_member_of_any_type_breaks_a_public_route() {
 
 #[tokio::test(start_paused = true)]
 async fn a_long_host_header_is_not_repeated_in_the_answer() {
-    let (shop, body) = (Shop::plain().await, json!({"placements": [{"networkId": 23, "adTypes": [5]}]}));
+    let shop = Shop::plain().await;
+    let body = json!({"placements": [{"networkId": 23, "adTypes": [5]}]});
     let request = Request::post("/api/v2").header("Host", "a".repeat(2_000)).body(body.to_string().into()).unwrap();
     let reply = shop.node.send(request).await;
     assert!(reply.status.is_success() && reply.bytes.len() < 2_000, "{}", reply.json());

@@ -112,8 +112,8 @@ async fn an_older_identify_overwrites_no_newer_value_but_adds_the_others() {
 #[tokio::test(start_paused = true)]
 async fn a_late_message_restores_no_erased_customer_and_none_of_the_merged_ids() {
     let shop = Shop::tracking(json!([])).await;
-    let (token, merged) =
-        (shop.token("Web", json!({})).await, [0, 1].map(|shard| shop.node.customer_in(ShardId(shard))));
+    let token = shop.token("Web", json!({})).await;
+    let merged = [0, 1].map(|shard| shop.node.customer_in(ShardId(shard)));
     for id in &merged {
         shop.node.ok("POST", "/api/v1/profiles/ann/merge", &json!({"from": id}).to_string()).await;
     }
@@ -149,7 +149,8 @@ async fn a_late_message_does_not_follow_an_erased_id_into_a_merge() {
 #[tokio::test(start_paused = true)]
 async fn a_token_from_before_an_erasure_writes_nothing_back_and_a_new_one_works_at_once() {
     let shop = Shop::tracking(json!([])).await;
-    let (old, of_kevel) = (shop.token("Web", json!({})).await, shop.token("23", json!({"profileAccess": true})).await);
+    let old = shop.token("Web", json!({})).await;
+    let of_kevel = shop.token("23", json!({"profileAccess": true})).await;
     shop.as_page(&[track("browser", "Order Completed", json!({"order_id": 2, "total": 5}))]).await;
     shop.node.clock.advance(Duration::from_millis(200));
     shop.node.ok("DELETE", "/api/v1/profiles/ann", "").await;
@@ -160,7 +161,8 @@ async fn a_token_from_before_an_erasure_writes_nothing_back_and_a_new_one_works_
     let order = track(&old, "Order Completed", json!({"order_id": 1, "total": 9}));
     let reasons = shop.as_page(&[remembered(&old), order]).await;
     assert_eq!(reasons.iter().filter(|reason| reason.contains("erased")).count(), 2, "{reasons:?}");
-    let (custom, key) = (format!("/udb/23/custom?userKey={of_kevel}"), key_of(Role::Admin));
+    let custom = format!("/udb/23/custom?userKey={of_kevel}");
+    let key = key_of(Role::Admin);
     let relayed = Request::post(&custom).header("X-Adzerk-ApiKey", &key).body(Body::from(r#"{"color": "red"}"#));
     for reply in [shop.post(&custom, json!({"color": "red"})).await, shop.node.send(relayed.unwrap()).await] {
         assert!(reply.json().to_string().contains("erased"), "{}", reply.json());
@@ -231,7 +233,8 @@ async fn bad_messages_cost_no_good_one_and_are_counted_and_logged() {
 #[tokio::test(start_paused = true)]
 async fn a_refused_request_has_a_code_and_a_message() {
     let shop = Shop::tracking(json!([])).await;
-    let (channel, viewer) = (key_of(Role::Channel), key_of(Role::Viewer));
+    let channel = key_of(Role::Channel);
+    let viewer = key_of(Role::Viewer);
     for (key, headers, body, status) in [
         ("nobody", &[][..], "{\"batch\": []}", 401),
         (&*viewer, &[], "{\"batch\": []}", 403),
@@ -297,7 +300,8 @@ async fn an_anonymous_id_names_no_customer_and_an_alias_merges_it() {
     for _ in 0..2 {
         assert_eq!(shop.as_server(&batch).await, ALL_ACCEPTED);
     }
-    let (ann, bob) = (shop.profile("ann").await, shop.profile("bob").await);
+    let ann = shop.profile("ann").await;
+    let bob = shop.profile("bob").await;
     assert_eq!(
         [&ann["customerId"], &ann["metrics"]["spent"], &bob["metrics"]["spent"]],
         [&json!("ann"), &json!(0), &json!(7)]
@@ -323,7 +327,8 @@ async fn a_page_without_a_token_reaches_only_a_visitor_and_only_what_its_site_li
     ] {
         assert!(shop.as_page(&[refused]).await[0].contains(reason), "{reason}");
     }
-    let (visitor, ann) = (shop.profile("visitor:web:ann").await, shop.profile("ann").await);
+    let visitor = shop.profile("visitor:web:ann").await;
+    let ann = shop.profile("ann").await;
     assert_eq!([&visitor["attributes"], &visitor["metrics"]["spent"]], [&json!({"color": "red"}), &json!(60)]);
     assert_eq!([&ann["attributes"], &ann["metrics"]["spent"]], [&json!({"name": "Ann"}), &json!(0)]);
 
@@ -339,7 +344,8 @@ async fn a_page_without_a_token_reaches_only_a_visitor_and_only_what_its_site_li
 #[tokio::test(start_paused = true)]
 async fn a_page_with_a_token_merges_its_visitor_and_overwrites_no_value_of_a_server() {
     let shop = Shop::tracking(json!([])).await;
-    let (token, order) = (shop.token("Web", json!({})).await, json!({"order_id": "o", "total": 9}));
+    let token = shop.token("Web", json!({})).await;
+    let order = json!({"order_id": "o", "total": 9});
     let alias = message("alias", &token, json!({"previousId": "browser"}));
     let traits = identify(&token, 50, json!({"color": "red", "income": 9}));
     assert_eq!(shop.as_page(&[track("browser", "Order Completed", order), alias, traits]).await, ALL_ACCEPTED);
@@ -540,7 +546,8 @@ async fn retries_finish_a_batch_that_takes_longer_than_its_time_limit() {
         let send = async || shop.send_bytes(&key_of(Role::Channel), &[], body.clone().into()).await;
         let mut reply = send().await;
         assert_eq!(reply.status, 503);
-        let (error, stored) = (reply.json(), shop.profile(user).await["metrics"]["spent"].as_u64().unwrap());
+        let error = reply.json();
+        let stored = shop.profile(user).await["metrics"]["spent"].as_u64().unwrap();
         let (applied, _) = error["message"].as_str().unwrap().split_once(" of 202 applied: ").unwrap();
         // The count includes the alias. The last stored order may have had no answer in time.
         let expected = if rejections == 0 { stored..=stored + 1 } else { 1..=1 };

@@ -83,7 +83,8 @@ impl Roster {
         if self.nodes.len() >= NODES_MAX {
             return Err(format!("there are {NODES_MAX} nodes, which is the most"));
         }
-        let (node, replica) = (self.next_node_id(), self.next_id(index));
+        let node = self.next_node_id();
+        let replica = self.next_id(index);
         let displaced = self.nodes.iter().filter(|(_, old)| old.info.peer_address == info.peer_address);
         self.successors.extend(displaced.map(|(old, _)| (*old, node)));
         self.nodes.insert(node, record);
@@ -146,7 +147,8 @@ impl Roster {
         index: u64,
     ) -> Result<(u64, u64), String> {
         let node = self.node_of_disk(disk).ok_or("no node of the cluster has this disk")?;
-        let (mut replaced, mut alone) = (0, None);
+        let mut replaced = 0;
+        let mut alone = None;
         for (old, group) in self.given_up(node, given_up).collect::<Vec<_>>() {
             let record = &self.groups[&group];
             let is_alone = |members: &Members| members.voters.iter().eq([&old]);

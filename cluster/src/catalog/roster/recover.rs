@@ -22,7 +22,8 @@ impl Roster {
     }
 
     fn begin_anew(&mut self, node: u64, recover: &Recover, at: Timestamp, revision: Revision) {
-        let (group, founder) = (recover.group, self.next_id(revision.0));
+        let group = recover.group;
+        let founder = self.next_id(revision.0);
         self.replicas.retain(|_, of| of.group != group);
         self.replicas.insert(founder, ReplicaRecord { group, node });
         let record = self.groups.get_mut(&group).expect("checked above");

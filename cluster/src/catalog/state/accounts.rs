@@ -107,7 +107,8 @@ impl MetaState {
         let Some(account) = self.ledger.account(id) else { return };
         let for_all =
             !account.is_soft() && account.pool() / i128::from(account.unit()) >= 4 * i128::from(self.shards());
-        let (from, active) = (self.log_time.max(account.span().from), self.active_shards());
+        let from = self.log_time.max(account.span().from);
+        let active = self.active_shards();
         for shard in shards.map(ShardId) {
             let message = if for_all && !self.roster.is_unborn(Group::Shard(shard)) {
                 self.ledger.grant(id, shard, 0, active, from).ok()
@@ -120,7 +121,8 @@ impl MetaState {
 
     /// Grants an account's remaining units to the shards that have run out.
     pub(super) fn feed(&mut self, id: AccountId, notices: &mut Vec<(ShardId, EscrowMessage)>) {
-        let (now, active) = (self.log_time, self.active_shards());
+        let now = self.log_time;
+        let active = self.active_shards();
         let starving: Vec<ShardId> = self.ledger.starving(id, now).collect();
         for hungry in starving {
             let Some(account) = self.ledger.account(id) else { return };

@@ -35,7 +35,8 @@ impl MetaState {
 
     /// Returns the invariant violation that a refused report reveals; `None` if the refusal is harmless.
     fn violation(&self, shard: ShardId, report: &EscrowReport, error: LedgerError) -> Option<Violation> {
-        let (id, group) = (report.account, Group::Shard(shard));
+        let id = report.account;
+        let group = Group::Shard(shard);
         let has_later_period =
             self.ledger.accounts_of(id.tenant, id.cap).next_back().is_some_and(|(last, _)| last > id);
         let invariant = match error {
@@ -60,7 +61,9 @@ impl MetaState {
         report: &EscrowReport,
         notices: &mut Vec<(ShardId, EscrowMessage)>,
     ) -> Result<(), LedgerError> {
-        let (id, now, active) = (report.account, self.log_time, self.active_shards());
+        let id = report.account;
+        let now = self.log_time;
+        let active = self.active_shards();
         let is_closed = |state: &Self| state.ledger.account(id).is_some_and(|of| of.state() == AccountState::Closed);
         let was_closed = is_closed(self);
         let is_used_up = |state: &Self| state.ledger.account(id).is_some_and(|of| of.is_soft() && of.is_used_up());
@@ -131,7 +134,8 @@ mod tests {
 
     /// Returns a cluster of two shards with one account, and a sound report of it.
     fn opened() -> (MetaState, EscrowReport) {
-        let (mut state, text) = (MetaState::new(), || "n:1".to_owned());
+        let mut state = MetaState::new();
+        let text = || "n:1".to_owned();
         let info = NodeInfo { disk: 1, boots: 1, peer_address: text(), http_address: text(), zone: String::new() };
         let terms =
             Terms { limit: 800, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false, kind: Default::default() };

@@ -36,7 +36,8 @@ fn command_bytes(bytes: &[u8]) {
 /// Commands as they are sent and stored, with faults, one after the other.
 fn damaged_commands(bytes: &[u8]) {
     let mut choices = Choices::new(bytes);
-    let (mut state, ops) = (state(), ops());
+    let mut state = state();
+    let ops = ops();
     for index in 100..=100 + choices.below(4) as u64 {
         let op = choices.pick(&ops).clone();
         let mut bytes = encode(&MetaCommand { now: Timestamp(6), leader: LEADER, op });
@@ -105,7 +106,8 @@ fn ops() -> Vec<MetaOp> {
     let account = AccountId { tenant: 0, cap: CapKey(0), ordinal: 0 };
     let terms = Terms { limit: 100, span: Span::ALWAYS, unit: 1, cooling_ms: 0, soft: false, kind: Default::default() };
     let node = |disk| {
-        let (peer_address, http_address) = (format!("n{disk}:1"), format!("n{disk}:2"));
+        let peer_address = format!("n{disk}:1");
+        let http_address = format!("n{disk}:2");
         MetaOp::Enroll(NodeInfo { disk, boots: 1, peer_address, http_address, zone: String::new() })
     };
     let change = |op| {

@@ -66,8 +66,8 @@ impl LeaderClient {
                 view.catalog.caps(offer).iter().find(|defined| defined.cap == cap.cap && !raised.contains_key(&key))?;
             // A rolling cap has no periods, and recovers by itself.
             let days = if cap.window == CapWindow::Rolling { 1 } else { i64::from(REPORT_DAYS) };
-            let (until, is_money) =
-                (span.until.min(now.plus_ms(days * DAY_MS)), defined.origin == CapOrigin::BudgetDaily);
+            let until = span.until.min(now.plus_ms(days * DAY_MS));
+            let is_money = defined.origin == CapOrigin::BudgetDaily;
             let alert = BudgetAlert { kind, offer, cap: defined.key.clone(), is_money, limit, spent };
             Some(((key, until), LogUpdate::Alert { tenant: view.tenant.clone(), key, until, alert }))
         };

@@ -126,7 +126,8 @@ impl Handle {
         if let Some((node, _)) = answers.iter().find(|(_, is_copying)| keeps_replicas && *is_copying) {
             return Err(wait(*node, "its new replicas".to_owned()));
         }
-        let (roster, reachable) = (self.roster(), || answers.iter().map(|(node, _)| *node));
+        let roster = self.roster();
+        let reachable = || answers.iter().map(|(node, _)| *node);
         let stays = |node| roster.node(node).is_some_and(|record| record.standing == NodeStanding::Up);
         let heir = reachable().filter(|node| *node != leaving).max_by_key(|node| (stays(*node), *node));
         let Some(heir) = heir.filter(|_| reachable().any(|node| node == leaving)) else { return Ok(()) };

@@ -150,7 +150,9 @@ impl Handle {
         deadline: Instant,
     ) -> Result<LogPage, Error> {
         self.open()?;
-        let (client, tenant, now) = (&self.inner.leader_client, view.tenant.clone(), self.time()?);
+        let client = &self.inner.leader_client;
+        let tenant = view.tenant.clone();
+        let now = self.time()?;
         let patience = deadline.min(Instant::now() + READ_TIMEOUT);
         let heads = loop {
             if let Some(heads) = client.log_heads_of(&self.local().shard_map(), true, patience).await? {
@@ -218,7 +220,8 @@ impl Reader<'_> {
         let mut sources: Vec<_> =
             self.cursor.streams.iter().map(|(source, progress)| (progress.time, *source)).collect();
         sources.sort_unstable();
-        let (mut is_up_to_date, mut is_blocked) = (true, false);
+        let mut is_up_to_date = true;
+        let mut is_blocked = false;
         for (_, source) in sources {
             let stop = match source {
                 Source::Shard(shard) => match heads.get(&shard) {
@@ -240,7 +243,8 @@ impl Reader<'_> {
         // An empty page means that the reader is up to date. A search that has found nothing yet ends with a watermark.
         if self.room > 0 && is_due && self.filter.customers.is_empty() || self.entries.is_empty() && !is_up_to_date {
             self.cursor.watermark = self.cursor.watermark.max(time);
-            let (id, time) = (self.id(format_args!("watermark-{}", self.cursor.watermark.0)), self.cursor.watermark);
+            let id = self.id(format_args!("watermark-{}", self.cursor.watermark.0));
+            let time = self.cursor.watermark;
             self.entries.push(LogEntry { id, time, items: 0..1, record: None, is_committed_gap: false });
         }
         Ok(is_up_to_date)
@@ -279,7 +283,8 @@ impl Reader<'_> {
             let span = Span { from: span.from.min(span.until), ..span };
             // The span depends on the reader's position, and one id must always mean one record.
             let id = self.id(format_args!("gap-{name}-{}-{}", span.from.0, span.until.0));
-            let (at, body) = (span.until, RecordBody::Gap(span));
+            let at = span.until;
+            let body = RecordBody::Gap(span);
             let record = Some(LogRecord { tenant: self.tenant.clone(), customer: None, at, body });
             self.entries.push(LogEntry { id, time: at, items: 0..1, record, is_committed_gap });
             self.room = self.room.saturating_sub(1);
@@ -295,7 +300,8 @@ impl Reader<'_> {
     }
 
     async fn read_shard(&mut self, shard: ShardId, head: &LogHead, now: Timestamp) -> Result<Stop, Error> {
-        let (source, group) = (Source::Shard(shard), Group::Shard(shard));
+        let source = Source::Shard(shard);
+        let group = Group::Shard(shard);
         let Progress { time: from, generation, .. } = *self.progress(source);
         if generation < head.generation {
             if self.is_over() {
@@ -308,7 +314,8 @@ impl Reader<'_> {
         let voters =
             self.roster.group(group).map(|record| self.roster.nodes_of(&record.now.voters)).unwrap_or_default();
         // A node that has lost its replica keeps the records, so it is asked too, after the likelier ones.
-        let (own, leader) = (self.client.directory.own(), self.client.leader(group).map(|(node, _)| node));
+        let own = self.client.directory.own();
+        let leader = self.client.leader(group).map(|(node, _)| node);
         let mut nodes: Vec<u64> = self.roster.nodes().map(|(node, _)| node).chain([own]).collect();
         nodes.sort_dyn_by_key(|node| (*node != own, Some(*node) != leader, !voters.contains(node), *node));
         nodes.dedup();
@@ -424,7 +431,9 @@ impl Reader<'_> {
         if bytes.is_empty() {
             return Ok(());
         }
-        let (tenant, erased, cluster) = (self.tenant.clone(), self.erased.clone(), self.cluster);
+        let tenant = self.tenant.clone();
+        let erased = self.erased.clone();
+        let cluster = self.cluster;
         let decode = move || {
             let entry = |frame: Frame| {
                 let within = |at: LogOffset| at.clamp(frame.offset, frame.end()).item - frame.offset.item;

@@ -46,10 +46,13 @@ impl Handle {
         deadline: Instant,
     ) -> Result<Report, Error> {
         self.open()?;
-        let (client, now) = (&self.inner.leader_client, self.time()?);
+        let client = &self.inner.leader_client;
+        let now = self.time()?;
         let unreachable = self.fold_spools(deadline).await;
         let (rows, complete_from, heads) = loop {
-            let (map, mut rows, mut complete_from) = (self.local().shard_map(), GroupedRows::new(grouping), Day(0));
+            let map = self.local().shard_map();
+            let mut rows = GroupedRows::new(grouping);
+            let mut complete_from = Day(0);
             for shard in map.holders() {
                 let mut next = Some(0);
                 while let Some(first) = next {
@@ -68,7 +71,8 @@ impl Handle {
                 break (rows, complete_from, heads);
             }
         };
-        let (roster, spools) = (self.roster(), &heads.get(&FIRST_SHARD).ok_or(Error::Unknown)?.spools);
+        let roster = self.roster();
+        let spools = &heads.get(&FIRST_SHARD).ok_or(Error::Unknown)?.spools;
         let silent = unreachable
             .iter()
             .map(|node| Span { from: spools.folded.get(node).map_or(now, |of| of.through), until: now });

@@ -74,7 +74,8 @@ impl Handle {
 
     /// Returns a profile's newest traces from all nodes that answer.
     pub async fn traces_of(&self, found: &Found, deadline: Instant) -> Vec<KeptTrace> {
-        let (tenant, customers) = (&found.view.tenant, self.logged_ids(found));
+        let tenant = &found.view.tenant;
+        let customers = self.logged_ids(found);
         let (mut traces, _) =
             self.search_traces(tenant, ToNode::ExportTraces { tenant: tenant.clone(), customers }, deadline).await;
         traces.sort_dyn_by_key(|trace| Reverse(trace.at));

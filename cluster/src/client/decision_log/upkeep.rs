@@ -65,7 +65,9 @@ impl Fold {
 impl DecisionLog {
     /// Sums the spool from `from` on, up to its present end or to [`FOLD_ROWS`] rows. Blocks.
     fn fold(&self, from: Folded, now: Timestamp) -> (Fold, Folded) {
-        let (mut fold, mut to, end) = (Fold::default(), from, self.spool_end());
+        let mut fold = Fold::default();
+        let mut to = from;
+        let end = self.spool_end();
         let filter = RecordFilter { tenant: None, customers: Vec::new(), since: Timestamp(0) };
         let mut request = StreamRead { stream: Stream::Spool, from: to.next, filter, items: FOLD_ROWS as u32 };
         while to.next < end && fold.rows.values().map(GroupedRows::count).sum::<usize>() < FOLD_ROWS {
@@ -88,7 +90,9 @@ impl DecisionLog {
 
 impl LeaderClient {
     async fn keep_folding(&self) {
-        let (log, mut marked, mut ended) = (&self.local.log, None::<Instant>, BTreeSet::new());
+        let log = &self.local.log;
+        let mut marked = None::<Instant>;
+        let mut ended = BTreeSet::new();
         loop {
             let _ = timeout(FOLD_INTERVAL, log.wants_fold.notified()).await;
             let Some(now) = self.local.time() else { continue };
@@ -113,7 +117,8 @@ impl LeaderClient {
             self.local.roster.borrow().removed().map(|(node, _)| node).filter(|node| !ended.contains(node)).collect();
         for node in removed {
             let folded = self.log_head(FIRST_SHARD, false, soon()).await?.spools.folded.get(&node).copied();
-            let (from, gap) = (folded.unwrap_or_default().next, uncounted_end(folded.as_ref(), now));
+            let from = folded.unwrap_or_default().next;
+            let gap = uncounted_end(folded.as_ref(), now);
             if from == ENDED {
                 ended.insert(node);
                 continue;
@@ -127,7 +132,8 @@ impl LeaderClient {
 
     /// Counts the spool, up to its present end, in the first shard's report rows.
     async fn fold_spool(&self, now: Timestamp) -> Result<(), Error> {
-        let (log, node) = (&self.local.log, self.directory.own());
+        let log = &self.local.log;
+        let node = self.directory.own();
         let end = log.spool_end();
         while *log.folded.borrow() < end {
             // The shard knows whether the last fold has counted.
@@ -157,7 +163,8 @@ impl LeaderClient {
     }
 
     async fn keep_scrubbing(&self, erase_within: Duration) {
-        let (log, interval) = (&self.local.log, erase_within / SCRUB_ROUNDS);
+        let log = &self.local.log;
+        let interval = erase_within / SCRUB_ROUNDS;
         let mut pause = interval.min(Duration::from_secs(FIRST_SCRUB_S));
         loop {
             sleep(pause).await;
@@ -175,7 +182,8 @@ impl LeaderClient {
     }
 
     async fn keep_copying(&self) {
-        let (log, mut pause) = (&self.local.log, COPY_PAUSES.0);
+        let log = &self.local.log;
+        let mut pause = COPY_PAUSES.0;
         let mut holes_made = log.holes_made.subscribe();
         loop {
             let made = *holes_made.borrow_and_update();
@@ -225,7 +233,8 @@ impl LeaderClient {
         if holes.is_empty() {
             return Ok(false);
         }
-        let (request, mut result) = (ToNode::LogSegment { stream: theirs, holes, since }, Ok(false));
+        let request = ToNode::LogSegment { stream: theirs, holes, since };
+        let mut result = Ok(false);
         for node in nodes {
             match self.call_node(*node, request.clone(), soon()).await {
                 Ok(Answer::LogSegment(Some((from, bytes)))) => {

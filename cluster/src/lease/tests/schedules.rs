@@ -137,7 +137,8 @@ impl Fixture {
 
     /// One of a list: mostly taken out, sometimes left there to come again.
     fn deliver<T: Clone>(&mut self, from: fn(&mut Fixture) -> &mut Vec<T>) -> Option<T> {
-        let (count, again) = (from(self).len(), self.below(8) == 0);
+        let count = from(self).len();
+        let again = self.below(8) == 0;
         // The newest come soon as a rule, and the others at some time.
         let at = match self.below(3) {
             0 => self.below(count),
@@ -164,7 +165,9 @@ impl Fixture {
         self.leader = node;
         self.term += 1;
         let now = self.now(node);
-        let (term, committed, flaw) = (self.term, self.committed, self.flaw);
+        let term = self.term;
+        let committed = self.committed;
+        let flaw = self.flaw;
         let node = &mut self.nodes[node];
         (node.term, node.applied) = (Some(term), committed);
         (node.round, node.pending, node.unnoted) = (None, Vec::new(), Vec::new());
@@ -274,7 +277,8 @@ impl Fixture {
     }
 
     fn catch_up(&mut self) {
-        let (now, committed) = (self.now(self.leader), self.committed);
+        let now = self.now(self.leader);
+        let committed = self.committed;
         let leader = &mut self.nodes[self.leader];
         leader.pending.extend((leader.applied + 1..=committed).map(|fence| (fence, now)));
         leader.applied = committed;
@@ -312,7 +316,8 @@ impl Fixture {
         if node.lease.is_held(Revision(node.in_force)) {
             self.seen.decided += 1;
             if node.in_force < self.acknowledged {
-                let (has, needs) = (node.in_force, self.acknowledged);
+                let has = node.in_force;
+                let needs = self.acknowledged;
                 return Err(format!("node {at} decides under {has}, and {needs} was acknowledged before"));
             }
         } else if node.lease.is_held(Revision(u64::MAX)) {

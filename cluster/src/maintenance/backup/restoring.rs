@@ -112,7 +112,8 @@ pub async fn restore(
     catalog.take_numbers_back(&mut states);
     regroup(&mut states, &map.all().map(|shard| map.slots_of(shard)).collect::<Vec<_>>(), 0);
 
-    let (mut last, mut replayed) = (LastErasures::new(key), Replayed::default());
+    let mut last = LastErasures::new(key);
+    let mut replayed = Replayed::default();
     last.add(erased.iter().flat_map(|list| &list.erasures).copied());
     let since = erased
         .into_iter()
@@ -131,7 +132,8 @@ pub async fn restore(
         replayed.add_opt_outs(state, catalog.catalog(), lines.remove(&shard).unwrap_or_default(), &last);
     }
 
-    let (replicas, catalog) = (replicas_of(&ports, None, false).await?, catalog.in_another_cluster(founding, &states));
+    let replicas = replicas_of(&ports, None, false).await?;
+    let catalog = catalog.in_another_cluster(founding, &states);
     let level = catalog.roster().level();
     let meta: Pieces = Box::new(catalog);
     let shards = states.into_iter().map(|state| -> Pieces { Box::new(state) });
@@ -156,7 +158,9 @@ pub async fn restore(
 
 /// Reads and checks a whole backup. Returns its contents, the meta group's state and each shard's state.
 fn read_states(mut reader: Reader<impl Read>) -> Result<(Contents, MetaState, Vec<ShardState>), ArchiveError> {
-    let (mut checker, mut catalog, mut shards) = (Checker::new(reader.manifest), MetaState::new(), Vec::new());
+    let mut checker = Checker::new(reader.manifest);
+    let mut catalog = MetaState::new();
+    let mut shards = Vec::new();
     while let Some(part) = reader.next()? {
         match checker.take(part)? {
             State::Catalog(state) => catalog = *state,

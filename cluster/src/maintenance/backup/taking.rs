@@ -48,7 +48,8 @@ impl Handle {
     /// # Errors
     /// A group has no leader, or its snapshot could not be taken in time.
     pub async fn back_up(&self) -> Result<Backup, Error> {
-        let (leader_client, number) = (self.inner.leader_client.clone(), self.local().entropy.u64());
+        let leader_client = self.inner.leader_client.clone();
+        let number = self.local().entropy.u64();
         let (writer, first) = Writer::begin(&Manifest { founding: self.inner.founding, taken_at: self.time()? });
         self.fold_spools(soon()).await;
         let deadline = Instant::now() + Duration::from_millis(BACKUP_HOLD_MS);

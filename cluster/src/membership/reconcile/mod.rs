@@ -65,8 +65,9 @@ impl Reconcile {
     }
 
     fn context(&self, settled: &Arc<Mutex<BTreeSet<u64>>>) -> Context {
-        let (leader_client, supervisor, settled) =
-            (self.leader_client.clone(), self.supervisor.clone(), Arc::clone(settled));
+        let leader_client = self.leader_client.clone();
+        let supervisor = self.supervisor.clone();
+        let settled = Arc::clone(settled);
         Context {
             own: self.own,
             roster: self.roster.clone(),

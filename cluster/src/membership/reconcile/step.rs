@@ -212,7 +212,8 @@ mod tests {
     }
 
     fn aim(roster: &mut Roster, voters: &[u64], learners: &[u64], leader: Option<u64>) {
-        let (voters, learners) = (voters.iter().copied().collect(), learners.iter().copied().collect());
+        let voters = voters.iter().copied().collect();
+        let learners = learners.iter().copied().collect();
         roster.retarget(GROUP, &voters, &learners, (leader, false), 9).unwrap();
     }
 

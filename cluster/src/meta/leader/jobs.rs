@@ -94,7 +94,8 @@ impl MetaLeader {
                 return false;
             }
             let Some((index, command)) = job.todo.pop_front() else { return false };
-            let (tried, begun) = (&mut self.tried, self.context.clock.thread_time());
+            let tried = &mut self.tried;
+            let begun = self.context.clock.thread_time();
             let result = catch_unwind(AssertUnwindSafe(|| tried.apply(revision, &command)));
             space.time = space.time.saturating_sub(self.charge(&command, begun));
             let job = self.jobs.get_mut(&id).expect("it was found above");
@@ -217,7 +218,8 @@ impl MetaLeader {
 
     /// Returns the totals of all global accounts. O(accounts × shards), cached for [`HOLDINGS_KEPT_MS`].
     fn holdings(&mut self) -> Holdings {
-        let (now, kept) = (Instant::now(), Duration::from_millis(HOLDINGS_KEPT_MS));
+        let now = Instant::now();
+        let kept = Duration::from_millis(HOLDINGS_KEPT_MS);
         match self.holdings {
             Some((at, holdings)) if now < at + kept => holdings,
             Some(_) | None => {
@@ -266,7 +268,8 @@ impl MetaLeader {
         let own = accounts.filter(|(id, account)| Some(id.tenant) == number && is_wanted(account));
         own.map(|(id, account)| {
             let spent = units(account.reports().map(|(_, report)| report.spent).sum());
-            let (used, pacer) = (account.used(), account.pacer().cloned());
+            let used = account.used();
+            let pacer = account.pacer().cloned();
             Spending { cap: id.cap, span: account.span(), limit: account.limit(), spent, used, pacer }
         })
         .collect()
@@ -279,7 +282,8 @@ impl MetaLeader {
                 job.duties.revision = job.duties.revision.max(revision);
                 job.duties.notices.extend(change.notices);
                 job.duties.over.extend(change.over);
-                let (id, change) = (change.changed.id.clone(), change.changed);
+                let id = change.changed.id.clone();
+                let change = change.changed;
                 job.answers[index] = Some(Ok(Changed { revision, id, change, over_by: 0 }));
             }
             (part @ Part::Change { .. }, MetaOutcome::Refused(refusal)) => self.fail(part, &Error::Refused(refusal)),

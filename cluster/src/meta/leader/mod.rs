@@ -138,7 +138,8 @@ impl MetaLeader {
 
     /// Applies a committed entry.
     pub(crate) fn apply(&mut self, position: Position, commands: &[Command]) -> Vec<MetaOutcome> {
-        let (mut outcomes, mut violations) = (Vec::with_capacity(commands.len()), Vec::new());
+        let mut outcomes = Vec::with_capacity(commands.len());
+        let mut violations = Vec::new();
         for command in commands {
             let begun = self.context.clock.thread_time();
             let outcome = self.state.apply_checked(position, command, &mut violations);

@@ -41,7 +41,8 @@ impl MetaLeader {
 
     /// Sends shards the totals that the entry in flight will grant them.
     pub(super) fn tell_in_flight(&self, leader: Leader) {
-        let (mut state, index) = (self.state.clone(), self.applied.index + 1);
+        let mut state = self.state.clone();
+        let index = self.applied.index + 1;
         for (command, _) in &self.in_flight {
             if let MetaOutcome::Notices(notices) = state.apply(Position { leader, index }, command) {
                 self.tell(notices, None);

@@ -158,7 +158,8 @@ impl Fabric {
         if there.refused {
             return Err(refused());
         }
-        let (there, back) = (MemoryLink::pipe(from, to, there), MemoryLink::pipe(to, from, back));
+        let there = MemoryLink::pipe(from, to, there);
+        let back = MemoryLink::pipe(to, from, back);
         let mut state = lock(&self.state);
         let host = state.hosts.get(to).cloned().ok_or_else(refused)?;
         state.pipes.retain(|pipe| pipe.strong_count() > 0);
@@ -254,7 +255,8 @@ mod tests {
 
     async fn connected() -> (MemoryNetwork, Stream, Stream) {
         let network = MemoryNetwork::new();
-        let (a, b) = (network.host("a"), network.host("b"));
+        let a = network.host("a");
+        let b = network.host("b");
         let near = a.dial("b").await.unwrap();
         let caller = b.accept().await.unwrap();
         assert_eq!(caller.from, "a");

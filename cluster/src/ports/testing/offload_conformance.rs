@@ -21,7 +21,8 @@ pub async fn offload_conformance(make: impl Fn() -> Arc<dyn Offload>) {
             flow
         })
     };
-    let (go, stop) = (ControlFlow::Continue(()), ControlFlow::Break(()));
+    let go = ControlFlow::Continue(());
+    let stop = ControlFlow::Break(());
     offload.run(Pool::Log, vec![note(1, go), note(2, stop), note(3, go)]).await;
     assert_eq!(*seen.lock().expect("no holder panics"), [1, 2], "steps run in order up to the one that breaks");
 

@@ -155,7 +155,8 @@ impl<L: Link> Drop for PipeStream<L> {
 
 impl<L: Link> AsyncRead for PipeStream<L> {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let (link, mut flow) = (&self.incoming.link, self.incoming.lock());
+        let link = &self.incoming.link;
+        let mut flow = self.incoming.lock();
         if flow.is_broken {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }

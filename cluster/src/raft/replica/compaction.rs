@@ -16,7 +16,8 @@ impl Replica {
     /// Returns true if the group's log has outgrown its snapshot, is slow to replay, or prevents the removal of old log
     /// segments. Call it once in each round of checks.
     pub(crate) fn is_snapshot_due(&self) -> bool {
-        let (log, store) = (&self.ports.log, &self.snapshot_store);
+        let log = &self.ports.log;
+        let store = &self.snapshot_store;
         let is_quiet = self.replay_time.take_recent() < QUIET_BELOW;
         let ns_per_byte = if is_quiet { QUIET_REPLAY_NS_PER_SNAPSHOT_BYTE } else { REPLAY_NS_PER_SNAPSHOT_BYTE };
         let by_size = Duration::from_nanos(store.newest_bytes() * ns_per_byte);
@@ -55,7 +56,8 @@ impl Replica {
 
     async fn compact(&self, scrubs: bool) -> Result<(), String> {
         let Some(raft) = self.raft.get() else { return Ok(()) };
-        let (log, group) = (&self.ports.log, self.snapshot_store.group);
+        let log = &self.ports.log;
+        let group = self.snapshot_store.group;
         let mut metrics = raft.metrics();
         let (applied, newest) = {
             let metrics = metrics.borrow_watched();

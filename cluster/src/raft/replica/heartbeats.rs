@@ -25,13 +25,15 @@ impl Replica {
         let patience = Duration::from_millis(timing.election_min_ms()) - heartbeat;
         let mut beats = interval_at(self.ports.started, heartbeat);
         beats.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let (mut server, mut ticks) = (raft.server_metrics(), true);
+        let mut server = raft.server_metrics();
+        let mut ticks = true;
         loop {
             beats.tick().await;
             let (is_leader, is_alone, is_only_voter) = {
                 let server = server.borrow_and_update();
                 let is_leader = server.state == ServerState::Leader && server.vote.committed;
-                let (effective, committed) = (&server.membership_config, &server.committed_membership_config);
+                let effective = &server.membership_config;
+                let committed = &server.committed_membership_config;
                 (
                     is_leader,
                     is_leader && is_only_member(self.id, effective, committed),

@@ -81,7 +81,9 @@ impl ReplicaPorts {
     ) -> Result<Self, String> {
         let Ports { disk, fatal, offload, entropy, .. } = ports.clone();
         let snapshots = offload::try_call(&*offload, move || Snapshots::open(disk, fatal)).await?;
-        let (started, building, pace) = (Instant::now(), Arc::default(), Arc::default());
+        let started = Instant::now();
+        let building = Arc::default();
+        let pace = Arc::default();
         Ok(ReplicaPorts { log, snapshots, offload, entropy, carrier, timing, started, was_unsynced, building, pace })
     }
 
@@ -141,7 +143,8 @@ impl Replica {
     /// # Errors
     /// If the data is unreadable, or a gap between snapshot and log shows that acknowledged entries were lost.
     pub(crate) async fn find(id: u64, ports: &ReplicaPorts) -> io::Result<Found> {
-        let (log, group) = (&ports.log, GroupId(id));
+        let log = &ports.log;
+        let group = GroupId(id);
         let loaded = snapshot_store(id, ports).load().await?;
         let (snapshot, pieces) = loaded.map_or((None, None), |(meta, pieces)| (Some(meta), Some(pieces)));
         let last = snapshot.as_ref().and_then(|meta| meta.last_log_id);
@@ -263,7 +266,8 @@ impl Replica {
                 .await
                 .map_err(|error| error.to_string())?;
         self.tasks.lock().expect("no holder panics").push(writer);
-        let (purged, found) = (store.purged(), snapshot.as_ref().and_then(|snapshot| snapshot.last_log_id));
+        let purged = store.purged();
+        let found = snapshot.as_ref().and_then(|snapshot| snapshot.last_log_id);
         if purged > found {
             return Err("its newest sound snapshot ends before its log begins".to_owned());
         }
@@ -272,7 +276,8 @@ impl Replica {
         let batching = Batching::new(Arc::clone(&self.applied), !machine.is_meta());
         // It is built once.
         let _ = self.store.set(store.clone());
-        let (applied, marks) = (Arc::clone(&self.applied), Arc::clone(&self.marks));
+        let applied = Arc::clone(&self.applied);
+        let marks = Arc::clone(&self.marks);
         let machine = RaftMachine::new(machine, self.snapshot_store.clone(), snapshot, applied, marks);
         let ReplicaPorts { carrier, offload, pace, .. } = self.ports.clone();
         let append_within = self.ports.timing.longest_election();
@@ -288,7 +293,8 @@ impl Replica {
     /// quorum so recently that no other can have been elected. Openraft's own leader status is weaker.
     async fn follow(&self, raft: &Running) {
         // Openraft tells of each entry and each answer; of these two, the second changes only when somebody else leads or belongs.
-        let (mut data, mut server) = (raft.data_metrics(), raft.server_metrics());
+        let mut data = raft.data_metrics();
+        let mut server = raft.server_metrics();
         loop {
             let (is_leader, leads, lapses) = {
                 // Marked as seen before the data is read, which is renewed first.
@@ -438,7 +444,8 @@ impl Replica {
 
     /// Returns the replica's last log position, term and known voters, for planning a forced recovery.
     pub(crate) fn survey_replica(&self) -> Option<ReplicaSurvey> {
-        let (raft, store) = (self.raft.get()?, self.store.get()?);
+        let raft = self.raft.get()?;
+        let store = self.store.get()?;
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         Some(ReplicaSurvey {

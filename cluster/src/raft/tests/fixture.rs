@@ -83,7 +83,8 @@ pub(super) fn decode(pieces: &[Vec<u8>]) -> Vec<(u64, i64)> {
 
 /// A command that says which it is.
 pub(super) fn marked(mark: i64, leader: Leader) -> Command {
-    let (now, revision) = (Timestamp(mark), Revision(0));
+    let now = Timestamp(mark);
+    let revision = Revision(0);
     Arc::new(ShardCommand { now, leader, revision, op: ShardOp::Tick, caller: Default::default() })
 }
 
@@ -190,8 +191,8 @@ impl Group {
 
     pub(super) async fn ports(&mut self, id: u64) -> ReplicaPorts {
         let host = self.hosts.get_mut(&id).unwrap();
-        let (offload, entropy) =
-            (Arc::new(InlineOffload), Arc::new(SeededEntropy::new(self.seed.wrapping_mul(31) + id)));
+        let offload = Arc::new(InlineOffload);
+        let entropy = Arc::new(SeededEntropy::new(self.seed.wrapping_mul(31) + id));
         let fatal = Arc::new(RecordedFatal::default());
         let ports = LogPorts {
             disk: Arc::<MemoryDisk>::clone(&host.disk),

@@ -29,7 +29,8 @@ fn damaged_appends(bytes: &[u8]) {
         let leader = Leader { term: choices.below(4) as u64, replica: choices.below(3) as u64 };
         Position { leader, index: choices.below(6) as u64 }
     };
-    let (previous, committed) = (position(&mut choices), position(&mut choices));
+    let previous = position(&mut choices);
+    let committed = position(&mut choices);
     let first = if choices.flag() { previous.index + 1 } else { choices.below(6) as u64 };
     let entries: Vec<Vec<u8>> = (0..choices.below(4))
         .map(|_| {

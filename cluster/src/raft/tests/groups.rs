@@ -93,7 +93,8 @@ async fn an_idle_group_wakes_only_for_heartbeats_which_keep_the_time_of_the_node
     group.wires.appends.lock().unwrap().clear();
     // A replica's core publishes its metrics each time it wakes.
     let mut metrics = group.replica(leader % 3 + 1).raft().unwrap().metrics();
-    let (until, mut wakes) = (tokio::time::Instant::now() + 20 * heartbeat, 0);
+    let until = tokio::time::Instant::now() + 20 * heartbeat;
+    let mut wakes = 0;
     while tokio::time::timeout_at(until, metrics.changed()).await.is_ok() {
         wakes += 1;
     }
@@ -226,7 +227,8 @@ async fn a_snapshot_that_takes_long_is_waited_for_at_rest() {
 async fn a_short_log_that_is_slow_to_replay_makes_a_snapshot_due() {
     let group = Group::of(1, 8).await;
     propose_all(&group, 0..30).await;
-    let (replica, replay_time) = (group.replica(1), &group.hosts[&1].marks.replay_time);
+    let replica = group.replica(1);
+    let replay_time = &group.hosts[&1].marks.replay_time;
     replay_time.add(REPLAY_TIME_MAX / 2);
     assert!(!replica.is_snapshot_due());
     replay_time.add(REPLAY_TIME_MAX / 2);
@@ -342,7 +344,8 @@ async fn a_voter_that_has_just_started_neither_votes_nor_campaigns() {
     let mut group = Group::of(3, 13).await;
     let leader = group.led_by(|_| true).await;
     propose_all(&group, 0..3).await;
-    let (one, other) = (leader.replica % 3 + 1, (leader.replica + 1) % 3 + 1);
+    let one = leader.replica % 3 + 1;
+    let other = (leader.replica + 1) % 3 + 1;
     group.stop(one, false).await;
     let begun = tokio::time::Instant::now();
     group.start(one).await;
@@ -427,7 +430,8 @@ async fn parts_of_two_snapshots_are_never_mixed() {
             RaftMessage::Snapshot(Part { vote, meta: encode_meta(&meta), number, fragments })
         }
     };
-    let (old, new) = (from(5, 100), from(6, 120));
+    let old = from(5, 100);
+    let new = from(6, 120);
     assert_eq!(replica.answer(old(0, false)).await, RaftAnswer::Part);
     assert_eq!(replica.answer(new(0, false)).await, RaftAnswer::Part);
     for stray in [old(1, false), old(0, false), old(1, true)] {

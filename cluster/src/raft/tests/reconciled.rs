@@ -26,7 +26,8 @@ struct Driven {
 }
 
 fn says(disk: u128) -> NodeInfo {
-    let (peer_address, http_address) = ("a:1".to_owned(), "a:2".to_owned());
+    let peer_address = "a:1".to_owned();
+    let http_address = "a:2".to_owned();
     NodeInfo { disk, boots: 1, peer_address, http_address, zone: String::new() }
 }
 
@@ -143,7 +144,8 @@ impl Driven {
 async fn one_becomes_three_moves_and_becomes_another_one_while_it_is_written_to() {
     let mut driven = Driven::new(21).await;
     driven.reconcile_group().await;
-    let (two, three) = (driven.join(2).await, driven.join(3).await);
+    let two = driven.join(2).await;
+    let three = driven.join(3).await;
     driven.reconcile_group().await;
     assert_eq!(driven.roster.borrow().group(GROUP).unwrap().now.learners.len(), 2);
     driven.aim(&[1, two, three], None);
@@ -188,7 +190,8 @@ async fn a_replica_that_is_not_there_is_not_made_a_voter_and_keeps_nobody_waitin
 #[tokio::test(start_paused = true)]
 async fn leaders_that_die_on_the_way_leave_it_to_the_next() {
     let mut driven = Driven::new(23).await;
-    let (two, three) = (driven.join(2).await, driven.join(3).await);
+    let two = driven.join(2).await;
+    let three = driven.join(3).await;
     driven.aim(&[1, two, three], None);
     driven.reconcile_group().await;
     for (round, node) in [1, two, three].into_iter().enumerate() {

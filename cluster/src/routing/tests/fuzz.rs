@@ -33,7 +33,9 @@ fn answers(bytes: &[u8]) {
 
 /// A real message and a real answer, damaged. This reaches deep into calls and their results, where random bytes do not.
 fn damaged(bytes: &[u8]) {
-    let (mut choices, messages, answers) = (Choices::new(bytes), golden::messages(), golden::answers());
+    let mut choices = Choices::new(bytes);
+    let messages = golden::messages();
+    let answers = golden::answers();
     let mut message = encode(&messages[choices.below(messages.len())]);
     choices.damage(&mut message);
     drop(reads::<Message>(&message));

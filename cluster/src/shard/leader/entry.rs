@@ -83,7 +83,8 @@ impl ShardLeader {
         let caller = Caller { trust: pending.request.trust(), ..Caller::default() };
         let mut command = ShardCommand { now: self.log_time(), leader, revision, op, caller };
         let begun = Instant::now();
-        let (ran, command) = (self.apply_speculatively(&mut command, leader), Arc::new(command));
+        let ran = self.apply_speculatively(&mut command, leader);
+        let command = Arc::new(command);
         match ran {
             Err(error) => self.answer(pending, Err(error)),
             Ok((_, Outcome::Refused(refusal))) => self.reconsider(rewind(pending, &command), refusal),
@@ -93,7 +94,8 @@ impl ShardLeader {
                     last.joined = joins;
                 }
                 pending.time(Stage::Commit);
-                let (pending, bytes) = (Some(pending), codec::encoded_len(&*command) + ENTRY_OVERHEAD_BYTES);
+                let pending = Some(pending);
+                let bytes = codec::encoded_len(&*command) + ENTRY_OVERHEAD_BYTES;
                 self.queued_bytes += bytes;
                 self.queued.push_back(Proposal { command, pending, sequence, expected, bytes, joined: false });
             }
@@ -121,7 +123,8 @@ impl ShardLeader {
 
     /// Returns the quotas and the memory pressure that limit a tenant's writes to this shard.
     pub(in crate::shard) fn allowance<'a>(&self, view: &'a TenantView) -> Allowance<'a> {
-        let (slots, pressure) = (self.state.share().quota_slots(), self.context.memory.pressure());
+        let slots = self.state.share().quota_slots();
+        let pressure = self.context.memory.pressure();
         Allowance { quotas: view.catalog.quotas(), slots, pressure }
     }
 
@@ -137,7 +140,8 @@ impl ShardLeader {
         command: &mut ShardCommand,
         leader: Leader,
     ) -> Result<(Sequence, Outcome), Error> {
-        let (position, in_force) = (Position { leader, index: self.applied.index }, self.context.views.load());
+        let position = Position { leader, index: self.applied.index };
+        let in_force = self.context.views.load();
         let view = command.op.growth().and_then(|(tenant, _)| in_force.tenants.get(tenant));
         let allowance = view.map(|view| self.allowance(view));
         if let Some(view) = view.filter(|_| command.op.is_reported()) {
@@ -159,7 +163,8 @@ impl ShardLeader {
     /// Proposes to drop the expired history of the profile `id`, and the tenant's evidence of deleted offers, if due.
     pub(in crate::shard) fn trim(&mut self, id: ProfileId, view: &TenantView, leader: Leader) {
         // History is dropped once an eighth of it is due, so that few calls pay for it.
-        let (reader, age_ms) = (self.overlay.view(&self.state), view.catalog.quotas().history_ms());
+        let reader = self.overlay.view(&self.state);
+        let age_ms = view.catalog.quotas().history_ms();
         let start = reader.profile(&id).and_then(|profile| profile.history_start());
         if start.is_some_and(|start| self.log_time().since_ms(start) > age_ms + age_ms / 8) {
             self.propose_own(ShardOp::TrimHistory { tenant: id.tenant, customer: id.customer, age_ms }, leader);
@@ -185,7 +190,8 @@ impl ShardLeader {
         if !self.in_flight.is_empty() || self.queued.is_empty() {
             return None;
         }
-        let (mut bytes, mut joined) = (0, false);
+        let mut bytes = 0;
+        let mut joined = false;
         while let Some(next) = self.queued.front() {
             let partner = self.queued.get(1).filter(|_| next.joined).map_or(0, |partner| partner.bytes);
             let fits = bytes + next.bytes + partner <= ENTRY_BYTES_MAX && self.in_flight.len() < ENTRY_COMMANDS_MAX;
@@ -200,7 +206,9 @@ impl ShardLeader {
         if is(InjectedFault::AcknowledgedBeforeCommit) {
             for index in 0..self.in_flight.len() {
                 let Proposal { command, pending, expected, .. } = &mut self.in_flight[index];
-                let (pending, command, expected) = (pending.take(), Arc::clone(command), expected.clone());
+                let pending = pending.take();
+                let command = Arc::clone(command);
+                let expected = expected.clone();
                 self.finish(pending, &command, expected);
             }
         }
@@ -209,7 +217,8 @@ impl ShardLeader {
 
     /// Moves the writes of the proposed entry from the overlay to the committed state, and returns its outcomes.
     pub(super) fn commit_in_flight(&mut self) -> Vec<Outcome> {
-        let (mut proposals, escrow_client) = (self.in_flight.iter(), &mut self.escrow_client);
+        let mut proposals = self.in_flight.iter();
+        let escrow_client = &mut self.escrow_client;
         let through = self.in_flight.last().map(|last| last.sequence).unwrap_or_default();
         self.records = self.overlay.commit(&mut self.state, through, |state| {
             proposals.next().inspect(|proposal| escrow_client.note(state, &proposal.command));
@@ -222,7 +231,8 @@ impl ShardLeader {
         let entry = std::mem::take(&mut self.in_flight);
         match proposed {
             Proposed::Applied(committed) if committed.results.len() != entry.len() => {
-                let (commands, outcomes) = (entry.len(), committed.results.len());
+                let commands = entry.len();
+                let outcomes = committed.results.len();
                 return Err(self.violation(format!("an entry of {commands} commands has {outcomes} outcomes")));
             }
             Proposed::Applied(committed) => {

@@ -338,7 +338,8 @@ impl ShardLeader {
 
     /// Applies a committed entry, and returns the outcome of each command.
     pub(crate) fn apply(&mut self, position: Position, commands: &[Command]) -> Result<Vec<Outcome>, Violation> {
-        let (fence, tenants) = (self.state.fence(), self.state.tenants().len());
+        let fence = self.state.fence();
+        let tenants = self.state.tenants().len();
         self.check_growth("the applied index", self.applied.index + 1, position.index)?;
         let is_ours =
             self.in_flight.iter().map(|proposal| Arc::as_ptr(&proposal.command)).eq(commands.iter().map(Arc::as_ptr));
@@ -463,7 +464,8 @@ impl ShardLeader {
 
     /// Queues an update of each tenant's learning evidence, if a day has passed or its evidence rules have changed.
     fn review_evidence(&mut self) {
-        let (in_force, today) = (self.context.views.load(), Day::of(self.log_time()));
+        let in_force = self.context.views.load();
+        let today = Day::of(self.log_time());
         let due = self.state.evidence_by_tenant().filter_map(|(tenant, evidence)| {
             let upkeep = evidence.due(&in_force.tenants.get(tenant)?.catalog, today)?;
             Some(ShardOp::KeepUpEvidence { tenant: tenant.clone(), upkeep: Box::new(upkeep) })

@@ -68,7 +68,8 @@ impl ShardLeader {
 
     /// Resumes the calls whose wait is over, and drops those whose callers have gone.
     pub(super) fn review_waiting(&mut self) {
-        let (now, revision) = (self.now.instant, self.context.views.revision());
+        let now = self.now.instant;
+        let revision = self.context.views.revision();
         self.waiting.retain(|pending| !pending.is_abandoned());
         self.resume(|stage| matches!(stage, CallStage::AwaitsUnits(until) if *until <= now));
         self.resume(|stage| matches!(stage, CallStage::AwaitsCatalog(need) if *need <= revision));

@@ -286,7 +286,8 @@ mod tests {
         for bit in 0..bytes.len() * 8 {
             let mut rotten = bytes.clone();
             rotten[bit / 8] ^= 1 << (bit % 8);
-            let (record, mark) = (read_frame(&rotten, SEGMENT_ID, 0), read_frame(&rotten, SEGMENT_ID, mark_at));
+            let record = read_frame(&rotten, SEGMENT_ID, 0);
+            let mark = read_frame(&rotten, SEGMENT_ID, mark_at);
             if bit / 8 < RECORD_HEADER_BYTES {
                 assert_eq!(record, Frame::Bad, "bit {bit}");
             } else if bit / 8 < mark_at {

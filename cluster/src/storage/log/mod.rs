@@ -383,7 +383,8 @@ impl Log {
                 places.push((index, place));
             }
         }
-        let (disk, log_id) = (Arc::clone(&self.ports.disk), self.log_id);
+        let disk = Arc::clone(&self.ports.disk);
+        let log_id = self.log_id;
         let read = move || {
             places
                 .into_iter()
@@ -434,7 +435,8 @@ impl Log {
     /// The log is too long if it exceeds [`LogSizes::unpinning`], or if purged entries, which startup still reads,
     /// outweigh both the live entries and the cost of the group's snapshot.
     pub fn pins(&self, group: GroupId, snapshot_bytes: u64) -> bool {
-        let (shared, sizes) = (self.lock(), self.options.sizes);
+        let shared = self.lock();
+        let sizes = self.options.sizes;
         let oldest = shared.index.groups.get(&group).and_then(|known| known.oldest_segment());
         let live: u64 = shared.index.groups.values().map(|known| known.bytes_after(None)).sum();
         let tolerated = 2 * (live + sizes.segment) + snapshot_bytes * PURGED_BYTES_PER_SNAPSHOT_BYTE;

@@ -42,7 +42,8 @@ pub(super) fn recover(disk: &dyn Disk, on_corruption: OnCorruption) -> Result<Re
         corruptions: Vec::new(),
         dropped: None,
     };
-    let (mut unfinished, mut bytes) = (None, Vec::new());
+    let mut unfinished = None;
+    let mut bytes = Vec::new();
     for (position, &segment) in numbers.iter().enumerate() {
         let sealed = position + 1 < numbers.len();
         read_all_into(disk, &segment_name(segment), LOG_SEGMENT_BYTES_MAX, &mut bytes)?;
@@ -121,7 +122,8 @@ impl Recovered {
 
     fn replay_record(&mut self, segment: u64, bytes: &[u8], record: &Record) -> Result<(), LogError> {
         let Record { offset, header, sound } = *record;
-        let (group, index) = (header.group, header.index);
+        let group = header.group;
+        let index = header.index;
         let at = usize::try_from(offset).unwrap_or(usize::MAX);
         let payload = format::payload(bytes, at, &header).unwrap_or_default();
         let frame_bytes = u32::try_from(RECORD_HEADER_BYTES + header.payload_bytes).unwrap_or(u32::MAX);

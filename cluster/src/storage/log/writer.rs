@@ -461,7 +461,8 @@ impl Writer {
     /// Cuts off padding and the remains of a failed append, and syncs. Otherwise a power failure could bring back
     /// records that were reported as not written.
     async fn cut_back(&mut self) -> Result<(), Failure> {
-        let (name, len) = (segment_name(self.active.segment), self.active.len);
+        let name = segment_name(self.active.segment);
+        let len = self.active.len;
         let synced = sync(&name);
         self.attempt(vec![Box::new(move |disk| disk.truncate(&name, len)), synced]).await?;
         self.active.synced = len;
@@ -490,9 +491,11 @@ impl Writer {
     async fn attempt(&self, calls: Vec<DiskCall>) -> Result<(), Failure> {
         let lost =
             DiskError::Io { operation: "reach", name: "the disk".to_owned(), reason: "its thread is gone".to_owned() };
-        let (count, outcome) = (calls.len(), Arc::new(Mutex::new((0, None))));
+        let count = calls.len();
+        let outcome = Arc::new(Mutex::new((0, None)));
         let step = |(number, call): (usize, DiskCall)| -> Step {
-            let (disk, outcome) = (Arc::clone(&self.ports.disk), Arc::clone(&outcome));
+            let disk = Arc::clone(&self.ports.disk);
+            let outcome = Arc::clone(&outcome);
             Box::new(move || {
                 let result = call(&*disk);
                 let mut outcome = outcome.lock().expect("no holder panics");

@@ -46,7 +46,8 @@ impl Service for Activity {
         self.under_way.fetch_add(1, Ordering::Relaxed);
         *self.within.lock().unwrap() = request.within;
         let under_way = UnderWay(Arc::clone(&self.under_way));
-        let (name, from) = (self.name.clone(), from.node);
+        let name = self.name.clone();
+        let from = from.node;
         Box::pin(async move {
             let _under_way = under_way;
             let start = String::from_utf8_lossy(&request.body[..request.body.len().min(40)]).into_owned();

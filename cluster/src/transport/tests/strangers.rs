@@ -88,7 +88,8 @@ async fn a_hello_that_waited_in_the_backlog_is_not_taken_for_an_older_copy() {
     for (known, is_admitted) in [(1, true), (2, false)] {
         let network = MemoryNetwork::new();
         let [dialer, _joined] = [(1, 0), (2, known)].map(|(node, known)| {
-            let (host, entropy) = (Arc::new(network.host(&format!("n{node}"))), Arc::new(SeededEntropy::new(node)));
+            let host = Arc::new(network.host(&format!("n{node}")));
+            let entropy = Arc::new(SeededEntropy::new(node));
             let admission = Arc::new(Progressing { progress: AtomicU8::new(0), known });
             Peers::start(config(node), host, entropy, admission, Arc::new(Activity::default()))
         });

@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn what_two_have_counted_adds_up() {
-        let (one, other) = (Histogram::default(), Histogram::default());
+        let one = Histogram::default();
+        let other = Histogram::default();
         one.note(Duration::from_millis(500));
         one.note(Duration::from_micros(3));
         other.note(Duration::from_millis(499));

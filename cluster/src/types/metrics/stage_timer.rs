@@ -61,7 +61,8 @@ impl StageTimer {
     /// Starts timing a decision that was just admitted.
     pub(crate) fn begin() -> Self {
         let call = if span_enabled!(Level::DEBUG) { Span::current() } else { Span::none() };
-        let (stage, since) = (Stage::Queue, Instant::now());
+        let stage = Stage::Queue;
+        let since = Instant::now();
         StageTimer { stage, since, took: Times::default(), span: stage.span(&call), call }
     }
 

@@ -50,7 +50,8 @@ impl Ledger {
         let Some(account) = self.accounts.get_mut(&report.account) else { return false };
         let is_balanced = account.check(shard, report) != Err(Discrepancy::Unbalanced);
         let given = account.shards.entry(shard).or_default();
-        let (is_under_way, mut version) = (given.loose, account.version);
+        let is_under_way = given.loose;
+        let mut version = account.version;
         if is_balanced {
             given.granted = given.granted.max(report.granted_seen);
             version = version.max(report.version);

@@ -13,7 +13,8 @@ impl Ledger {
     pub fn reverse_numbers(&mut self) {
         for account in self.accounts.values_mut() {
             let UnitKind::Numbered(unused) = &mut account.kind else { continue };
-            let (first, limit) = (std::mem::replace(unused, account.limit), account.limit);
+            let first = std::mem::replace(unused, account.limit);
+            let limit = account.limit;
             let length = limit.saturating_sub(first).div_ceil(REVERSED_RANGES).max(1);
             account.returned_numbers.reverse();
             let ranges = (first..limit).step_by(length as usize).map(|first| (first, limit.min(first + length)));

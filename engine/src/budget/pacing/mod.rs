@@ -83,7 +83,9 @@ pub struct Pacer {
 
 /// Moves a mean by `part / whole` of the way to `value`.
 fn blend(mean: Worth, value: Worth, part: u64, whole: u64) -> Worth {
-    let (whole, mean, value) = (i128::from(whole.max(part).max(1)), i128::from(mean.0), i128::from(value.0));
+    let whole = i128::from(whole.max(part).max(1));
+    let mean = i128::from(mean.0);
+    let value = i128::from(value.0);
     Worth(((mean * (whole - i128::from(part)) + value * i128::from(part)) / whole) as i64)
 }
 
@@ -252,7 +254,8 @@ impl Pacer {
         if !self.needs_step(now) {
             return false;
         }
-        let (root, amount) = (i128::from(self.size.root()), i128::from(self.used) - i128::from(self.stepped.used));
+        let root = i128::from(self.size.root());
+        let amount = i128::from(self.used) - i128::from(self.stepped.used);
         let units = amount * UNIT / i128::from(self.size.unit);
         let most = (root * UNIT / 8).max(BURST_UNITS * UNIT);
         // Use that is held at the lead says nothing of the demand, except that it is too high.
@@ -279,14 +282,15 @@ impl Pacer {
 
     /// Returns the amount that the plan keeps for the time after `now`.
     fn planned_for_later(&self, now: Timestamp) -> u64 {
-        let (amount, whole) =
-            (i128::from(self.size.limit.saturating_sub(self.began.used)), self.plan.rest(self.began.at));
+        let amount = i128::from(self.size.limit.saturating_sub(self.began.used));
+        let whole = self.plan.rest(self.began.at);
         (amount * self.plan.rest(now.max(self.began.at))).checked_div(whole).unwrap_or(0) as u64
     }
 
     /// Returns the amount that may not be used yet.
     fn held_back(&self, now: Timestamp) -> u64 {
-        let (later, root) = (self.planned_for_later(now), self.size.root().saturating_mul(self.size.unit));
+        let later = self.planned_for_later(now);
+        let root = self.size.root().saturating_mul(self.size.unit);
         if self.plan.timetable.is_even {
             later.saturating_sub(root.max(self.size.limit / 48))
         } else {

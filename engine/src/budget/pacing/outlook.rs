@@ -81,8 +81,11 @@ impl Pacer {
 
     /// Projects the recent pace, relative to the plan, to the end of the period. O(slices + log time).
     pub fn outlook(&self, now: Timestamp) -> Outlook {
-        let (Size { limit, unit }, open) = (self.size, self.plan.timetable.open);
-        let (planned, left, pace) = (self.planned(now), limit.saturating_sub(self.used), self.recent_pace(now));
+        let Size { limit, unit } = self.size;
+        let open = self.plan.timetable.open;
+        let planned = self.planned(now);
+        let left = limit.saturating_sub(self.used);
+        let pace = self.recent_pace(now);
         let start = open.from.max(self.first_day.from);
         let before_end = |parts: i64| open.until.plus_ms(-open.until.since_ms(start) / parts);
         let used_by = |at| pace.unwrap_or(1.0) * self.planned(at).saturating_sub(planned) as f64;

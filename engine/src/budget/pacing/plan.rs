@@ -34,7 +34,8 @@ pub struct Timetable {
 impl Timetable {
     /// Returns true if the timetable is valid: its spans are in order, and its number of slices is within the limit.
     pub fn is_sound(&self) -> bool {
-        let (period, open) = (self.period, self.open);
+        let period = self.period;
+        let open = self.open;
         (1..=PLAN_SLICES_MAX).contains(&self.open_percent.len())
             && period.until.0.checked_sub(period.from.0).is_some_and(|length| length > 0)
             && [period.from, open.from, open.until, period.until].is_sorted()
@@ -111,7 +112,8 @@ impl Plan {
     /// the period's length in milliseconds.
     fn locate(&self, at: Timestamp) -> (usize, i128) {
         let Span { from, until } = self.timetable.period;
-        let (length, count) = (i128::from(until.since_ms(from)), self.slices.len());
+        let length = i128::from(until.since_ms(from));
+        let count = self.slices.len();
         let scaled = i128::from(at.clamp(from, until).since_ms(from)) * count as i128;
         let index = ((scaled / length) as usize).min(count - 1);
         (index, scaled - index as i128 * length)
@@ -142,10 +144,13 @@ impl Plan {
 
     /// Records the pacing price during `span`, and the amount `used` at the span's end. O(slices in `span`).
     pub(super) fn book(&mut self, span: Span, worth: Worth, used: i64) {
-        let (first, last) = (self.locate(span.from).0, self.locate(span.until).0);
+        let first = self.locate(span.from).0;
+        let last = self.locate(span.until).0;
         for index in first..=last {
-            let (from, until) = (span.from.max(self.start_of(index)), span.until.min(self.start_of(index + 1)));
-            let (slice, ms) = (&mut self.slices[index], until.since_ms(from).max(0).unsigned_abs());
+            let from = span.from.max(self.start_of(index));
+            let until = span.until.min(self.start_of(index + 1));
+            let slice = &mut self.slices[index];
+            let ms = until.since_ms(from).max(0).unsigned_abs();
             slice.booked_ms = slice.booked_ms.saturating_add(ms);
             slice.worth = super::blend(slice.worth, worth, ms, slice.booked_ms);
         }
@@ -186,11 +191,14 @@ impl Plan {
         if !next.learns || next.open_percent.len() != self.slices.len() {
             return (Plan::straight(next), mean);
         }
-        let (open, whole) = (self.timetable.open, self.rest(self.timetable.open.from));
-        let (scale, mut learned) = (i128::from(mean_score.0.max(1)), self.clone());
+        let open = self.timetable.open;
+        let whole = self.rest(self.timetable.open.from);
+        let scale = i128::from(mean_score.0.max(1));
+        let mut learned = self.clone();
         let mut raw = Vec::new();
         for (index, (slice, percent)) in self.slices.iter().zip(&self.timetable.open_percent).enumerate() {
-            let (from, until) = (self.start_of(index), self.start_of(index + 1));
+            let from = self.start_of(index);
+            let until = self.start_of(index + 1);
             if *percent == 0 || slice.booked_ms == 0 || !open.overlaps(&Span { from, until }) {
                 continue;
             }
@@ -207,7 +215,8 @@ impl Plan {
         }
         // The slices that learn keep their total weight. The others stay as they are.
         let before: i128 = raw.iter().map(|(index, _)| i128::from(self.slices[*index].weight)).sum();
-        let (after, count) = (raw.iter().map(|(_, weight)| weight).sum::<i128>().max(1), raw.len() as i128);
+        let after = raw.iter().map(|(_, weight)| weight).sum::<i128>().max(1);
+        let count = raw.len() as i128;
         for (index, weight) in raw {
             let weight = ((EVEN_PARTS - 1) * weight * before / after + before / count) / EVEN_PARTS;
             learned.slices[index].weight = u32::try_from(weight.max(1)).unwrap_or(u32::MAX);

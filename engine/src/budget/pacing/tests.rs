@@ -39,7 +39,8 @@ fn the_worth_settles_where_demand_meets_the_plan_whatever_the_scale_of_scores_an
         let mut pacer = Pacer::new(Size { limit: SIZE.limit * unit, unit }, timetable(0), 0, hour(0));
         serve(&mut pacer, 0..12, |_| scale);
         // The plan has 1.7 units a minute: for those who score 1, and mostly for those who score 0.9.
-        let (worth, outlook) = (pacer.quote().worth.score() / scale, pacer.outlook(hour(12)));
+        let worth = pacer.quote().worth.score() / scale;
+        let outlook = pacer.outlook(hour(12));
         assert!((0.8..1.0).contains(&worth), "{worth} at {scale}");
         assert_eq!((outlook.verdict, outlook.planned), (Verdict::OnPlan, 1_200 * unit));
         serve(&mut pacer, 12..24, |_| scale);
@@ -98,8 +99,8 @@ fn a_closed_day_passes_on_what_the_day_before_has_learned() {
     let mut friday = Pacer::new(SIZE, timetable(0), 0, hour(0));
     serve(&mut friday, 0..23, |hour| 1.0 + hour as f64);
     let closed = Timetable { open: Span { from: hour(24), until: hour(24) }, ..timetable(1) };
-    let (saturday, at_once) =
-        (friday.successor(SIZE, closed, hour(23)), friday.successor(SIZE, timetable(2), hour(23)));
+    let saturday = friday.successor(SIZE, closed, hour(23));
+    let at_once = friday.successor(SIZE, timetable(2), hour(23));
     assert!(!saturday.is_running(hour(30)) && !saturday.needs_step(hour(30)));
     assert_eq!(saturday.successor(SIZE, timetable(2), hour(47)), at_once);
 }
@@ -223,7 +224,8 @@ proptest! {
     ) {
         let period = Span { from: Timestamp(0), until: Timestamp(days * DAY_MS) };
         let table = Timetable { period, open: period, open_percent, ..timetable(0) };
-        let (size, mut now) = (Size { limit, unit }, Timestamp(0));
+        let size = Size { limit, unit };
+        let mut now = Timestamp(0);
         let mut pacer = Pacer::new(size, table.clone(), 0, now);
         for (later, used, score) in steps {
             now = now.plus_ms((later * (days * DAY_MS) as f64) as i64);

@@ -127,7 +127,8 @@ impl Fixture {
     }
 
     fn run(&mut self, step: Step) {
-        let (now, unit) = (self.now, self.unit);
+        let now = self.now;
+        let unit = self.unit;
         let pick = |mail: &Vec<Mail>, index: usize| (!mail.is_empty()).then(|| index % mail.len());
         match step {
             Step::RequestUnits(shard) => self.request_units(shard),

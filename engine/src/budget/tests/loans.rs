@@ -49,7 +49,8 @@ fn a_forced_recovery_of_either_shard_frees_each_unit_once() {
     for lost in 0..2 {
         let (ledger, mut accounts) = after_handover();
         accounts[1].confirm(3, NOW);
-        let (message, given) = (ledger.message(ACCOUNT, SHARDS[lost], NOW), ledger.given(ACCOUNT, SHARDS[lost]));
+        let message = ledger.message(ACCOUNT, SHARDS[lost], NOW);
+        let given = ledger.given(ACCOUNT, SHARDS[lost]);
         accounts[lost] = EscrowAccount::inherit(&message.unwrap(), given.unwrap(), None, NOW);
         assert_eq!(accounts[lost].free(), 0);
         accounts.iter_mut().for_each(|account| account.advance_time(AFTER_THE_WINDOW));
@@ -59,11 +60,14 @@ fn a_forced_recovery_of_either_shard_frees_each_unit_once() {
 
 #[test]
 fn a_forced_recovery_of_the_donor_before_its_parcel_arrives_frees_each_unit_once() {
-    let (ledger, moving) = (after_handover().0, Slots::from_iter([Slot(7)]));
-    let (slots, loans) = (Slots::all().without(&moving), vec![(ACCOUNT, 5)]);
+    let ledger = after_handover().0;
+    let moving = Slots::from_iter([Slot(7)]);
+    let slots = Slots::all().without(&moving);
+    let loans = vec![(ACCOUNT, 5)];
     let expected = Expected { epoch: 1, slots, outgoing: Some(moving), loans, incoming: None };
     // The survivor lags so far behind that it does not know the account.
-    let (mut donor, mut recipient) = (ShardState::new(), ShardState::holding(SlotKey::default(), Slots::none()));
+    let mut donor = ShardState::new();
+    let mut recipient = ShardState::holding(SlotKey::default(), Slots::none());
     donor.force_recover(&expected, 1, (&ledger, SHARDS[0]), Revision(1), NOW);
     recipient.hand_over(&HandoverStep::Receive(donor.outgoing_part(0).unwrap()));
     let mut accounts = [donor, recipient].map(|shard| shard.account(ACCOUNT).unwrap().clone());

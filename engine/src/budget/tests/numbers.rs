@@ -71,7 +71,8 @@ proptest! {
 
     #[test]
     fn every_number_is_given_exactly_once(steps in prop::collection::vec((0..12_u8, 0..SHARDS, 0..4_usize), 0..300)) {
-        let (mut world, mut limit) = (Accounts::new(40), 40);
+        let mut world = Accounts::new(40);
+        let mut limit = 40;
         for (step, shard, age) in steps {
             match step {
                 0..=2 => world.report(ShardId(shard)),

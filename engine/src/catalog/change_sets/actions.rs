@@ -55,7 +55,8 @@ impl Catalog {
         let runner = Runner { catalog: self, tenant: tenant_id, stamp: *stamp, with_history: &[] };
         let Outcome { set, published } = runner.act(id, stored.as_deref(), action)?;
 
-        let (tenant, mut changed) = (self.tenant_mut(tenant_id)?, Changed::plain(&set.id, Vec::new()));
+        let tenant = self.tenant_mut(tenant_id)?;
+        let mut changed = Changed::plain(&set.id, Vec::new());
         if let Some(run) = published {
             (*tenant, changed) =
                 (run.after, Changed { effect: run.changed.effect, excludes: run.changed.excludes, ..changed });
@@ -302,7 +303,8 @@ impl Runner<'_> {
         if set.publication.is_none() || set.reverted_by.is_some() {
             return Err(Refusal::conflict("only a change set with the status published can be reverted"));
         }
-        let (tenant, admin) = (self.current(), Actor { admin: true, ..self.stamp.actor.clone() });
+        let tenant = self.current();
+        let admin = Actor { admin: true, ..self.stamp.actor.clone() };
         let needs_approval = tenant.settings().require_approval;
         // While a revert waits for approval, customers can still come to see a new offer. Its deletion would then fail.
         let removal = if has_history || needs_approval { Removal::Pause } else { Removal::Delete };

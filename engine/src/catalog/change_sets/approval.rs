@@ -65,7 +65,8 @@ impl TenantCatalog {
 
 /// Returns the exempt members of `patch`; `None` if it has none, or if another member differs from its `stored` value.
 fn exempt_part(patch: &Value, stored: &Value, is_exempt: impl Fn(&str, &Value) -> bool) -> Option<Value> {
-    let (stored, members) = (stored.as_map()?, patch.as_map()?.iter());
+    let stored = stored.as_map()?;
+    let members = patch.as_map()?.iter();
     let (exempt, others): (Vec<_>, Vec<_>) = members.partition(|(name, value)| is_exempt(name, value));
     let is_unchanged =
         others.into_iter().all(|(name, value)| READ_ONLY.contains(&&**name) || stored.get(name) == Some(value));

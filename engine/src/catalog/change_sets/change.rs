@@ -96,7 +96,9 @@ impl Change {
 
     /// Returns the change's target in `tenant`. Adds faults and returns `None` if the change contradicts itself.
     pub fn subject(&self, tenant: &TenantCatalog, faults: &mut Faults) -> Option<Subject> {
-        let (kind, has_set, before) = (EntityKind::parse(&self.kind), !self.set.is_null(), faults.count());
+        let kind = EntityKind::parse(&self.kind);
+        let has_set = !self.set.is_null();
+        let before = faults.count();
         let is_flow = kind == Some(EntityKind::Flow);
         let mut refuse = |is_wrong: bool, member, message| is_wrong.then(|| faults.add_at(member, message));
         if kind.is_none() {

@@ -38,7 +38,8 @@ pub(super) struct State {
 impl State {
     pub(super) fn of(tenant: &TenantCatalog, subject: &Subject) -> Self {
         let Subject::Entity(kind, id) = subject else {
-            let (revision, members) = (Some(tenant.state.settings_revision), tenant.settings().write());
+            let revision = Some(tenant.state.settings_revision);
+            let members = tenant.settings().write();
             return State { name: String::new(), revision, members };
         };
         let found = for_kind!(*kind, Body => Body::table(tenant).by_id(id).map(|row| {
@@ -115,12 +116,14 @@ impl Runner<'_> {
         let mut progress = Progress { before, copy, subjects: Vec::new(), changed, work: 0 };
         let mut resolved = Vec::with_capacity(changes.len());
         for (index, change) in changes.iter().enumerate() {
-            let (tenant, mut faults) = (&progress.copy.tenants[self.tenant], Faults::new());
+            let tenant = &progress.copy.tenants[self.tenant];
+            let mut faults = Faults::new();
             let Some(subject) = change.subject(tenant, &mut faults) else {
                 let refusal = Refusal::Invalid(faults.into_vec());
                 return Err(Failure { index, subject: String::new(), member: "", refusal });
             };
-            let (base, member) = (State::of(before, &subject), if change.set.is_null() { "" } else { "/set" });
+            let base = State::of(before, &subject);
+            let member = if change.set.is_null() { "" } else { "/set" };
             let new_name = change.set.as_map().and_then(|body| body.get("name")?.as_text()).filter(|_| change.create);
             let words = match (&subject, new_name) {
                 (Subject::Entity(kind, _), Some(name)) => format!("the new {} {:?}", kind.noun(), shown(name)),
@@ -218,13 +221,15 @@ impl TenantCatalog {
 
 impl Write {
     fn of(subject: Subject, before: &TenantCatalog, after: &TenantCatalog) -> Self {
-        let (old, new) = (State::of(before, &subject), State::of(after, &subject));
+        let old = State::of(before, &subject);
+        let new = State::of(after, &subject);
         let offer = if let Subject::Entity(EntityKind::Offer, id) = &subject { before.offers.key_of(id) } else { None };
         let users = offer.into_iter().flat_map(|key| before.index.users(EntityRef::new(EntityKind::Offer, key)));
         let revision =
             |user: EntityRef| for_kind!(user.kind, Body => Body::table(before).get(user.key()).map(|row| row.revision));
         let decisive = users.filter(|user| matches!(user.kind, EntityKind::Creative | EntityKind::Rule));
-        let (dependents, result) = (digest(&decisive.map(revision).collect::<Vec<_>>()), new.digest());
+        let dependents = digest(&decisive.map(revision).collect::<Vec<_>>());
+        let result = new.digest();
         // A cap that one change removes and another adds again looks unchanged, but it is a new cap.
         let [old_caps, caps] = [before, after].map(|tenant| offer.map_or(&[][..], |key| tenant.caps(key)));
         let is_only_here = |cap: &CapDefinition, others: &[CapDefinition]| {

@@ -49,7 +49,8 @@ impl<K: TableKey, V: Clone> ByKey<K, V> {
     }
 
     fn place_mut(&mut self, key: K) -> &mut Option<V> {
-        let (number, place) = (key.index() as usize / CHUNK, key.index() as usize % CHUNK);
+        let number = key.index() as usize / CHUNK;
+        let place = key.index() as usize % CHUNK;
         while self.chunks.len() <= number {
             self.chunks.push(Arc::new(Vec::new()));
         }
@@ -85,7 +86,8 @@ mod tests {
     proptest! {
         #[test]
         fn an_array_by_key_is_a_map(writes in prop::collection::vec(((0u32..40).prop_map(|key| key * 256 - u32::from(key % 8 == 4)), prop::option::of(any::<u8>())), 0..80)) {
-            let (mut array, mut map) = (ByKey::<RuleKey, u8>::default(), BTreeMap::new());
+            let mut array = ByKey::<RuleKey, u8>::default();
+            let mut map = BTreeMap::new();
             for (index, value) in writes {
                 let key = RuleKey(index);
                 match value {

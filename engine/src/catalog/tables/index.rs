@@ -148,7 +148,8 @@ impl Index {
 
     /// Returns the entities of one kind that reference `target`.
     pub(crate) fn users_of_kind(&self, target: EntityRef, kind: EntityKind) -> impl Iterator<Item = EntityRef> {
-        let (first, last) = (EntityRef { kind, index: 0 }, EntityRef { kind, index: u32::MAX });
+        let first = EntityRef { kind, index: 0 };
+        let last = EntityRef { kind, index: u32::MAX };
         self.uses.range((target, first)..=(target, last)).map(|(_, user)| *user)
     }
 

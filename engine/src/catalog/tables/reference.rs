@@ -146,7 +146,8 @@ mod tests {
         fn a_table_is_a_map_and_copies_of_it_stay_as_they_were(
             writes in prop::collection::vec((0u16..900, prop::option::weighted(0.8, any::<u8>())), 0..1_500),
         ) {
-            let (mut table, mut map) = (ReferenceTable::new(1), BTreeMap::new());
+            let mut table = ReferenceTable::new(1);
+            let mut map = BTreeMap::new();
             let mut copy = None;
             for (number, (name, value)) in writes.into_iter().enumerate() {
                 if number == 700 {

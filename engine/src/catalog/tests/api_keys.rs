@@ -13,7 +13,8 @@ fn later(hours: i64) -> Timestamp {
 }
 
 fn new(id: &str, role: Role, expires_at: Timestamp) -> NewApiKey {
-    let (id, name) = (id.to_owned(), id.to_owned());
+    let id = id.to_owned();
+    let name = id.clone();
     NewApiKey { id, name, roles: vec![role], mac: [1; 32], expires_at, is_from_file: false }
 }
 

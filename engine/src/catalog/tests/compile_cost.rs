@@ -153,7 +153,8 @@ fn one_deletion_changes_a_bounded_number_of_bytes() {
     for id in &ids {
         fixture.create(EntityKind::Offer, id, json(&format!(r#"{{"name":"{id}"}}"#))).unwrap();
     }
-    let (mut bytes, mut last) = (0, String::new());
+    let mut bytes = 0;
+    let mut last = String::new();
     while bytes <= CASCADE_BYTES_MAX {
         last = format!("c{bytes}");
         fixture

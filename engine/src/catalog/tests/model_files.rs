@@ -18,7 +18,9 @@ fn forest(leaf: f64, trees: u32) -> Forest {
     let tree =
         Tree { splits: vec![Split { test, left_leaves: 1, mean: 0.0 }], leaves: vec![0.0, leaf], linear: Vec::new() };
     let features = vec![Feature { name: "offer.priority".to_owned(), categories: None, is_coded: false }];
-    let (library, objective, link) = (Library::LightGbm, "binary".to_owned(), Link::Logistic(1.0));
+    let library = Library::LightGbm;
+    let objective = "binary".to_owned();
+    let link = Link::Logistic(1.0);
     let head = Head { library, objective, link, base: 0.0, divisor: 1.0, missing: None, features, trees };
     Forest { head: Arc::new(head), trees: std::iter::repeat_n(Arc::new(tree), trees as usize).collect() }
 }
@@ -47,11 +49,11 @@ impl Fixture {
 
 #[test]
 fn a_file_is_usable_only_once_all_pieces_have_come_in_order() {
-    let (mut fixture, whole) = (Fixture::empty(), forest(1.0, 3));
+    let mut fixture = Fixture::empty();
+    let whole = forest(1.0, 3);
     let (hash, pieces) = FilePiece::with_hash(&whole);
-    let (trail, run) = (fixture.tenant().trail().head(), |from: usize, to| {
-        FilePiece::Trees(from as u32, whole.trees[from..to].to_vec())
-    });
+    let trail = fixture.tenant().trail().head();
+    let run = |from: usize, to| FilePiece::Trees(from as u32, whole.trees[from..to].to_vec());
     assert!(fixture.put(&hash, &run(0, 1)).is_err(), "the head comes first");
     fixture.put(&hash, &pieces[0]).unwrap();
     assert!(fixture.put(&hash, &run(1, 2)).is_err(), "a piece is missing");

@@ -67,7 +67,9 @@ fn rows_are_checked_against_their_schema() {
 #[test]
 fn each_data_type_takes_its_values_and_no_others() {
     let mut fixture = Fixture::furnished();
-    let (whole, any, moment) = (["7", "7.5"], ["7.5", "\"7\""], ["\"2026-12-22T10:00:00Z\"", "\"soon\""]);
+    let whole = ["7", "7.5"];
+    let any = ["7.5", "\"7\""];
+    let moment = ["\"2026-12-22T10:00:00Z\"", "\"soon\""];
     let types = [
         ("varchar", ["\"x\"", "7"]),
         ("text", ["\"x\"", "true"]),

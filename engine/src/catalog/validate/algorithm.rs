@@ -415,7 +415,8 @@ fn check_features(tenant: &TenantCatalog, features: &[StratumFeature], faults: &
         let bins: Vec<Bin<'_>> = one.bins.iter().map(|bin| Bin::new(bin.from, bin.to, &bin.values)).collect();
         check_bins(&bins, faults);
     });
-    let (strata, most) = (strata(features), limits::MODEL_STRATA_MAX);
+    let strata = strata(features);
+    let most = limits::MODEL_STRATA_MAX;
     if strata > most {
         faults.add_at(
             "features",

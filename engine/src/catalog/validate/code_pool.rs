@@ -25,7 +25,8 @@ impl Authored for CodePool {
     }
 
     fn check(&mut self, context: &Context<'_, Self>, findings: &mut Findings) {
-        let (tenant, faults) = (context.tenant, &mut findings.faults);
+        let tenant = context.tenant;
+        let faults = &mut findings.faults;
         text::check_name("name", &self.name, faults);
         text::check_description(&self.description, faults);
         faults.within("terms", |faults| check_terms(&self.terms, faults));

@@ -37,7 +37,8 @@ impl Authored for Site {
         if !context.actor.admin {
             findings.forbidden = Some(ADMINS_ONLY.to_owned());
         }
-        let (tenant, faults) = (context.tenant, &mut findings.faults);
+        let tenant = context.tenant;
+        let faults = &mut findings.faults;
         text::check_name("name", &self.name, faults);
         text::check_description(&self.description, faults);
         if !is_plain_word(&self.site_key) {

@@ -173,7 +173,8 @@ impl TenantCatalog {
     /// Stores one piece of an import. Returns `None` until the last piece, which adds all of the codes to the pool.
     pub(crate) fn put_codes(&mut self, id: &str, piece: &CodePiece) -> Result<Option<Changed>, Refusal> {
         let pool = self.code_pools.by_id(id).ok_or_else(|| Refusal::not_found(EntityKind::CodePool, id))?;
-        let (key, offer) = (pool.key, self.offers.key_of(&pool.body.offer_id.0));
+        let key = pool.key;
+        let offer = self.offers.key_of(&pool.body.offer_id.0);
         let Some(offer) = offer.filter(|_| pool.body.kind == PoolKind::Imported) else {
             return Err(Refusal::conflict("only a pool of the kind imported takes codes"));
         };

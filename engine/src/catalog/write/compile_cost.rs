@@ -80,7 +80,9 @@ impl Counter {
             self.cost.bytes += conditional.branches.iter().map(|branch| branch.when.len() as u64).sum::<u64>();
             return;
         }
-        let (mut inventory, mut scoring, mut selection) = (Vec::new(), Vec::new(), Vec::new());
+        let mut inventory = Vec::new();
+        let mut scoring = Vec::new();
+        let mut selection = Vec::new();
         for step in &unrolled.steps {
             let (number, bytes) = self.measure(step.node);
             self.cost.bytes += bytes;

@@ -89,7 +89,8 @@ fn fate(target: EntityKind, user: EntityKind) -> Fate {
 /// Plans the deletion of `target`. Refuses it if a dependent blocks it, or if there are `conflicts` already.
 fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, mut conflicts: Faults) -> Result<Cascade, Refusal> {
     let mut cascade = Cascade::default();
-    let (mut pending, mut dependents) = (vec![target], 0);
+    let mut pending = vec![target];
+    let mut dependents = 0;
     while let Some(thing) = pending.pop() {
         for user in tenant.index.users(thing) {
             dependents += 1;
@@ -132,7 +133,8 @@ fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, mut conflicts: Fa
         }
         // What names it does not lose everything with it, and a flow in force cannot be changed.
         for other in tenant.index.users(user) {
-            let (what, who) = (id_of(tenant, user), id_of(tenant, other));
+            let what = id_of(tenant, user);
+            let who = id_of(tenant, other);
             conflicts.add(format!(
                 "{} {who} refers to {} {what}, which goes with it",
                 other.kind.noun(),
@@ -152,7 +154,9 @@ fn check_size(tenant: &TenantCatalog, cascade: &Cascade) -> Result<(), Refusal> 
         bytes +=
             for_kind!(user.kind, Body => Body::table(tenant).get(user.key()).map_or(0, |row| decoded_size(&row.body)));
         if bytes > CASCADE_BYTES_MAX {
-            let (mib, noun, id) = (CASCADE_BYTES_MAX >> 20, user.kind.noun(), id_of(tenant, *user));
+            let mib = CASCADE_BYTES_MAX >> 20;
+            let noun = user.kind.noun();
+            let id = id_of(tenant, *user);
             let advice = format!("change or delete some of them first, such as {noun} {id}");
             return Err(Refusal::conflict(format!("more than {mib} MiB of entities depend on it: {advice}")));
         }

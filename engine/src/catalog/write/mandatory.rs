@@ -167,7 +167,8 @@ impl<'a> Reach<'a> {
     }
 
     fn add_write(&mut self, kind: EntityKind, id: &str, bodies: &[Option<Value>; 2]) {
-        let (tenant, exists) = (self.tenant, bodies[0].is_some());
+        let tenant = self.tenant;
+        let exists = bodies[0].is_some();
         #[expect(clippy::wildcard_enum_match_arm, reason = "the last arm protects every offer from an unlisted kind")]
         match kind {
             EntityKind::Creative => {

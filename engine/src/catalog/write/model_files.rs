@@ -48,7 +48,9 @@ impl FilePiece {
 
     /// Splits a forest into pieces of about [`MODEL_PIECE_BYTES`].
     fn all_of(forest: &Forest) -> Vec<FilePiece> {
-        let (mut runs, mut bytes, mut room) = (Vec::<(u32, Vec<Arc<Tree>>)>::new(), decoded_size(&forest.head), 0);
+        let mut runs = Vec::<(u32, Vec<Arc<Tree>>)>::new();
+        let mut bytes = decoded_size(&forest.head);
+        let mut room = 0;
         for (tree, index) in forest.trees.iter().zip(0..) {
             let size = decoded_size(tree);
             match runs.last_mut().filter(|_| size <= room) {
@@ -129,7 +131,8 @@ impl TenantCatalog {
         {
             unneeded = self.unneeded_files(at);
             let freed: u64 = unneeded.iter().map(|(hash, _)| self.model_files[hash].bytes).sum();
-            let (used, quota) = (self.model_bytes() - freed, self.quotas().model_bytes);
+            let used = self.model_bytes() - freed;
+            let quota = self.quotas().model_bytes;
             let advice =
                 "a file is removed an hour after its upload if no model names it, or 28 days after its last use";
             if used.saturating_add(*bytes) > quota {

@@ -126,7 +126,8 @@ fn describe(error: &UnrollError) -> String {
 fn check_sum(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults: &mut Faults) {
     let others = tenant.flows.iter().filter(|row| row.key != flow);
     let others = others.filter_map(|row| tenant.current_version(row.key)).map(|version| &version.config);
-    let (mut prefixes, mut names) = (BTreeSet::new(), BTreeSet::new());
+    let mut prefixes = BTreeSet::new();
+    let mut names = BTreeSet::new();
     for config in others.chain([config]) {
         for source in config.enrich_sources() {
             prefixes.insert(source.prefix.as_str());
@@ -156,13 +157,15 @@ enum Scoring<'a> {
 /// Limits the number of distinct scorings in a tenant's flows: each needs a column over all offers. O(flows · paths).
 fn check_plans(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults: &mut Faults) {
     let flows = InForce::with(tenant, flow, config);
-    let (mut plans, mut known) = (0, Vec::<(Scoring<'_>, Option<&Objectives>)>::new());
+    let mut plans = 0;
+    let mut known = Vec::<(Scoring<'_>, Option<&Objectives>)>::new();
     for row in tenant.flows.iter().filter(|row| flows.config(row.key).is_some()) {
         let counted = flows.visit_unrollings(row.key, |way| {
             if way.open.is_some() {
                 return;
             }
-            let (mut score, mut objectives) = (Scoring::Default, None);
+            let mut score = Scoring::Default;
+            let mut objectives = None;
             for step in &way.steps {
                 if let Node::Score(config) = step.node {
                     score = Scoring::Method(config);

@@ -65,7 +65,8 @@ pub(crate) fn update_settings(
     let mut members = Members::clone(&stored);
     members.extend(patch.iter().map(|(name, value)| (name.clone(), value.clone())));
     members.retain(|name, _| !["revision", "updatedAt", "warnings"].contains(&&**name));
-    let (mut faults, mut conflicts) = (Faults::new(), Faults::new());
+    let mut faults = Faults::new();
+    let mut conflicts = Faults::new();
     let read = Settings::read(&Value::Map(std::sync::Arc::new(members.clone())), &mut faults);
     let Some(mut after) = read else {
         let mut faults = faults.into_vec();

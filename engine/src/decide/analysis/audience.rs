@@ -80,8 +80,10 @@ impl Audience {
     /// # Errors
     /// The index of the first invalid rule, with the catalog's refusal of it.
     pub fn new(catalog: &TenantCatalog, snapshot: &Snapshot, rules: &[AudienceRule]) -> Result<Self, (usize, Refusal)> {
-        let (tenant, revision) = (&snapshot.tenant, Revision(catalog.revision().0 + 1));
-        let (mut copy, mut configs) = (Catalog::of_tenant(tenant.clone(), catalog.clone()), Vec::new());
+        let tenant = &snapshot.tenant;
+        let revision = Revision(catalog.revision().0 + 1);
+        let mut copy = Catalog::of_tenant(tenant.clone(), catalog.clone());
+        let mut configs = Vec::new();
         for (index, rule) in rules.iter().enumerate() {
             let config = RuleConfig::read(rule.rule_type, &rule.config, &mut Default::default());
             let judged = config.map(|config| unjudged(catalog, &config).map_or(Ok(config), Err));
@@ -89,8 +91,8 @@ impl Audience {
             let status = if matches!(judged, Some(Ok(_))) { "active" } else { "paused" };
             let Value::Map(members) = rule.write() else { unreachable!("records write maps") };
             let added = [("name", "audience"), ("status", status)].map(|(name, text)| (name.into(), Value::text(text)));
-            let (id, body) =
-                (format!("audience-{revision}-{index}"), Value::map((*members).clone().into_iter().chain(added)));
+            let id = format!("audience-{revision}-{index}");
+            let body = Value::map((*members).clone().into_iter().chain(added));
             let op = Op::Create { kind: EntityKind::Rule, id, body };
             let command = Command { tenant: tenant.clone(), actor: Actor::system("audience"), at: Timestamp(0), op };
             copy.rehearse(revision, &command).map_err(|refusal| (index, refusal))?;
@@ -129,14 +131,16 @@ impl Audience {
         now: Timestamp,
         is_wanted: &dyn Fn() -> bool,
     ) -> Option<AudienceCount> {
-        let (snapshot, shared) = (&self.snapshot, &*self.snapshot.shared);
+        let snapshot = &self.snapshot;
+        let shared = &*self.snapshot.shared;
         let mut count =
             AudienceCount { total: 0, passing: vec![0; self.rules.len()], missing: vec![0; self.attributes.len()] };
         let Some(symbols) = state.symbols(&snapshot.tenant) else { return Some(count) };
         let request = &Request::new(snapshot.tenant.clone(), CustomerId::new(""));
         let flow = slots::choose_flow(shared, request).unwrap_or(&shared.flows[shared.base_flow]);
         let at = &Instant { now, frame: snapshot.calendar().frame(now) };
-        let (mut binding, mut rows) = (Binding::new(), Vec::new());
+        let mut binding = Binding::new();
+        let mut rows = Vec::new();
         binding.follow(&snapshot.names, symbols);
         for profile in state.listed_profiles(&snapshot.tenant, include_visitors) {
             if !is_wanted() {

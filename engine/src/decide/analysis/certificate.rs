@@ -78,7 +78,8 @@ impl Situation<'_> {
             .extend(mandatory.filter(|offer| decision.propositions.iter().all(|chosen| chosen.offer != *offer)));
         let mut scratch = Scratch::new();
         scratch.steps = Some(snapshot.shared.decision_steps.saturating_mul(EXPLANATION_BUDGETS));
-        let (binding, scratch) = (&mut Binding::new(), &mut scratch);
+        let binding = &mut Binding::new();
+        let scratch = &mut scratch;
         let mut best = |subject, is_unlimited| {
             scratch.ignores_coupling = is_unlimited;
             let escrow = Morning { escrow, is_unlimited };
@@ -86,7 +87,8 @@ impl Situation<'_> {
             best.remarks.over_budget.is_none().then(|| regular(&best).map(|chosen| chosen.score).sum::<f64>())
         };
         let fresh = subject.profile.map(Profile::without_contacts);
-        let (free, limited) = (best(Subject { profile: fresh.as_ref(), ..subject }, true)?, best(subject, false)?);
+        let free = best(Subject { profile: fresh.as_ref(), ..subject }, true)?;
+        let limited = best(subject, false)?;
         Some(Missed { score: (free.max(limited) - had).max(0.0), is_loose: free > limited })
     }
 }
@@ -165,7 +167,8 @@ impl Earnings {
         if samples == 0 || earned <= 0.0 {
             return None;
         }
-        let (all, sampled) = (decisions.max(samples) as f64, samples as f64);
+        let all = decisions.max(samples) as f64;
+        let sampled = samples as f64;
         let mean = self.missed / sampled;
         let variance = (self.squares - self.missed * mean).max(0.0) / (sampled - 1.0).max(1.0);
         let error = 1.96 * libm::sqrt(variance / sampled) + 3.0 * self.largest.max(earned / all) / sampled;

@@ -160,8 +160,8 @@ impl Probe<'_, '_, '_> {
     }
 
     fn filter(self, authored: &FilterCondition) -> Comparison {
-        let (name, test) =
-            (authored.name(), Test::Condition(authored.operator.as_str().to_owned(), authored.value.clone()));
+        let name = authored.name();
+        let test = Test::Condition(authored.operator.as_str().to_owned(), authored.value.clone());
         if let Some(condition) = authored.condition() {
             return Comparison { test, ..self.condition((name, condition)) };
         }
@@ -173,7 +173,8 @@ impl Probe<'_, '_, '_> {
 
     fn expression(self, source: &str) -> Option<Vec<Comparison>> {
         let ast = expr::parse(source).ok()?;
-        let (mut open, mut terms) = (vec![ast.root()], Vec::new());
+        let mut open = vec![ast.root()];
+        let mut terms = Vec::new();
         while let Some(id) = open.pop().filter(|_| terms.len() < COMPARISONS_MAX) {
             if let NodeKind::Binary(BinaryOperator::And | BinaryOperator::Or, left, right) = ast.node(id).kind {
                 open.extend([right, left]);
@@ -191,7 +192,8 @@ impl Probe<'_, '_, '_> {
             if let NodeKind::Binary(operator, left, right) = node.kind { Some((operator, left, right)) } else { None }
         });
         let mismatch = operations.next_back().filter(|_| result.is_none()).and_then(|(operator, left, right)| {
-            let (left, right) = (self.evaluate(&ast, left)?, self.evaluate(&ast, right)?);
+            let left = self.evaluate(&ast, left)?;
+            let right = self.evaluate(&ast, right)?;
             if operator == BinaryOperator::In {
                 mismatch(members(&left), members(&right))
             } else {

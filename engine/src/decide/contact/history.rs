@@ -42,7 +42,8 @@ pub(crate) fn remove_blocked(
         }
         copied
     };
-    let (mut blocked, mut lifted) = (copy(&contact.blocked, scratch), copy(&contact.lifted, scratch));
+    let mut blocked = copy(&contact.blocked, scratch);
+    let mut lifted = copy(&contact.lifted, scratch);
     let mut set = LazyBitset::new(scratch, words);
     for policy in contact.by_slot.iter().filter(concerns) {
         bar_in_slot(ctx, evaluation, policy, slot, left, (&mut blocked, &mut lifted), &mut set);

@@ -33,7 +33,8 @@ pub(crate) fn admit(
     offer_index: u32,
     chosen: &[Chosen],
 ) -> Result<CreativeKey, RemovalReason> {
-    let (ctx, evaluation) = (slot.ctx, slot.evaluation);
+    let ctx = slot.ctx;
+    let evaluation = slot.evaluation;
     if !bitset::has(available, offer_index) {
         return Err(explain::unavailable(ctx, offer_index));
     }

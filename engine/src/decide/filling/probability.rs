@@ -77,8 +77,11 @@ impl Filling<'_, '_> {
     ) -> Option<Counterfactual> {
         let (lane, filled) = lanes.iter().zip(outcomes).find(|(lane, _)| lane.number == question.slot)?;
         let (own, place) = filled.picks.iter().find_map(|pick| pick.ranked)?;
-        let (slot, before, left) = (self.slot_context(lane), &self.chosen[..place], filled.competitors.as_deref()?);
-        let (scorer, logged) = (self.scorer(&slot), self.ctx.snapshot.offer_index(question.offer));
+        let slot = self.slot_context(lane);
+        let before = &self.chosen[..place];
+        let left = filled.competitors.as_deref()?;
+        let scorer = self.scorer(&slot);
+        let logged = self.ctx.snapshot.offer_index(question.offer);
         self.evaluation.facts.meter.within(u32::MAX, || {
             let competing =
                 logged.filter(|offer| bitset::has(left, *offer) && !self.is_ruled_out(lane, &slot, *offer, before));
@@ -169,7 +172,8 @@ impl Filling<'_, '_> {
     ) {
         let step = |pick: &Pick| pick.ranked.map(|(ranked, place)| Step { ranked, before: &self.chosen[..place] });
         let steps: SmallVec<[Step; 5]> = filled.picks.iter().filter_map(step).collect();
-        let (slot, models) = (self.slot_context(lane), &self.evaluation.facts.models);
+        let slot = self.slot_context(lane);
+        let models = &self.evaluation.facts.models;
         let scorer = self.scorer(&slot);
         let left = filled.competitors.as_deref().unwrap_or_default();
         // A decision that explores does not know which picks the best assignment to all slots would have had.
@@ -191,7 +195,8 @@ impl Filling<'_, '_> {
 
     /// Returns true if the choices in `before` keep an offer out of a slot. Mirrors [`Filling::consider`].
     fn is_ruled_out(&self, lane: &OpenSlot, slot: &SlotContext<'_, '_>, offer_index: u32, before: &[Chosen]) -> bool {
-        let (ctx, slot_scope) = (self.ctx, lane.slot_scope);
+        let ctx = self.ctx;
+        let slot_scope = lane.slot_scope;
         let mut earlier = before.iter().filter(|chosen| chosen.offer_index == offer_index).peekable();
         let is_again = earlier.peek().is_some();
         if earlier.any(|chosen| self.bars(chosen, lane))
@@ -200,7 +205,8 @@ impl Filling<'_, '_> {
             return true;
         }
         self.evaluation.contact.counts_choices() && !before.is_empty() && {
-            let (offer, creative) = (ctx.offer(offer_index), slot.creative(offer_index));
+            let offer = ctx.offer(offer_index);
+            let creative = slot.creative(offer_index);
             let candidate = Candidate { offer_index, offer, creative, slot_scope };
             contact::is_barred_by_choices(ctx, self.evaluation, &candidate, before)
         }
@@ -292,7 +298,8 @@ impl Filling<'_, '_> {
             events.push(Event { at: best, ranks, change: Change::Fixed(scorer.split(offer)) });
             return Some(());
         }
-        let (mut at, mut rate) = (best, 0.0);
+        let mut at = best;
+        let mut rate = 0.0;
         for pair in draws.windows(2) {
             let lower = score(pair[1]).max(best.log_score - LOG_SCORE_RANGE);
             if lower > at.log_score + 1e-6 {
@@ -334,16 +341,19 @@ impl Scorer<'_, '_, '_> {
     fn tied_splits(&self, left: &[u64], with: &Ranked, is_out: Option<&dyn Fn(u32) -> bool>) -> f64 {
         let mut sum = 0.0;
         for part in &self.slot.ctx.snapshot.parts {
-            let (block, words) = (&*part.block, &left[part.range()]);
+            let block = &*part.block;
+            let words = &left[part.range()];
             let columns = &block.plans[self.plan_number];
-            let (lift, is_precomputed) = (self.lift(block, columns), self.is_precomputed(block, columns));
+            let lift = self.lift(block, columns);
+            let is_precomputed = self.is_precomputed(block, columns);
             let seen = &self.seen[part.range()];
             let soft = self.slot.evaluation.flow.rules.map(|rules| &block.rule_columns[rules].soft.0);
             // Returns the offers of a word whose scores are the precomputed ones.
             let plain =
                 |index: usize| if is_precomputed { !seen[index] & !soft.map_or(0, |soft| soft[index]) } else { 0 };
             let is_tied = |position: u32| {
-                let (score, standing) = (columns.scores[position as usize], block.standings[position as usize]);
+                let score = columns.scores[position as usize];
+                let standing = block.standings[position as usize];
                 if plain(position as usize / 64) >> (position % 64) & 1 == 1 {
                     Ranked::new(score, 0, standing).ties_with(with)
                 } else {
@@ -424,7 +434,8 @@ impl Race {
         let start: Vec<f64> = (0..=picks.len()).map(|arrived| f64::from(arrived == 0)).collect();
         let mut race = Race { waiting: start.clone(), reached: start };
         let none = Rates { any: vec![0.0; picks.len()], pick: vec![0.0; picks.len()] };
-        let (mut rates, mut level) = (none.clone(), f64::INFINITY);
+        let mut rates = none.clone();
+        let mut level = f64::INFINITY;
         for group in events.chunk_by(|one, next| one.at.ties_with(&next.at)) {
             if group[0].at.log_score < level {
                 race.descend(&rates, level - group[0].at.log_score);
@@ -474,7 +485,8 @@ impl Race {
     fn step(&mut self, first: usize, (any, pick): (&[f64], &[f64]), step: f64) {
         let mut term: SmallVec<[f64; 8]> = SmallVec::from_slice(&self.waiting);
         for order in 1..=any.len() + 16 {
-            let (factor, mut is_done) = (step / order as f64, true);
+            let factor = step / order as f64;
+            let mut is_done = true;
             for state in (first..term.len()).rev() {
                 let inflow = if state > first { term[state - 1] * pick[state - 1] * factor } else { 0.0 };
                 term[state] = inflow - term[state] * any.get(state).unwrap_or(&0.0) * factor;

@@ -48,7 +48,8 @@ impl Filling<'_, '_> {
         let most: usize = open.map(|((lane, filled), _)| room(filled, lane)).sum();
         let most = most.min(self.most.saturating_sub(self.filled)).min(CHOSEN_MAX);
 
-        let (mut ranked, mut places) = (Vec::with_capacity(lanes.len()), Vec::with_capacity(lanes.len()));
+        let mut ranked = Vec::with_capacity(lanes.len());
+        let mut places = Vec::with_capacity(lanes.len());
         for ((lane, left), (filled, slot)) in lanes.iter().zip(&lefts).zip(outcomes.iter().zip(0u16..)) {
             let best = left
                 .as_ref()

@@ -121,7 +121,10 @@ impl<'a, 'b> Pools<'a, 'b> {
 
     /// Runs the stages over a pool in order, removing offers and updating the funnel counters.
     fn survive(&mut self, pool: &mut Pool, scratch: &mut Scratch) {
-        let (ctx, evaluation, slot_scope, left) = (self.ctx, self.evaluation, pool.slot_scope, &mut pool.left[..]);
+        let ctx = self.ctx;
+        let evaluation = self.evaluation;
+        let slot_scope = pool.slot_scope;
+        let left = &mut pool.left[..];
         let slot = &SlotContext::new(ctx, evaluation, slot_scope, CandidateSet::All);
         slot.narrow(left);
         self.counters.reach(0, left, None);
@@ -174,13 +177,17 @@ impl<'a, 'b> Pools<'a, 'b> {
     #[inline(never)]
     fn check_units(&mut self, number: usize, slot_scope: SlotScope, left: &mut [u64]) -> bool {
         let part = &self.ctx.snapshot.parts[number];
-        let (ctx, block, mut all_stay, mut stocks) = (self.ctx, &*part.block, true, self.paced.stock.borrow_mut());
+        let ctx = self.ctx;
+        let block = &*part.block;
+        let mut all_stay = true;
+        let mut stocks = self.paced.stock.borrow_mut();
         let Some(capped) = &block.global_caps else { return true };
         let slot = &mut stocks[number];
         let stamp = ctx.escrow.stamp().filter(|_| ctx.request.spared_caps.is_empty());
         let mut stock = stamp.and_then(|stamp| Stock::follow(slot, block, stamp, ctx.tenant_frame.valid));
         let pays = block.has_paced_caps && !self.evaluation.by_priority;
-        let (left, mut uncached) = (&mut left[part.range()], Vec::new());
+        let left = &mut left[part.range()];
+        let mut uncached = Vec::new();
         if stock.as_ref().is_none_or(|stock| bitset::any_both_except(left, &capped.0, stock.known())) {
             for (index, (word, mask)) in
                 left.iter_mut().zip(&capped.0).enumerate().filter(|(_, (word, mask))| **word & **mask != 0)
@@ -213,7 +220,8 @@ impl<'a, 'b> Pools<'a, 'b> {
         let uplift = self.evaluation.facts.uplift();
         for offer_index in uplift.harmful(harm).filter_map(|offer| self.ctx.snapshot.offer_index(offer)) {
             let (part, position) = self.ctx.locate(offer_index);
-            let (block, position) = (&part.block, position as usize);
+            let block = &part.block;
+            let position = position as usize;
             let weights = plan.weights(&block.offers[position].body, block.categories[position]).uplift();
             let tau = uplift.tau(block.keys[position]);
             if weights.is_some_and(|weights| uplift_base(tau, weights.uplift_scale) <= 0.0) {
@@ -224,7 +232,9 @@ impl<'a, 'b> Pools<'a, 'b> {
 
     /// Removes from `left` the offers that fail a rule that is evaluated per offer.
     fn qualify_late(&mut self, slot: &SlotContext<'a, 'b>, left: &mut [u64]) {
-        let (ctx, evaluation, slot_scope) = (self.ctx, self.evaluation, slot.slot_scope);
+        let ctx = self.ctx;
+        let evaluation = self.evaluation;
+        let slot_scope = slot.slot_scope;
         let Some(rules) = evaluation.flow.rules else { return };
         let everywhere = !evaluation.late_everywhere.is_empty();
         for part in &ctx.snapshot.parts {

@@ -68,7 +68,8 @@ impl Scorer<'_, '_, '_> {
     fn add_best(&self, part: &Part, list: &ShortList, left: &[u64], best: &mut SmallVec<[Ranked; 8]>, want: usize) {
         // A score below this cannot enter.
         let floor = |best: &[Ranked]| best.get(want - 1).map_or(0.0, |last| score::score(last.log_score - BOUND_SLACK));
-        let (block, mut least) = (&*part.block, floor(best));
+        let block = &*part.block;
+        let mut least = floor(best);
         let columns = &block.plans[self.plan_number];
         let lift = libm::exp(self.lift(block, columns) + BOUND_SLACK);
         let bounded = |(position, (_, worth)): (u32, Stocked)| {

@@ -18,12 +18,15 @@ impl Scorer<'_, '_, '_> {
         }
         let all = want == usize::MAX;
         // The last of the wanted, once there are so many: what is worse is passed by.
-        let (mut least, mut last) = (f64::NEG_INFINITY, Standing::AFTER_ALL);
+        let mut least = f64::NEG_INFINITY;
+        let mut last = Standing::AFTER_ALL;
         for part in &ctx.snapshot.parts {
             let block = &part.block;
             let columns = &block.plans[self.plan_number];
             let lift = self.lift(block, columns);
-            let (words, scores, standings) = (&left[part.range()], &columns.scores[..], &block.standings[..]);
+            let words = &left[part.range()];
+            let scores = &columns.scores[..];
+            let standings = &block.standings[..];
             let mut passed = PassedTies::default();
             let tie = |with: Ranked| Tie { part, columns, words, lift, want, with };
             let mut settled = None;
@@ -48,7 +51,8 @@ impl Scorer<'_, '_, '_> {
                         if most < least {
                             return false;
                         }
-                        let (is_level, standing) = (most.total_cmp(&least).is_eq(), standings[*position as usize]);
+                        let is_level = most.total_cmp(&least).is_eq();
+                        let standing = standings[*position as usize];
                         if is_level && standing == last {
                             passed.note(*position);
                         }

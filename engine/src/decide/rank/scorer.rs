@@ -113,7 +113,8 @@ impl Scorer<'_, '_, '_> {
             terms = optimized.map_or(terms, |sum| score::term(1.0, sum));
         } else {
             let is_weighted = columns.weighted && block.has_weights;
-            let (is_adapted, is_uplifted) = (self.is_adapted(columns), self.is_uplifted(columns));
+            let is_adapted = self.is_adapted(columns);
+            let is_uplifted = self.is_uplifted(columns);
             if columns.relevant || is_weighted || is_adapted || is_uplifted {
                 let ctx = self.slot.ctx;
                 let offer = &block.offers[position as usize].body;
@@ -159,7 +160,8 @@ impl Scorer<'_, '_, '_> {
     /// Returns the offer's propensity (P) for this customer, from the model that scores the offer.
     #[inline(always)]
     pub(crate) fn propensity(&self, block: &OfferBlock, position: u32) -> Propensity {
-        let (ctx, evaluation) = (self.slot.ctx, self.slot.evaluation);
+        let ctx = self.slot.ctx;
+        let evaluation = self.slot.evaluation;
         let set = self.plan.weights(&block.offers[position as usize].body, block.categories[position as usize]);
         OfferFacts::new(&evaluation.facts, ctx.shared, block, position).propensity_by(set.model)
     }
@@ -246,7 +248,8 @@ impl Scorer<'_, '_, '_> {
         position: u32,
         creative: Option<CreativeKey>,
     ) -> SmallVec<[&'s Rule; 8]> {
-        let (ctx, evaluation) = (self.slot.ctx, self.slot.evaluation);
+        let ctx = self.slot.ctx;
+        let evaluation = self.slot.evaluation;
         let mut rules = SmallVec::<[&Rule; 8]>::new();
         let Some(selection) = evaluation.flow.rules else { return rules };
         if block.rule_columns[selection].soft.has(position) {
@@ -274,7 +277,8 @@ impl Scorer<'_, '_, '_> {
     /// Returns an offer's log-score under the plan's formula, or negative infinity if the plan has no formula.
     fn formula_terms(&self, block: &OfferBlock, offer_index: u32, position: u32) -> f64 {
         let Some(program) = &self.plan.formula else { return f64::NEG_INFINITY };
-        let (ctx, evaluation) = (self.slot.ctx, self.slot.evaluation);
+        let ctx = self.slot.ctx;
+        let evaluation = self.slot.evaluation;
         let offer = &block.offers[position as usize].body;
         let set = self.plan.weights(offer, block.categories[position as usize]);
         let factors = self.plan.factors(offer, set, self.personal(block, offer_index, position), &ctx.shared.largest);

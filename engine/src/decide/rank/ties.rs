@@ -198,7 +198,8 @@ impl Scorer<'_, '_, '_> {
     /// Searches offers by arrival time until no later offer can win. A small tie is scored offer by offer instead.
     #[inline(never)]
     pub(crate) fn settle_tie(&self, tie: &Tie, best: &mut SmallVec<[Ranked; 8]>) {
-        let (mut members, mut found) = (tie.members(), SmallVec::<[u32; 2 * FEW]>::new());
+        let mut members = tie.members();
+        let mut found = SmallVec::<[u32; 2 * FEW]>::new();
         let mut has_members = |count: usize| {
             while found.len() < count {
                 let Some(position) = members.next() else { return false };
@@ -229,7 +230,8 @@ impl Scorer<'_, '_, '_> {
             Some(_) | None => f64::INFINITY,
         };
         let early = &mut self.arrivals.early.borrow_mut()[usize::from(part.offset > 0)];
-        let (mut read, mut until) = (0, deadline(best));
+        let mut read = 0;
+        let mut until = deadline(best);
         loop {
             for (position, round, point) in early.arrivals[read..].iter().filter(|(position, ..)| tie.has(*position)) {
                 let time = ROUNDS[usize::from(*round)].time(*point);

@@ -17,7 +17,8 @@ struct Shop {
 impl Shop {
     /// Simulates a log, with the weights of a candidate that shows each customer the offer that suits them.
     fn log(&self, seed: u64) -> Vec<Row> {
-        let (mut draws, offers) = (Draws::of_decision(seed, Purpose::Explores), self.offers as f64);
+        let mut draws = Draws::of_decision(seed, Purpose::Explores);
+        let offers = self.offers as f64;
         let row = |_| {
             let suits = usize::from(draws.uniform() < 0.7);
             let shown = if draws.uniform() < self.epsilon { (draws.uniform() * offers) as usize } else { 0 };
@@ -45,7 +46,9 @@ fn the_interval_holds_the_true_value_in_93_percent_of_500_logs() {
         Shop { offers: 4, epsilon: 0.5, decisions: 2_000, rate: 0.03, is_revenue: false },
         Shop { offers: 4, epsilon: 0.4, decisions: 2_000, rate: 0.2, is_revenue: true },
     ] {
-        let (mut held, mut width, mut refused) = ([0; 2], 0.0, 0);
+        let mut held = [0; 2];
+        let mut width = 0.0;
+        let mut refused = 0;
         for seed in 0..500 {
             let rows = shop.log(seed);
             for (held, Estimate { interval, .. }) in

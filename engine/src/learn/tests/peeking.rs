@@ -34,7 +34,8 @@ fn draw(state: &mut u64) -> u64 {
 
 /// Runs one experiment, and calls `look` with the arms of each phase. Stretches with the same holdout are one phase.
 fn run(stretches: &[Stretch], seed: &mut u64, mut look: impl FnMut(&[[Share; 2]])) {
-    let (mut holdouts, mut phases) = (Vec::new(), Vec::new());
+    let mut holdouts = Vec::new();
+    let mut phases = Vec::new();
     let mut due: [Vec<(usize, usize)>; DELAY as usize] = Default::default();
     for (looks, holdout, rates) in stretches {
         if !holdouts.contains(holdout) {
@@ -43,7 +44,8 @@ fn run(stretches: &[Stretch], seed: &mut u64, mut look: impl FnMut(&[[Share; 2]]
         }
         let phase = holdouts.iter().position(|known| known == holdout).unwrap();
         // One draw gives 24 bits for the arm, 32 for the outcome and 8 for its delay.
-        let (held, limits) = ((u64::from(*holdout) << 24) / 100, rates.map(|rate| (rate * 4_294_967_296.0) as u64));
+        let held = (u64::from(*holdout) << 24) / 100;
+        let limits = rates.map(|rate| (rate * 4_294_967_296.0) as u64);
         for _ in 0..*looks {
             for _ in 0..LOOK_EVERY {
                 let drawn = draw(seed);
@@ -61,7 +63,8 @@ fn run(stretches: &[Stretch], seed: &mut u64, mut look: impl FnMut(&[[Share; 2]]
 }
 
 fn winners(runs: u32, stretches: &[Stretch]) -> Winners {
-    let (mut seed, mut won) = (53, [0_u32; 3]);
+    let mut seed = 53;
+    let mut won = [0_u32; 3];
     for _ in 0..runs {
         let mut least = [1.0_f64; 3];
         run(stretches, &mut seed, |phases| {
@@ -118,7 +121,8 @@ fn changes_of_the_holdout_in_a_changing_market_make_no_more_false_winners() {
 
 #[test]
 fn phases_of_four_customers_make_no_more_false_winners() {
-    let (mut seed, mut won) = (53, 0);
+    let mut seed = 53;
+    let mut won = 0;
     for _ in 0..300 {
         let phases: Vec<_> = std::iter::repeat_with(|| {
             let mut arms = [Share { hits: 0, of: 0 }; 2];
@@ -153,9 +157,11 @@ fn real_effects_are_found_at_high_and_low_rates_and_across_phases() {
 
 #[test]
 fn the_sequential_interval_of_a_result_always_holds_the_true_lift_in_95_percent_of_runs() {
-    let (mut seed, mut missed) = (53, 0);
+    let mut seed = 53;
+    let mut missed = 0;
     for _ in 0..200 {
-        let (mut misses, mut looks) = (false, 0);
+        let mut misses = false;
+        let mut looks = 0;
         run(&[(30, 50, [0.12, 0.1]), (30, 10, [0.52, 0.5])], &mut seed, |phases| {
             let arm = |share: Share| ArmTally { customers: share.of, converted: share.hits, ..ArmTally::default() };
             let tally = |arms: &[Share; 2]| ExperimentTally { treatment: arm(arms[0]), control: arm(arms[1]) };

@@ -25,11 +25,13 @@ pub enum Piece<'a> {
 /// # Errors
 /// Fails if a placeholder is empty or not closed.
 pub fn pieces(text: &str) -> Result<Vec<Piece<'_>>, String> {
-    let (mut pieces, mut rest) = (Vec::new(), text);
+    let mut pieces = Vec::new();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once("{{") {
         let (name, after) = after.split_at(expression_end(after));
         let Some((fallback, after)) = after.split_once("}}") else { return Err("{{ is not closed by }}".to_owned()) };
-        let (name, fallback) = (name.trim(), fallback.strip_prefix('|').unwrap_or(fallback));
+        let name = name.trim();
+        let fallback = fallback.strip_prefix('|').unwrap_or(fallback);
         if name.is_empty() {
             return Err("{{ is followed by no name".to_owned());
         }

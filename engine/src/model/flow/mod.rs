@@ -231,7 +231,8 @@ impl Field for FlowNode {
     }
 
     fn write(&self) -> Value {
-        let (id, node_type) = (self.id.clone(), self.node.type_name().to_owned());
+        let id = self.id.clone();
+        let node_type = self.node.type_name().to_owned();
         RawNode { id, node_type, phase: self.phase, position: self.position, config: self.node.write() }.write()
     }
 

@@ -98,7 +98,8 @@ impl<'a, L: StateReader> Draft<'a, L> {
 
     /// Adds a record about a customer to the decision log.
     pub(crate) fn log(&mut self, id: &ProfileId, body: RecordBody) {
-        let (tenant, customer) = (id.tenant.clone(), Some(id.customer.clone()));
+        let tenant = id.tenant.clone();
+        let customer = Some(id.customer.clone());
         self.writes.records.push(LogRecord { tenant, customer, at: self.now(), body });
     }
 

@@ -50,8 +50,8 @@ impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn list_erasure(&mut self, tenant: &TenantId, digest: u64, is_visitor: bool) {
         let kind = if is_visitor { KeyKind::VisitorErasure } else { KeyKind::Erasure };
         let time_of_day = self.now().0.rem_euclid(DAY_MS);
-        let (tag, until) =
-            ((time_of_day / ERASURE_TICK_MS + 1) as u16, self.now().plus_ms(ERASURE_LISTED_MS - time_of_day));
+        let tag = (time_of_day / ERASURE_TICK_MS + 1) as u16;
+        let until = self.now().plus_ms(ERASURE_LISTED_MS - time_of_day);
         self.writes.keys.push((tenant.clone(), kind, KeyEntry { digest, tag, until }));
     }
 
@@ -104,7 +104,8 @@ impl ShardState {
     /// Erases each customer for whom `erased` returns a digest, and adds them to the erasure list. Returns their
     /// number. Call this only before replicas start. O(profiles).
     pub fn erase_where(&mut self, erased: impl Fn(&ProfileId) -> Option<u64>) -> usize {
-        let (mut found, mut mentions) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut mentions = Vec::new();
         for entry in self.unsorted() {
             let id = self.id_of(entry.tenant, &entry.customer);
             let is_erased = |from: &CustomerId| erased(&ProfileId { customer: from.clone(), ..id.clone() }).is_some();
@@ -113,7 +114,8 @@ impl ShardState {
                 .extend(arrivals.filter(|arrival| is_erased(&arrival.from)).map(|arrival| (id.clone(), arrival.merge)));
             found.extend(erased(&id).map(|digest| (digest, id)));
         }
-        let (count, now) = (found.len(), self.log_time);
+        let count = found.len();
+        let now = self.log_time;
         // A customer must not name an erased id, or an export of opt-outs would bring the id back.
         for (ProfileId { tenant, customer }, merge) in mentions {
             let mut draft = Draft::new(&*self, now);

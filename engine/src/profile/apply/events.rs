@@ -18,7 +18,8 @@ impl<L: StateReader> Draft<'_, L> {
             return Ok(Outcome::Responded(first));
         }
         let mut profile = self.open_active(&id)?;
-        let (mut answer, at) = (Responded::default(), event.at.map_or(self.now(), |at| at.min(self.now())));
+        let mut answer = Responded::default();
+        let at = event.at.map_or(self.now(), |at| at.min(self.now()));
         match event.order.as_deref() {
             Some(order @ Order { refund: Some(refund), .. }) => {
                 let history = profile.interactions.get_or_insert_default();

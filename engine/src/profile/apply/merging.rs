@@ -114,8 +114,10 @@ impl ProfileTransfer {
             .map(|(schema, columns)| Ok((*schema, names.sort(columns)?)));
         let rows = rows.collect::<Result<Vec<_>, Refusal>>()?;
         let attributes = names.sort(&self.attributes)?;
-        let (exposures, interactions) = (self.exposures.clone(), self.interactions.clone());
-        let (segments, written_at) = (segments.into(), self.written_at);
+        let exposures = self.exposures.clone();
+        let interactions = self.interactions.clone();
+        let segments = segments.into();
+        let written_at = self.written_at;
         Ok(Profile { attributes, segments, rows, exposures, interactions, visitor: None, written_at })
     }
 }
@@ -143,7 +145,10 @@ impl ShardState {
         for id in self.merging() {
             let Some(merges) = self.profile(&id).and_then(Profile::merges) else { continue };
             if let Some(Away { merge, into, at, leaving: Leaving::Sealed(_), .. }) = merges.away() {
-                let (merge, other, at, trust) = (*merge, into.clone(), *at, Trust::Key);
+                let merge = *merge;
+                let other = into.clone();
+                let at = *at;
+                let trust = Trust::Key;
                 open.push(OpenMerge { id: id.clone(), merge, other, arriving: None, at, trust });
             }
             let arrivals = merges.arrivals().iter().filter(|arrival| arrival.arriving != Arriving::Settled);
@@ -220,7 +225,9 @@ impl<L: StateReader> Draft<'_, L> {
         if merges.arrivals().len() >= MERGES_PER_PROFILE {
             return Err(Refusal::Unmergeable(Unmergeable::TooMany));
         }
-        let (from, at, trust) = (from.clone(), self.now(), self.trust);
+        let from = from.clone();
+        let at = self.now();
+        let trust = self.trust;
         merges.change(|known| {
             known.away = None;
             known.arrivals.push(Arrival { merge: merge.merge, from, at, arriving: Arriving::Expected, trust })

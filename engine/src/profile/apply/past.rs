@@ -15,7 +15,9 @@ impl<L: StateReader> Draft<'_, L> {
     /// Counts the records wherever they are not counted yet. A command that adds nothing creates no profile.
     pub(crate) fn import_past(&mut self, past: &PastRecords) -> Result<Outcome, Refusal> {
         let id = ProfileId { tenant: past.tenant.clone(), customer: past.customer.clone() };
-        let (mut profile, now, mut records) = (self.open_active(&id)?, self.now(), 0);
+        let mut profile = self.open_active(&id)?;
+        let now = self.now();
+        let mut records = 0;
         for record in &past.records {
             let at = record.counts_at(now);
             let has_entry = profile.add_entry(record, at, now)?;

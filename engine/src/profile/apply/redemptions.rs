@@ -17,7 +17,9 @@ impl<L: StateReader> Draft<'_, L> {
         // After a merge, a profile can have the holds of two carts. A release ends only its own.
         self.end_hold(&mut profile, *offer, units.is_empty().then_some(*cart));
         for &CapTake { cap, account, count_on, expires_at } in units {
-            let (decision, offer, placement) = (*cart, *offer, PlacementKey::NONE);
+            let decision = *cart;
+            let offer = *offer;
+            let placement = PlacementKey::NONE;
             let unit = Reservation { decision, rank: 0, cap, offer, placement, account, count_on, expires_at };
             if !self.reserve_unit(&mut profile, unit) {
                 return Err(Refusal::CapRefused { offers: vec![offer], caps: vec![cap] });

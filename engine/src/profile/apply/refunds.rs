@@ -78,7 +78,8 @@ impl<L: StateReader> Draft<'_, L> {
         if record.is_refunded() || record.refunds.iter().any(|known| known.id == refund.id) {
             return Ok(REPEAT);
         }
-        let (total, before) = (record.amount.unwrap_or_default(), record.left());
+        let total = record.amount.unwrap_or_default();
+        let before = record.left();
         let value_before = record.net(total.value);
         let is_known_way = record.entries.iter().any(|entry| entry.counter == Counter::Report(order.reporter));
         let reporter = (refund.is_keyed && is_known_way).then_some(order.reporter);
@@ -120,7 +121,8 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let source = record.entries.iter().find_map(|entry| entry.source);
-        let (is_full, is_redemption) = (record.is_refunded(), record.is_redemption());
+        let is_full = record.is_refunded();
+        let is_redemption = record.is_redemption();
         let units: Vec<Entry> = record.entries.extract_if(.., |entry| is_full && is_unit(entry)).collect();
         for unit in units {
             // A later order may have been a repeat or past the cap. If it stands, the unit now pays for that order.
@@ -132,7 +134,8 @@ impl<L: StateReader> Draft<'_, L> {
         let is_logged = !reversals.0.is_empty();
         let kind = if is_redemption { OutcomeKind::RedemptionRefund } else { OutcomeKind::Refund };
         for reversal in reversals.outcomes(self.day, kind) {
-            let (value, order) = (Some(refunded), Some(Arc::clone(&order.id)));
+            let value = Some(refunded);
+            let order = Some(Arc::clone(&order.id));
             self.log(
                 id,
                 RecordBody::Outcome(Box::new(LoggedOutcome { client_time, value, order, flags: answer, ..reversal })),
@@ -148,7 +151,8 @@ impl<L: StateReader> Draft<'_, L> {
     /// After a merge, combines the records of orders that both profiles had, and undoes the double counting.
     /// O(orders · log).
     pub(crate) fn unite_orders(&mut self, id: &ProfileId, history: &mut InteractionHistory) {
-        let (now, mut places) = (self.now(), BTreeMap::new());
+        let now = self.now();
+        let mut places = BTreeMap::new();
         for mut other in std::mem::take(&mut history.orders.0) {
             let place = *places.entry(other.hash).or_insert(history.orders.0.len());
             let Some(kept) = history.orders.0.get_mut(place) else {
@@ -173,7 +177,9 @@ impl<L: StateReader> Draft<'_, L> {
             let is_real =
                 |entry: &&Entry| entry.counter == Counter::Offer && entry.source.is_some_and(|source| !source.withheld);
             other.entries.iter().filter(is_real).for_each(|real| kept.forget_withheld(real));
-            let (mut units, mut reversals, has_revenue) = (Vec::new(), Reversals::default(), kept.revenue() != 0);
+            let mut units = Vec::new();
+            let mut reversals = Reversals::default();
+            let has_revenue = kept.revenue() != 0;
             for mut entry in other.entries {
                 let is_twice = kept.entries.iter().any(|known| known.is_same_place(&entry));
                 let is_void = is_twice || entry.counter == Counter::Offer && has_revenue;

@@ -92,7 +92,8 @@ impl<L: StateReader> Draft<'_, L> {
             }
             // The refunds have returned the proposition's units, so its next order must take units again.
             is_answered &= !orders.are_all_refunded(respond.source());
-            let (order, entry) = (orders.open(order, now), respond.entry(Counter::Offer, now));
+            let order = orders.open(order, now);
+            let entry = respond.entry(Counter::Offer, now);
             order.is_confirmed |= self.trust == Trust::Key;
             if !respond.withheld {
                 order.forget_withheld(&entry);
@@ -160,8 +161,11 @@ impl<L: StateReader> Draft<'_, L> {
         let mut own = Charge::default();
         let is_impression = respond.outcome == IMPRESSION;
         let observe = |draft: &mut Self, shown, positive| {
-            let (offer, category, feature_bins) = (respond.offer, respond.category, respond.feature_bins.clone());
-            let (source, day) = (respond.provenance.source(), respond.day(draft.now()));
+            let offer = respond.offer;
+            let category = respond.category;
+            let feature_bins = respond.feature_bins.clone();
+            let source = respond.provenance.source();
+            let day = respond.day(draft.now());
             let seen = Observation { offer, category, feature_bins, source, day, shown, positive };
             draft.tally(&id.tenant, [TallyUpdate::Observation(seen)]);
         };
@@ -227,7 +231,8 @@ impl<L: StateReader> Draft<'_, L> {
         event: CountEvent,
         responded: &mut Responded,
     ) -> Charge {
-        let (now, mut charge) = (self.now(), Charge::default());
+        let now = self.now();
+        let mut charge = Charge::default();
         let mut confirmed: Vec<(CapKey, TakeAccount)> = Vec::new();
         // A shop's back end seldom knows the decision. Its order uses a unit that the customer holds for this outcome of the offer.
         let held = || {
@@ -312,7 +317,8 @@ impl<L: StateReader> Draft<'_, L> {
                 until: respond.answerable_until.unwrap_or(now),
             });
         }
-        let (offer, day) = (respond.offer, respond.day(now));
+        let offer = respond.offer;
+        let day = respond.day(now);
         interactions.answers.push(Answer { decision, rank, outcome, positive, offer, day, is_evidence });
     }
 }

@@ -403,15 +403,18 @@ impl<L: StateReader> Draft<'_, L> {
         profile.expose(exposure.in_category(shown.category));
         profile.update_metrics(&take.metrics, Trigger::Impression(rank), None, self.now());
         let interactions = profile.interactions.get_or_insert_default();
-        let (offer, day) = (shown.offer, Day::of(self.now()));
+        let offer = shown.offer;
+        let day = Day::of(self.now());
         let is_evidence = shown.evidence
             && self.may_count(id, take.provenance, day)
             && interactions.has_none_on(offer, day, |answer| answer.is_evidence);
-        let (decision, outcome) = (take.decision, IMPRESSION);
+        let decision = take.decision;
+        let outcome = IMPRESSION;
         interactions.answers.push(Answer { decision, rank, outcome, positive: false, offer, day, is_evidence });
         if is_evidence {
-            let (category, feature_bins, source) =
-                (shown.category, take.feature_bins.clone(), take.provenance.source());
+            let category = shown.category;
+            let feature_bins = take.feature_bins.clone();
+            let source = take.provenance.source();
             let seen = Observation { offer, category, feature_bins, source, day, shown: true, positive: false };
             self.tally(&id.tenant, [TallyUpdate::Observation(seen)]);
         }

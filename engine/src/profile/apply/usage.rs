@@ -154,11 +154,14 @@ impl Allowance<'_> {
         draft: &Draft<'_, View<'_>>,
     ) -> Result<Option<Evictions>, Refusal> {
         use ShardTable::{Names, ProfileBytes, Profiles, SiteOutcomeKeys, VisitorBytes, VisitorOptOuts, Visitors};
-        let (reader, now, has_key) = (*draft.reader(), draft.now(), draft.trust == Trust::Key);
+        let reader = *draft.reader();
+        let now = draft.now();
+        let has_key = draft.trust == Trust::Key;
         if has_key && priority == Priority::Transfer {
             return Ok(None);
         }
-        let (writes, before) = (&draft.writes, reader.usage(tenant));
+        let writes = &draft.writes;
+        let before = reader.usage(tenant);
         let limit = |table| self.limit(table, priority, has_key);
         let names = writes.names.as_ref().map(|(_, fresh)| before[Names] + fresh.len() as u64);
         if names.is_some_and(|names| names > self.limit(Names, Priority::Data, has_key)) {
@@ -218,7 +221,8 @@ impl Allowance<'_> {
         let is_other = |id: &_| writes.profiles.iter().all(|(written, _)| written != id);
         let idlest = std::iter::once_with(|| reader.idlest(tenant)).flatten();
         let mut idlest = idlest.filter(|(id, of)| is_other(id) && of.is_evictable(now)).take(EVICTIONS_PER_COMMAND);
-        let (mut left, mut visitors) = (after, Vec::new());
+        let mut left = after;
+        let mut visitors = Vec::new();
         while let Some(table) = [Visitors, VisitorBytes].into_iter().find(|table| left[*table] > room(*table)) {
             match idlest.next() {
                 Some((id, profile)) => {
@@ -269,7 +273,8 @@ impl Allowance<'_> {
 
     /// Returns this shard's part of a quota.
     fn share(&self, table: ShardTable) -> u64 {
-        let (quota, slots) = (self.quotas.of(table), if table.is_divided() { self.slots } else { SLOTS });
+        let quota = self.quotas.of(table);
+        let slots = if table.is_divided() { self.slots } else { SLOTS };
         (u128::from(quota) * u128::from(slots)).div_ceil(SLOTS.into()) as u64
     }
 
@@ -293,7 +298,8 @@ fn check_half_of_profile(
     new: &Profile,
     priority: Priority,
 ) -> Result<(), Refusal> {
-    let (old, mut names) = (draft.reader().profile(id), Names::of(draft.reader(), &id.tenant));
+    let old = draft.reader().profile(id);
+    let mut names = Names::of(draft.reader(), &id.tenant);
     for fresh in draft.writes.names.iter().flat_map(|(_, fresh)| fresh) {
         names.symbol(fresh)?;
     }

@@ -151,7 +151,8 @@ impl<L: StateReader> Draft<'_, L> {
     /// Deletes a visitor's data, except unexpired opt-outs. Releases the visitor's reserved units, and keeps the
     /// visitor's results in the totals of experiments.
     pub(crate) fn drop_visitor(&mut self, id: ProfileId, keeps_keys: bool) {
-        let (mut profile, now) = (self.open_profile(&id), self.now());
+        let mut profile = self.open_profile(&id);
+        let now = self.now();
         unlink(&mut profile);
         let mut history = profile.interactions.unwrap_or_default();
         history.give_back(self, |_| true);

@@ -435,7 +435,8 @@ mod tests {
         };
         let lost = [OfferKey(9), OfferKey(2), OfferKey(9), OfferKey(7)];
         let answered = |offer| offer == OfferKey(7);
-        let (two, nine) = (removed(2, RemovalReason::Contended), removed(9, RemovalReason::Contended));
+        let two = removed(2, RemovalReason::Contended);
+        let nine = removed(9, RemovalReason::Contended);
         let mut whole = explained();
         whole.account_for(&lost, answered, 10);
         let [status, _, outscored] = explained().removed.try_into().unwrap();

@@ -181,7 +181,8 @@ pub fn measure_event(
     let is_refund = order.as_ref().is_some_and(|order| order.refund.is_some());
     let past = request.at.filter(|past| *past < at.now && !is_refund);
     feeds.retain(|feed| past.is_none_or(|past| feed.window.contains(past, at.now)));
-    let (tenant, customer) = (request.tenant.clone(), request.customer.clone());
+    let tenant = request.tenant.clone();
+    let customer = request.customer.clone();
     let metrics = MetricUpdates { feeds, deleted: gone(catalog, profile) };
     ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order, metrics, at: past }))
 }

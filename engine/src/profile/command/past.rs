@@ -103,13 +103,16 @@ impl PastRecord {
             request;
         let row = offer.and_then(|offer| catalog.offers().get(offer));
         let category = row.and_then(|row| catalog.categories().key_of(&row.body.category_id.as_ref()?.0));
-        let (mut entry, mut caps, mut feeds) = (PastEntry::None, Vec::new(), Vec::new());
+        let mut entry = PastEntry::None;
+        let mut caps = Vec::new();
+        let mut feeds = Vec::new();
         if let (EventKind::Outcome(word), Some(offer)) = (kind, offer)
             && let Some(outcome) = catalog.outcomes().get(word)
         {
             caps = profile_caps(catalog, (offer, placement), outcome.key, &now.frame);
             entry = if outcome.key == IMPRESSION {
-                let (creative, channel) = (creative.unwrap_or(CreativeKey::NONE), channel.unwrap_or(ChannelKey::NONE));
+                let creative = creative.unwrap_or(CreativeKey::NONE);
+                let channel = channel.unwrap_or(ChannelKey::NONE);
                 let exposure = Exposure::new(at, offer, creative, channel, placement.unwrap_or(PlacementKey::NONE));
                 PastEntry::Impression(exposure.in_category(category))
             } else {
@@ -122,7 +125,8 @@ impl PastRecord {
             let offer = offer.filter(|_| matches!(kind, EventKind::Outcome(_)));
             Order::plan(catalog, None, &OrderReport { id: id.to_owned(), refund: None }, (name, offer, value), at)
         });
-        let (value, properties) = (value.map(|amount| amount.value), Some(properties));
+        let value = value.map(|amount| amount.value);
+        let properties = Some(properties);
         let happening = MetricEvent { what: kind, value, offer, category, channel, placement, properties };
         feeds_of(catalog, &happening, Trigger::Itself, now, &mut feeds);
         let latest = at.plus_ms(if day.is_some() { 2 * DAY_MS } else { 0 }).min(now.now);

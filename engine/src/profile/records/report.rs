@@ -355,7 +355,8 @@ mod tests {
 
     #[test]
     fn a_restored_table_goes_on_like_its_original() {
-        let (mut table, mut restored) = (ReportTable::default(), ReportTable::default());
+        let mut table = ReportTable::default();
+        let mut restored = ReportTable::default();
         fill(&mut table, 1..=3, 10, 4_096);
         table.stored().for_each(|part| restored.restore(part));
         [&mut table, &mut restored].into_iter().for_each(|table| fill(table, 3..=20, 10, 4_096));

@@ -95,7 +95,8 @@ mod tests {
 
     #[test]
     fn arms_without_an_enrollment_stay_within_the_limit_of_a_profile() {
-        let (id, now) = (CustomerId::new("v"), Timestamp(0));
+        let id = CustomerId::new("v");
+        let now = Timestamp(0);
         let noted = |prefix: &str| {
             let mut profile = Profile::default();
             (0..100).for_each(|number| profile.note_arm(ExperimentId::of(&format!("{prefix}{number}")), &id, now));

@@ -126,7 +126,8 @@ pub fn aggregate(aggregation: Aggregation, tally: Option<Tally>) -> Value {
         (Aggregation::Sum, tally) => units(tally.map_or(0, |tally| tally.sum)),
         (Aggregation::Avg | Aggregation::Min | Aggregation::Max, None) => Value::Null,
         (Aggregation::Avg, Some(tally)) => {
-            let (count, size) = (i128::from(tally.count), tally.sum.saturating_abs());
+            let count = i128::from(tally.count);
+            let size = tally.sum.saturating_abs();
             let rounded = size / count + i128::from(size % count >= count - size % count);
             units(rounded * tally.sum.signum())
         }

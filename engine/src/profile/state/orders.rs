@@ -404,7 +404,8 @@ mod tests {
         let record = |hash, outcome| {
             let source = Source { shown: Dimensions::default(), withheld: false, outcome, proposition: None };
             let entry = Entry { counter: Counter::Offer, source: Some(source), at: Timestamp(0), value: Micros(0) };
-            let (refunds, entries) = (Vec::new(), vec![entry]);
+            let refunds = Vec::new();
+            let entries = vec![entry];
             OrderRecord { hash, until: Timestamp(1), amount: None, refunds, entries, is_confirmed: true }
         };
         let room = INTERACTIONS_PER_PROFILE as u64 / 2;

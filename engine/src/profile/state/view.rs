@@ -47,7 +47,8 @@ pub struct Free {
 impl Free {
     /// Returns an account with unlimited units, for what-if analysis.
     pub fn unlimited(cap: CapKey) -> Self {
-        let (account, until) = (AccountId::nowhere(cap), Timestamp::FOREVER);
+        let account = AccountId::nowhere(cap);
+        let until = Timestamp::FOREVER;
         Free {
             account,
             amount: u64::MAX,

@@ -64,7 +64,8 @@ impl ShardState {
     /// a tenant's customers. The members of a list count one by one. Returns only the most frequent values.
     pub fn count_values(&self, tenant: &TenantId, attribute: Option<&str>) -> ValueCounts {
         let Some(symbols) = self.symbols(tenant) else { return ValueCounts::new() };
-        let (mut counts, wanted) = (BTreeMap::<&str, u64>::new(), attribute.and_then(|name| symbols.find(name)));
+        let mut counts = BTreeMap::<&str, u64>::new();
+        let wanted = attribute.and_then(|name| symbols.find(name));
         let texts = self.listed_profiles(tenant, false).take(HINT_PROFILES_MAX).flat_map(|profile| {
             let segments =
                 profile.segments.iter().filter(|_| attribute.is_none()).map(|segment| &**symbols.name(*segment));

@@ -25,7 +25,8 @@ fn stamp_of(id: AccountId, account: Option<&EscrowAccount>) -> u64 {
 
 impl Escrow {
     pub(crate) fn put(&mut self, id: AccountId, account: EscrowAccount) {
-        let (due, standing) = (account.due(), account.standing());
+        let due = account.due();
+        let standing = account.standing();
         let old = self.accounts.insert(id, account);
         if old.as_ref().map(EscrowAccount::standing) != Some(standing) {
             self.stamp ^= stamp_of(id, old.as_ref()) ^ stamp_of(id, self.accounts.get(&id));

@@ -21,7 +21,8 @@ impl ShardState {
         contest: Option<Contest>,
     ) -> PhasedTally {
         let Some(number) = self.numbers.get(tenant) else { return PhasedTally::default() };
-        let (now, own) = (self.log_time(), &self.tenants[*number as usize]);
+        let now = self.log_time();
+        let own = &self.tenants[*number as usize];
         let is_counted =
             |source, day| slice.source.is_none_or(|asked| asked == source) && own.evidence.rules().counts(source, day);
         let counts = |part: &&Participation| part.began().is_some_and(|at| is_counted(part.source, Day::of(at)));

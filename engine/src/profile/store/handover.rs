@@ -97,7 +97,8 @@ impl ShardState {
 
     /// Makes `part` the outgoing parcel. Its bytes are the pieces of that state, each after its length.
     fn pack(&mut self, epoch: u64, part: &ShardState) {
-        let (slots, mut bytes) = (part.share.slots.clone(), Vec::new());
+        let slots = part.share.slots.clone();
+        let mut bytes = Vec::new();
         let loans = part.accounts().map(|(id, account)| (id, units(-account.lent())));
         let loans = loans.filter(|(_, amount)| *amount > 0).collect();
         for piece in part.encode_chunks() {

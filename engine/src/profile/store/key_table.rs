@@ -113,8 +113,8 @@ impl KeyTable {
 
     /// Adds an entry, or replaces its tag. O(page).
     pub(crate) fn insert(&mut self, entry: KeyEntry) {
-        let ([_, a, b, c, d, e, f, g], [high, low]) =
-            (Slot(0).digest(entry.digest).to_be_bytes(), entry.tag.to_be_bytes());
+        let [_, a, b, c, d, e, f, g] = Slot(0).digest(entry.digest).to_be_bytes();
+        let [high, low] = entry.tag.to_be_bytes();
         let packed = [a, b, c, d, e, f, g, high, low];
         let page = self.page_mut(entry.until, Slot::of(entry.digest));
         match search(page, entry.digest) {
@@ -178,7 +178,8 @@ impl KeyTable {
             })
         });
         std::iter::from_fn(move || {
-            let (mut piece, mut bytes) = (Vec::new(), 0);
+            let mut piece = Vec::new();
+            let mut bytes = 0;
             while bytes < PIECE_BYTES
                 && let Some(part) = parts.next()
             {
@@ -224,7 +225,8 @@ mod tests {
             entries in prop::collection::btree_map(prop_oneof![0..1_u64 << 53, 0..9_u64, u64::MAX - 9..], (any::<u16>(), 0..4_i64), 0..200),
             now in 0..4_i64,
         ) {
-            let (mut table, mut restored) = (KeyTable::default(), KeyTable::default());
+            let mut table = KeyTable::default();
+            let mut restored = KeyTable::default();
             let mut shuffled: Vec<_> = entries.iter().collect();
             shuffled.sort_by_key(|(_, (tag, _))| *tag);
             for (&digest, &(tag, until)) in shuffled {

@@ -379,7 +379,8 @@ impl ShardState {
         let old = chunk.table.find(hash, |entry| entry.is(tenant, customer)).map(|entry| &entry.profile);
         let old_due = old.and_then(Profile::due);
         usage.replace(customer, old, &profile);
-        let (before, after) = (old.and_then(Profile::idle_since), profile.idle_since());
+        let before = old.and_then(Profile::idle_since);
+        let after = profile.idle_since();
         if before != after {
             let customer = CustomerId::new(customer);
             before.into_iter().for_each(|at| _ = visitors.remove_cow(&(at, customer.clone())));
@@ -392,7 +393,8 @@ impl ShardState {
             // The table grows, and hashes each id again.
             prefetch(chunk.table.iter().map(|entry| entry.customer.bytes().next()));
         }
-        let (key, tenants) = (&self.share.key, &self.tenants);
+        let key = &self.share.key;
+        let tenants = &self.tenants;
         let place = chunk.table.entry(hash, |entry| entry.is(tenant, customer), |entry| entry.hash(key, tenants));
         let due = profile.due();
         if profile.is_merging() {
@@ -466,7 +468,8 @@ impl ShardState {
 
     /// Makes room for `count` more profiles in a slot, before a bulk load.
     pub(crate) fn reserve(&mut self, slot: Slot, count: usize) {
-        let (key, tenants) = (&self.share.key, &self.tenants);
+        let key = &self.share.key;
+        let tenants = &self.tenants;
         if count > 0 {
             Arc::make_mut(self.chunks.entry(slot).or_default()).table.reserve(count, |entry| entry.hash(key, tenants));
         }
@@ -474,7 +477,8 @@ impl ShardState {
 
     /// Frees the unused capacity of the profile tables after a bulk load.
     pub(crate) fn shrink(&mut self) {
-        let (key, tenants) = (&self.share.key, &self.tenants);
+        let key = &self.share.key;
+        let tenants = &self.tenants;
         for chunk in self.chunks.values_mut() {
             Arc::make_mut(chunk).table.shrink_to_fit(|entry| entry.hash(key, tenants));
         }

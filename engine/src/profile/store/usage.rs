@@ -46,7 +46,8 @@ impl Usage {
 /// their bytes. A visitor's profile counts toward the quotas for visitors.
 fn sizes(customer: &str, profile: &Profile) -> [(ShardTable, u64); 3] {
     let count = u64::from(profile.has_data());
-    let (bytes, keyed) = (count * (customer.len() + profile.weight()) as u64, profile.keyed_bytes());
+    let bytes = count * (customer.len() + profile.weight()) as u64;
+    let keyed = profile.keyed_bytes();
     if profile.visitor.is_none() {
         return [
             (ShardTable::Profiles, count),

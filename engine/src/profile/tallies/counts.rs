@@ -73,8 +73,10 @@ impl Counts {
 
     /// Splits the counts into one or more parts that add up to the whole, with at most `most` entries in each map.
     pub(crate) fn split(&self, most: usize) -> impl Iterator<Item = Counts> {
-        let (mut offers, mut categories) = (self.offers.iter(), self.categories.iter());
-        let (mut strata, mut receptions) = (self.strata.iter(), self.receptions.iter());
+        let mut offers = self.offers.iter();
+        let mut categories = self.categories.iter();
+        let mut strata = self.strata.iter();
+        let mut receptions = self.receptions.iter();
         let mut all = Some(self.all);
         std::iter::from_fn(move || {
             let is_first = all.is_some();

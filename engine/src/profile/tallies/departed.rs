@@ -56,7 +56,8 @@ impl Departed {
                 let mut counted = PhasedTally::default();
                 counted.count(part, slice, contest, now);
                 for (phase, mut tally) in counted.0 {
-                    let (day, source) = (Day::of(tally.first), part.source);
+                    let day = Day::of(tally.first);
+                    let source = part.source;
                     let cell = Cell { day, source, experiment: part.experiment, contest, slice, phase };
                     self.0.get(&cell).into_iter().for_each(|known| tally.add(known));
                     self.0.insert_cow(cell, tally);

@@ -177,7 +177,9 @@ impl Evidence {
     /// Returns the change that drops the counters of deleted offers and categories. Returns `None`, in O(1), until
     /// there are over twice as many counters as `catalog` has offers and categories.
     pub fn surplus(&self, catalog: &TenantCatalog) -> Option<Upkeep> {
-        let (offers, categories, own) = (catalog.offers(), catalog.categories(), &self.weighted);
+        let offers = catalog.offers();
+        let categories = catalog.categories();
+        let own = &self.weighted;
         if own.offers.len() + own.categories.len() <= 2 * (offers.len() + categories.len()) + EVIDENCE_SLACK {
             return None;
         }
@@ -331,7 +333,8 @@ mod tests {
     }
 
     fn seen(source: Source, day: u16, offer: u32, shown: bool) -> Observation {
-        let (offer, category) = (OfferKey(offer), Some(CategoryKey(offer % 2)));
+        let category = Some(CategoryKey(offer % 2));
+        let offer = OfferKey(offer);
         Observation { offer, category, feature_bins: Vec::new(), source, day: Day(day), shown, positive: !shown }
     }
 
@@ -382,7 +385,8 @@ mod tests {
 
     #[test]
     fn years_of_evidence_take_a_bounded_number_of_periods() {
-        let (mut evidence, mut most) = (Evidence::default(), 0);
+        let mut evidence = Evidence::default();
+        let mut most = 0;
         for day in JUNE..JUNE + 1_200 {
             follow(&mut evidence, Rules::default(), day);
             evidence.observe(&seen(Source::Known, day, day.into(), true));
@@ -404,7 +408,8 @@ mod tests {
 
     #[test]
     fn without_room_for_another_stratum_nobody_is_counted_there_until_old_ones_expire() {
-        let (last, mut evidence) = (STRATA_PER_TENANT as u32, Evidence::default());
+        let last = STRATA_PER_TENANT as u32;
+        let mut evidence = Evidence::default();
         (0..=last).for_each(|offer| evidence.try_out(&joined(JUNE, offer, false)));
         for (offer, converted) in [(last, true), (0, true), (0, false)] {
             evidence.try_out(&joined(JUNE, offer, converted));
@@ -423,9 +428,11 @@ mod tests {
         fn the_weighted_sum_follows_every_change_of_the_rules(
             steps in prop::collection::vec((0..4_u8, 0..20_u16, 0..70_u16, 0..5_u32, 0..=100_u8), 0..80),
         ) {
-            let (mut evidence, mut today) = (Evidence::default(), JUNE);
+            let mut evidence = Evidence::default();
+            let mut today = JUNE;
             for (kind, wait, age, offer, weight) in steps {
-                let (changes, day) = (evidence.changes(), today - age);
+                let changes = evidence.changes();
+                let day = today - age;
                 match kind {
                     0 => {
                         today += wait;

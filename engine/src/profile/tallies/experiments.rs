@@ -301,7 +301,8 @@ impl Experiments {
             }
             Err(_) if self.0.len() >= EXPERIMENTS_PER_PROFILE || room == 0 || offers.is_empty() => return Vec::new(),
             Err(place) => {
-                let (windows, reactions) = (Vec::new(), Vec::new());
+                let windows = Vec::new();
+                let reactions = Vec::new();
                 let sides = sides.iter().copied().take(MODELS_MAX).collect();
                 let new = Participation {
                     experiment,

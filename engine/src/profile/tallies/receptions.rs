@@ -93,7 +93,8 @@ impl Receptions {
     /// Returns the keys of the counters that a proposition adds to (one per model), and the keys that were evicted to
     /// make room. O(log counters), or O(counters) when a new counter finds the table full.
     pub(crate) fn admit(&mut self, seen: &Observation) -> (Vec<Reception>, Vec<Reception>) {
-        let (mut places, mut evicted) = (Vec::new(), Vec::new());
+        let mut places = Vec::new();
+        let mut evicted = Vec::new();
         for FeatureBins { model, groups, .. } in seen.feature_bins.iter().filter(|bins| bins.is_about(seen.offer)) {
             let mut place = Reception { model: *model, offer: seen.offer, groups: *groups };
             if !(self.0.contains_key(&place) || seen.shown && self.has_room(place, seen.day, &mut evicted)) {
@@ -154,7 +155,9 @@ mod tests {
 
     fn seen(offer: u32, day: u16, shown: bool) -> Observation {
         let feature_bins = vec![FeatureBins { model: ModelKey(1), offer: None, groups: Groups::of([0, 2]) }];
-        let (offer, source, day) = (OfferKey(offer), Source::Known, Day(day));
+        let offer = OfferKey(offer);
+        let source = Source::Known;
+        let day = Day(day);
         Observation { offer, category: None, feature_bins, source, day, shown, positive: !shown }
     }
 
@@ -171,7 +174,8 @@ mod tests {
             let bins = |offer| FeatureBins { model: ModelKey(1), offer: Some(OfferKey(offer)), groups };
             Observation { feature_bins: vec![bins(offer), bins(offer + 1)], ..seen(offer, day, shown) }
         };
-        let (most, mut evidence) = (RECEPTIONS_PER_TENANT as u32, Evidence::default());
+        let most = RECEPTIONS_PER_TENANT as u32;
+        let mut evidence = Evidence::default();
         (0..most + 3).for_each(|offer| evidence.observe(&scored(offer, 7, 100, true)));
         evidence.observe(&scored(most, 7, 100, false));
         assert_eq!([0, most, OTHER_OFFERS.0].map(|offer| tally(&evidence, offer)), [Some((1, 0)), None, Some((3, 1))]);

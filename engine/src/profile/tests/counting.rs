@@ -88,7 +88,8 @@ fn added_up(past: &[(Timestamp, u32, i64)], metric: u32, of: u32, now: Timestamp
         Window::Rolling { ms } => now.since_ms(at) < ms + more,
     };
     let numbers: Vec<i64> = past.iter().filter(|(at, group, _)| inside(*at) && *group == of).map(|it| it.2).collect();
-    let (least, most) = (numbers.iter().min()?, numbers.iter().max()?);
+    let least = numbers.iter().min()?;
+    let most = numbers.iter().max()?;
     let sum = numbers.iter().map(|number| i128::from(*number)).sum();
     Some(Tally { count: numbers.len() as u64, sum, least: Micros(*least), most: Micros(*most) })
 }
@@ -106,7 +107,9 @@ proptest! {
     fn metrics_are_what_happened_in_their_window(
         past in pasts(METRIC_BUCKETS_PER_SERIES / 2, 4 * DAY_MS), waits in prop::collection::vec(0..5 * DAY_MS, 1..6),
     ) {
-        let (mut state, mut now, mut happened) = (ShardState::new(), START, Vec::new());
+        let mut state = ShardState::new();
+        let mut now = START;
+        let mut happened = Vec::new();
         let mut overlay = Overlay::new();
         for (key, (wait, of, number)) in (0..).zip(past) {
             now = now.plus_ms(wait);
@@ -147,7 +150,9 @@ proptest! {
 
     #[test]
     fn a_crowded_rolling_window_reaches_at_most_a_64th_too_far_back(past in pasts(800, HOUR_MS / 12)) {
-        let (mut state, mut now, mut happened) = (ShardState::new(), START, Vec::new());
+        let mut state = ShardState::new();
+        let mut now = START;
+        let mut happened = Vec::new();
         for (key, (wait, of, number)) in (0..).zip(past) {
             now = now.plus_ms(wait);
             run(&mut state, &event(now, key, feeds(now, of, number)));

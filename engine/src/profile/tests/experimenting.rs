@@ -177,7 +177,11 @@ fn recount(calls: &[(Timestamp, u8, Called)], asked: u8, slice: Slice) -> Phased
         let begin =
             mine.iter().rposition(|(_, _, called)| matches!(called, Called::Deleted)).map_or(0, |last| last + 1);
         let mut first = BTreeMap::<u32, (Timestamp, u16)>::new();
-        let (mut arm, mut begun, mut moved, mut hit, mut revenue) = (None, BTreeSet::new(), false, false, 0_i64);
+        let mut arm = None;
+        let mut begun = BTreeSet::new();
+        let mut moved = false;
+        let mut hit = false;
+        let mut revenue = 0_i64;
         for (at, _, called) in &mine[begin..] {
             match called {
                 Called::Decided { experiment, control, days, offers } if *experiment == asked => {
@@ -276,7 +280,8 @@ proptest! {
     #[test]
     fn the_result_over_several_shards_is_a_recount_of_all_calls(steps in prop::collection::vec(step(), 1..120)) {
         let mut shards = vec![ShardState::new(); SHARDS];
-        let (mut now, mut calls) = (START, Vec::new());
+        let mut now = START;
+        let mut calls = Vec::new();
         let mut heard: Vec<(usize, Timestamp, ShardOp)> = Vec::new();
         for (number, step) in (0_u64..).zip(steps) {
             match step {
@@ -471,7 +476,8 @@ proptest! {
         let wanted = enrollment(asked, control, &offers);
         let mut kept = experiments.clone();
         kept.lapse(now);
-        let (mut after, mut by_news) = (kept.clone(), kept.clone());
+        let mut after = kept.clone();
+        let mut by_news = kept.clone();
         after.enroll(&wanted, Source::Known, now);
         let news = experiments.news(wanted, now);
         prop_assert_eq!(news.is_some(), after != kept);

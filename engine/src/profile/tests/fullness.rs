@@ -154,8 +154,10 @@ fn a_tenant_with_all_the_names_and_counters_it_may_have_can_be_read_again() {
     let names: Vec<Arc<str>> = (0..NAMES_PER_TENANT).map(|number| Arc::from(format!("{number:0>256}"))).collect();
     state.intern(&ann().tenant, &names);
     for number in 0..50_000 {
-        let (offer, category) = (OfferKey(number), Some(CategoryKey(number)));
-        let (feature_bins, positive) = (Vec::new(), number % 3 == 0);
+        let offer = OfferKey(number);
+        let category = Some(CategoryKey(number));
+        let feature_bins = Vec::new();
+        let positive = number % 3 == 0;
         state.update_tallies(
             &ann().tenant,
             &TallyUpdate::Observation(Observation {
@@ -213,7 +215,8 @@ fn events_leave_room_for_what_is_more_than_counted() {
     let idempotency = |key: usize| Idempotency { key: key as u128, body: 1, until: NOW.plus_ms(HOLD_MS) };
     let event = |key: usize| {
         let ProfileId { tenant, customer } = ann();
-        let (idempotency, metrics) = (idempotency(key), Default::default());
+        let idempotency = idempotency(key);
+        let metrics = Default::default();
         ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order: None, metrics, at: None }))
     };
     for key in 0..INTERACTIONS_PER_PROFILE {
@@ -289,7 +292,8 @@ impl Full {
         let mut interactions = InteractionHistory::default();
         let exposures = (0..if_full(self.exposures)).map(|index| {
             let thing = index % self.things;
-            let (creative, channel) = (CreativeKey(thing), ChannelKey((thing % 9) as u16));
+            let creative = CreativeKey(thing);
+            let channel = ChannelKey((thing % 9) as u16);
             Exposure::new(ago(many - index), OfferKey(thing), creative, channel, PlacementKey(thing % 7))
                 .in_category(Some(CategoryKey(thing % 50)))
         });
@@ -318,7 +322,8 @@ impl Full {
         });
         interactions.cap_uses = cap_uses.collect();
         for index in 0..if_full(self.holds) {
-            let (decision, expires_at) = (DecisionId(index.into()), NOW.plus_ms(HOLD_MS));
+            let decision = DecisionId(index.into());
+            let expires_at = NOW.plus_ms(HOLD_MS);
             let CapTake { account, count_on, .. } = unit(0, 9, Window::Lifetime, NOW);
             let cap = CapKey(100 + index);
             interactions.reservations.insert(Reservation {

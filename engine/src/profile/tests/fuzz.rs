@@ -86,7 +86,8 @@ fn go_on(mut state: ShardState) {
 }
 
 pub(super) fn enrollment() -> Enrollment {
-    let (experiment, offers) = (ExperimentId::of("spring"), vec![OfferKey(70), OfferKey(72)]);
+    let experiment = ExperimentId::of("spring");
+    let offers = vec![OfferKey(70), OfferKey(72)];
     let stratum = Some(Stratum { model: Some(ModelKey(5)), number: 9, outcome: OutcomeKey(2) });
     let phase = Phase(1_000);
     let sides = vec![Side {

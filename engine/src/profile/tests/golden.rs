@@ -269,7 +269,8 @@ fn a_level_keeps_its_bytes_and_outlives_a_start() {
 
 #[test]
 fn a_hold_keeps_its_bytes() {
-    let (tenant, customer) = (TenantId::new("t"), CustomerId::new("c"));
+    let tenant = TenantId::new("t");
+    let customer = CustomerId::new("c");
     let hold = crate::profile::command::redemption::Hold {
         tenant,
         customer,
@@ -349,7 +350,8 @@ pub(super) fn metrics() -> MetricUpdates {
 }
 
 pub(super) fn event() -> ShardOp {
-    let (tenant, customer) = (TenantId::new("acme"), CustomerId::new("ann"));
+    let tenant = TenantId::new("acme");
+    let customer = CustomerId::new("ann");
     ShardOp::Event(Box::new(Event {
         tenant,
         customer,
@@ -444,10 +446,12 @@ fn what_experiments_keep_keeps_its_bytes() {
 
 #[test]
 fn what_merges_say_and_keep_keeps_its_bytes() {
-    let (ann, bob) = (CustomerId::new("ann"), CustomerId::new("bob"));
+    let ann = CustomerId::new("ann");
+    let bob = CustomerId::new("bob");
     let merge = |step| Merge { tenant: TenantId::new("acme"), customer: ann.clone(), merge: MergeId(7), step };
     let merge = |step| ShardOp::Merge(Box::new(merge(step)));
-    let (expect, seal) = (MergeStep::Expect { from: bob.clone() }, MergeStep::Seal { into: bob });
+    let expect = MergeStep::Expect { from: bob.clone() };
+    let seal = MergeStep::Seal { into: bob };
     let steps: [(MergeStep, &[u8]); 9] = [
         (expect.clone(), b"\0\x03bob"),
         (seal.clone(), b"\x01\x03bob"),

@@ -310,7 +310,8 @@ impl Fixture {
                 let Some(index) = which.checked_rem(self.sold.len()) else { return };
                 let Sold { shard, customer, decision, held, .. } = self.sold[index].clone();
                 let id = profile_id(customer);
-                let (tenant, customer) = (id.tenant, id.customer);
+                let tenant = id.tenant;
+                let customer = id.customer;
                 let released =
                     self.propose(shard, ShardOp::Release(Release { tenant, customer, decision, ranks: Vec::new() }));
                 assert_eq!(released, Outcome::Released { units: u32::from(held) });
@@ -357,7 +358,8 @@ impl Fixture {
                     return;
                 }
                 let id = profile_id(customer);
-                let (tenant, customer) = (id.tenant.clone(), id.customer.clone());
+                let tenant = id.tenant.clone();
+                let customer = id.customer.clone();
                 self.propose(shard, ShardOp::DeleteProfile { tenant, customer, unlinked: Vec::new() });
                 assert!(self.shards[shard].overlay.view(&self.shards[shard].base).profile(&id).is_none());
             }

@@ -15,7 +15,8 @@ use crate::time::{DAY_MS, Timestamp};
 fn check(fill: impl FnOnce(&mut InteractionHistory)) {
     let mut profile = Profile::default();
     fill(profile.interactions.get_or_insert_default());
-    let (size, weight) = (decoded_size(&profile), profile.weight());
+    let size = decoded_size(&profile);
+    let weight = profile.weight();
     assert!(size <= weight, "{size} bytes weigh {weight}");
 }
 

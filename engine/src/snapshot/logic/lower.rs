@@ -71,7 +71,8 @@ fn lower_condition(names: &mut Names, patterns: &mut Patterns, authored: &Filter
     if let Some(condition) = authored.condition() {
         return lower_comparison(names, (authored.name(), condition));
     }
-    let (source, text) = (names.resolve(&authored.name()), authored.pattern_text());
+    let source = names.resolve(&authored.name());
+    let text = authored.pattern_text();
     // The catalog refuses patterns that do not compile.
     let Some(pattern) = patterns.get(&text).cloned().or_else(|| Pattern::new(&text).ok().map(Arc::new)) else {
         return NEVER;

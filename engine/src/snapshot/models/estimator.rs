@@ -148,7 +148,8 @@ impl<'a> Terms<'a> {
     }
 
     fn into_estimator(self, constant: f64, (offset, slope, shift): (f64, f64, f64)) -> Estimator {
-        let (of_request, of_offer) = (self.of_request.into(), self.of_offer.into());
+        let of_request = self.of_request.into();
+        let of_offer = self.of_offer.into();
         Estimator { constant, of_request, of_offer, offset, slope, shift }
     }
 }

@@ -130,7 +130,8 @@ fn bits(from: u8, to: u8) -> u64 {
 
 impl Layout {
     fn new(trees: &Trees) -> Self {
-        let (mut layout, mut known) = (Layout::default(), HashMap::new());
+        let mut layout = Layout::default();
+        let mut known = HashMap::new();
         for tree in &trees.forest.trees {
             for (values, start) in tree.leaves.chunks(64).zip((0..).step_by(64)) {
                 let before = layout.cuts.each_ref().map(Vec::len);
@@ -179,7 +180,8 @@ impl Layout {
         let mut masks = RequestMasks { words: Vec::with_capacity(self.words.len()), cuts: Vec::new() };
         for (index, (word, mask)) in self.words.iter().zip(self.masks(Owner::Request, inputs)).enumerate() {
             if mask != 0 {
-                let (before, open) = (masks.cuts.len(), &self.cuts[Owner::Both as usize]);
+                let before = masks.cuts.len();
+                let open = &self.cuts[Owner::Both as usize];
                 let is_reached = |cut: &usize| mask & bits(open[*cut].edges[0], open[*cut].edges[2]) != 0;
                 masks.cuts.extend(word.cuts[Owner::Both as usize].clone().filter(is_reached));
                 masks.words.push(RequestWord { index, place: self.place(index), mask, cuts: before..masks.cuts.len() });
@@ -204,7 +206,8 @@ impl Masks {
     /// Evaluates the features of a block's offers, and finds the masks of those that have the same inputs in an `earlier`
     /// block. Returns `None` if the features take more work than a compile may spend.
     fn new(model: Arc<Masked>, block: &OfferBlock, shared: &Shared, earlier: &[(&OfferBlock, &Masks)]) -> Option<Self> {
-        let (trees, facts) = (&model.trees, RequestFacts::of_column(shared, block));
+        let trees = &model.trees;
+        let facts = RequestFacts::of_column(shared, block);
         let inputs = (0..block.len as u32).map(|position| {
             let at = OfferFacts::new(&facts, shared, block, position);
             let own = trees.owned_by(Owner::Offer).map(|feature| trees.input(feature, &at).to_bits());
@@ -221,7 +224,8 @@ impl Masks {
             let sources = (first..block.len).take(GROUP).map(source).collect();
             Group { words: OnceLock::new(), sources: Mutex::new(sources) }
         });
-        let (groups, columns) = (groups.collect(), columns(trees, block).cloned().collect());
+        let groups = groups.collect();
+        let columns = columns(trees, block).cloned().collect();
         Some(Masks { model, groups, inputs, columns })
     }
 
@@ -237,7 +241,8 @@ impl Masks {
     /// Returns the masks of a group of offers. The first call copies those of unchanged offers, and computes the others.
     fn of_group(&self, group: usize) -> &[Lanes] {
         self.groups[group].words.get_or_init(|| {
-            let (trees, layout) = (&self.model.trees, self.layout());
+            let trees = &self.model.trees;
+            let layout = self.layout();
             let sources = std::mem::take(&mut *self.groups[group].sources());
             let mut words = vec![Lanes([0; GROUP]); layout.words.len().next_multiple_of(RUNS)];
             let mut inputs = vec![f64::NAN; trees.features.len()];
@@ -261,7 +266,8 @@ impl Masks {
     /// the features that depend on both the request and the offer, by feature.
     #[inline(never)]
     pub(super) fn sums(&self, group: usize, request: &RequestMasks, inputs: &[[f64; GROUP]]) -> [f64; GROUP] {
-        let (offers, layout) = (self.of_group(group), self.layout());
+        let offers = self.of_group(group);
+        let layout = self.layout();
         let mut sums = [self.model.trees.forest.head.base; GROUP];
         // Most models have no such feature, and need no copy of the masks.
         if request.cuts.is_empty() {

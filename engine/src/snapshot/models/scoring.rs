@@ -14,14 +14,16 @@ impl OfferFacts<'_, '_> {
     /// Returns the offer's calibrated propensity from `model`; `None` if the model is no estimator or cannot score.
     pub(crate) fn estimate(&self, model: ModelKey) -> Option<f64> {
         let place = self.facts.models.place(model)?;
-        let (Model { key, calibrated, .. }, value) = (&self.facts.models.all[place], self.value(place)?);
+        let Model { key, calibrated, .. } = &self.facts.models.all[place];
+        let value = self.value(place)?;
         let shift = calibrated.and_then(|version| self.facts.learned.calibrations().shift(*key, version, self.who().0));
         Some(shift.map_or(value, |shift| modeled(shift_log_odds(value, shift)).value))
     }
 
     /// Returns the calibration group for a proposition of the offer; `None` unless a calibrated model scores the offer.
     pub(crate) fn calibration_bins(&self, model: ModelKey) -> Option<FeatureBins> {
-        let (models, (offer, _)) = (&self.facts.models, self.who());
+        let models = &self.facts.models;
+        let (offer, _) = self.who();
         let place = models.place(model)?;
         let version = models.all[place].calibrated?;
         let level = Level { version, step: calibration_step(self.value(place)?, offer, models.seed) };
@@ -37,7 +39,8 @@ impl OfferFacts<'_, '_> {
         if !model.active {
             return None;
         }
-        let (meter, spender) = (&self.facts.meter, Spender::Model(model.key));
+        let meter = &self.facts.meter;
+        let spender = Spender::Model(model.key);
         let head = (*models.found(place).head.get_or_init(|| meter.charge(spender, || estimator.head(self.facts))))?;
         let tail = match &self.block.tails[place] {
             Some(tails) if tails.open.as_ref().is_none_or(|open| !open.has(self.position)) => {

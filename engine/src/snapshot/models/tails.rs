@@ -22,7 +22,8 @@ pub struct Tails {
 impl Tails {
     fn new(block: &OfferBlock, shared: &Shared, estimator: &Estimator) -> Self {
         let facts = RequestFacts::of_column(shared, block);
-        let (mut sums, mut open) = (vec![0.0; block.len], Bits::none(block.len));
+        let mut sums = vec![0.0; block.len];
+        let mut open = Bits::none(block.len);
         let is_timeless = estimator.is_timeless();
         for position in 0..block.len as u32 {
             let is_stored = |field: u16| block.fields[usize::from(field)].is_stored(position);

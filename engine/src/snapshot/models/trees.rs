@@ -123,8 +123,10 @@ impl<'a> OfferFacts<'a, '_> {
     /// could make decisions fail.
     #[inline(never)]
     pub(super) fn tree_value(&self, place: usize, trees: &Trees) -> Option<f64> {
-        let (models, meter) = (&self.facts.models, &self.facts.meter);
-        let (spender, steps) = (Spender::Model(models.all[place].key), trees.words.div_ceil(MASK_WORDS_PER_STEP));
+        let models = &self.facts.models;
+        let meter = &self.facts.meter;
+        let spender = Spender::Model(models.all[place].key);
+        let steps = trees.words.div_ceil(MASK_WORDS_PER_STEP);
         let masks = self.block.masks.get(place).and_then(Option::as_deref);
         let scores = models.found(place).scores.get_or_init(|| {
             let mut inputs = vec![f64::NAN; trees.features.len()];
@@ -135,7 +137,8 @@ impl<'a> OfferFacts<'a, '_> {
             });
             Box::new(Scores { inputs, masks: OnceCell::new(), groups: RefCell::default() })
         });
-        let (number, lane) = (self.position / GROUP as u32, self.position as usize % GROUP);
+        let number = self.position / GROUP as u32;
+        let lane = self.position as usize % GROUP;
         let mut groups = scores.groups.borrow_mut();
         let Group { values, is_paid } = groups.entry((std::ptr::from_ref(self.block).addr(), number)).or_default();
         if !std::mem::replace(&mut is_paid[lane], true) {

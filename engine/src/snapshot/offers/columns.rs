@@ -274,11 +274,15 @@ impl PlanColumns {
     /// Computes the columns of `plan` for a block.
     pub(crate) fn new(plan: &Plan, block: &OfferBlock, largest: &LargestValues) -> Self {
         let len = block.len;
-        let (mut weighted, mut relevant, mut adaptive, mut uplifted) = (false, false, false, false);
+        let mut weighted = false;
+        let mut relevant = false;
+        let mut adaptive = false;
+        let mut uplifted = false;
         let mut zero = Vec::new();
         let mut scores = vec![0.0; len];
         for (position, offer) in block.by_key() {
-            let (offer, category) = (&offer.body, block.categories[position as usize]);
+            let offer = &offer.body;
+            let category = block.categories[position as usize];
             if plan.formula.is_some() {
                 scores[position as usize] = f64::INFINITY;
                 continue;

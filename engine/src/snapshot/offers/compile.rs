@@ -159,10 +159,13 @@ struct Facts {
 impl Facts {
     fn new(catalog: &TenantCatalog, names: &mut Names, rows: &[OfferRow], positions: &[u32]) -> Self {
         let len = rows.len();
-        let (mut general, mut live, mut excluded) = (Bits::none(len), Bits::none(len), Bits::none(len));
+        let mut general = Bits::none(len);
+        let mut live = Bits::none(len);
+        let mut excluded = Bits::none(len);
         let mut numbers = HashMap::<&str, usize>::new();
         let mut tags = Vec::<(&str, Vec<u32>)>::new();
-        let (mut eligibility, mut preferred) = (Collected::new(), Collected::new());
+        let mut eligibility = Collected::new();
+        let mut preferred = Collected::new();
         for ((row, offer), position) in rows.iter().enumerate().zip(positions) {
             let offer = &offer.body;
             put(&mut general.0, *position, offer.kind == OfferKind::General);
@@ -272,7 +275,8 @@ fn users<'a>(
     offers: &[OfferKey],
 ) -> (Collected<Content>, RuleBook<'a>, Collected<u32>) {
     let mut book = RuleBook { catalog, rules: Vec::new(), numbers: HashMap::new() };
-    let (mut contents, mut rules_of) = (Collected::new(), Collected::new());
+    let mut contents = Collected::new();
+    let mut rules_of = Collected::new();
     catalog.visit_users(offers, |row, user| match user {
         OfferUser::Creative(key) => {
             if let Some(content) = catalog.creatives().get(key).and_then(|creative| content(catalog, creative)) {

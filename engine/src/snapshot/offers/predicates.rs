@@ -130,7 +130,8 @@ impl Thresholds {
         };
         let number = self.last_keys.partition_point(|key| *key <= value);
         let row = &self.rows[number * self.words..(number + 1) * self.words];
-        let (first, end) = (number * self.bucket, (number + 1) * self.bucket);
+        let first = number * self.bucket;
+        let end = (number + 1) * self.bucket;
         let groups = self.groups.get(first..end.min(self.groups.len())).unwrap_or(&[]);
         Failing { row, groups, value }
     }

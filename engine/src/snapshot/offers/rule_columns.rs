@@ -177,7 +177,8 @@ impl RuleColumns {
             block.eligibility.of(position).iter().for_each(|predicate| require(predicate, position));
         }
         let (creative_index, late_creatives) = index_creatives(block, selector, &mut soft, &mut boosts);
-        let (index, late) = (index.build(), late.if_any().map(Arc::new));
+        let index = index.build();
+        let late = late.if_any().map(Arc::new);
         RuleColumns {
             own: OwnRules {
                 index: index.clone(),
@@ -226,7 +227,8 @@ fn unite(into: &mut Bits, more: &Bits) {
 impl PredicateColumn {
     fn new(block: &OfferBlock, shared: &Shared, predicate: &Predicate, positions: impl Iterator<Item = u32>) -> Self {
         let facts = RequestFacts::of_column(shared, block);
-        let (mut failing, mut late) = (Bits::none(block.len), Bits::none(block.len));
+        let mut failing = Bits::none(block.len);
+        let mut late = Bits::none(block.len);
         for position in positions {
             match predicate.answer_from_offer(&OfferFacts::new(&facts, shared, block, position)) {
                 Some(true) => {}

@@ -67,7 +67,8 @@ impl OpenCache {
     /// Refreshes the cache for the blocks' `schedules` at the instant `at`, unless it is still valid.
     pub(crate) fn follow<'a>(&mut self, schedules: impl Iterator<Item = &'a Arc<Schedules>> + Clone, at: &Instant) {
         let same = self.of.iter().map(|(known, _)| Arc::as_ptr(known)).eq(schedules.clone().map(Arc::as_ptr));
-        let (day, minute) = (at.frame.weekday, at.frame.minute_of_day);
+        let day = at.frame.weekday;
+        let minute = at.frame.minute_of_day;
         if same && self.valid.is_some_and(|(valid, on, when)| valid.contains(at.now) && (on, when) == (day, minute)) {
             return;
         }

@@ -44,7 +44,8 @@ impl Scrape {
         }
         let total = |pages: &[String], name: &str| pages.iter().flat_map(|page| samples(page, name)).sum::<f64>();
         let growth = |name: &str| total(now, name) - total(then, name);
-        let (entries, seconds) = (growth("proffer_shard_entries_total"), (self.at - before.at).as_secs_f64());
+        let entries = growth("proffer_shard_entries_total");
+        let seconds = (self.at - before.at).as_secs_f64();
         let batching = match entries > 0.0 {
             true => format!("{:.1} commands an entry", growth("proffer_shard_commands_total") / entries),
             false => "no entries".to_owned(),

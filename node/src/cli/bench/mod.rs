@@ -302,9 +302,11 @@ async fn run_workers(
     let begin = Instant::now();
     let mut tasks = JoinSet::new();
     for mut caller in callers {
-        let (args, schedule) = (args.clone(), schedule.clone());
+        let args = args.clone();
+        let schedule = schedule.clone();
         tasks.spawn(async move {
-            let (mut latency, mut errors) = (histogram(), 0);
+            let mut latency = histogram();
+            let mut errors = 0;
             while let Some((number, start)) = schedule(begin) {
                 // A timer rounds up to the next millisecond, which would hold a client at full load to 1,000 calls a second.
                 if start > Instant::now() {
@@ -326,7 +328,8 @@ async fn collect(
     mut clients: JoinSet<anyhow::Result<(Histogram<u64>, u64)>>,
     begin: Instant,
 ) -> anyhow::Result<Measured> {
-    let (mut latency_us, mut errors) = (histogram(), 0);
+    let mut latency_us = histogram();
+    let mut errors = 0;
     while let Some(client) = clients.join_next().await {
         let (latency, failed) = client??;
         latency_us.add(latency).context("histograms share bounds")?;

@@ -92,7 +92,8 @@ pub(super) struct Comparer {
 
 impl Comparer {
     pub async fn new(client: Client) -> anyhow::Result<Self> {
-        let (mut names, mut ids) = (BTreeMap::new(), BTreeMap::new());
+        let mut names = BTreeMap::new();
+        let mut ids = BTreeMap::new();
         for_each(&client, "/offers", |ListedOffer { id, name }| {
             ids.entry(name.clone()).and_modify(|known| *known = None).or_insert_with(|| Some(id.clone()));
             names.insert(id, name);
@@ -118,7 +119,9 @@ impl Comparer {
         let answer = retry(|| self.client.post("/simulate", request)).await?;
         let Answer { customer_id, decisions, .. } = typed(&answer)?;
         let new: Vec<&str> = decisions.iter().map(Entry::offer_id).collect();
-        let (mut differences, mut warnings, mut old_names) = (Vec::new(), Vec::new(), Vec::new());
+        let mut differences = Vec::new();
+        let mut warnings = Vec::new();
+        let mut old_names = Vec::new();
         // For each offer that both answers have, in the old order: its position in the new answer.
         let mut shared = Vec::new();
         for given in old {

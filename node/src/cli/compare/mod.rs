@@ -67,7 +67,8 @@ pub async fn run(args: CompareArgs) -> anyhow::Result<()> {
     });
     let mut results = stream::iter(tasks).buffered(usize::from(args.concurrency));
     let bar = ProgressBar::no_length().with_style(ProgressStyle::with_template("{human_pos} lines compared")?);
-    let (mut report, mut stopped) = (Report::new(usize::from(args.examples)), Ok(()));
+    let mut report = Report::new(usize::from(args.examples));
+    let mut stopped = Ok(());
     while let Some(result) = results.next().await {
         match result? {
             (number, Ok(Verdict::Compared(compared))) => report.add(number, &compared),

@@ -80,7 +80,8 @@ pub async fn run(ExportArgs { command, target }: ExportArgs) -> anyhow::Result<(
 
 /// Writes all opt-outs as NDJSON, and returns the number of lines.
 async fn write_opt_outs(client: &Client, to: impl Write) -> anyhow::Result<u64> {
-    let (mut to, mut count) = (BufWriter::new(to), 0);
+    let mut to = BufWriter::new(to);
+    let mut count = 0;
     for_each(client, "/opt-outs", |Opaque(line)| {
         count += 1;
         writeln!(to, "{line}")

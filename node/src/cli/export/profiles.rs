@@ -191,7 +191,8 @@ impl Export<'_> {
     /// Writes all profiles, and returns the times at which the first and the last page were read.
     async fn write_profiles(&mut self) -> anyhow::Result<(Timestamp, Timestamp)> {
         let start = format!("/profiles?history={}", self.has_history);
-        let (mut path, mut first) = (start.clone(), None);
+        let mut path = start.clone();
+        let mut first = None;
         loop {
             let page: ProfilePage = typed(&retry(|| self.client.get(&path)).await?)?;
             let read_at: Timestamp = page.read_at.parse().context(UNEXPECTED_ANSWER)?;
@@ -237,8 +238,11 @@ impl Export<'_> {
 ///
 /// A merge can move data from a page that is not read yet to a page that was. So its target must be read again.
 async fn merge_targets(client: &Client, from: Timestamp, until: Timestamp) -> anyhow::Result<BTreeSet<String>> {
-    let (mut targets, mut erasures, mut has_gap) = (BTreeSet::new(), 0_u64, false);
-    let (mut position, mut is_done) = (format!("from={}", query_escaped(&(from - SLACK).to_string())), false);
+    let mut targets = BTreeSet::new();
+    let mut erasures = 0_u64;
+    let mut has_gap = false;
+    let mut position = format!("from={}", query_escaped(&(from - SLACK).to_string()));
+    let mut is_done = false;
     while !is_done {
         let path = format!("/decision-log?limit={LOG_PAGE_MAX}&{position}");
         let answer = retry(|| client.get(&path)).await?;

@@ -69,10 +69,12 @@ impl ByCustomer {
 }
 
 fn read_sorted(bucket: BufWriter<SpooledTempFile>) -> io::Result<Vec<Line>> {
-    let (mut file, mut bytes) = (bucket.into_inner()?, Vec::new());
+    let mut file = bucket.into_inner()?;
+    let mut bytes = Vec::new();
     file.rewind()?;
     file.read_to_end(&mut bytes)?;
-    let (mut rest, mut lines) = (&bytes[..], Vec::new());
+    let mut rest = &bytes[..];
+    let mut lines = Vec::new();
     while let ([customer, number, length, ..], _) = rest.as_chunks() {
         let [customer, number, length] = [*customer, *number, *length].map(u64::from_le_bytes);
         let json;
@@ -120,7 +122,8 @@ mod tests {
 
     #[test]
     fn lines_larger_than_memory_come_back_by_customer_with_their_repeats_numbered() {
-        let (customers, mut grouped) = (3_000, ByCustomer::new());
+        let customers = 3_000;
+        let mut grouped = ByCustomer::new();
         let padding = "x".repeat(2 * BUCKETS * IN_MEMORY_BYTES_MAX / (3 * customers));
         let line = |number: usize| json!({"a": padding, "customerId": format!("c{}", number % customers), "day": number / customers % 2});
         for number in 0..3 * customers {

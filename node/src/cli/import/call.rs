@@ -50,7 +50,8 @@ pub(in crate::cli) async fn for_each<T: DeserializeOwned>(
 pub(in crate::cli) async fn retry<F: Future<Output = anyhow::Result<Value>>>(
     mut call: impl FnMut() -> F,
 ) -> anyhow::Result<Value> {
-    let (deadline, mut pause) = (Instant::now() + PATIENCE, PAUSE_MIN);
+    let deadline = Instant::now() + PATIENCE;
+    let mut pause = PAUSE_MIN;
     loop {
         match call().await {
             Err(error) if Instant::now() < deadline && error.downcast_ref().is_some_and(Problem::is_retryable) => {

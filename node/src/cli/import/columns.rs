@@ -30,7 +30,8 @@ pub(super) struct Column {
 fn check_text(names: [&str; 2], declared: &Declared, survey: &Survey, to: Type) -> Result<Option<String>, Question> {
     let [_, name] = names;
     if let Some(twin) = &declared.twin {
-        let (rename, keep) = (flag("column", name, twin), flag("type", name, to));
+        let rename = flag("column", name, twin);
+        let keep = flag("type", name, to);
         let message = format!("is new, but profiles have {twin:?}; give {rename}, or {keep} to have both");
         return Err(Question { message, answer: vec![rename] });
     }
@@ -74,7 +75,8 @@ pub(super) fn describe(columns: &[Column]) -> comfy_table::Table {
 
 impl Column {
     pub fn new(mapped: &Mapped, declared: Declared, survey: &Survey, options: &Options) -> Result<Column, Question> {
-        let (name, names) = (mapped.name, [mapped.target, mapped.name]);
+        let name = mapped.name;
+        let names = [mapped.target, mapped.name];
         let given = setting(&options.types, names);
         let (to, reason) = match given {
             Some(to) => (to, format!("--type says {to}")),
@@ -138,7 +140,8 @@ impl Column {
             let answer = vec![flag(option, name, choices[0].0)];
             Question { message: format!("{doubt}; give {}{or_text}", flags.join(" or ")), answer }
         };
-        let (mut decimal, mut order) = (setting(&options.decimal, names), setting(&options.dates, names));
+        let mut decimal = setting(&options.decimal, names);
+        let mut order = setting(&options.dates, names);
         if matches!(to, Type::Number | Type::Json) && decimal.is_none() {
             let choices = [("point", "as in 1,234.5"), ("comma", "as in 1.234,5")];
             decimal = survey.decimal.notation().map_err(|doubt| ask(doubt, "decimal", choices))?;
@@ -147,10 +150,13 @@ impl Column {
             let choices = [("dmy", "day first"), ("mdy", "month first")];
             order = survey.order.notation().map_err(|doubt| ask(doubt, "dates", choices))?;
         }
-        let (decimal, order) = (decimal.unwrap_or(Decimal::Point), order.unwrap_or(DateOrder::Dmy));
+        let decimal = decimal.unwrap_or(Decimal::Point);
+        let order = order.unwrap_or(DateOrder::Dmy);
         let conversion = Conversion { to, items: declared.items.unwrap_or(Type::Text), mark, decimal, order };
         let example = survey.example().map(str::to_owned);
-        let (index, is_renamed, has_guards) = (mapped.index, mapped.target != name, survey.has_guards);
+        let index = mapped.index;
+        let is_renamed = mapped.target != name;
+        let has_guards = survey.has_guards;
         Ok(Column {
             index,
             name: name.to_owned(),

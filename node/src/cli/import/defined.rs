@@ -21,7 +21,8 @@ pub(super) fn remove_warnings(parts: &[Part], warnings: &mut BTreeSet<String>) -
     if !warnings.iter().any(|warning| warning.contains(NO_ATTRIBUTE) || warning.contains(NO_SEGMENT)) {
         return Ok(());
     }
-    let (mut attributes, mut segments) = (BTreeSet::new(), BTreeSet::new());
+    let mut attributes = BTreeSet::new();
+    let mut segments = BTreeSet::new();
     for part in parts.iter().filter(|part| matches!(part.kind, Kind::Profiles | Kind::Entity(EntityKind::Schema))) {
         for line in part.content.lines(part.source, "reading")? {
             let Ok(json) = line?.json else { continue };

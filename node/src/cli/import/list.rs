@@ -43,7 +43,8 @@ pub(super) fn parse_enclosed(cell: &str) -> Option<Vec<(String, bool)>> {
 
 /// Returns the text before the closing quote, and the rest. An inner quote is escaped by doubling or by a backslash.
 fn read_quoted(text: &str, quote: char) -> Option<(String, &str)> {
-    let (mut item, mut letters) = (String::new(), text.chars());
+    let mut item = String::new();
+    let mut letters = text.chars();
     loop {
         let letter = letters.next()?;
         let rest = letters.as_str();
@@ -164,7 +165,8 @@ pub(super) fn names_list(names: [&str; 2]) -> bool {
 
 /// Returns true if a name contains one of the space-separated `words`, as `billingAddress1` contains `address`.
 fn has_word(names: [&str; 2], words: &str) -> bool {
-    let (mut spaced, mut was_lower) = (String::new(), false);
+    let mut spaced = String::new();
+    let mut was_lower = false;
     for letter in names.join(" ").chars() {
         spaced.extend((was_lower && letter.is_uppercase()).then_some(' '));
         spaced.extend(letter.to_lowercase());

@@ -133,7 +133,8 @@ async fn read<'a>(
         .any(|source| source.header().is_some() && source.kind(options).is_ok_and(|kind| kind == Kind::Profiles));
     let mut input =
         Input { client, options, prints_columns, has_profiles, parts: Vec::new(), earlier: Earlier::default() };
-    let (mut refusal, mut all) = (String::new(), Unclear::default());
+    let mut refusal = String::new();
+    let mut all = Unclear::default();
     for source in sources {
         // An invalid schema would give this file wrong types, and so faults that are not its own.
         if matches!(source.kind(options), Ok(Kind::Profiles | Kind::Rows(_))) {

@@ -45,7 +45,8 @@ pub(super) struct Mapped<'a> {
 impl Table<'_> {
     /// Chooses the field and type of each column. Fails with all ambiguities, including those behind suggested options.
     pub fn plan(&self, options: &Options) -> anyhow::Result<Plan> {
-        let (mut options, mut asked) = (options.clone(), Unclear::default());
+        let mut options = options.clone();
+        let mut asked = Unclear::default();
         for _ in 0..ROUNDS_MAX {
             let unclear = match self.try_plan(&options) {
                 Ok(plan) if asked.0.is_empty() => return Ok(plan),
@@ -68,11 +69,14 @@ impl Table<'_> {
         if let Some(question) = self.ask_for_identity(&all().collect::<Vec<_>>(), options) {
             return Err(Unclear(vec![question]));
         }
-        let (mut plan, mut questions) = (Plan { columns: Vec::new(), skipped: Vec::new() }, Vec::new());
+        let mut plan = Plan { columns: Vec::new(), skipped: Vec::new() };
+        let mut questions = Vec::new();
         let is_choice =
             |column: &Mapped, its: &Declared| its.path == ["optedOut"] && column.index < self.header.names.len();
         let opts_all_out = *self.kind == Kind::OptOuts && !all().any(|(column, its)| is_choice(column, its));
-        let (mut unknown, mut hints, mut ignored) = (Vec::new(), BTreeSet::new(), Vec::new());
+        let mut unknown = Vec::new();
+        let mut hints = BTreeSet::new();
+        let mut ignored = Vec::new();
         for (column, declared) in mapped.iter().zip(declared.clone()) {
             let Mapped { name, target, is_explicit, .. } = *column;
             let is_tested = options.conditions.iter().any(|condition| condition.column == name);
@@ -161,7 +165,8 @@ impl Table<'_> {
                 ("name", names.iter().find(|name| plain(name) == "title" || plain(name).ends_with("name")))
             }
             Kind::Entity(_) if options.group_by.is_none() => {
-                let (named, first) = (self.surveys[giving("name")?.index].filled(), &self.surveys[0]);
+                let named = self.surveys[giving("name")?.index].filled();
+                let first = &self.surveys[0];
                 let answer = Flag("group-by", Some(names[0].clone()));
                 let message =
                     format!("rows without a name repeat the {:?} above them; {answer} joins such rows", names[0]);

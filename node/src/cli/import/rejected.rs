@@ -47,7 +47,8 @@ fn copy(source: &Source, parts: &[Part], faults: &Faults, out: &mut dyn Write) -
             Content::Table(header, _) => {
                 out.write_all(&header.raw)?;
                 let mut records = header.records(source.open(ACTIVITY)?)?;
-                let (mut above, mut is_bad) = (None, false);
+                let mut above = None;
+                let mut is_bad = false;
                 while header.advance(&mut records)? {
                     let value = header.group_of(&records);
                     is_bad = faults.is_bad(index, records.line) || is_bad && value.is_some() && value == above;

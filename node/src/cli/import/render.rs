@@ -44,7 +44,8 @@ impl Template {
 
     /// Returns a record as JSON, or all of its faults. The `following` rows of its group add items to its lists.
     pub fn render(&self, cells: &[&str], following: &[Vec<&str>]) -> Result<Vec<u8>, Vec<String>> {
-        let (mut out, mut faults) = (Vec::with_capacity(256), Vec::new());
+        let mut out = Vec::with_capacity(256);
+        let mut faults = Vec::new();
         self.write(cells, following, &mut out, &mut faults);
         if faults.is_empty() { Ok(out) } else { Err(faults) }
     }

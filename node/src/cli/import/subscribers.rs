@@ -99,7 +99,8 @@ impl<'a> Consents<'a> {
 
     /// Returns a question if this column suggests that some rows are subscribers. `suspicious` holds those rows' cells.
     fn question(&self, suspicious: &[&str]) -> Option<Question> {
-        let (name, values) = (self.name, &self.survey.values);
+        let name = self.name;
+        let values = &self.survey.values;
         let answer = match (suspicious, &self.opted_out[..]) {
             ([], _) if !self.survey.has_mixed_booleans() => return None,
             ([], _) => Vec::new(),

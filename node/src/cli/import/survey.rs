@@ -100,7 +100,9 @@ impl Survey {
         let is_mapped_to_id =
             |name: &String| options.columns.iter().any(|(column, field)| column == name && is_id(field));
         let ids = header.names.iter().position(is_mapped_to_id).or_else(|| header.names.iter().position(is_id));
-        let (hasher, mut seen, mut above) = (RandomState::new(), BTreeSet::new(), String::new());
+        let hasher = RandomState::new();
+        let mut seen = BTreeSet::new();
+        let mut above = String::new();
         while header.advance(&mut records)? {
             let cells = header.cells(&records).unwrap_or_default();
             if let Some(index) = ids

@@ -57,15 +57,18 @@ pub(super) struct Upload<'a> {
 
 impl<'a> Upload<'a> {
     pub fn new(client: &'a Client, parts: &'a [Part<'a>], replace: bool, keeps_rejected: bool) -> Self {
-        let (faults, valid) = (Faults::new(parts.len(), keeps_rejected), vec![0; parts.len()]);
-        let (together, history) = (Vec::new(), BTreeMap::new());
+        let faults = Faults::new(parts.len(), keeps_rejected);
+        let valid = vec![0; parts.len()];
+        let together = Vec::new();
+        let history = BTreeMap::new();
         Upload { client, parts, replace, faults, together, valid, unchanged: 0, history, warnings: BTreeSet::new() }
     }
 
     /// Finds the invalid lines with a dry run. Parts that may refer to each other are sent in one call, if they fit.
     pub async fn validate(&mut self) -> anyhow::Result<()> {
         let mut together: Vec<Loaded> = Vec::new();
-        let (mut bytes_left, mut lines_left) = (LINKED_BYTES_MAX, BULK_LINES_MAX);
+        let mut bytes_left = LINKED_BYTES_MAX;
+        let mut lines_left = BULK_LINES_MAX;
         let has_entities = self.parts.iter().any(|part| matches!(part.kind, Kind::Entity(_)));
         for (index, Part { source, kind, content, is_linked, .. }) in self.parts.iter().enumerate() {
             if !(*is_linked || has_entities && *kind != Kind::Profiles) {
@@ -124,7 +127,8 @@ impl<'a> Upload<'a> {
     /// Sends the lines of several parts in one call, except the lines known to be invalid. Returns the number of lines
     /// that the node refuses.
     async fn send_together(&mut self, parts: &[Loaded], pass: Pass) -> anyhow::Result<usize> {
-        let (mut lists, mut sent) = (BTreeMap::<String, Vec<u8>>::new(), Vec::new());
+        let mut lists = BTreeMap::<String, Vec<u8>>::new();
+        let mut sent = Vec::new();
         for (part, lines) in parts {
             let numbers =
                 self.append_good(*part, lines, b',', lists.entry(self.parts[*part].kind.to_string()).or_default());
@@ -149,7 +153,8 @@ impl<'a> Upload<'a> {
     /// stored.
     pub async fn write(&mut self) -> anyhow::Result<()> {
         self.warnings.clear();
-        let (parts, mut together) = (self.parts, std::mem::take(&mut self.together));
+        let parts = self.parts;
+        let mut together = std::mem::take(&mut self.together);
         let of_kind = |is_wanted: fn(&Kind) -> bool| (0..parts.len()).filter(move |part| is_wanted(&parts[*part].kind));
         let is_loaded = |part| together.iter().any(|(loaded, _)| *loaded == part);
         // Files of opt-outs keep their order, so they stay with each other.
@@ -199,7 +204,9 @@ impl<'a> Upload<'a> {
         };
         let is_unordered = pass == Pass::Check || *kind == Kind::History || *has_distinct_customers;
         let calls_max = if is_unordered { CALLS_MAX } else { 1 };
-        let (mut next, mut calls, mut good) = (take_chunk(&mut lines, CHUNK_BYTES, CHUNK_LINES)?, VecDeque::new(), 0);
+        let mut next = take_chunk(&mut lines, CHUNK_BYTES, CHUNK_LINES)?;
+        let mut calls = VecDeque::new();
+        let mut good = 0;
         loop {
             while calls.len() < calls_max && !next.is_empty() {
                 let (call, sent) = self.prepare(part, &next, pass);
@@ -244,7 +251,8 @@ impl<'a> Upload<'a> {
     /// Records the answer to one call. Returns the number of refused lines, and whether all other lines were written.
     fn record_chunk(&mut self, answer: anyhow::Result<Vec<Imported>>, sent: Sent) -> anyhow::Result<(usize, bool)> {
         let problem = answer.as_ref().err().and_then(|error| error.downcast_ref::<Problem>());
-        let (applied, count) = (problem.and_then(|problem| problem.document()?.applied), sent.1.len());
+        let applied = problem.and_then(|problem| problem.document()?.applied);
+        let count = sent.1.len();
         let refused = self.record(answer, &[sent])?;
         Ok((refused, refused == 0 || applied == Some(count - refused)))
     }
@@ -258,7 +266,8 @@ impl<'a> Upload<'a> {
     ) -> (impl Future<Output = anyhow::Result<Vec<Imported>>> + use<>, Sent) {
         let mut body = Vec::with_capacity(lines.iter().map(size).sum());
         let numbers = self.append_good(part, lines, b'\n', &mut body);
-        let (client, url) = (self.client.clone(), self.url(&self.parts[part].kind.path(), pass));
+        let client = self.client.clone();
+        let url = self.url(&self.parts[part].kind.path(), pass);
         let is_rows = matches!(self.parts[part].kind, Kind::Rows(_));
         let call = async move {
             if body.is_empty() {
@@ -357,7 +366,8 @@ fn size(line: &Line) -> usize {
 
 /// Takes lines until they reach `bytes` bytes or `count` lines.
 fn take_chunk(lines: &mut Lines, bytes: usize, count: usize) -> anyhow::Result<Vec<Line>> {
-    let (mut chunk, mut taken) = (Vec::new(), 0);
+    let mut chunk = Vec::new();
+    let mut taken = 0;
     while taken < bytes
         && chunk.len() < count
         && let Some(line) = lines.next().transpose()?

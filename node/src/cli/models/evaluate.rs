@@ -87,12 +87,14 @@ pub async fn run(args: EvaluateArgs) -> anyhow::Result<()> {
         !(args.revenue && args.reward_model.is_some() && mean_revenue > 1.0 && answers.values().all(is_rate)),
         "the reward model predicts a rate, but the mean revenue is {mean_revenue:.2}: choose a model that predicts revenue"
     );
-    let (mut logged, mut candidate) = (Vec::new(), Vec::new());
+    let mut logged = Vec::new();
+    let mut candidate = Vec::new();
     for (decision, answer) in decisions.iter().filter_map(|decision| Some((decision, answers.get(&decision.kept.id)?)))
     {
         let reward = if args.revenue { decision.revenue } else { f64::from(u8::from(decision.is_success)) };
         logged.push(Row { reward, ..Row::default() });
-        let (predicted, predicted_for_candidate) = (answer.predicted_reward, answer.candidate_reward);
+        let predicted = answer.predicted_reward;
+        let predicted_for_candidate = answer.candidate_reward;
         candidate.push(match answer.probability.zip(decision.kept.probability) {
             Some((chance, logged)) => Row { weight: chance / logged, reward, predicted, predicted_for_candidate },
             // A candidate that ranks no offer certainly earns nothing.
@@ -113,7 +115,8 @@ async fn random_decisions(client: &Client, args: &RewardArgs) -> anyhow::Result<
         is_first.then_some(Traced { id, probability: record.probability })
     })
     .await?;
-    let (traced, closed) = (!seen.is_empty(), rewards.rows.len());
+    let traced = !seen.is_empty();
+    let closed = rewards.rows.len();
     let mut leave_out = |reason, is_out: fn(Option<f64>) -> bool| {
         rewards.left_out.insert(reason, rewards.rows.extract_if(.., |row| is_out(row.kept.probability)).count());
     };
@@ -145,7 +148,8 @@ fn warn_of_inputs(answers: &HashMap<String, CounterfactualItem>) {
 }
 
 fn check_is_estimable(logged: Log<'_>, candidate: Log<'_>) -> anyhow::Result<()> {
-    let (overlap, size) = (candidate.overlap(), candidate.effective_size());
+    let overlap = candidate.overlap();
+    let size = candidate.effective_size();
     if candidate.lacks_overlap() {
         bail!(
             "no estimate is possible: the candidate picks offers that the logged decisions could not show (the overlap is \
@@ -172,7 +176,9 @@ fn render(args: &EvaluateArgs, logged: Log<'_>, candidate: Log<'_>) -> String {
     estimates.extend(
         args.reward_model.as_ref().map(|_| ("doublyRobust", "Candidate, doubly robust", candidate.doubly_robust())),
     );
-    let (decisions, size, overlap) = (logged.0.len(), candidate.effective_size(), candidate.overlap());
+    let decisions = logged.0.len();
+    let size = candidate.effective_size();
+    let overlap = candidate.overlap();
     if args.json {
         let mut all: Value = json!({"decisions": decisions, "effectiveSampleSize": size, "overlap": overlap});
         for (member, _, Estimate { value, interval }) in estimates {

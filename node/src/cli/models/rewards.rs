@@ -116,11 +116,15 @@ pub(super) async fn read<T>(
     mut keep: impl FnMut(&Record) -> Option<T>,
 ) -> anyhow::Result<Rewards<T>> {
     let settings: Settings = record(client.get("/settings").await?)?;
-    let (successes, until) = (successes(args, &settings)?, until(args, &settings)?);
-    let (mut propositions, mut reactions) = (Vec::new(), HashMap::<Key, Vec<Reaction>>::new());
-    let (mut erased, mut gaps, mut watermark) = (HashMap::new(), Vec::new(), None);
-    let (mut start, mut body) =
-        (format!("from={}", query_escaped(args.from.as_deref().unwrap_or_default())), Vec::new());
+    let successes = successes(args, &settings)?;
+    let until = until(args, &settings)?;
+    let mut propositions = Vec::new();
+    let mut reactions = HashMap::<Key, Vec<Reaction>>::new();
+    let mut erased = HashMap::new();
+    let mut gaps = Vec::new();
+    let mut watermark = None;
+    let mut start = format!("from={}", query_escaped(args.from.as_deref().unwrap_or_default()));
+    let mut body = Vec::new();
     loop {
         fetch(client, &format!("/api/v1/decision-log?limit={LOG_PAGE_MAX}&{start}"), NODE_PATIENCE, &mut body).await?;
         let page: Page<Vec<Record>> = serde_json::from_slice(&body).context(UNEXPECTED_ANSWER)?;
@@ -135,10 +139,8 @@ pub(super) async fn read<T>(
                     if matches!(record.not_counted_reason.as_deref(), None | Some("overCap" | "repeat")) =>
                 {
                     let outcome = record.outcome.as_deref().unwrap_or_default();
-                    let (impression, is_success) = (
-                        (outcome == "impression").then_some(record.implied),
-                        successes.iter().any(|own| own == outcome),
-                    );
+                    let impression = (outcome == "impression").then_some(record.implied);
+                    let is_success = successes.iter().any(|own| own == outcome);
                     reactions.entry(key).or_default().push(Reaction {
                         time,
                         impression,
@@ -168,7 +170,8 @@ pub(super) async fn read<T>(
     propositions.sort_dyn_by_key(|(time, key, ..)| (*time, *key));
     let mut rewards = Rewards { rows: Vec::new(), left_out: BTreeMap::new() };
     for (time, key, _, kept) in propositions {
-        let (end, day) = (time.checked_add(args.window)?, time.as_millisecond() / DAY_MS);
+        let end = time.checked_add(args.window)?;
+        let day = time.as_millisecond() / DAY_MS;
         let reason = if watermark.is_none_or(|watermark| watermark <= end) {
             "their window is still open (--window)"
         } else if gaps.iter().any(|(from, until)| from.is_none_or(|from| from <= end) && time <= *until) {
@@ -180,8 +183,8 @@ pub(super) async fn read<T>(
             let shown = |one: &Reaction| {
                 Some(if one.impression? && one.time > time { Shown::ByOutcome } else { Shown::ByChannel })
             };
-            let (is_success, revenue) =
-                (within().any(|one| one.is_success), within().fold(0.0, |sum, one| sum + one.revenue));
+            let is_success = within().any(|one| one.is_success);
+            let revenue = within().fold(0.0, |sum, one| sum + one.revenue);
             rewards.rows.push(Rewarded { kept, time, shown: within().filter_map(shown).max(), is_success, revenue });
             continue;
         };

@@ -111,7 +111,8 @@ pub(in crate::cli) async fn run(args: TrainingArgs, client: &Client) -> anyhow::
     leave_out("they were not shown", |row| row.shown.is_none());
     leave_out("their features were not logged", |row| row.kept.is_none());
     rewards.report_left_out("propositions");
-    let (rows, count) = (&rewards.rows, |test: fn(&&Rewarded<_>) -> bool| rewards.rows.iter().filter(test).count());
+    let rows = &rewards.rows;
+    let count = |test: fn(&&Rewarded<_>) -> bool| rewards.rows.iter().filter(test).count();
     ensure!(!rows.is_empty(), "no proposition is left to export");
     if count(|row| row.shown == Some(Shown::ByOutcome)) * 2 > count(|row| row.is_success) {
         tracing::warn!(

@@ -237,7 +237,8 @@ async fn replay(client: &Client, line: &Value) -> Result<String, String> {
 /// Replays all traces, the first on the node `from`, the next on the one after it, and so on; the hashes of their bytes.
 async fn replay_all(run: &Run, from: usize) -> Vec<String> {
     let mut lines = BufReader::new(File::open(&run.path).expect("it was written")).lines();
-    let (mut hashes, mut differ) = (Vec::new(), Vec::new());
+    let mut hashes = Vec::new();
+    let mut differ = Vec::new();
     loop {
         let chunk: Vec<String> = lines.by_ref().take(REPLAYED_AT_ONCE).map(|line| line.expect("it is text")).collect();
         if chunk.is_empty() {
@@ -286,13 +287,17 @@ async fn every_traced_decision_replays_to_the_same_bytes_on_every_node_and_after
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("traces");
     let traces = Mutex::new(BufWriter::new(File::create(&path).expect("the directory is ours")));
-    let (next, kinds, flow) = (AtomicU64::new(0), Mutex::default(), flows["spring"].clone());
+    let next = AtomicU64::new(0);
+    let kinds = Mutex::default();
+    let flow = flows["spring"].clone();
     let run = Arc::new(Run { decisions, clients, next, path, traces, kinds, offers, flow });
     for flow in flows.values() {
         run.publish(flow).await;
     }
 
-    let (mut replayed, mut distinct, mut oldest) = (0, 0, Vec::new());
+    let mut replayed = 0;
+    let mut distinct = 0;
+    let mut oldest = Vec::new();
     for round in 1..=rounds {
         LocalSet::new().run_until(decide(&run, decisions * round / rounds)).await;
         println!("round {round} of {rounds}: decided after {:?}", begun.elapsed());

@@ -223,7 +223,8 @@ impl State {
         let index = 10 + self.limits as u64 + self.meta.roster().last_id();
         let command = MetaCommand { now: self.now, leader: LEADER, op };
         self.meta_bytes = None;
-        let (position, mut violations) = (Position { leader: LEADER, index }, Vec::new());
+        let position = Position { leader: LEADER, index };
+        let mut violations = Vec::new();
         let outcome = Arc::make_mut(&mut self.meta).apply_checked(position, &command, &mut violations);
         self.is_contradicted |= !violations.is_empty();
         let notices = match outcome {

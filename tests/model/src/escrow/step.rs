@@ -203,7 +203,8 @@ impl Escrow {
                 }
             }
             Mail::ToShard(shard, generation, message) => {
-                let (is_logged, now) = (self.is_logged(), state.now);
+                let is_logged = self.is_logged();
+                let now = state.now;
                 for of in state.holders(shard) {
                     let granted = if self.keeps(Rule::GrantsAreTotals) {
                         message.granted
@@ -241,7 +242,8 @@ impl Escrow {
     /// Returns true if it was taken.
     pub(super) fn decide(&self, state: &mut State, shard: ShardId, count_on: CountEvent) -> bool {
         let is_logged = self.is_logged();
-        let (now, take) = (state.now, take(state.decisions, count_on));
+        let now = state.now;
+        let take = take(state.decisions, count_on);
         let Some(of) = state.shard(shard) else { return false };
         let Outcome::Took(_) = of.commit(now, take, is_logged) else { return false };
         if count_on != CountEvent::Decision {
@@ -258,7 +260,8 @@ impl Escrow {
         state.held.retain(|held| *held != (shard, decision));
         let now = state.now;
         let Some(of) = state.shard(shard) else { return };
-        let (tenant, customer) = (TenantId::new("acme"), CustomerId::new(format!("c{decision}")));
+        let tenant = TenantId::new("acme");
+        let customer = CustomerId::new(format!("c{decision}"));
         let release = Release { tenant, customer, decision: DecisionId(decision), ranks: Vec::new() };
         if of.commit(now, ShardOp::Release(release), is_logged) == (Outcome::Released { units: 1 }) {
             state.taken -= 1;
@@ -267,7 +270,8 @@ impl Escrow {
 
     fn book(&self, state: &mut State, loss: usize) {
         let (shard, of) = &state.lost[loss];
-        let (group, generation) = (Group::Shard(*shard), state.generation(*shard) + 1);
+        let group = Group::Shard(*shard);
+        let generation = state.generation(*shard) + 1;
         let survivor = state.meta.roster().group(group).expect("it was founded").now.voters.first().copied();
         let survivor = survivor.expect("it has a voter");
         let last = Position { leader: Leader { term: 1, replica: 1 }, index: of.entries() as u64 };
@@ -279,7 +283,8 @@ impl Escrow {
 
     fn begin(&self, state: &mut State, loss: usize, entries: usize) {
         let (shard, of) = &state.lost[loss];
-        let (shard, mut survivor) = (*shard, of.remembered(entries));
+        let shard = *shard;
+        let mut survivor = of.remembered(entries);
         let generation = state.generation(shard) + u64::from(!state.is_booked[loss]);
         if self.keeps(Rule::LostUnitsAreSpent) {
             survivor.begin_generation(generation, (state.meta.ledger(), shard), Revision(1), Timestamp(9));
@@ -301,7 +306,8 @@ impl Escrow {
             }
         }
         for loss in 0..state.lost.len() {
-            let (shard, entries) = (state.lost[loss].0, state.lost[loss].1.entries());
+            let shard = state.lost[loss].0;
+            let entries = state.lost[loss].1.entries();
             let is_last = state.lost[loss + 1..].iter().all(|(of, _)| *of != shard);
             if is_last && state.shards[usize::from(shard.0)].is_none() {
                 self.begin(state, loss, entries);

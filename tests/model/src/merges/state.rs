@@ -233,7 +233,8 @@ impl Merges {
     }
 
     fn deliver(&self, state: &mut State, mail: Merge) {
-        let (here, of) = (number(&mail.customer), mail.merge);
+        let here = number(&mail.customer);
+        let of = mail.merge;
         let is_seal = matches!(mail.step, MergeStep::Seal { .. });
         if is_seal && !self.keeps(Rule::SealedBeforeRead) {
             // Read as it is, and sealed only when the target has everything.

@@ -139,7 +139,8 @@ impl State {
         };
         state.commit(MetaOp::Found(Founding::new([1; 16], 1)));
         for disk in 1..=bounds.nodes as u128 {
-            let (peer_address, http_address) = (format!("n{disk}:1"), format!("n{disk}:2"));
+            let peer_address = format!("n{disk}:1");
+            let http_address = format!("n{disk}:2");
             state.commit(MetaOp::Enroll(NodeInfo { disk, boots: 1, peer_address, http_address, zone: String::new() }));
         }
         state.nodes = state.meta.roster().nodes().map(|(node, _)| node).collect();
@@ -167,7 +168,8 @@ impl State {
     /// The group is to have these members.
     pub(super) fn aim(&mut self, voters: &[usize], learners: &[usize]) {
         let nodes = |places: &[usize]| places.iter().map(|place| self.nodes[*place]).collect::<BTreeSet<u64>>();
-        let (voters, learners) = (nodes(voters), nodes(learners));
+        let voters = nodes(voters);
+        let learners = nodes(learners);
         self.commit(MetaOp::Retarget { group: GROUP, voters, learners, leader: None, pinned: false });
     }
 

@@ -342,7 +342,8 @@ fn profile(catalog: &TenantCatalog, symbols: &mut Symbols, at: &Instant, dice: &
 fn measured(catalog: &TenantCatalog, at: &Instant, dice: &mut Dice) -> Metrics {
     let mut times: Vec<Timestamp> = (0..dice.below(12)).map(|_| ago(at, dice)).collect();
     times.sort_unstable();
-    let (tenant, customer) = (TenantId::new("acme"), CustomerId::new("ada"));
+    let tenant = TenantId::new("acme");
+    let customer = CustomerId::new("ada");
     let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
     let mut state = ShardState::new();
     let calendar = Calendar::of(catalog.settings());

@@ -131,7 +131,8 @@ fn a_flow_teaches_the_learners_that_it_scores_by_or_leaves_it_to_but_not_of_who_
         map(&[("draftConfig", draft)])
     };
     for (percent, is_taught) in [(0.0, true), (100.0, false)] {
-        let (id, patch) = ("main".to_owned(), draft(percent));
+        let id = "main".to_owned();
+        let patch = draft(percent);
         scene.made.apply(Op::Update { kind: EntityKind::Flow, id: id.clone(), patch, expected: None });
         scene.made.apply(Op::PublishFlow { id });
         assert!(scene.made.refused.is_empty(), "{:?}", scene.made.refused);

@@ -531,7 +531,9 @@ impl Seen {
 #[ignore = "slow: ops/test-long runs it"]
 fn random_catalogs_are_rich() {
     let mut runner = TestRunner::deterministic();
-    let (mut accepted, mut refused, mut seen) = (0, 0, Seen::default());
+    let mut accepted = 0;
+    let mut refused = 0;
+    let mut seen = Seen::default();
     for _ in 0..300 {
         let plan = plans().new_tree(&mut runner).expect("plans can always be made").current();
         let (profile, history) = histories().new_tree(&mut runner).expect("histories can always be made").current();

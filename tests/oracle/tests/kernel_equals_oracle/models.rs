@@ -355,7 +355,8 @@ fn thompson_draws_anew_for_each_decision_around_what_outcomes_say() {
         categories: vec![(CategoryKey(9), tally(30, 3))],
         ..Tallies::default()
     };
-    let (mut sums, mut first) = (std::collections::BTreeMap::new(), std::collections::BTreeMap::new());
+    let mut sums = std::collections::BTreeMap::new();
+    let mut first = std::collections::BTreeMap::new();
     for _ in 0..400 {
         scene.now = scene.now.plus_ms(1);
         let explained_factors = scene.explained_factors();
@@ -378,7 +379,8 @@ fn epsilon_greedy_explores_in_its_share_of_decisions() {
     scene.offer("a", &[]).offer("b", &[]);
     let tally = Tally { shown: 100, positive: 50 };
     scene.tallies = Tallies { all: tally, offers: vec![(scene.key("b"), tally)], ..Tallies::default() };
-    let (mut explored, mut least) = (0, 1.0f64);
+    let mut explored = 0;
+    let mut least = 1.0f64;
     for _ in 0..1_000 {
         scene.now = scene.now.plus_ms(1);
         let explained_factors = scene.explained_factors();
@@ -459,7 +461,8 @@ fn a_challenger_scores_its_share_of_customers_and_tells_of_the_rest() {
     let key = |scene: &Scene, key: &str| scene.catalog().model_by_key(key).map(|row| row.key);
     let explained_factors = |scene: &Scene| scene.explained_factors()[0].1.clone();
     // 0 %: it only tells what it would say.
-    let (old, new) = (key(&scene, "old"), key(&scene, "new"));
+    let old = key(&scene, "old");
+    let new = key(&scene, "new");
     let shadow = explained_factors(&scene).shadow.expect("there is one that does not score");
     assert!(close(explained_factors(&scene).propensity, logistic(-1.0)) && explained_factors(&scene).model == old);
     assert!(Some(shadow.0) == new && close(shadow.1, logistic(1.0)));
@@ -469,7 +472,8 @@ fn a_challenger_scores_its_share_of_customers_and_tells_of_the_rest() {
 
     let challenged = |scene: &Scene| -> BTreeSet<u32> {
         let snapshot = Snapshot::compile(&scene.made.tenant, scene.catalog(), scene.made.revision());
-        let (inputs, mut kernel) = (scene.inputs(), Kernel::default());
+        let inputs = scene.inputs();
+        let mut kernel = Kernel::default();
         let is_challenged = |number: &u32| {
             let customer = proffer_engine::keys::CustomerId::new(format!("c{number}"));
             let decision = kernel.decide(&snapshot, &inputs, &Request { customer, ..scene.request() });

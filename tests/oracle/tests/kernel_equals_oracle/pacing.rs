@@ -34,7 +34,8 @@ fn scene() -> Scene {
 
 /// Gives each paced offer a worth. Some accounts have less than an action of their cap, so the cache leaves them out.
 fn quoted(scene: &Scene, seed: u64) -> Inputs {
-    let (mut inputs, mut dice) = (scene.inputs(), Dice(seed));
+    let mut inputs = scene.inputs();
+    let mut dice = Dice(seed);
     for cap in scene.catalog().offers().iter().flat_map(|offer| scene.catalog().caps(offer.key)) {
         let worth = Worth::of(dice.pick(&[0.0, 0.001, 0.01, 0.02, 0.05, 3.0]));
         let free = Free { worth, amount: 5, unit: dice.pick(&[1, 1, 1, 9]), ..Free::unlimited(cap.cap) };
@@ -45,9 +46,12 @@ fn quoted(scene: &Scene, seed: u64) -> Inputs {
 
 #[test]
 fn sorted_lists_follow_new_survivors_quotes_and_evidence() {
-    let (mut scene, mut dice, mut kernel) = (scene(), Dice(1), Kernel::default());
+    let mut scene = scene();
+    let mut dice = Dice(1);
+    let mut kernel = Kernel::default();
     let snapshot = Snapshot::compile(&scene.made.tenant, scene.catalog(), scene.made.revision());
-    let (mut within, mut beyond) = (0, 0);
+    let mut within = 0;
+    let mut beyond = 0;
     for round in 0..36 {
         // Each tally gives another lift, and there are more of them than the cache keeps orders.
         scene.tallies.all = Tally { shown: 10_000, positive: 1_000 + round % 6 * 1_500 };
@@ -59,8 +63,10 @@ fn sorted_lists_follow_new_survivors_quotes_and_evidence() {
         for steps in 1..100 {
             kernel.scratch.steps = Some(steps);
             let cached = kernel.decide(&snapshot, &inputs, &request);
-            let (Kernel { binding, scratch }, traced) = (&mut kernel, Noting::new(&inputs.escrow));
-            let (learned, at) = (&inputs.learned, &inputs.at);
+            let Kernel { binding, scratch } = &mut kernel;
+            let traced = Noting::new(&inputs.escrow);
+            let learned = &inputs.learned;
+            let at = &inputs.at;
             let plain =
                 decide(&snapshot, subject(&inputs), binding, &traced, learned, &request, at, seed(&inputs), scratch);
             assert_eq!(cached, plain, "round {round}, {steps} steps");

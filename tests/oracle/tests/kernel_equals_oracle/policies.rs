@@ -21,7 +21,9 @@ fn scene() -> Scene {
         let category = category.then(|| ("categoryId", text("cat_x")));
         scene.offer(id, &[vec![("priority", number(priority))], category.into_iter().collect()].concat());
     }
-    let (at, offer, category) = (scene.now.plus_ms(-2 * HOUR_MS), scene.key("a"), Some(CategoryKey(0)));
+    let at = scene.now.plus_ms(-2 * HOUR_MS);
+    let offer = scene.key("a");
+    let category = Some(CategoryKey(0));
     let seen = Exposure::new(at, offer, CreativeKey::NONE, ChannelKey(0), PlacementKey::NONE);
     scene.profile.push_exposure(seen.in_category(category));
     let dismissed = OutcomeRecord {

@@ -53,9 +53,12 @@ fn only_named_fields_of_a_reference_row_are_loaded() {
 
 /// A trace of what is decided now.
 fn traced(scene: &Scene, snapshot: &Snapshot) -> (Trace, Decision) {
-    let (inputs, request) = (scene.inputs(), Request { explain: Explain::Off, ..scene.request() });
-    let (mut binding, mut scratch) = (Binding::new(), Scratch::new());
-    let (seen, learned) = (Noting::new(&inputs.escrow), &inputs.learned);
+    let inputs = scene.inputs();
+    let request = Request { explain: Explain::Off, ..scene.request() };
+    let mut binding = Binding::new();
+    let mut scratch = Scratch::new();
+    let seen = Noting::new(&inputs.escrow);
+    let learned = &inputs.learned;
     let decision =
         decide(snapshot, subject(&inputs), &mut binding, &seen, learned, &request, &inputs.at, 7, &mut scratch);
     let read = Read {

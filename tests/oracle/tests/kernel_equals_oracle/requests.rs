@@ -81,8 +81,10 @@ fn earlier(catalog: &TenantCatalog, channels: &[ChannelKey], dice: &mut Dice) ->
     let live =
         catalog.offers().iter().filter(|row| (row.body.status, row.body.kind) == (Status::Active, OfferKind::General));
     let offers = dice.some_of(20, &keys(live.map(|row| row.key)));
-    let (decision, at, creative, placement) =
-        (DecisionId(u64::MAX), Timestamp::FOREVER, CreativeKey::NONE, PlacementKey::NONE);
+    let decision = DecisionId(u64::MAX);
+    let at = Timestamp::FOREVER;
+    let creative = CreativeKey::NONE;
+    let placement = PlacementKey::NONE;
     let choice = |offer| EarlierChoice {
         decision,
         at,

@@ -299,9 +299,11 @@ fn held_out_customers_are_no_evidence() {
         let patch = Value::map([("impressionMode", text("implicit"))]);
         scene.made.apply(Op::Update { kind: EntityKind::Channel, id: "web".to_owned(), patch, expected: None });
         scene.offer("a", &[]);
-        let (catalog, inputs) = (scene.catalog(), scene.inputs());
+        let catalog = scene.catalog();
+        let inputs = scene.inputs();
         let snapshot = Snapshot::compile(&scene.made.tenant, catalog, scene.made.revision());
-        let (mut kernel, request) = (Kernel::default(), scene.request());
+        let mut kernel = Kernel::default();
+        let request = scene.request();
         let decision = kernel.decide(&snapshot, &inputs, &request);
         let take = kernel.take(&snapshot, &inputs, &request, &decision).expect("it is shown by being decided");
         assert_eq!(take.propositions[0].evidence, !held_out);

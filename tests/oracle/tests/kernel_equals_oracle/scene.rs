@@ -158,7 +158,8 @@ impl Scene {
     /// Decides, and takes what that proposes: the customer has it behind them.
     pub fn take(&mut self, request: &Request) -> Vec<String> {
         let proposed = self.proposed(request);
-        let (catalog, inputs) = (self.catalog(), self.inputs());
+        let catalog = self.catalog();
+        let inputs = self.inputs();
         let snapshot = Snapshot::compile(&self.made.tenant, catalog, self.made.revision());
         let mut kernel = Kernel::default();
         let decision = kernel.decide(&snapshot, &inputs, request);
@@ -171,7 +172,8 @@ impl Scene {
 
     /// Returns the decision on which both evaluations agree.
     pub fn decide(&self, request: &Request) -> Decision {
-        let (catalog, inputs) = (self.catalog(), self.inputs());
+        let catalog = self.catalog();
+        let inputs = self.inputs();
         let snapshot = Snapshot::compile(&self.made.tenant, catalog, self.made.revision());
         let decision = Kernel::default().decide(&snapshot, &inputs, request);
         assert_eq!(decision, naive(catalog, &inputs, request));

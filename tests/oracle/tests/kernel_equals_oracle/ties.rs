@@ -26,7 +26,9 @@ impl Scene {
 
     /// Returns the first offer of each of so many customers.
     fn winners(&self, request: &Request, customers: usize) -> Vec<OfferKey> {
-        let (snapshot, inputs, mut kernel) = (self.snapshot(), self.inputs(), Kernel::default());
+        let snapshot = self.snapshot();
+        let inputs = self.inputs();
+        let mut kernel = Kernel::default();
         let winner = |customer| {
             let customer = CustomerId::new(format!("c{customer}"));
             let request = Request { customer, explain: Explain::Off, ..request.clone() };
@@ -43,7 +45,8 @@ impl Scene {
 /// Checks a share to within four standard deviations.
 #[track_caller]
 fn assert_share(winners: &[OfferKey], counts: impl Fn(OfferKey) -> bool, share: f64) {
-    let (found, all) = (winners.iter().filter(|offer| counts(**offer)).count() as f64, winners.len() as f64);
+    let found = winners.iter().filter(|offer| counts(**offer)).count() as f64;
+    let all = winners.len() as f64;
     assert!((found - all * share).abs() <= 4.0 * (all * share * (1.0 - share)).sqrt(), "{found} of {all}, not {share}");
 }
 
@@ -64,7 +67,8 @@ fn a_new_offer_moves_only_the_customers_that_it_wins() {
     let mut scene = Scene::tied([1.0; 9]);
     let before = scene.winners(&scene.one(), 2_000);
     scene.offer("new", &[]);
-    let (after, new) = (scene.winners(&scene.one(), 2_000), scene.key("new"));
+    let after = scene.winners(&scene.one(), 2_000);
+    let new = scene.key("new");
     assert!(before.iter().zip(&after).all(|(before, after)| after == before || *after == new));
     assert_share(&after, |offer| offer == new, 0.1);
 }
@@ -74,7 +78,8 @@ fn a_large_tie_is_shared_in_proportion_with_heavy_offers_in_it() {
     // 1,200 of split 1, 100 of split 6 and one of split 600.
     let scene = Scene::tied([[1.0; 1_200].as_slice(), &[6.0; 100], &[600.0]].concat());
     let winners = scene.winners(&scene.one(), 3_000);
-    let (sixes, heavy) = (scene.key("o1200"), scene.key("o1300"));
+    let sixes = scene.key("o1200");
+    let heavy = scene.key("o1300");
     assert_share(&winners, |offer| offer == heavy, 0.25);
     assert_share(&winners, |offer| (sixes..heavy).contains(&offer), 0.25);
     assert_share(&winners, |offer| offer < scene.key("o600"), 0.25);
@@ -102,8 +107,8 @@ fn a_large_tie_ranks_as_the_naive_evaluation_across_base_and_delta() {
         for index in 0..20 {
             scene.saw(&format!("o{}", index * 7), 1);
         }
-        let (inputs, keys) =
-            (scene.inputs(), scene.catalog().offers().iter().map(|offer| offer.key).collect::<Vec<_>>());
+        let inputs = scene.inputs();
+        let keys = scene.catalog().offers().iter().map(|offer| offer.key).collect::<Vec<_>>();
         for customer in 0..24 {
             let request = Request {
                 customer: CustomerId::new(format!("c{customer}")),

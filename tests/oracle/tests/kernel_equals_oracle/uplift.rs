@@ -103,7 +103,8 @@ fn a_model_parts_customers_and_offers_are_ranked_by_what_they_change_for_each_pa
         }
         // What flows without a model learned says nothing here.
         scene.counted(None, "a", 0, changes(0.3));
-        let (better, worse) = (0.612_372, 0.353_553);
+        let better = 0.612_372;
+        let worse = 0.353_553;
         scene.has("tier", text("gold")).has("age", number(29.0));
         assert_scored(&scene, &[("a", better), ("b", worse)]);
         scene.profile.attributes = Box::default();

@@ -86,7 +86,8 @@ impl Kept {
 
 /// Calls `each` with every seed, several at a time, until it says that that is enough.
 fn in_parallel(seeds: Range<u64>, jobs: usize, each: impl Fn(u64) -> bool + Sync) {
-    let (next, is_over) = (AtomicU64::new(seeds.start), AtomicBool::new(false));
+    let next = AtomicU64::new(seeds.start);
+    let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {

@@ -20,7 +20,8 @@ impl Invariant for OneHistory {
     }
 
     fn check(&mut self, seen: &Seen) -> Result<(), String> {
-        let (group, index) = (seen.group, seen.position.index);
+        let group = seen.group;
+        let index = seen.position.index;
         // A replica that has applied nothing reports index 0 too, without the founder's id.
         let leader = if index == 0 { Leader::default() } else { seen.position.leader };
         let now = (leader, seen.hash, seen.host);

@@ -18,7 +18,8 @@ impl Invariant for TermsRise {
     }
 
     fn check(&mut self, seen: &Seen) -> Result<(), String> {
-        let (index, term) = (seen.position.index, seen.position.leader.term);
+        let index = seen.position.index;
+        let term = seen.position.leader.term;
         let terms = self.terms.entry(seen.group).or_default();
         let before = terms.range(..index).next_back().filter(|(_, before)| **before > term);
         let after = terms.range(index + 1..).next().filter(|(_, after)| **after < term);

@@ -296,8 +296,10 @@ impl Faults {
             }
             Kind::Slow | Kind::Loss | Kind::Reset => {
                 let Some(other) = self.draws.pick(&others).copied() else { return false };
-                let (delay, tail) = (self.draws.between(5, 60), self.draws.between(60, 1_500));
-                let (loss, reset) = (self.draws.between(5_000, 200_000), self.draws.between(1_000, 50_000));
+                let delay = self.draws.between(5, 60);
+                let tail = self.draws.between(60, 1_500);
+                let loss = self.draws.between(5_000, 200_000);
+                let reset = self.draws.between(1_000, 50_000);
                 tell!(sim, "{kind:?} between h{one} and h{other}");
                 for (from, to) in [(one, other), (other, one)] {
                     sim.network.change(from, to, |way| {

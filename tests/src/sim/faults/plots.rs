@@ -235,7 +235,8 @@ impl Faults {
         let others: Vec<usize> = running.iter().copied().filter(|one| Some(*one) != leads).collect();
         let Some(one) = self.draws.pick(&others).copied() else { return false };
         tell!(sim, "all links of h{one} become slow");
-        let (delay, at_ms) = (self.draws.between(150, 295), sim.now_ms + self.draws.between(300, 1_500));
+        let delay = self.draws.between(150, 295);
+        let at_ms = sim.now_ms + self.draws.between(300, 1_500);
         for other in (1..=sim.hosts.len()).filter(|other| *other != one) {
             for (from, to) in [(one, other), (other, one)] {
                 sim.network.change(from, to, |way| (way.delay_ms, way.delay_ms_max) = (delay, delay));

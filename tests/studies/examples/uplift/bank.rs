@@ -294,7 +294,8 @@ impl Bank {
         ];
         columns.extend(OFFERS.iter().zip(customer.has).map(|(offer, has)| (offer.column.to_owned(), Value::Bool(has))));
         let schema = self.catalog().schemas().key_of(SCHEMA).expect("the bank made it");
-        let (tenant, customer) = (self.tenant.clone(), id.clone());
+        let tenant = self.tenant.clone();
+        let customer = id.clone();
         self.apply(now, ShardOp::PutRow(PutRow { tenant, customer, schema, columns, merge: false }));
     }
 

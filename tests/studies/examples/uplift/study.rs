@@ -87,7 +87,8 @@ fn teach(bank: &mut Bank, customers: &mut [Customer], seed: u64) -> Month {
     let mut truth = BTreeMap::<StratumKey, (f64, f64)>::new();
     let apart = 30 * DAY_MS / customers.len() as i64;
     for (number, customer) in customers.iter_mut().enumerate() {
-        let (id, now) = (id(number), START.plus_ms(number as i64 * apart));
+        let id = id(number);
+        let now = START.plus_ms(number as i64 * apart);
         let mut dice = Dice::new(seed, 2, number);
         bank.put(now, &id, customer);
         let (decision, name) = bank.recommend(now, &id, &NOTHING);
@@ -133,7 +134,8 @@ fn cover(month: &Month) -> [Coverage; 3] {
     let strata: Vec<_> = month.tallies.strata.iter().filter(|(place, _)| place.model.is_some()).collect();
     for of_offer in strata.chunk_by(|(one, _), (other, _)| one.offer == other.offer) {
         let Some(surfaces) = Surfaces::new(of_offer.iter().map(|(_, cohorts)| cohorts)) else { continue };
-        let (mut sum, mut count) = (0.0, 0.0);
+        let mut sum = 0.0;
+        let mut count = 0.0;
         for (place, cohorts) in of_offer {
             let of_stratum = month.truth[place];
             (sum, count) = (sum + of_stratum.0, count + of_stratum.1);
@@ -153,7 +155,9 @@ fn cover(month: &Month) -> [Coverage; 3] {
 /// The second month: one offer for each customer.
 fn measure(bank: &mut Bank, customers: &[Customer], ranking: Ranking, learned: &Learned) -> Result {
     let now = START.plus_ms(31 * DAY_MS);
-    let (mut result, mut treated, mut proposed) = (Result::default(), 0.0, 0.0);
+    let mut result = Result::default();
+    let mut treated = 0.0;
+    let mut proposed = 0.0;
     for (number, customer) in customers.iter().enumerate() {
         let decision = bank.ask(now, &id(number), ranking, 1, learned);
         treated += f64::from(u8::from(decision.arm.is_some_and(|arm| !arm.control)));

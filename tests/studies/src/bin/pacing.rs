@@ -39,8 +39,10 @@ fn learn(market: &Market, before: &dyn Fn(u64) -> Visits, last: &Visits) -> (Ser
 }
 
 fn row(name: &str, market: &Market, before: &dyn Fn(u64) -> Visits, last: &Visits) {
-    let ((first, paced), asap) = (learn(market, before, last), Shop::open(market, Pacing::Asap).serve(last));
-    let (bound, first_bound) = (dual_bound(market, last) / 100.0, dual_bound(market, &before(1)) / 100.0);
+    let (first, paced) = learn(market, before, last);
+    let asap = Shop::open(market, Pacing::Asap).serve(last);
+    let bound = dual_bound(market, last) / 100.0;
+    let first_bound = dual_bound(market, &before(1)) / 100.0;
     let budgets = || {
         market
             .budgets
@@ -125,13 +127,18 @@ fn shops() {
 }
 
 fn certificate() {
-    let (mut holds, mut covers, mut reaches, mut slack, mut widths) = (0, 0, 0, Vec::new(), Vec::new());
+    let mut holds = 0;
+    let mut covers = 0;
+    let mut reaches = 0;
+    let mut slack = Vec::new();
+    let mut widths = Vec::new();
     for seed in 0..100 {
         let (market, [before, visits]) = small_market(seed, 1_000);
         let mut shop = Shop::open(&market, Pacing::Value);
         shop.serve(&before);
         shop.certifies = true;
-        let ([whole, sampled], optimum) = (shop.serve(&visits).certificates, optimum(&market, &visits));
+        let [whole, sampled] = shop.serve(&visits).certificates;
+        let optimum = optimum(&market, &visits);
         let whole = whole.expect("every decision was a sample");
         holds += u32::from(whole.at_most >= optimum * (1.0 - 1e-9));
         covers +=
@@ -165,10 +172,8 @@ fn certificate() {
 fn picture() {
     let day = Day::first(VISITS, 1);
     let last = day.visits(LEARNING + 1, 1.0, None);
-    let ((_, paced), asap) = (
-        learn(&day.market, &|seed| day.visits(seed, 1.0, None), &last),
-        Shop::open(&day.market, Pacing::Asap).serve(&last),
-    );
+    let (_, paced) = learn(&day.market, &|seed| day.visits(seed, 1.0, None), &last);
+    let asap = Shop::open(&day.market, Pacing::Asap).serve(&last);
     let large = day
         .market
         .budgets
@@ -191,7 +196,8 @@ fn picture() {
     let label =
         |x: i64, y: i64, color: &str, text: &str| println!(r#"<text x="{x}" y="{y}" fill="{color}">{text}</text>"#);
     let by = |served: &Served, ms: i64| served.times[offer].partition_point(|time| *time < ms) as u64;
-    let (bound, start): (f64, Timestamp) = (dual_bound(&day.market, &last) / 100.0, pacer.timetable().period.from);
+    let bound: f64 = dual_bound(&day.market, &last) / 100.0;
+    let start: Timestamp = pacer.timetable().period.from;
     println!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 680 260" font-family="sans-serif" font-size="13">"#
     );

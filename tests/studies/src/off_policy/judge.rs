@@ -51,7 +51,8 @@ fn estimate(rate: f64, squares: f64, weights: f64) -> Estimate {
 pub fn judge(log: &Log, learner: Learner, renewed: usize, seed: u64, truth: Option<&Chances>) -> Judgment {
     let mut memory = Memory::default();
     let mut chances = learner.chances(&memory.learned(), seed);
-    let (mut weights, mut worth) = (Vec::with_capacity(log.0.len()), 0.0);
+    let mut weights = Vec::with_capacity(log.0.len());
+    let mut worth = 0.0;
     for (number, row) in log.0.iter().enumerate() {
         // Only what earlier rows taught decides.
         if number > 0 && number % renewed == 0 {
@@ -66,8 +67,10 @@ pub fn judge(log: &Log, learner: Learner, renewed: usize, seed: u64, truth: Opti
     let sum = |term: &dyn Fn(f64, f64) -> f64| -> f64 {
         weights.iter().zip(&log.0).map(|(weight, row)| term(*weight, f64::from(u8::from(row.clicked)))).sum()
     };
-    let (total, earned) = (sum(&|weight, _| weight), sum(&|weight, click| weight * click));
-    let (weighted, normalized) = (earned / count, if total > 0.0 { earned / total } else { 0.0 });
+    let total = sum(&|weight, _| weight);
+    let earned = sum(&|weight, click| weight * click);
+    let weighted = earned / count;
+    let normalized = if total > 0.0 { earned / total } else { 0.0 };
     let gained = sum(&|weight, click| (weight - 1.0) * click) / count;
     Judgment {
         weighted: estimate(weighted, sum(&|weight, click| (weight * click - weighted).powi(2)), count),

@@ -40,7 +40,10 @@ impl Memory {
     /// Counts an impression, and a click if there was one.
     pub(super) fn observe(&mut self, row: &Row) {
         let offer = OfferKey(row.item as u32);
-        let (category, feature_bins, source, day) = (Some(CATEGORY), Vec::new(), Source::Known, Day(0));
+        let category = Some(CATEGORY);
+        let feature_bins = Vec::new();
+        let source = Source::Known;
+        let day = Day(0);
         self.0.observe(&Observation { offer, category, feature_bins, source, day, shown: true, positive: row.clicked });
     }
 
@@ -92,7 +95,8 @@ impl Learner {
 
 /// The items of the highest values, best first; of equal ones the first.
 fn best(value: impl Fn(usize) -> f64) -> [usize; POSITIONS] {
-    let (mut items, mut values) = ([usize::MAX; POSITIONS], [f64::NEG_INFINITY; POSITIONS]);
+    let mut items = [usize::MAX; POSITIONS];
+    let mut values = [f64::NEG_INFINITY; POSITIONS];
     for item in 0..ITEMS {
         let value = value(item);
         let Some(place) = values.iter().position(|known| value > *known) else { continue };

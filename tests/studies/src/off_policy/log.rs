@@ -46,7 +46,8 @@ pub fn bernoulli_thompson() -> ([[u64; ITEMS]; POSITIONS], f64) {
 }
 
 fn count_bernoulli_thompson() -> ([[u64; ITEMS]; POSITIONS], f64) {
-    let (mut shown, mut clicks) = ([[0; ITEMS]; POSITIONS], 0);
+    let mut shown = [[0; ITEMS]; POSITIONS];
+    let mut clicks = 0;
     for [item, position, times, clicked] in read(BTS) {
         shown[position - 1][item] = times as u64;
         clicks += clicked;

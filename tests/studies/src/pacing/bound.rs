@@ -11,7 +11,9 @@ const PASSES: usize = 120;
 
 /// Serves all visits at fixed worths and without budgets. Returns each offer's units, and the sum of values less worths.
 pub(super) fn replay(visits: &Visits, worths: &[f64], slots: usize) -> (Vec<u64>, f64) {
-    let (mut used, mut surplus, mut best) = (vec![0; worths.len()], 0.0, Vec::new());
+    let mut used = vec![0; worths.len()];
+    let mut surplus = 0.0;
+    let mut best = Vec::new();
     for values in &visits.values {
         best.clear();
         let mut least = 0.0;
@@ -36,7 +38,9 @@ pub(super) fn replay(visits: &Visits, worths: &[f64], slots: usize) -> (Vec<u64>
 pub fn dual_bound(market: &Market, visits: &Visits) -> f64 {
     let offers = market.budgets.len();
     let mean = visits.values.iter().flatten().sum::<f64>() / (visits.values.len() * offers) as f64;
-    let (mut worths, mut steps, mut lowest) = (vec![0.0; offers], vec![mean / 8.0; offers], f64::INFINITY);
+    let mut worths = vec![0.0; offers];
+    let mut steps = vec![mean / 8.0; offers];
+    let mut lowest = f64::INFINITY;
     for _ in 0..PASSES {
         let (used, mut bound) = replay(visits, &worths, market.slots);
         for (offer, budget) in market.budgets.iter().enumerate().filter_map(|(offer, budget)| Some((offer, (*budget)?)))
@@ -58,7 +62,8 @@ pub fn dual_bound(market: &Market, visits: &Visits) -> f64 {
 /// If the solver fails.
 pub fn optimum(market: &Market, visits: &Visits) -> f64 {
     let mut problem = Problem::new(OptimizationDirection::Maximize);
-    let (mut by_offer, mut by_customer) = (vec![LinearExpr::empty(); market.budgets.len()], BTreeMap::new());
+    let mut by_offer = vec![LinearExpr::empty(); market.budgets.len()];
+    let mut by_customer = BTreeMap::new();
     for (values, customer) in visits.values.iter().zip(&visits.customers) {
         let mut shown = LinearExpr::empty();
         for (offer, value) in values.iter().enumerate() {

@@ -62,7 +62,9 @@ impl Cluster {
 
         let shards =
             (0..SHARDS).map(|_| Shard { state: ShardState::new(), client: EscrowClient::new(origin.1) }).collect();
-        let (meta, network, dice) = (MetaState::new(), BTreeMap::new(), Dice(5));
+        let meta = MetaState::new();
+        let network = BTreeMap::new();
+        let dice = Dice(5);
         let mut cluster = Cluster {
             meta,
             shards,
@@ -83,7 +85,8 @@ impl Cluster {
     /// Applies a command of the meta group, and sends its notices. `booked` are the reports that it books.
     pub(super) fn commit_meta(&mut self, op: MetaOp, booked: Option<(ShardId, &[EscrowReport])>) {
         self.index += 1;
-        let (position, mut violations) = (Position { index: self.index, ..Position::default() }, Vec::new());
+        let position = Position { index: self.index, ..Position::default() };
+        let mut violations = Vec::new();
         let command = MetaCommand { now: self.now, leader: position.leader, op };
         let notices = match self.meta.apply_checked(position, &command, &mut violations) {
             MetaOutcome::Notices(notices) => notices,
@@ -107,7 +110,8 @@ impl Cluster {
     /// Opens the accounts that the next hour needs.
     pub(super) fn open_accounts(&mut self, tenant: &TenantId) {
         let catalog = self.meta.catalog().tenant(tenant).expect("the shop has made its tenant");
-        let (calendar, ledger) = (Calendar::of(catalog.settings()), self.meta.ledger());
+        let calendar = Calendar::of(catalog.settings());
+        let ledger = self.meta.ledger();
         let open =
             catalog.offers().iter().flat_map(|offer| to_open(catalog, &calendar, 0, offer.key, ledger, self.now));
         self.commit_meta(MetaOp::Open(open.collect()), None);
@@ -115,7 +119,8 @@ impl Cluster {
 
     /// Applies a command of a shard, and does what its leader does after a commit.
     pub(super) fn commit(&mut self, number: ShardId, op: ShardOp) {
-        let (shard, position) = (&mut self.shards[usize::from(number.0)], Position::default());
+        let shard = &mut self.shards[usize::from(number.0)];
+        let position = Position::default();
         let command = ShardCommand {
             now: self.now,
             leader: position.leader,

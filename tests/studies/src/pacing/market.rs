@@ -100,7 +100,9 @@ impl Day {
         let traffic = |hour: f64| 0.15 + bell(hour, 10.0, 2.5) + 1.3 * bell(hour, 20.0, 2.0);
         let mean = (0..1_440).map(|minute| traffic(f64::from(minute) / 60.0)).sum::<f64>() / 1_440.0;
         // A Poisson process at the highest rate, thinned.
-        let (highest, mut dice, mut hour) = (1.5 * afternoon.max(1.0), Dice(seed.wrapping_mul(0x1234_5679)), 0.0);
+        let highest = 1.5 * afternoon.max(1.0);
+        let mut dice = Dice(seed.wrapping_mul(0x1234_5679));
+        let mut hour = 0.0;
         let mut visits = Visits::default();
         loop {
             hour -= libm::log(dice.share()) * 24.0 * mean / (highest * self.visits as f64);
@@ -111,7 +113,8 @@ impl Day {
                 continue;
             }
             let customer = customers.map_or(dice.next(), |customers| seed * customers + dice.next() % customers);
-            let (mut taste, evening) = (Dice(Dice(customer).next()), 1.0 + 0.5 / (1.0 + libm::exp(34.0 - 2.0 * hour)));
+            let mut taste = Dice(Dice(customer).next());
+            let evening = 1.0 + 0.5 / (1.0 + libm::exp(34.0 - 2.0 * hour));
             let segment = &self.by_segment[(customer % 12) as usize];
             visits.values.push(segment.iter().map(|value| value * taste.log_normal(0.3) * evening).collect());
             visits.times.push((hour / 24.0 * DAY_MS as f64) as i64);
@@ -165,7 +168,8 @@ impl Men {
 
     /// Draws a week from the logged visits, with replacement.
     pub fn visits(&self, seed: u64) -> Visits {
-        let (mut dice, count) = (Dice(seed), self.0.times.len());
+        let mut dice = Dice(seed);
+        let count = self.0.times.len();
         let mut drawn: Vec<usize> = (0..count).map(|_| dice.next() as usize % count).collect();
         drawn.sort_unstable_by_key(|visit| self.0.times[*visit]);
         Visits {
@@ -178,7 +182,8 @@ impl Men {
 
 /// Draws a shop of five offers that a solver can handle, and two of its days. Every third has caps per customer.
 pub fn small_market(seed: u64, visits: usize) -> (Market, [Visits; 2]) {
-    let (mut dice, slots) = (Dice(!seed), 1 + seed as usize % 2);
+    let mut dice = Dice(!seed);
+    let slots = 1 + seed as usize % 2;
     let mut budgets: Vec<_> = (0..4).map(|_| Some((visits as f64 * 0.3 * dice.share()) as u64 + 1)).collect();
     budgets.push(None);
     let per_customer = seed.is_multiple_of(3).then_some(2);

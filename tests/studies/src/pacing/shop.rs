@@ -70,7 +70,8 @@ impl Shop {
     /// # Panics
     /// If the product refuses it.
     pub fn open(market: &Market, pacing: Pacing) -> Self {
-        let (tenant, mut cluster) = (TenantId::new("shop"), Cluster::new(START));
+        let tenant = TenantId::new("shop");
+        let mut cluster = Cluster::new(START);
         let mut change = |op| {
             let command = Command { tenant: tenant.clone(), actor: Actor::system("study"), at: START, op };
             cluster.commit_meta(MetaOp::Change(command), None);
@@ -82,7 +83,8 @@ impl Shop {
         };
         change(Op::CreateTenant);
         for (number, budget) in market.budgets.iter().enumerate() {
-            let (name, formula) = (format!("v{number}"), format!("attributes.v{number}"));
+            let name = format!("v{number}");
+            let formula = format!("attributes.v{number}");
             let field = [("name", "value"), ("type", "computed"), ("formula", &formula), ("outputType", "number")];
             let fields = Value::list([Value::map(field.map(|(member, value)| (member, text(value))))]);
             change(create(EntityKind::Category, "", vec![("name", text(&name)), ("customFields", fields)]));
@@ -152,7 +154,8 @@ impl Shop {
 
     /// Serves the next period.
     pub fn serve(&mut self, visits: &Visits) -> Served {
-        let (period, quotes) = (self.period, self.cluster.quotes);
+        let period = self.period;
+        let quotes = self.cluster.quotes;
         let mut served = Served { times: vec![Vec::new(); self.offers.len()], ..Served::default() };
         for ((time, customer), values) in visits.times.iter().zip(&visits.customers).zip(&visits.values) {
             self.cluster.run_until(period.from.plus_ms(*time), &self.tenant, period.until);
@@ -188,10 +191,13 @@ impl Shop {
         let number = ShardId((Dice(customer).next() % u64::from(SHARDS)) as u16);
         let request = self.request(&id, values);
         self.wait_for_units(number);
-        let (state, now) = (&self.cluster.shards[usize::from(number.0)].state, self.cluster.now);
-        let (snapshot, subject, escrow) = (&self.snapshot, state.subject(&id), &state.escrow(0));
-        let (at, binding) =
-            (&Instant { now, frame: snapshot.calendar().frame(now) }, &mut self.bindings[usize::from(number.0)]);
+        let state = &self.cluster.shards[usize::from(number.0)].state;
+        let now = self.cluster.now;
+        let snapshot = &self.snapshot;
+        let subject = state.subject(&id);
+        let escrow = &state.escrow(0);
+        let at = &Instant { now, frame: snapshot.calendar().frame(now) };
+        let binding = &mut self.bindings[usize::from(number.0)];
         let decision = decide(snapshot, subject, binding, escrow, &NOTHING, &request, at, 0, &mut self.scratch);
         if self.certifies {
             let situation = Situation { snapshot, subject, escrow, learned: &NOTHING, request: &request, at };
@@ -226,7 +232,8 @@ impl Shop {
 
     /// Asks for the units that the shard lacks, and waits for them as a decision does. Every offer competes in every visit.
     fn wait_for_units(&mut self, number: ShardId) {
-        let (shard, now) = (&mut self.cluster.shards[usize::from(number.0)], self.cluster.now);
+        let shard = &mut self.cluster.shards[usize::from(number.0)];
+        let now = self.cluster.now;
         let empty = shard.state.accounts().filter(|(_, account)| account.free() == 0 && now < account.span().until);
         let missed: Vec<_> = empty.map(|(id, _)| id).collect();
         shard.client.want(&missed);

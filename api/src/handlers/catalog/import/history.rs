@@ -50,7 +50,8 @@ pub(super) fn read(
     bad: &mut BadLines,
     pace: &dyn Fn(),
 ) -> (Vec<Line>, Planned) {
-    let (mut planner, mut numbered) = (Planner::new(ctx, &ctx.view.catalog, dry_run), Vec::new());
+    let mut planner = Planner::new(ctx, &ctx.view.catalog, dry_run);
+    let mut numbered = Vec::new();
     lines::split(body, bad, pace, |number, text, bad| {
         if lines::parse(number, text, bad).is_some_and(|line| planner.add(&line, bad)) {
             numbered.push(Line { number, value: Value::Null });
@@ -130,7 +131,8 @@ struct Planner<'a> {
 
 impl<'a> Planner<'a> {
     fn new(ctx: &'a RequestContext, catalog: &'a TenantCatalog, dry_run: bool) -> Self {
-        let (calendar, now) = (Calendar::of(catalog.settings()), ctx.now());
+        let calendar = Calendar::of(catalog.settings());
+        let now = ctx.now();
         Planner {
             tenant: ctx.tenant(),
             exporter: exporter_id(ctx),
@@ -153,14 +155,17 @@ impl<'a> Planner<'a> {
         match self.planned.commands.last_mut().filter(|last| last.customer == customer && last.has_room()) {
             Some(last) => last.records.push(record),
             None => {
-                let (tenant, history_ms) = (self.tenant.clone(), self.catalog.quotas().history_ms());
+                let tenant = self.tenant.clone();
+                let history_ms = self.catalog.quotas().history_ms();
                 self.planned.commands.push(PastRecords { tenant, customer, records: vec![record], history_ms });
             }
         }
     }
 
     fn plan(&mut self, line: PastLine, faults: &mut Faults) -> Option<()> {
-        let (catalog, at, kind) = (self.catalog, self.time(&line, faults), self.kind(&line, faults));
+        let catalog = self.catalog;
+        let at = self.time(&line, faults);
+        let kind = self.kind(&line, faults);
         let creative =
             line.creative_id.as_ref().and_then(|id| find(catalog.creatives(), "creativeId", "creative", id, faults));
         let shown = creative.and_then(|key| catalog.creatives().get(key)).map(|row| &row.body);
@@ -181,7 +186,8 @@ impl<'a> Planner<'a> {
         let implied = implied.or(shown.map(|shown| &shown.channel_id)).and_then(|id| catalog.channels().key_of(&id.0));
         let channel = self.channels.find(catalog.channels(), ("channel", "channel"), line.channel.as_ref(), faults);
         let properties: Members = line.properties.0.iter().cloned().collect();
-        let (value, details) = (("value", line.value, NUMBER_MAX), ("properties", Some(&properties)));
+        let value = ("value", line.value, NUMBER_MAX);
+        let details = ("properties", Some(&properties));
         let reported =
             Reported { value, currency: line.currency, order_id: None, refund_id: None, details, is_money: false };
         let value = reported.amount(catalog.settings(), faults);
@@ -194,7 +200,10 @@ impl<'a> Planner<'a> {
             faults.add_at("exportedBy", "is this tenant, which has counted the record already");
         }
 
-        let ((at, day), kind, offer, channel) = (at?, kind?, offer.or(owner), channel.or(implied));
+        let (at, day) = at?;
+        let kind = kind?;
+        let offer = offer.or(owner);
+        let channel = channel.or(implied);
         if let EventKind::Event(event_type) = kind
             && let Some(warning) = warnings::of_event(catalog, event_type)
         {
@@ -210,7 +219,8 @@ impl<'a> Planner<'a> {
         let subject = (id, line.order_id.is_some(), &line.outcome, &line.event_type, offer);
         let content = (at, creative, channel, placement, line.value, &line.properties, line.occurrence);
         let digest = xxh3_64(&codec::encode(&(subject, id.is_none().then_some(content))));
-        let (order, properties) = (line.order_id.as_ref().map(|id| &*id.0), &properties);
+        let order = line.order_id.as_ref().map(|id| &*id.0);
+        let properties = &properties;
         let request =
             PastRequest { digest, at, day, order, kind, offer, creative, channel, placement, value, properties };
         let record = PastRecord::plan(catalog, request, &self.now);
@@ -224,7 +234,8 @@ impl<'a> Planner<'a> {
             faults.add_at("timestamp", "must be an ISO 8601 date or time, such as 2026-06-01T09:00:00Z");
             return None;
         };
-        let (at, is_day) = (self.calendar.start_of(date), matches!(date, IsoDate::Day(_)));
+        let at = self.calendar.start_of(date);
+        let is_day = matches!(date, IsoDate::Day(_));
         // A customer's date can be a day ahead of the tenant's.
         let has_own_zone = is_day && self.catalog.settings().zone_attribute().is_some();
         if at < Timestamp(0) {

@@ -331,7 +331,8 @@ impl Plan {
         if !self.batches.iter().any(|(batch, _)| restricts(batch) && !batch.lines.is_empty()) {
             return;
         }
-        let (activation, mut last) = (Activation::new(ctx, after), Vec::new());
+        let activation = Activation::new(ctx, after);
+        let mut last = Vec::new();
         for (batch, writes) in &mut self.batches {
             let Writes::Entities(commands) = writes else { continue };
             let held = commands.iter_mut().zip(&batch.lines);
@@ -417,7 +418,9 @@ struct DryRun<'a> {
 
 impl<'a> DryRun<'a> {
     fn of(ctx: &'a RequestContext, pace: &'a dyn Fn()) -> Result<Self, Problem> {
-        let (view, replace, publish) = (&ctx.view, ctx.query.flag("replace")?, ctx.query.flag("publish")?);
+        let view = &ctx.view;
+        let replace = ctx.query.flag("replace")?;
+        let publish = ctx.query.flag("publish")?;
         let catalog = Catalog::of_tenant(view.tenant.clone(), TenantCatalog::clone(&view.catalog));
         Ok(DryRun { ctx, catalog, revision: Revision(view.revision.0 + 1), replace, publish, flows: Vec::new(), pace })
     }
@@ -489,7 +492,8 @@ impl<'a> DryRun<'a> {
         tried: &mut Imported,
         bad: &mut BadLines,
     ) -> Vec<Command> {
-        let (mut commands, mut seen) = (Vec::with_capacity(lines.len()), BTreeSet::new());
+        let mut commands = Vec::with_capacity(lines.len());
+        let mut seen = BTreeSet::new();
         for line in std::mem::take(lines) {
             (self.pace)();
             match self.plan_entity(kind, &line, &mut seen, tried) {
@@ -515,7 +519,8 @@ impl<'a> DryRun<'a> {
     ) -> Result<Option<Command>, Vec<Fault>> {
         let line = &publishing::without_published_config(kind, given);
         let text = |member: &str| line.members().get(member).and_then(|value| value.as_text());
-        let (id, name) = (text("id"), text(if kind == EntityKind::Flow { "key" } else { "name" }));
+        let id = text("id");
+        let name = text(if kind == EntityKind::Flow { "key" } else { "name" });
         if let Some(identity) = id.or(name)
             && !seen.insert((id.is_some(), identity.to_owned()))
         {

@@ -19,7 +19,9 @@ pub(super) fn read_profiles(
     bad: &mut BadLines,
     pace: &dyn Fn(),
 ) -> Result<(Vec<Line>, Vec<(CustomerId, ProfilePatch)>), Problem> {
-    let (replace, mut numbered, mut patches) = (ctx.query.flag("replace")?, Vec::new(), Vec::new());
+    let replace = ctx.query.flag("replace")?;
+    let mut numbered = Vec::new();
+    let mut patches = Vec::new();
     let zone_attribute = ctx.view.catalog.settings().zone_attribute();
     let has_valid_zone =
         |profile: &FlatProfile<'_>| match zone_attribute.as_ref().and_then(|name| profile.attribute(name)) {

@@ -42,10 +42,12 @@ impl DryRun<'_> {
             let of = |id| plan.tenant().warnings(EntityKind::Flow, id, &Value::Null, plan.ctx.now());
             flows.iter().flat_map(|(id, _)| of(id.as_str())).collect()
         };
-        let (unpublished, mut commands) = (warnings(self), Vec::new());
+        let unpublished = warnings(self);
+        let mut commands = Vec::new();
         // A flow can be published only after the flows that it calls, so refused flows get another round.
         loop {
-            let (mut refused, count) = (Vec::new(), waiting.len());
+            let mut refused = Vec::new();
+            let count = waiting.len();
             waiting.retain(|(id, line)| match self.plan_publish(id, published_config(line)) {
                 Ok(planned) => {
                     self.report_version(id, line, tried);
@@ -71,7 +73,8 @@ impl DryRun<'_> {
     /// Returns true if the line holds a config that is not published yet, unless the flow is archived or an exported draft.
     fn is_to_publish(&self, id: &str, line: &Line) -> bool {
         let Some(flow) = self.tenant().flows().by_id(id) else { return false };
-        let (members, published) = (line.members(), self.tenant().current_version(flow.key));
+        let members = line.members();
+        let published = self.tenant().current_version(flow.key);
         let is_exported = members.contains_key("id");
         let has_draft = members.get("draftConfig").is_some_and(|draft| !draft.is_null());
         let is_wanted = if let Some(config) = published_config(line).or(has_draft.then_some(&flow.body.draft_config)) {

@@ -56,15 +56,19 @@ impl SettingsImport {
         scratch: &mut DryRun<'_>,
         bad: &mut BadLines,
     ) -> Result<Option<(Batch, Writes)>, Problem> {
-        let (ctx, mut tried) = (scratch.ctx, Imported { dry_run: plan.dry_run, lines: 1, ..Imported::default() });
-        let (rest, mut approval) = (self.part(|name| name != APPROVAL), self.part(|name| name == APPROVAL));
+        let ctx = scratch.ctx;
+        let mut tried = Imported { dry_run: plan.dry_run, lines: 1, ..Imported::default() };
+        let rest = self.part(|name| name != APPROVAL);
+        let mut approval = self.part(|name| name == APPROVAL);
         let is_off = |value: &Value| matches!(value, Value::Bool(false) | Value::Null);
         if ctx.view.catalog.settings().require_approval && approval.get(APPROVAL).is_some_and(is_off) {
             approval.clear();
             tried.warnings.push(format!("{APPROVAL} was not changed: only PUT /settings turns it off"));
         }
-        let (rest, approval) = (self.rehearse(rest, scratch, bad), self.rehearse(approval, scratch, bad));
-        let (before, after) = (ctx.view.catalog.settings().write(), scratch.tenant().settings().write());
+        let rest = self.rehearse(rest, scratch, bad);
+        let approval = self.rehearse(approval, scratch, bad);
+        let before = ctx.view.catalog.settings().write();
+        let after = scratch.tenant().settings().write();
         (tried.kind, tried.updated, tried.unchanged) = (SETTINGS.to_owned(), 1, usize::from(before == after));
         if before != after {
             if !allows(ADMIN, &ctx.identity.roles) {
@@ -74,8 +78,9 @@ impl SettingsImport {
             let checked = ctx.view.catalog.check_needs_no_approval(&update(after.clone()));
             tried.needs_approval = checked.is_err();
             if plan.dry_run {
-                let (before, after) = (differing(&before, &after), differing(&after, &before));
-                tried.changes.push(Change { line: 1, id: SETTINGS.to_owned(), before, after });
+                let old_values = differing(&before, &after);
+                let new_values = differing(&after, &before);
+                tried.changes.push(Change { line: 1, id: SETTINGS.to_owned(), before: old_values, after: new_values });
             } else {
                 checked?;
             }

@@ -102,7 +102,8 @@ impl<'a> Names<'a> {
 
     fn cap(&self, key: CapKey) -> CapName<'a> {
         let known = self.caps.get(&key);
-        let (offer_id, name) = (known.map(|(offer, _)| *offer), known.map(|(_, cap)| cap.key.as_str()));
+        let offer_id = known.map(|(offer, _)| *offer);
+        let name = known.map(|(_, cap)| cap.key.as_str());
         CapName { cap_id: key.0, offer_id, key: name }
     }
 

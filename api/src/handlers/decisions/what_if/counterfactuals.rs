@@ -96,8 +96,8 @@ pub async fn answer(ctx: Arc<RequestContext>) -> HandlerResult {
     let span = Span { from, until: time("/until", body.until.as_deref(), Timestamp::FOREVER)? };
     let traces = ctx.handle().find_traces(ctx.tenant(), ids, span, ctx.deadline).await?;
     run_while_wanted(&ctx, move |ctx, proceed| {
-        let (snapshot, mut scratch) =
-            (ctx.view.snapshot.candidate(&ctx.view.catalog, model, reward_model), Scratch::new());
+        let snapshot = ctx.view.snapshot.candidate(&ctx.view.catalog, model, reward_model);
+        let mut scratch = Scratch::new();
         let mut items = Vec::new();
         for (kept, trace) in traces.iter().filter_map(|kept| Some((kept, Trace::decode(&kept.record).ok()?))) {
             let (decision, found) = trace.counterfactual(&snapshot, flow, reward_model, &mut scratch);

@@ -82,10 +82,12 @@ impl Report {
         let keys: BTreeSet<OfferKey> =
             found.before.offers.keys().chain(found.after.offers.keys()).copied().collect_by_insert();
         let times = |totals: &Totals, key: OfferKey| totals.offers.get(&key).copied().unwrap_or(0);
-        let (mut offers, mut caps) = (Vec::new(), Vec::new());
+        let mut offers = Vec::new();
+        let mut caps = Vec::new();
         for key in keys {
             let Some(offer) = after.offers().get(key).or_else(|| before.offers().get(key)) else { continue };
-            let (was, would_be) = (times(&found.before, key), times(&found.after, key));
+            let was = times(&found.before, key);
+            let would_be = times(&found.after, key);
             offers.push(Moved {
                 offer_id: offer.id.clone(),
                 offer_name: offer.body.name.clone(),

@@ -120,7 +120,8 @@ impl Lines for Sampling {
 impl Sampling {
     /// Decides the waiting traces with and without the changes, and adds the results to the comparison.
     async fn compare(&mut self) -> Result<(), Problem> {
-        let (traces, variant) = (std::mem::take(&mut self.waiting), Arc::clone(&self.variant));
+        let traces = std::mem::take(&mut self.waiting);
+        let variant = Arc::clone(&self.variant);
         let mut found = std::mem::take(&mut self.found);
         let compared = offloaded(&self.app, move || {
             variant.compare(&traces, &mut found);

@@ -369,7 +369,8 @@ pub(super) struct Renderer<'a> {
 impl<'a> Renderer<'a> {
     /// Appends each item to `json` on a new line, followed by a comma.
     pub(super) fn write(&self, entries: &'a [LogEntry], json: &mut Vec<u8>) {
-        let (mut date, mut head) = ((Day(0), Day(0).date().to_string()), Vec::new());
+        let mut date = (Day(0), Day(0).date().to_string());
+        let mut head = Vec::new();
         let mut places = HashMap::<Dimensions, Vec<u8>>::new();
         for entry @ LogEntry { id, record, items, .. } in entries {
             let Some(content) =
@@ -518,8 +519,10 @@ impl<'a> Renderer<'a> {
 
     /// Describes a decision's item number `index`. The item after the last proposition has no offer.
     fn choice(&self, decision: &'a LoggedDecision, spend: &[(u16, Micros)], index: usize) -> Choice<'a> {
-        let (catalog, chosen) = (&*self.view.catalog, decision.propositions.get(index));
-        let (rank, selection) = (chosen.map(|_| index as u16 + 1), chosen.map(|chosen| chosen.selection));
+        let catalog = &*self.view.catalog;
+        let chosen = decision.propositions.get(index);
+        let rank = chosen.map(|_| index as u16 + 1);
+        let selection = chosen.map(|chosen| chosen.selection);
         let is_holdout = chosen.is_none() && !decision.ghosts.is_empty();
         let withheld = decision.ghosts.iter().filter_map(|ghost| catalog.offers().id_ever(ghost.offer));
         let model =

@@ -21,7 +21,8 @@ struct Fixture {
 
 impl Fixture {
     fn of(shards: u16, zones: u128, seed: u64) -> Self {
-        let (roster, draws) = (founded(shards), SeededEntropy::new(seed));
+        let roster = founded(shards);
+        let draws = SeededEntropy::new(seed);
         Fixture { roster, silent: BTreeSet::new(), gone: BTreeSet::new(), zones, index: 2, draws }
     }
 
@@ -75,7 +76,8 @@ impl Fixture {
         }
         let group = waiting[(self.draws.u64() % waiting.len() as u64) as usize];
         self.index += 1;
-        let (before, after) = (self.roster.group(group).unwrap(), as_meant(&self.roster, group, self.index));
+        let before = self.roster.group(group).unwrap();
+        let after = as_meant(&self.roster, group, self.index);
         let must = if self.staying() >= REPLICAS { REPLICAS } else { 1 };
         assert!(after.members.voters.len() >= before.now.voters.len().min(must), "{before:?} to {after:?}");
         self.roster.configure(&after).unwrap();
@@ -123,7 +125,8 @@ impl Fixture {
             assert!(!is_removing(self.roster.node(record.node).unwrap()));
         }
         if taking.len() >= wanted && self.zones == 1 {
-            let (most, least) = (held.values().max().unwrap(), held.values().min().unwrap());
+            let most = held.values().max().unwrap();
+            let least = held.values().min().unwrap();
             assert!(most - least <= 1, "{held:?}");
         }
     }
@@ -217,7 +220,8 @@ fn a_node_that_keeps_its_replicas_because_others_are_drained_too_can_be_removed(
 #[test]
 fn what_a_silent_node_held_is_replaced_where_there_are_others_and_kept_where_not() {
     let mut fixture = Fixture::of(8, 1, 5);
-    let (two, three) = (fixture.join(2), fixture.join(3));
+    let two = fixture.join(2);
+    let three = fixture.join(3);
     fixture.finish_moves();
     fixture.silent = [three].into();
     fixture.finish_moves();
@@ -255,7 +259,8 @@ fn a_node_that_is_down_starts_no_move_but_gives_up_its_replicas_first_when_anoth
 #[test]
 fn only_a_new_node_at_a_dead_members_address_replaces_it_and_only_with_a_majority() {
     let mut fixture = Fixture::of(4, 1, 5);
-    let (two, three) = (fixture.join(2), fixture.join(3));
+    let two = fixture.join(2);
+    let three = fixture.join(3);
     fixture.finish_moves();
     let at_address_of_three = |disk, boots| NodeInfo { disk, boots, ..says(3, 1) };
     let mut swapped = fixture.roster.clone();

@@ -10,7 +10,8 @@ use crate::types::limits::REMOVED_NODES_MAX;
 
 /// Returns the description that a node on this disk gives at this start.
 pub(in crate::catalog) fn says(disk: u128, boots: u64) -> NodeInfo {
-    let (peer_address, http_address) = (format!("n{disk}:7000"), format!("n{disk}:8000"));
+    let peer_address = format!("n{disk}:7000");
+    let http_address = format!("n{disk}:8000");
     NodeInfo { disk, boots, peer_address, http_address, zone: String::new() }
 }
 

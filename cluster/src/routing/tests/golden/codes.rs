@@ -15,7 +15,9 @@ use crate::inbox::shard_request::{CodeRequest, ShardAnswer, ShardRequest};
 pub(super) const CODE: PersonalCode = PersonalCode { offer: OfferKey(6), cap: CapKey(2), number: 9 };
 
 pub(super) fn request() -> ShardRequest {
-    let (step, code, cart) = (CodeStep::Redeem("o".to_owned()), "A".to_owned(), "k".to_owned());
+    let step = CodeStep::Redeem("o".to_owned());
+    let code = "A".to_owned();
+    let cart = "k".to_owned();
     let call = CodeCall { step, code, cart, subtotal: Some(Micros(3)), blocked_until: Some(Timestamp(4)) };
     ShardRequest::Code(Arc::new(CodeRequest {
         request: Request::new(tenant(), customer("c")),

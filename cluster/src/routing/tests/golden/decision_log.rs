@@ -42,7 +42,9 @@ pub(super) fn messages() -> [Message; 8] {
 }
 
 pub(super) fn answers() -> [Answer; 6] {
-    let (time, revision, erased) = (Timestamp(1), Revision(7), vec![(Timestamp(2), 9)]);
+    let time = Timestamp(1);
+    let revision = Revision(7);
+    let erased = vec![(Timestamp(2), 9)];
     let head = LogHead { end: AT, time, generation: 3, epoch: 4, revision, erased, spools: Default::default() };
     [
         Answer::Shard(ShardAnswer::LogHead(Box::new(head))),

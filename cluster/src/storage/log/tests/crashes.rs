@@ -114,7 +114,9 @@ pub(super) async fn contents(log: &Log, recovery: &Recovery) -> Result<BTreeMap<
 pub(super) fn lies_between(before: &Model, found: &BTreeMap<u64, ModelGroup>, after: &Model) -> bool {
     let names = before.groups.keys().chain(after.groups.keys()).chain(found.keys());
     names.into_iter().all(|name| {
-        let (old, new, now) = (before.groups.get(name), after.groups.get(name), found.get(name));
+        let old = before.groups.get(name);
+        let new = after.groups.get(name);
+        let now = found.get(name);
         let part = |now: &ModelGroup, new: &ModelGroup| {
             let enough = now.entries.len() >= old.map_or(0, |old| old.entries.len());
             enough && now.first == new.first && now.state == new.state && new.entries.starts_with(&now.entries)

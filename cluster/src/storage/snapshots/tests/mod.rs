@@ -12,7 +12,8 @@ use crate::types::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 const G: GroupId = GroupId(3);
 
 fn snapshots() -> (Arc<MemoryDisk>, Arc<RecordedFatal>, Snapshots) {
-    let (disk, fatal) = (Arc::new(MemoryDisk::new()), Arc::new(RecordedFatal::default()));
+    let disk = Arc::new(MemoryDisk::new());
+    let fatal = Arc::new(RecordedFatal::default());
     let snapshots = Snapshots::open(Arc::clone(&disk) as Arc<dyn Disk>, Arc::clone(&fatal) as Arc<dyn Fatal>);
     (disk, fatal, snapshots.unwrap())
 }
@@ -111,7 +112,8 @@ fn a_full_disk_costs_nothing_and_a_failed_sync_the_node() {
 #[test]
 fn a_large_snapshot_is_synced_while_it_is_written() {
     let (disk, _, snapshots) = snapshots();
-    let (mut draft, file) = (snapshots.begin(G, 10, b"").unwrap(), format!("{}.tmp", name(G, 10)));
+    let mut draft = snapshots.begin(G, 10, b"").unwrap();
+    let file = format!("{}.tmp", name(G, 10));
     let before = disk.syncs();
     for _ in 0..5 {
         draft.push(&vec![1; SNAPSHOT_SYNC_BYTES / 2]).unwrap();

@@ -38,7 +38,8 @@ pub(crate) fn check_group(
 
 fn check_condition(lookups: &Lookups<'_>, condition: &FilterCondition, faults: &mut Faults) {
     rule::check_attribute("field", &condition.field, faults);
-    let (tenant, name) = (lookups.tenant, condition.name());
+    let tenant = lookups.tenant;
+    let name = condition.name();
     let kind = match &name.namespace {
         Namespace::Offer | Namespace::Bare => match condition::kind_of_offer_field(tenant, &name.path) {
             Some(kind) => kind,

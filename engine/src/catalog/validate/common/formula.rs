@@ -260,7 +260,8 @@ fn type_of(field: &CustomField) -> Type {
 /// # Errors
 /// Returns the field names along the first cycle found. The first name is repeated at the end.
 fn order<'f>(reads: &Reads<'f>) -> Result<Vec<&'f str>, Vec<String>> {
-    let (mut order, mut done) = (Vec::new(), BTreeSet::new());
+    let mut order = Vec::new();
+    let mut done = BTreeSet::new();
     for start in reads.keys() {
         if done.contains(start) {
             continue;

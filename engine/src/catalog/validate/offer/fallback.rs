@@ -82,12 +82,15 @@ pub(crate) fn activity_unserved<'a>(
 ) -> Option<&'a str> {
     let offer = tenant.offers.key_of(&before.offer_id.0)?;
     let after = after.filter(|creative| creative.offer_id == before.offer_id);
-    let (old, new) = (Supply::of(tenant, [before]), Supply::of(tenant, after));
+    let old = Supply::of(tenant, [before]);
+    let new = Supply::of(tenant, after);
     let others = || tenant.creatives_of(offer).filter(|row| row.key != key).map(|row| &row.body);
-    let (mut rest, mut seen) = (None, BTreeSet::new());
+    let mut rest = None;
+    let mut seen = BTreeSet::new();
     activities_of(tenant, offer).find_map(|(id, activity)| {
         let placement = tenant.placements.by_id(&activity.placement_id.0).filter(|row| seen.insert(row.key))?;
-        let (place, body) = (placement.key, &placement.body);
+        let place = placement.key;
+        let body = &placement.body;
         // Only what was served by this creative can be lost with it.
         let lost = old.serves(place, body)
             && !new.serves(place, body)

@@ -43,7 +43,8 @@ impl Demand {
     /// Returns the time by which the fraction `share` (0–1) of the decisions of `day` has been made.
     fn instant(&self, day: Span, share: f64) -> Timestamp {
         let by_hour = if self.by_hour == [0; 24] { [1; 24] } else { self.by_hour }.map(|count| count as f64);
-        let (mut left, mut hours) = (share * by_hour.iter().sum::<f64>(), 0.0);
+        let mut left = share * by_hour.iter().sum::<f64>();
+        let mut hours = 0.0;
         for count in by_hour {
             if left < count {
                 hours += left / count;
@@ -113,7 +114,8 @@ impl Forecast {
 
     /// Simulates the next visit or day change; returns false when done. Pass the `catalogs` of [`Forecast::new`].
     pub fn advance(&mut self, catalogs: &[Under<'_>]) -> bool {
-        let (day, number) = (self.days.len() - 1, self.next);
+        let day = self.days.len() - 1;
+        let number = self.next;
         if self.is_done {
             return false;
         }
@@ -129,7 +131,8 @@ impl Forecast {
         let visitors = Arc::clone(&self.demand.visitors);
         let (visitor, id) = visitor(&visitors, number);
         let visit = Visit { visitor, id, now, day, seed: xxh3_64_with_seed(&number.to_le_bytes(), day as u64) };
-        let (last, mut answers) = (self.runs.len() - 1, Vec::new());
+        let last = self.runs.len() - 1;
+        let mut answers = Vec::new();
         for (index, (run, under)) in self.runs.iter_mut().zip(catalogs).enumerate() {
             if number.is_multiple_of(VISITS_PER_STEP) {
                 run.pools.step(now);
@@ -228,7 +231,8 @@ impl Forecast {
 /// pass through `visitors` uses new customer ids.
 fn visitor(visitors: &[Visitor], number: u64) -> (&Visitor, ProfileId) {
     let count = visitors.len() as u64;
-    let (visitor, pass) = (&visitors[(number % count) as usize], number / count);
+    let visitor = &visitors[(number % count) as usize];
+    let pass = number / count;
     let customer = CustomerId::new(format!("{pass} {}", visitor.request.customer.0));
     (visitor, ProfileId { tenant: visitor.request.tenant.clone(), customer })
 }

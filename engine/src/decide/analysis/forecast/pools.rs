@@ -76,7 +76,8 @@ impl Pools {
                 let Balance { used, pacer } = balance(cap.cap, ended).unwrap_or(Balance { used: 0, pacer: None });
                 let span = period_of(cap).map_or(Span::ALWAYS, |period| calendar.span_at(period, now));
                 let batch = (cap.limit / cap.cost / PACED_UNITS_MIN).clamp(1, self.weight);
-                let (terms, size) = (terms_of(cap, span), Size { limit: cap.limit, unit: cap.cost * batch });
+                let terms = terms_of(cap, span);
+                let size = Size { limit: cap.limit, unit: cap.cost * batch };
                 let pacer =
                     timetable_of(calendar, offer, cap, span, pacer.as_ref(), now).map(|timetable| match pacer {
                         Some(mut running)
@@ -93,7 +94,9 @@ impl Pools {
                     (now.plus_ms(terms.cooling_ms / COOLING_PARTS as i64 * number as i64), amount)
                 };
                 let cooling = (1..=COOLING_PARTS).filter(|_| terms.cooling_ms > 0).map(part).collect();
-                let (offer, limit, cooling_ms) = (offer.key, cap.limit, terms.cooling_ms);
+                let offer = offer.key;
+                let limit = cap.limit;
+                let cooling_ms = terms.cooling_ms;
                 let is_unreserved = terms.soft || cap.count_on.is_redemption();
                 self.by_cap
                     .insert(cap.cap, Pool { offer, span, limit, is_unreserved, used, cooling_ms, cooling, pacer });

@@ -90,12 +90,15 @@ impl Run {
 
     /// Counts the removal reason of each offer that a visit would not get. Uses no cap units. O(offers).
     pub(super) fn explain(&mut self, under: Under<'_>, visit: &Visit<'_>) {
-        let (Visitor { trace, symbols, .. }, profile) = (visit.visitor, self.profile(visit));
+        let Visitor { trace, symbols, .. } = visit.visitor;
+        let profile = self.profile(visit);
         let request = Request { explain: Explain::Full { limit: u32::MAX }, ..visit.request() };
         let at = Instant { now: visit.now, frame: under.snapshot.calendar().frame(visit.now) };
-        let (subject, mut scratch) = (Subject { profile: Some(&profile), symbols }, Scratch::new());
+        let subject = Subject { profile: Some(&profile), symbols };
+        let mut scratch = Scratch::new();
         scratch.steps = Some(under.catalog.quotas().decision_steps.saturating_mul(EXPLANATION_BUDGETS));
-        let (binding, learned) = (&mut Binding::new(), trace.learned());
+        let binding = &mut Binding::new();
+        let learned = trace.learned();
         let decision =
             decide(under.snapshot, subject, binding, &self.pools, learned, &request, &at, visit.seed, &mut scratch);
         for removed in decision.explanation.iter().flat_map(|explanation| &explanation.removed) {
@@ -107,11 +110,17 @@ impl Run {
     ///
     /// If an offer runs out of units partway, the remaining customers get a new decision.
     pub(super) fn visit(&mut self, under: Under<'_>, visit: &Visit<'_>, weight: u64) -> BTreeMap<OfferKey, u64> {
-        let (Visitor { trace, symbols, .. }, profile, now) = (visit.visitor, self.profile(visit), visit.now);
+        let Visitor { trace, symbols, .. } = visit.visitor;
+        let profile = self.profile(visit);
+        let now = visit.now;
         let request = &visit.request();
-        let (snapshot, subject) = (under.snapshot, Subject { profile: Some(&profile), symbols });
-        let (at, binding) = (Instant { now, frame: snapshot.calendar().frame(now) }, &mut Binding::new());
-        let (mut delivered, mut waiting, mut take) = (BTreeMap::new(), weight, None);
+        let snapshot = under.snapshot;
+        let subject = Subject { profile: Some(&profile), symbols };
+        let at = Instant { now, frame: snapshot.calendar().frame(now) };
+        let binding = &mut Binding::new();
+        let mut delivered = BTreeMap::new();
+        let mut waiting = weight;
+        let mut take = None;
         for parts_left in (0..PARTS_MAX).rev() {
             let decision = decide(
                 snapshot,
@@ -163,13 +172,15 @@ impl Run {
 
     /// Records a decision in the simulated customer's profile, with the impressions that a channel would report.
     fn record(&mut self, under: Under<'_>, visit: &Visit<'_>, profile: Profile, mut take: Take, at: &Instant) {
-        let (Profile { exposures, interactions, .. }, ProfileId { tenant, customer }) = (profile, &visit.id);
+        let Profile { exposures, interactions, .. } = profile;
+        let ProfileId { tenant, customer } = &visit.id;
         self.histories.put_profile(&visit.id, Profile { exposures, interactions, ..Profile::default() });
         let is_own = |account| matches!(account, TakeAccount::Profile { .. });
         take.propositions.iter_mut().for_each(|chosen| chosen.takes.retain(|unit| is_own(unit.account)));
         take.counts.retain(|(_, unit)| is_own(unit.account));
-        let (propositions, decision, answerable_until) =
-            (take.propositions.clone(), take.decision, take.answerable_until);
+        let propositions = take.propositions.clone();
+        let decision = take.decision;
+        let answerable_until = take.answerable_until;
         self.apply(ShardOp::Take(Box::new(take)), at.now);
         for (chosen, rank) in propositions.iter().zip(1..).filter(|(chosen, _)| !chosen.implied_impression) {
             let request = RespondRequest {
@@ -201,7 +212,8 @@ impl Run {
     }
 
     fn apply(&mut self, op: ShardOp, now: Timestamp) {
-        let (position, revision) = (Position::default(), self.histories.fence());
+        let position = Position::default();
+        let revision = self.histories.fence();
         apply(
             &mut self.histories,
             position,

@@ -51,7 +51,9 @@ impl Three {
 
     /// Takes one step of an open merge, as a shard's leader does. The step may have no effect.
     fn drive(&mut self, open: &OpenMerge) {
-        let (here, other, merge) = (&*open.id.customer.0, &*open.other.0, open.merge);
+        let here = &*open.id.customer.0;
+        let other = &*open.other.0;
+        let merge = open.merge;
         match open.arriving {
             Some(Arriving::Expected) => match self.say(other, merge, seal(here)) {
                 Outcome::Refused(Refusal::Moving) => {}
@@ -85,7 +87,8 @@ impl Three {
         match event {
             Event3::Begin { from, into } => {
                 self.merges += 1;
-                let (from, into) = (CUSTOMERS[*from], CUSTOMERS[*into]);
+                let from = CUSTOMERS[*from];
+                let into = CUSTOMERS[*into];
                 // The cluster retries this step under a new id, which is another `Begin`.
                 run(&mut self.shards[shard_of(into)], START, step(into, MergeId(self.merges), expect(from)));
             }

@@ -43,7 +43,8 @@ fn the_known_profiles_attributes_win_the_others_fill_gaps_and_segments_unite() {
     run(&mut state, START, put("anonymous", &[("age", 1.0), ("device", 2.0)], &["new", "web"]));
     run(&mut state, START, put("ann", &[("age", 41.0), ("income", 9.0)], &["vip", "web"]));
     merge_within(&mut state, START, 1, "anonymous", "ann").unwrap();
-    let (profile, names) = (state.profile(&id("ann")).unwrap(), state.symbols(&id("ann").tenant).unwrap());
+    let profile = state.profile(&id("ann")).unwrap();
+    let names = state.symbols(&id("ann").tenant).unwrap();
     let attribute =
         |name| profile.attributes.iter().find(|(symbol, _)| &**names.name(*symbol) == name).unwrap().1.clone();
     assert_eq!(["age", "device", "income"].map(attribute), [41.0, 2.0, 9.0].map(Value::Number));
@@ -235,7 +236,8 @@ fn a_deletion_that_missed_a_finished_merge_is_refused() {
     merge_within(&mut state, START, 1, "first", "ann").unwrap();
     merge_within(&mut state, START, 2, "second", "ann").unwrap();
     for (known, outcome) in [(1, Outcome::Refused(Refusal::Moving)), (2, Outcome::Done)] {
-        let (ProfileId { tenant, customer }, unlinked) = (id("ann"), (1..=known).map(MergeId).collect());
+        let ProfileId { tenant, customer } = id("ann");
+        let unlinked = (1..=known).map(MergeId).collect();
         assert_eq!(run(&mut state, START, ShardOp::DeleteProfile { tenant, customer, unlinked }), outcome);
     }
 }
@@ -285,13 +287,15 @@ fn a_restore_removes_the_mention_of_an_erased_alias() {
 
 #[test]
 fn patches_and_merges_fill_a_profile_exactly_as_far_as_one_write_may() {
-    let (mut state, name) = (ShardState::new(), |number: usize| format!("{number:0200}"));
+    let mut state = ShardState::new();
+    let name = |number: usize| format!("{number:0200}");
     let write = |state: &mut ShardState, who: &str, patch| {
         let ProfileId { tenant, customer } = id(who);
         run(state, START, ShardOp::PatchProfile { tenant, customer, patch: Box::new(patch) }) == Outcome::Done
     };
     let set = |values: &[(String, Value)]| ProfilePatch { attributes: PackedValues::of(values), ..Default::default() };
-    let (mut values, mut segments) = (Vec::new(), Vec::new());
+    let mut values = Vec::new();
+    let mut segments = Vec::new();
     for number in 0..ATTRIBUTE_BYTES / 200 + 1 {
         values.push((name(number), Value::Bool(true)));
         assert_eq!(write(&mut state, "ann", set(&values[number..])), are_values_storable(&values), "{number}");

@@ -47,7 +47,9 @@ impl Fixture {
 
     fn run(&mut self, anonymous: bool, action: &Action) {
         self.count += 1;
-        let (count, key, now) = (self.count, u128::from(self.count), self.now);
+        let count = self.count;
+        let key = u128::from(self.count);
+        let now = self.now;
         let (apart, both) = match *action {
             Action::Wait(ms) => {
                 self.now = self.now.plus_ms(ms);

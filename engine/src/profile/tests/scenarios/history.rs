@@ -82,7 +82,8 @@ fn a_profile_with_ten_impressions_is_small() {
         let id = ProfileId { tenant: ann().tenant, customer: CustomerId::new(customer) };
         let attributes = (0..5).map(|index| (format!("a{index}"), Value::Number(f64::from(number)))).collect();
         let segments = Some(vec!["s1".to_owned(), "s2".to_owned()]);
-        let (tenant, customer) = (id.tenant.clone(), id.customer.clone());
+        let tenant = id.tenant.clone();
+        let customer = id.customer.clone();
         fixture.run(ShardOp::PutProfile(PutProfile { tenant, customer, attributes: Some(attributes), segments }));
         let shown =
             (0..10).map(|offer| TakenProposition { implied_impression: true, ..proposition(offer, Vec::new()) });
@@ -99,7 +100,8 @@ fn a_profile_with_ten_impressions_is_small() {
     assert_eq!(fixture.state.next_due(), None);
     let restored = ShardState::decode_chunks(fixture.state.encode_chunks()).unwrap();
     for state in [&fixture.state, &restored] {
-        let (mut own, mut all) = (0, 0);
+        let mut own = 0;
+        let mut all = 0;
         for (customer, profile) in state.profiles_of(&ann().tenant) {
             let id = ProfileId { tenant: ann().tenant, customer };
             let owned = state.interaction_bytes(&id);
@@ -107,7 +109,8 @@ fn a_profile_with_ten_impressions_is_small() {
             all +=
                 owned + size_of_val(&*profile.attributes) + size_of_val(&*profile.segments) + 80 + id.customer.0.len();
         }
-        let (own, all) = (own / PROFILES as usize, all / PROFILES as usize);
+        let own = own / PROFILES as usize;
+        let all = all / PROFILES as usize;
         assert!(own <= 274, "{own} bytes beside what the channel sends");
         assert!(all <= 600, "{all} bytes in all");
     }

@@ -396,7 +396,8 @@ fn superseding_and_releasing_give_unshown_units_back() {
     took(fixture.taking(next));
     let account = fixture.state.account(ACCOUNT).unwrap();
     assert_eq!((account.spent(), account.reserved(), account.free()), (1, 1, 0));
-    let (tenant, customer) = (ann().tenant, ann().customer);
+    let tenant = ann().tenant;
+    let customer = ann().customer;
     let release = Release { tenant, customer, decision: DecisionId(2), ranks: vec![1] };
     assert_eq!(fixture.run(ShardOp::Release(release)), Outcome::Released { units: 1 });
     assert_eq!(fixture.state.account(ACCOUNT).unwrap().free(), 1);
@@ -407,7 +408,8 @@ fn a_deleted_profile_returns_what_it_held() {
     let mut fixture = Fixture::new();
     fixture.grant(1, Span::ALWAYS, false);
     took(fixture.taking(fixture.take(1, vec![proposition(1, vec![fixture.global(CountEvent::Impression)])])));
-    let (tenant, customer) = (ann().tenant, ann().customer);
+    let tenant = ann().tenant;
+    let customer = ann().customer;
     fixture.run(ShardOp::DeleteProfile { tenant, customer, unlinked: Vec::new() });
     assert!(fixture.state.profile(&ann()).is_none());
     assert_eq!((fixture.state.account(ACCOUNT).unwrap().free(), fixture.state.profile_count()), (1, 0));

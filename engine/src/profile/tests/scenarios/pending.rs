@@ -33,7 +33,8 @@ impl Fixture {
 #[test]
 fn a_tick_releases_pending_and_committed_reservations_in_the_followers_order() {
     let mut follower = Fixture::new();
-    let (recall, span) = (Recall::Nothing, Span::ALWAYS);
+    let recall = Recall::Nothing;
+    let span = Span::ALWAYS;
     let message = EscrowMessage {
         account: ACCOUNT,
         granted: 15,
@@ -50,7 +51,8 @@ fn a_tick_releases_pending_and_committed_reservations_in_the_followers_order() {
     };
     follower.run(ShardOp::Escrow { generation: 0, messages: vec![message] });
     took(follower.run(follower.reserving("bob", 1, 5)));
-    let (mut leader, mut overlay) = (follower.state.clone(), Overlay::new());
+    let mut leader = follower.state.clone();
+    let mut overlay = Overlay::new();
     follower.propose(&mut overlay, &leader, follower.reserving("ann", 2, 10));
     // At the higher price, Bob's units alone would go back to the ledger.
     let dearer = EscrowMessage { unit: 10, version: 1, ..message };
@@ -63,7 +65,9 @@ fn a_tick_releases_pending_and_committed_reservations_in_the_followers_order() {
 
 #[test]
 fn a_burst_about_one_large_profile_keeps_a_bounded_number_of_copies() {
-    let (mut follower, mut leader, mut overlay) = (Fixture::new(), ShardState::new(), Overlay::new());
+    let mut follower = Fixture::new();
+    let mut leader = ShardState::new();
+    let mut overlay = Overlay::new();
     let put = |number: usize| {
         let attributes = Some(vec![("text".to_owned(), Value::text(format!("{number:30000}")))]);
         ShardOp::PutProfile(PutProfile { tenant: ann().tenant, customer: ann().customer, attributes, segments: None })

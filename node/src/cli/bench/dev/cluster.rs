@@ -77,7 +77,9 @@ struct Row {
 impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at = |quantile| self.run.latency_us.value_at_quantile(quantile) as f64 / 1e3;
-        let (p50, p99, worst) = (at(0.5), at(0.99), self.run.latency_us.max() as f64 / 1e3);
+        let p50 = at(0.5);
+        let p99 = at(0.99);
+        let worst = self.run.latency_us.max() as f64 / 1e3;
         write!(f, "{:52} {:>9.0} {p50:>8.2} {p99:>8.2} {worst:>8.1} {:>7}", self.what, self.run.rate, self.run.errors)?;
         self.notes.iter().try_for_each(|note| write!(f, "\n    {note}"))
     }
@@ -145,16 +147,19 @@ fn syncs(directory: &Path) -> anyhow::Result<Histogram<u64>> {
 
 /// Runs one operation on all clients for `seconds`, and returns the measurements.
 async fn drive(load: &Load, operation: Operation, asking: Asking, seconds: u64) -> anyhow::Result<Row> {
-    let (numbers, at_leader) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let numbers = Arc::new(AtomicU64::new(0));
+    let at_leader = Arc::new(AtomicU64::new(0));
     let before = Scrape::of(&load.nodes.targets).await;
     let until = Instant::now() + Duration::from_secs(seconds);
     let begun = Instant::now();
     let mut tasks = JoinSet::new();
     for _ in 0..load.clients {
-        let (numbers, at_leader) = (Arc::clone(&numbers), Arc::clone(&at_leader));
+        let numbers = Arc::clone(&numbers);
+        let at_leader = Arc::clone(&at_leader);
         let mut caller = Caller::open(&load.nodes, asking).await?;
         tasks.spawn(async move {
-            let (mut latency, mut errors) = (histogram(), 0_u64);
+            let mut latency = histogram();
+            let mut errors = 0_u64;
             while Instant::now() < until {
                 let number = numbers.fetch_add(1, Ordering::Relaxed);
                 let begun = Instant::now();
@@ -219,7 +224,8 @@ fn is_of(answer: &Answer<'_>, offer: &str) -> bool {
 
 /// Measures repeated updates of one offer. Each update waits until it is in force on every node.
 async fn catalog_writes(client: &Client, offer: &str) -> anyhow::Result<Row> {
-    let (mut latency_us, begun) = (histogram(), Instant::now());
+    let mut latency_us = histogram();
+    let begun = Instant::now();
     for number in 0..CATALOG_WRITES {
         let body = json!({"shortDesc": format!("changed {number} times")});
         let begun = Instant::now();
@@ -235,11 +241,13 @@ async fn last_units(client: &Client, load: &Load) -> anyhow::Result<String> {
     let cap = json!({"scope": "global", "limit": POOL, "reservationSeconds": 2 * RACE_MAX.as_secs()});
     let body = json!({"name": "scarce", "status": "active", "priority": 100, "businessValue": 100, "caps": [cap]});
     let scarce = client.post("/offers?wait=all", &body).await?;
-    let (taken, asked) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let taken = Arc::new(AtomicU64::new(0));
+    let asked = Arc::new(AtomicU64::new(0));
     let begun = Instant::now();
     let mut tasks = JoinSet::new();
     for _ in 0..load.clients {
-        let (taken, asked) = (Arc::clone(&taken), Arc::clone(&asked));
+        let taken = Arc::clone(&taken);
+        let asked = Arc::clone(&asked);
         let mut caller = Caller::open(&load.nodes, Asking::AnyNode).await?;
         tasks.spawn(async move {
             while taken.load(Ordering::Relaxed) < POOL && begun.elapsed() < RACE_MAX {
@@ -261,7 +269,8 @@ async fn last_units(client: &Client, load: &Load) -> anyhow::Result<String> {
     // A revision is the place of its entry in the log of the meta group: between two of them lie the ledger's.
     let revision = |offer: &Value| offer["revision"].as_u64().context("an offer has a revision");
     let commits = revision(&ended)? - revision(&scarce)? - 1;
-    let (taken, asked) = (taken.load(Ordering::Relaxed), asked.load(Ordering::Relaxed));
+    let taken = taken.load(Ordering::Relaxed);
+    let asked = asked.load(Ordering::Relaxed);
     ensure!(taken == POOL, "{taken} units of a pool of {POOL} were taken in {} s: {budget}", took.as_secs());
     Ok(format!(
         "last units: {taken} of {POOL} taken in {:.2} s, by {asked} requests; {:.1} meta commits a unit",

@@ -69,7 +69,10 @@ impl fmt::Display for Outcome {
         let at = |quantile| self.latency_us.value_at_quantile(quantile) as f64 / 1e3;
         let rate = |count: u64| count as f64 / self.seconds;
         let wanted = rate(self.good + self.refused + self.late + self.unsent);
-        let (good, refused, late, unsent) = (rate(self.good), rate(self.refused), rate(self.late), rate(self.unsent));
+        let good = rate(self.good);
+        let refused = rate(self.refused);
+        let late = rate(self.late);
+        let unsent = rate(self.unsent);
         write!(
             f,
             "{wanted:>9.0} {good:>9.0} {refused:>9.0} {late:>9.0} {unsent:>9.0} {:>8.1} {:>8.1}",
@@ -99,7 +102,8 @@ pub(super) async fn run(offers: usize, seconds: u64) -> anyhow::Result<()> {
     for (times, connections) in OVERLOADS {
         let mut before = drive(target, &body, CLIENTS, seconds, |_, _| Instant::now()).await?;
         writeln!(out, "{:28} {before}", "peak")?;
-        let (mut shares, mut recoveries) = (Vec::new(), Vec::new());
+        let mut shares = Vec::new();
+        let mut recoveries = Vec::new();
         for _ in 0..ROUNDS {
             let peak = before.goodput();
             let over =
@@ -111,7 +115,9 @@ pub(super) async fn run(offers: usize, seconds: u64) -> anyhow::Result<()> {
             shares.push(200.0 * over.goodput() / (peak + before.goodput()));
         }
         shares.sort_by(f64::total_cmp);
-        let (least, middle, most) = (shares[0], shares[ROUNDS / 2], shares[ROUNDS - 1]);
+        let least = shares[0];
+        let middle = shares[ROUNDS / 2];
+        let most = shares[ROUNDS - 1];
         writeln!(out, "    goodput = {middle:.0} % of the peak ({least:.0} to {most:.0} %)")?;
         match recoveries.into_iter().collect::<Option<Vec<_>>>().and_then(|all| all.into_iter().max()) {
             Some(longest) => {
@@ -178,11 +184,15 @@ async fn drive(
     for _ in 0..connections {
         open.push(Connection::open(target).await?);
     }
-    let (numbers, begun) = (Arc::new(AtomicU64::new(0)), Instant::now());
+    let numbers = Arc::new(AtomicU64::new(0));
+    let begun = Instant::now();
     let until = begun + Duration::from_secs(seconds);
     let mut tasks = JoinSet::new();
     for mut connection in open {
-        let (numbers, start, target, body) = (Arc::clone(&numbers), start.clone(), target.clone(), body.to_owned());
+        let numbers = Arc::clone(&numbers);
+        let start = start.clone();
+        let target = target.clone();
+        let body = body.to_owned();
         tasks.spawn(async move {
             let mut seen = Outcome { seconds: 0.0, good: 0, refused: 0, late: 0, unsent: 0, latency_us: histogram() };
             loop {

@@ -125,7 +125,8 @@ pub(super) struct Files<S> {
 impl<S: Store> Files<S> {
     /// Completes the last batch of an earlier run. Returns the sink, and the cursor after that batch.
     pub(super) async fn open(store: S, args: &LogArgs) -> anyhow::Result<(Self, Option<String>)> {
-        let (number, format) = (last_number(&store, MANIFESTS).await?, args.format.unwrap_or(Format::Ndjson));
+        let number = last_number(&store, MANIFESTS).await?;
+        let format = args.format.unwrap_or(Format::Ndjson);
         for day in store.list("").await?.iter().filter(|name| name.starts_with("day=")) {
             let is_listed = last_number(&store, day).await? <= number;
             ensure!(
@@ -156,13 +157,16 @@ impl<S: Store> Files<S> {
     }
 
     async fn commit(&mut self, Batch { cursor, days, .. }: Batch) -> anyhow::Result<()> {
-        let (format, types, attempt) = (self.format, self.types.clone(), getrandom::u32()?);
+        let format = self.format;
+        let types = self.types.clone();
+        let attempt = getrandom::u32()?;
         let manifest = Manifest { cursor, format, types, attempt, days: days.keys().cloned().collect() };
         self.number += 1;
         for (day, buffer) in days {
             self.store.put(&self.staged_path(&manifest, &day), buffer.finish()?).await?;
         }
-        let (path, bytes) = (manifest_path(self.number), serde_json::to_vec(&manifest)?);
+        let path = manifest_path(self.number);
+        let bytes = serde_json::to_vec(&manifest)?;
         self.store.put_if_absent(&path, &self.staged_path(&manifest, "manifest"), &bytes).await?;
         ensure!(
             self.store.get(&path).await? == bytes,

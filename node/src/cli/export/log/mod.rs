@@ -82,8 +82,10 @@ impl<'a> Record<'a> {
             (value, rest) = text.split_at(memchr::memchr(b'"', text.as_bytes())?);
             Some(value)
         };
-        let (id, time) = (value_after(r#"{"id":""#)?, value_after(r#"","time":""#)?);
-        let (day, kind) = (value_after(r#"","day":""#)?, value_after(r#"","type":""#)?);
+        let id = value_after(r#"{"id":""#)?;
+        let time = value_after(r#"","time":""#)?;
+        let day = value_after(r#"","day":""#)?;
+        let kind = value_after(r#"","type":""#)?;
         json.ends_with('}').then_some(Record { id, time, day, kind, json })
     }
 }
@@ -143,7 +145,8 @@ async fn copy_to_files(args: &LogArgs, client: &Client, store: impl Store) -> an
 
 /// Copies the records after `cursor` to the sink, up to the end of the log or forever.
 async fn copy<S: Sink>(args: &LogArgs, client: &Client, mut sink: S, mut cursor: Option<String>) -> anyhow::Result<()> {
-    let (mut progress, mut body) = (Progress::new(args)?, Vec::new());
+    let mut progress = Progress::new(args)?;
+    let mut body = Vec::new();
     // A job that has never reached its node most likely has the wrong address.
     let mut patience = if args.follow { Duration::MAX } else { Duration::ZERO };
     loop {
@@ -195,7 +198,8 @@ pub(in crate::cli) async fn fetch(
     patience: Duration,
     body: &mut Vec<u8>,
 ) -> anyhow::Result<()> {
-    let (began, mut backoff) = (Instant::now(), Backoff::default());
+    let began = Instant::now();
+    let mut backoff = Backoff::default();
     loop {
         body.clear();
         let Err(error) = client.download(path, body).await else { return Ok(()) };

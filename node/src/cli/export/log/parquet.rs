@@ -222,7 +222,8 @@ impl Table {
     }
 
     fn write_group(&mut self) -> anyhow::Result<()> {
-        let (mut group, rows) = (self.file.next_row_group()?, std::mem::take(&mut self.rows));
+        let mut group = self.file.next_row_group()?;
+        let rows = std::mem::take(&mut self.rows);
         for column in &mut self.columns {
             column.write(group.next_column()?.context("the schema has every column")?, rows)?;
         }

@@ -46,7 +46,8 @@ impl Directory {
     /// Runs an operation on a path until it succeeds, or fails for another reason than a full disk or a lost mount.
     async fn retried<T>(&self, path: &str, operation: impl Fn(&Path) -> io::Result<T>) -> anyhow::Result<T> {
         use ErrorKind::{HostUnreachable, QuotaExceeded, StaleNetworkFileHandle, StorageFull, TimedOut};
-        let (path, mut backoff) = (self.0.join(path), Backoff::default());
+        let path = self.0.join(path);
+        let mut backoff = Backoff::default();
         loop {
             let result = operation(&path);
             let kind = result.as_ref().err().map(io::Error::kind);

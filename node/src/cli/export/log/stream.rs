@@ -22,7 +22,8 @@ pub(super) struct Stream {
 impl Stream {
     /// Returns the sink, and the cursor that an earlier run has saved.
     pub(super) fn open(webhook: Option<Webhook>, args: &LogArgs) -> anyhow::Result<(Self, Option<String>)> {
-        let (mut cursor, types) = (None, args.types.join(","));
+        let mut cursor = None;
+        let types = args.types.join(",");
         if let Some(file) = &args.cursor_file {
             let text = match fs::read_to_string(file) {
                 Err(error) if error.kind() == ErrorKind::NotFound => String::new(),

@@ -64,8 +64,8 @@ impl Webhook {
     /// # Errors
     /// The receiver answers 410, which asks the sender to stop.
     pub(super) async fn deliver(&self, Record { id, kind, time, json, .. }: &Record<'_>) -> anyhow::Result<()> {
-        let (body, mut backoff) =
-            (format!(r#"{{"type":"{kind}","timestamp":"{time}","data":{json}}}"#), Backoff::default());
+        let body = format!(r#"{{"type":"{kind}","timestamp":"{time}","data":{json}}}"#);
+        let mut backoff = Backoff::default();
         loop {
             let sent = timeout(ANSWER_TIMEOUT, self.post(id, &body)).await.map_err(Into::into).flatten();
             match sent {

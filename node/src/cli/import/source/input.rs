@@ -88,7 +88,8 @@ impl<'a> Input<'a> {
         } else {
             Tenant::default()
         };
-        let (mut content, mut has_distinct_customers) = (Content::Ndjson, false);
+        let mut content = Content::Ndjson;
+        let mut has_distinct_customers = false;
         if let Some(header) = source.header() {
             if tenant.is_schema_hidden {
                 eprintln!(
@@ -179,7 +180,9 @@ fn read_groups<'a>(header: &'a Header, template: &'a Template, mut records: Reco
         if !has_record {
             return Ok(None);
         }
-        let (number, value, mut rows) = (records.line, header.group_of(&records), Vec::new());
+        let number = records.line;
+        let value = header.group_of(&records);
+        let mut rows = Vec::new();
         while rows.is_empty() || has_record && value.is_some() && header.group_of(&records) == value {
             rows.push(header.cells(&records).map(|cells| cells.into_iter().map(str::to_owned).collect::<Vec<_>>()));
             has_record = header.advance(&mut records)?;

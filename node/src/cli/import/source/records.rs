@@ -120,7 +120,8 @@ impl Header {
         if self.conditions.is_empty() {
             return records.advance();
         }
-        let (taken, mut dropped) = (records.taken_group.take(), None);
+        let taken = records.taken_group.take();
+        let mut dropped = None;
         while records.advance()? {
             let Ok(cells) = self.cells(records) else { return Ok(true) };
             let group = self.group_of(records);
@@ -142,7 +143,8 @@ impl Header {
     pub fn cells<'a>(&'a self, records: &'a Records) -> Result<Vec<&'a str>, String> {
         let mut cells = records.cells()?;
         if !self.names.get(cells.len()..).is_some_and(|missing| missing.iter().all(String::is_empty)) {
-            let (found, wanted) = (cells.len(), self.names.len());
+            let found = cells.len();
+            let wanted = self.names.len();
             return Err(format!("has {found} cells, the header names {wanted} columns; {}", self.assumption()));
         }
         // pandas and R write row numbers into a first column without a name.

@@ -32,7 +32,8 @@ fn read_for(tenant: &Tenant, bytes: impl AsRef<[u8]>, flags: &str) -> anyhow::Re
     let source = Source::new(&path, &options)?;
     let header = source.header().context("a table has a header")?;
     options.check_columns(header.names.iter())?;
-    let (surveys, kind) = (Survey::of_table(header, source.open("reading")?, &options)?, source.kind(&options)?);
+    let surveys = Survey::of_table(header, source.open("reading")?, &options)?;
+    let kind = source.kind(&options)?;
     let columns = Table { header, surveys: &surveys, kind: &kind, tenant, has_profiles: false }.plan(&options)?.columns;
     let content = Content::table(header, columns, &kind, &options);
     let lines = content.lines(&source, "reading")?.map(|line| {
@@ -112,7 +113,8 @@ fn an_unclear_separator_is_named_or_asked_for() {
 
 #[test]
 fn encodings_and_gzip_keep_every_letter() {
-    let (text, expected) = ("\u{feff}customerId\nJörg\n", json!([{"customerId": "Jörg"}]));
+    let text = "\u{feff}customerId\nJörg\n";
+    let expected = json!([{"customerId": "Jörg"}]);
     for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
         let wide: Vec<u8> = text.encode_utf16().flat_map(to_bytes).collect();
         assert_eq!(read(&wide, "").unwrap(), expected);

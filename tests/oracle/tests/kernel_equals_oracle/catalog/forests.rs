@@ -16,7 +16,8 @@ fn add_splits(dice: &mut Dice, leaves: usize, splits: &mut Vec<Split>) {
     if leaves == 1 {
         return;
     }
-    let (feature, left_leaves) = (dice.below(NAMES.len()), 1 + dice.below(leaves - 1));
+    let feature = dice.below(NAMES.len());
+    let left_leaves = 1 + dice.below(leaves - 1);
     let left = match dice.chance(if feature < 4 { 10 } else { 80 }) {
         true => Inputs::OneOf(dice.some_of(50, &[0, 1, 2, 3, 4, 5, 30, 50]).into()),
         false => Inputs::AtMost(dice.pick(&[-1.0, 0.0, 1.0, 2.5, 10.0, 25.0, 30.0, 50.0, f64::INFINITY])),
@@ -29,7 +30,8 @@ fn add_splits(dice: &mut Dice, leaves: usize, splits: &mut Vec<Split>) {
 }
 
 fn tree(dice: &mut Dice, is_linear: bool) -> Arc<Tree> {
-    let (mut tree, leaves) = (Tree::default(), dice.pick(&[1, 2, 3, 5, 9, 9, 64, 65, 256]));
+    let mut tree = Tree::default();
+    let leaves = dice.pick(&[1, 2, 3, 5, 9, 9, 64, 65, 256]);
     add_splits(dice, leaves, &mut tree.splits);
     // Sums of such numbers depend on their order.
     tree.leaves = (0..leaves).map(|_| dice.below(2_000) as f64 / 997.0 - 1.0).collect();

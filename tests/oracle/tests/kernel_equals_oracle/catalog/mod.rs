@@ -487,7 +487,8 @@ fn edit_activity(known: &Known, dice: &mut Dice) -> Op {
         1 => ("placementId", text(dice.pick(&PLACEMENTS))),
         _ => ("status", status(dice, 60)),
     };
-    let (kind, id) = (EntityKind::Activity, format!("act_{}", dice.below(4)));
+    let kind = EntityKind::Activity;
+    let id = format!("act_{}", dice.below(4));
     if dice.chance(20) {
         return Op::Delete { kind, id, force: true, has_history: false };
     }

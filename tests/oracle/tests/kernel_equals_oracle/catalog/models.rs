@@ -111,7 +111,8 @@ fn config(dice: &mut Dice, key: &str) -> (&'static str, Value) {
         ];
         return ("champion_challenger", Value::map(members));
     }
-    let (count, calibrate) = (1 + dice.below(4), ("calibrate", Value::Bool(dice.chance(50))));
+    let count = 1 + dice.below(4);
+    let calibrate = ("calibrate", Value::Bool(dice.chance(50)));
     match dice.below(12) {
         8.. => {
             let file = dice.pick(&FILES[..2]);
@@ -237,7 +238,8 @@ pub(super) fn edit_learning(dice: &mut Dice) -> Op {
 
 /// Another type with another config, or in and out of force; at times it goes, if nothing names it.
 pub(super) fn edit_model(dice: &mut Dice) -> Op {
-    let (kind, id) = (EntityKind::Model, dice.pick(&MODELS).to_owned());
+    let kind = EntityKind::Model;
+    let id = dice.pick(&MODELS).to_owned();
     if dice.chance(10) {
         return Op::Delete { kind, id, force: true, has_history: false };
     }

@@ -82,7 +82,8 @@ fn cap(dice: &mut Dice) -> Value {
 }
 
 fn paced_cap(per: &str, dice: &mut Dice) -> Value {
-    let (limit, pacing) = (number(dice, &[2.0, 100.0]), text(dice.pick(&["value", "even"])));
+    let limit = number(dice, &[2.0, 100.0]);
+    let pacing = text(dice.pick(&["value", "even"]));
     Value::map([("scope", text("global")), ("limit", limit), ("per", text(per)), ("pacing", pacing)])
 }
 
@@ -267,7 +268,8 @@ pub(super) fn create_slot_part(known: &Known, dice: &mut Dice) -> Op {
 /// Gives an offer personal codes, or pauses its pool.
 pub(super) fn write_pool(known: &Known, dice: &mut Dice) -> Op {
     let offer = known.offers.get(dice.below(known.offers.len().clamp(1, 4))).cloned().unwrap_or_default();
-    let (kind, id) = (EntityKind::CodePool, format!("pool_{offer}"));
+    let kind = EntityKind::CodePool;
+    let id = format!("pool_{offer}");
     if dice.chance(25) {
         return Op::Update { kind, id, patch: Value::map([("status", text("paused"))]), expected: None };
     }

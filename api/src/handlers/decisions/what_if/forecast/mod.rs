@@ -80,7 +80,8 @@ pub async fn forecast(ctx: Arc<RequestContext>) -> HandlerResult {
         ctx.handle().days(ctx.tenant(), ctx.deadline),
         ctx.handle().spending(ctx.tenant(), ctx.deadline)
     );
-    let (calendar, mut at) = (ctx.view.snapshot.calendar(), span.from);
+    let calendar = ctx.view.snapshot.calendar();
+    let mut at = span.from;
     let [today, yesterday, before] = std::array::from_fn(|_| {
         let day = calendar.span_at(Period::Day, at);
         at = day.from.plus_ms(-1);
@@ -100,7 +101,8 @@ pub async fn forecast(ctx: Arc<RequestContext>) -> HandlerResult {
             ));
         }
     };
-    let (has_changes, trying) = (!ops.is_empty(), Arc::clone(&ctx));
+    let has_changes = !ops.is_empty();
+    let trying = Arc::clone(&ctx);
     let variant = offloaded(&ctx.app, move || Variant::new(&trying, ops, None)).await??;
     let returning = body.returning_percent.map(|percent| f64::from(percent.0) / 100.0);
     let setting =
@@ -113,7 +115,8 @@ pub async fn forecast(ctx: Arc<RequestContext>) -> HandlerResult {
 }
 
 fn read_span(ctx: &RequestContext, until: &str) -> Result<Span, Problem> {
-    let (calendar, from) = (ctx.view.snapshot.calendar(), ctx.now());
+    let calendar = ctx.view.snapshot.calendar();
+    let from = ctx.now();
     let fault = |message: String| Problem::invalid("/until", message);
     let at = calendar.parse_relative(until, from);
     let at = at.ok_or_else(|| fault("must be a date, a time, today or tomorrow, as in 2026-12-31".to_owned()))?;
@@ -190,8 +193,8 @@ impl Setting {
     /// forecast's accuracy. Assumes the traffic of the day before yesterday, or yesterday's own if that day has no
     /// known decisions. Returns `None` if no offer is known to have been proposed yesterday.
     fn begin_check(&self, demand: &Demand) -> Option<Forecast> {
-        let (span, traffic) =
-            (self.yesterday.span, if self.before.decisions() > 0 { &self.before } else { &self.yesterday });
+        let span = self.yesterday.span;
+        let traffic = if self.before.decisions() > 0 { &self.before } else { &self.yesterday };
         let demand = Demand { per_day: traffic.decisions(), by_hour: traffic.by_hour, ..demand.clone() };
         let balances = self.balances(span.from, &[&self.yesterday, &self.today]);
         (!self.yesterday.proposed.is_empty()).then(|| Forecast::new(&self.variant.both()[..1], &balances, demand, span))
@@ -220,7 +223,8 @@ impl Lines for Forecasting {
             Stage::Over => return Ok(None),
             Stage::Sampling(Some(batch_run), traces) => self.sample(batch_run, traces).await?,
             stage => {
-                let (setting, app) = (Arc::clone(&self.setting), Arc::clone(&self.app));
+                let setting = Arc::clone(&self.setting);
+                let app = Arc::clone(&self.app);
                 run_for(&self.app, &self.view, move |pause| compute(&app, pause, &setting, stage)).await?
             }
         };
@@ -252,7 +256,8 @@ impl Forecasting {
 /// Advances a forecast for at most `FORECAST_SLICE` of processor time. Returns the next stage and the response line to
 /// send.
 fn compute(app: &App, pause: &dyn Fn(), setting: &Setting, stage: Stage) -> Result<(Stage, Bytes), Problem> {
-    let (clock, catalogs) = (&app.config.clock, setting.variant.both());
+    let clock = &app.config.clock;
+    let catalogs = setting.variant.both();
     let goes_on = |forecast: &mut Forecast| {
         let until = clock.thread_time() + FORECAST_SLICE;
         let mut visits = (0..FORECAST_SLICE_VISITS).take_while(|_| clock.thread_time() < until).inspect(|_| pause());

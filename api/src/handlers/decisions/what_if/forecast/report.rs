@@ -95,10 +95,12 @@ fn total(offers: &BTreeMap<OfferKey, Outcome>, offer: OfferKey) -> u64 {
 
 impl Accuracy {
     fn new(setting: &Setting, check: &Forecast, offers: impl Iterator<Item = OfferKey>) -> Self {
-        let (mut forecast, mut delivered, mut off) = (0, 0, 0);
+        let mut forecast = 0;
+        let mut delivered = 0;
+        let mut off = 0;
         for offer in offers {
-            let (expected, real) =
-                (total(check.in_force(), offer), setting.yesterday.proposed.get(&offer).copied().unwrap_or(0));
+            let expected = total(check.in_force(), offer);
+            let real = setting.yesterday.proposed.get(&offer).copied().unwrap_or(0);
             (forecast, delivered, off) = (forecast + expected, delivered + real, off + expected.abs_diff(real));
         }
         let off_percent = (delivered > 0).then(|| Number((1e3 * off as f64 / delivered as f64).round() / 10.0));
@@ -109,12 +111,14 @@ impl Accuracy {
 impl ForecastReport {
     /// Builds the report of a forecast. `check` is the finished forecast of yesterday. O(offers · log).
     pub(super) fn new(setting: &Setting, forecast: &Forecast, check: Option<&Forecast>) -> Self {
-        let (demand, calendar) = (forecast.demand(), setting.variant.both()[1].snapshot.calendar());
+        let demand = forecast.demand();
+        let calendar = setting.variant.both()[1].snapshot.calendar();
         let keys: BTreeSet<OfferKey> =
             forecast.in_force().keys().chain(forecast.changed().keys()).copied().collect_by_insert();
         let mut ranked: Vec<OfferKey> = keys.iter().copied().collect();
         ranked.sort_by_cached_key(|offer| {
-            let (before, after) = (total(forecast.in_force(), *offer), total(forecast.changed(), *offer));
+            let before = total(forecast.in_force(), *offer);
+            let after = total(forecast.changed(), *offer);
             Reverse((after.abs_diff(before), after))
         });
         let describe = |offer: &OfferKey| OfferForecast::new(setting, forecast, check, *offer);
