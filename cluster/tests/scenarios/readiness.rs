@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::cluster::{Cluster, address, put};
 use super::fixture::*;
 use crate::catalog::planner;
+use crate::catalog::view::InForce;
 use crate::client::handle::Handle;
 use crate::ports::memory_disk::MemoryDisk;
 
@@ -94,4 +95,20 @@ async fn a_replacement_takes_no_traffic_while_the_lost_node_has_a_vote() {
 
     let groups = cluster.node(cluster.catalog_leader().await).report().groups;
     assert!(groups.iter().all(|group| !group.voters.contains(&lost)), "{groups:#?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_catalog_that_stops_compiling_is_reported_and_the_node_still_takes_traffic() {
+    let cluster = Cluster::of("broken-catalog", 1).await;
+    let node = cluster.node(1);
+    change(node, command(Op::CreateTenant)).await;
+    settle(&cluster).await;
+
+    let views = &node.local().views;
+    let broken = [(tenant(), views.newest(&tenant()).unwrap())].into();
+    views.swap(InForce { revision: views.revision(), broken, ..InForce::default() }).unwrap();
+
+    let status = node.status();
+    assert!(status.takes_traffic && !status.ready, "{status:?}");
+    assert!(status.reasons[0].contains("acme"), "{status:?}");
 }
