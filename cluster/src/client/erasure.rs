@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_engine::keys::{CustomerId, TenantId};
-use proffer_engine::profile::apply::erasures::Erasure;
+use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, Erasure};
 use proffer_engine::profile::command::ShardOp;
 use proffer_engine::profile::slots::Slot;
 use proffer_engine::time::Timestamp;
@@ -17,11 +17,13 @@ use crate::raft::groups::RaftGroups;
 use crate::requests::{Call, Listing};
 use crate::routing::{CustomerCall, Retry};
 use crate::types::error::Error;
-use crate::types::limits::{FIRST_SCRUB_S, GATHER_TIMEOUT};
+use crate::types::limits::{ERASURE_SLACK_MS, FIRST_SCRUB_S, GATHER_TIMEOUT};
 
 /// The number of times per erasure period that a node rewrites its snapshots. Two rounds replace both snapshots,
 /// a third covers entries that were not yet applied in the first round, and the fourth is a time margin.
 const ROUNDS: u32 = 4;
+/// The margin for differences in cluster time between the nodes that serve the pages of one export, in milliseconds.
+const CLOCK_MARGIN_MS: i64 = 1_000;
 
 /// Replaces all of the node's log segments and snapshots at least once in every period of `within`.
 pub(crate) async fn scrub(groups: Arc<RaftGroups>, within: Duration) {
@@ -58,6 +60,24 @@ impl Handle {
             next = rest;
         }
         Ok(ErasureList { key_id: self.local().slot_key.fingerprint(), erasures: all })
+    }
+
+    /// Waits until a restore can tell that all erasures so far came first. Call this before a backup or an export.
+    ///
+    /// An erasure is listed before it runs, with a rounded time, so a restore also applies erasures from shortly before
+    /// its data was read. Without this wait, it would drop data that was stored after such an erasure.
+    /// The wait takes at most eight seconds, and later erasures do not extend it.
+    ///
+    /// # Errors
+    /// If a shard does not answer in time.
+    pub(crate) async fn wait_for_recent_erasures(&self, deadline: Instant) -> Result<(), Error> {
+        let window_ms = ERASURE_SLACK_MS + CLOCK_MARGIN_MS;
+        let recent = self.erasures(self.time()?.plus_ms(-window_ms), deadline).await?;
+        let Some(last) = recent.erasures.iter().map(|erasure| erasure.at).max() else { return Ok(()) };
+
+        let remaining_ms = last.plus_ms(window_ms).since_ms(self.time()?).clamp(0, window_ms + ERASURE_TICK_MS);
+        sleep(Duration::from_millis(remaining_ms.unsigned_abs())).await;
+        Ok(())
     }
 
     /// Records a customer's erasure in the customer's shard, so that late outcomes cannot recreate the profile.

@@ -42,6 +42,16 @@ impl ExportedOptOut {
     }
 }
 
+/// One page of a tenant's opt-outs. It covers at most one shard, so it may be empty.
+pub struct ListedOptOuts {
+    /// Each opt-out, with the id that made it.
+    pub opt_outs: Vec<(CustomerId, OptOut)>,
+    /// Cluster time just before the shard was read.
+    pub exported_at: Timestamp,
+    /// The position of the next page; `None` after the last.
+    pub next: Option<Listing>,
+}
+
 /// The time of each erased customer's last erasure.
 pub struct LastErasures {
     key: SlotKey,
@@ -68,19 +78,20 @@ impl LastErasures {
 }
 
 impl Handle {
-    /// Returns a page of a tenant's opt-outs, and the position of the next page. A page covers at most one shard, so it may be empty.
+    /// Returns a page of a tenant's opt-outs. Right after an erasure, the first page waits up to eight seconds.
     ///
     /// # Errors
     /// The shard does not answer in time.
-    pub async fn opt_outs(
-        &self,
-        tenant: &TenantId,
-        at: Listing,
-        deadline: Instant,
-    ) -> Result<(Vec<(CustomerId, OptOut)>, Option<Listing>), Error> {
+    pub async fn opt_outs(&self, tenant: &TenantId, at: Listing, deadline: Instant) -> Result<ListedOptOuts, Error> {
         self.known(tenant)?;
+        if at == Listing::WHOLE {
+            self.wait_for_recent_erasures(deadline).await?;
+        }
+
+        let exported_at = self.time()?;
         let read = |answer| if let ShardAnswer::OptOuts(page, next) = answer { Some((page, next)) } else { None };
-        self.scan_page(Scan::OptOuts { tenant: tenant.clone() }, at, read, deadline).await
+        let (opt_outs, next) = self.scan_page(Scan::OptOuts { tenant: tenant.clone() }, at, read, deadline).await?;
+        Ok(ListedOptOuts { opt_outs, exported_at, next })
     }
 
     /// Returns the erasures that may have come after an export at `exported_at`.

@@ -513,6 +513,8 @@ pub const DISK_LOW_BYTES: u64 = 1 << 30;
 pub const STRANDED_MS: u64 = 2_000;
 /// Maximum number of unacknowledged budget grants that a health check examines.
 pub const UNSEEN_GRANTS_MAX: usize = 1_000;
+/// Time in which the shards must list their recent erasures before a backup, in milliseconds.
+pub const BACKUP_ERASURES_MS: u64 = 5_000;
 /// Longest time that the ledger defers returned units for a backup, in milliseconds. All snapshots are taken within it.
 pub const BACKUP_HOLD_MS: u64 = 2_000;
 /// Time for which a node keeps the snapshot it took for a backup. The backup must fetch everything within this time.

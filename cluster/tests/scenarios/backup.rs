@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use proffer_engine::catalog::Op;
+use proffer_engine::profile::command::OptOut;
+use proffer_engine::profile::command::patch::ProfilePatch;
+use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use tokio::time::{sleep, timeout};
 use xxhash_rust::xxh3::xxh3_128;
@@ -15,11 +18,12 @@ use super::fixture::*;
 use super::merging::{pair, show};
 use crate::catalog::state::MetaState;
 use crate::client::handle::Handle;
+use crate::client::opt_outs::ExportedOptOut;
 use crate::maintenance::backup::{ArchiveError, Contents, check, restore};
 use crate::node::start::launch;
 use crate::ports::memory_disk::MemoryDisk;
 use crate::ports::testing::RecordedFatal;
-use crate::requests::Call;
+use crate::requests::{Call, Listing};
 use crate::storage::identity::first_replicas;
 use crate::storage::log::GroupId;
 use crate::storage::snapshots::Snapshots;
@@ -177,4 +181,69 @@ async fn whoever_was_being_merged_while_a_copy_was_taken_is_there_once() {
         }
         other.shutdown().await;
     }
+}
+
+async fn erase(node: &Handle, number: usize) {
+    node.delete_profile(&tenant(), &customer(number), Call::until(soon())).await.unwrap();
+}
+
+/// Erases ten customers one second apart, and stores an opt-out of each right after the erasure.
+async fn erase_and_opt_out(node: &Handle, first: usize) {
+    for number in first..first + 10 {
+        sleep(Duration::from_secs(1)).await;
+        erase(node, number).await;
+        let mut patch = ProfilePatch::default();
+        patch.opt_outs.add.push(OptOut::All);
+        node.patch_profiles(&tenant(), vec![(customer(number), patch)], soon()).await.unwrap();
+    }
+}
+
+async fn export_opt_outs(node: &Handle) -> Vec<ExportedOptOut> {
+    let mut lines = Vec::new();
+    let mut next = Some(Listing::WHOLE);
+    while let Some(at) = next {
+        let page = node.opt_outs(&tenant(), at, soon() + Duration::from_secs(8)).await.unwrap();
+        for (customer, _) in page.opt_outs {
+            lines.push(ExportedOptOut { tenant: tenant(), customer, target: None, exported_at: page.exported_at });
+        }
+        next = page.next;
+    }
+    lines
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_applies_exactly_the_erasures_that_followed_the_backup_or_the_export() {
+    let cluster = Cluster::of("erased-and-back", 1).await;
+    let node = cluster.node(1);
+    change(node, command(Op::CreateTenant)).await;
+
+    erase_and_opt_out(node, 0).await;
+    let (file, _) = take(node).await;
+    erase(node, 8).await;
+
+    erase_and_opt_out(node, 10).await;
+    let mut lines = export_opt_outs(node).await;
+    erase(node, 18).await;
+    // The first ten must come from the backup alone.
+    lines.retain(|line| (10..20).any(|number| customer(number) == line.customer));
+
+    let erasures = node.erasures(Timestamp(0), soon()).await.unwrap();
+    let disk = Arc::new(MemoryDisk::new());
+    let (ports, _) = ports(Arc::clone(&disk) as _, 93);
+    restore(ports, Cursor::new(file), Some(erasures), lines, None).await.unwrap();
+
+    let kept = export_opt_outs(&begin("back-again", &disk).await).await;
+    let is_lost = |number: &usize| kept.iter().all(|line| line.customer != customer(*number));
+    assert_eq!((0..20).filter(is_lost).collect::<Vec<_>>(), [8, 18]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn constant_erasures_do_not_hold_up_a_backup() {
+    let cluster = Cluster::of("always-erasing", 1).await;
+    let node = cluster.node(1);
+    change(node, command(Op::CreateTenant)).await;
+
+    erase(node, 0).await;
+    let (_, backup) = tokio::join!(erase_and_opt_out(node, 0), timeout(Duration::from_secs(9), take(node)));
+    assert!(backup.is_ok());
 }

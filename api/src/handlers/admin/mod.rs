@@ -144,7 +144,7 @@ pub(crate) fn cluster_routes(routes: Routes) -> Routes {
             cluster::locate,
         )
         .on(
-            route("GET", "/cluster/backup", OPERATE)
+            bulk("GET", "/cluster/backup", OPERATE)
                 .summary("Download a backup")
                 .description("Streams all data of the cluster as one file. Check it with `proffer backup verify`.")
                 .answers(&[200], Content::File),

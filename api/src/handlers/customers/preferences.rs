@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::response::Response;
+use proffer_cluster::client::opt_outs::ListedOptOuts;
 use proffer_cluster::requests::{Found, Listing};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
@@ -44,8 +45,8 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let tenant = ctx.tenant();
     let at = ctx.query.get("cursor").map_or(Some(Listing::WHOLE), Listing::parse);
     let at = at.ok_or_else(|| Problem::invalid("/query/cursor", "must be the nextCursor of an earlier page"))?;
-    let exported_at = iso(handle.time()?);
-    let (opt_outs, next) = handle.opt_outs(tenant, at, ctx.deadline).await?;
+    let ListedOptOuts { opt_outs, exported_at, next } = handle.opt_outs(tenant, at, ctx.deadline).await?;
+    let exported_at = iso(exported_at);
     // An entity without a name here is deleted, or newer than this node's view. Reading a profile waits for its shard's view.
     let view = match opt_outs.iter().find(|(_, opt_out)| !is_named(&describe_opt_out(*opt_out, &ctx.view.catalog))) {
         Some((customer, _)) => handle.find_profile(tenant, customer, ctx.deadline).await?.view,

@@ -13,7 +13,7 @@ use crate::client::handle::Handle;
 use crate::routing::{Answer, LeaderClient, ToLeader, ToNode, soon};
 use crate::types::error::Error;
 use crate::types::group::Group;
-use crate::types::limits::{BACKUP_BATCH_MS, BACKUP_HOLD_MS};
+use crate::types::limits::{BACKUP_BATCH_MS, BACKUP_ERASURES_MS, BACKUP_HOLD_MS};
 
 /// A backup whose snapshots are taken. Yields the backup file in chunks.
 pub struct Backup {
@@ -43,11 +43,13 @@ struct Part {
 impl Handle {
     /// Snapshots every group while the cluster keeps serving. The backup includes all writes acknowledged before.
     /// Verify it with [`check`](super::check), and take another if its parts are inconsistent, as after a leader
-    /// change.
+    /// change. Right after an erasure, the backup first waits up to eight seconds.
     ///
     /// # Errors
     /// A group has no leader, or its snapshot could not be taken in time.
     pub async fn back_up(&self) -> Result<Backup, Error> {
+        self.wait_for_recent_erasures(Instant::now() + Duration::from_millis(BACKUP_ERASURES_MS)).await?;
+
         let leader_client = self.inner.leader_client.clone();
         let number = self.local().entropy.u64();
         let (writer, first) = Writer::begin(&Manifest { founding: self.inner.founding, taken_at: self.time()? });
