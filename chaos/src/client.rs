@@ -217,6 +217,7 @@ impl Caller {
         let id = recorder.next.fetch_add(1, Ordering::Relaxed);
         let begun_us = recorder.now_us();
         recorder.put(&Line::Invoke { id, client: self.client, at_us: begun_us, call });
+
         let reached = self.reach(&request).await;
         let at_us = recorder.now_us();
         let (line, answered) = match reached {
@@ -235,6 +236,7 @@ impl Caller {
             },
             Reached::Unknown { why } => (Line::Unknown { id, at_us, why }, None),
         };
+
         recorder.put(&line);
         recorder.answered.fetch_add(u64::from(answered.is_some()), Ordering::Relaxed);
         (id, answered)
@@ -286,6 +288,7 @@ impl RetryingClient {
                 }
                 Tried::InDoubt(_, why) => return Reached::Unknown { why },
             };
+
             let failed = FailedAttempt { node, status, why };
             on_retry(&failed);
             if Instant::now() + TRY_PAUSE >= deadline {
@@ -309,6 +312,7 @@ impl RetryingClient {
         let Some(url) = node.and_then(|node| self.endpoints.urls.get(node)) else {
             return Tried::NotNow(None, "there is no node".to_owned());
         };
+
         let mut asked = self.http.request(request.method.clone(), format!("{url}{}", request.path));
         asked = asked.header("X-API-Key", DEV_KEY);
         if !request.body.is_null() {
@@ -320,11 +324,13 @@ impl RetryingClient {
         if let Some(least) = request.least {
             asked = asked.header("X-Min-Catalog-Revision", least);
         }
+
         let answer = match asked.send().await {
             Ok(answer) => answer,
             Err(error) if error.is_connect() => return Tried::NotNow(None, format!("{url}: {error}")),
             Err(error) => return Tried::InDoubt(None, format!("{url}: {error}")),
         };
+
         let status = answer.status();
         let revision = answer.headers().get("x-catalog-revision").and_then(|header| header.to_str().ok()?.parse().ok());
         let body: Value = match answer.bytes().await {

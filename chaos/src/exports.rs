@@ -92,6 +92,7 @@ impl Exports {
     pub async fn start(settings: &Settings, endpoints: Arc<Endpoints>) -> anyhow::Result<Self> {
         let folder = settings.out.join("nodes/exports");
         std::fs::create_dir_all(&folder)?;
+
         let down_at = Instant::now() + settings.faults / 4;
         let outage = down_at..down_at + OUTAGE.min(settings.faults / 2);
         let received = Arc::<Mutex<Export>>::default();
@@ -103,9 +104,11 @@ impl Exports {
             export.lock().expect("no holder panics").add(&payload["data"]);
             StatusCode::NO_CONTENT
         };
+
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let webhook = format!("http://{}/", listener.local_addr()?);
         let jobs = Jobs { binary: std::fs::canonicalize(&settings.binary)?, folder, webhook, endpoints };
+
         let server = axum::serve(listener, Router::new().fallback(receive)).into_future();
         let following = JoinSet::from_iter([jobs.clone().follow()]);
         Ok(Exports { jobs, received, _webhook: JoinSet::from_iter([server]), following })
@@ -121,24 +124,28 @@ impl Exports {
             let status = timeout(CATCH_UP_MAX, job.wait()).await.context("an export did not catch up")??;
             ensure!(status.success(), "an export ended with {status}: see jobs.log");
         }
+
         let mut client = RetryingClient::new(Arc::clone(&self.jobs.endpoints), 0, JOB_LIFE, JOB_LIFE)?;
         let report =
             match client.call(&Request::new(Method::GET, "/api/v1/reports?groupBy=offer", Value::Null), |_| {}).await {
                 Reached::Ok { body, .. } => body,
                 Reached::Fail { why, .. } | Reached::Unknown { why } => bail!("the report is not answered: {why}"),
             };
+
         let mut files = Vec::new();
         for day in std::fs::read_dir(self.jobs.folder.join("files"))? {
             files.extend(std::fs::read_dir(day?.path())?.flatten().map(|file| (file.file_name(), file.path())));
         }
         files.retain(|(_, path)| path.extension().is_some_and(|extension| extension == "ndjson"));
         files.sort();
+
         let mut directory = Export::default();
         for (_, path) in files {
             for line in BufReader::new(std::fs::File::open(path)?).lines() {
                 directory.add(&serde_json::from_str(&line?)?);
             }
         }
+
         let webhook = std::mem::take(&mut *self.received.lock().expect("no holder panics"));
         Ok(Exported { webhook, directory, report })
     }

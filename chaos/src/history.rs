@@ -307,11 +307,13 @@ pub fn read(from: impl BufRead) -> anyhow::Result<Vec<Operation>> {
             Line::Unknown { id, .. } => (id, Outcome::Unknown),
             Line::Note { .. } => continue,
         };
+
         match (open.remove(&id), operations.get_mut(&id)) {
             (Some(()), Some(operation)) => operation.outcome = outcome,
             (_, _) => anyhow::bail!("line {}: call {id} was not under way", number + 1),
         }
     }
+
     Ok(operations.into_values().collect())
 }
 

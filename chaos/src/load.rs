@@ -70,11 +70,13 @@ impl Shop {
             Reached::Ok { .. } => {}
             Reached::Fail { why, .. } | Reached::Unknown { why } => bail!("the channel is not made: {why}"),
         }
+
         let global = |limit| json!({"scope": "global", "limit": limit, "reservationSeconds": 2});
         let each = json!({"scope": "profile", "limit": PER_CUSTOMER, "reservationSeconds": 2});
         let scarce = (Some(limit), Some(PER_CUSTOMER), json!([global(limit), each]));
         let counted = (Some(PLENTY), None, json!([global(PLENTY)]));
         let plain = (None, None, json!([]));
+
         let mut offers = Vec::new();
         for (name, priority, (global, per_customer, caps)) in
             [("scarce", 90, scarce), ("counted", 80, counted), ("edited", 10, plain)]
@@ -91,6 +93,7 @@ impl Shop {
             }
             offers.push(made.with_context(|| format!("{name} is not made: the history says why"))?);
         }
+
         let [scarce, counted, edited]: [String; 3] = offers.try_into().expect("three were made");
         let customers = (limit / 2).max(1);
         let stop = AtomicBool::new(false);
@@ -109,10 +112,12 @@ impl Shop {
             let (caller, draw) = self.client(number, seed)?;
             inside.spawn(Arc::clone(self).shop(caller, draw));
         }
+
         for number in [1, 2] {
             let (caller, draw) = self.client(clients + number, seed)?;
             inside.spawn(Arc::clone(self).count(caller, draw));
         }
+
         let (caller, _) = self.client(clients + 3, seed)?;
         inside.spawn(Arc::clone(self).edit(caller));
         let (caller, _) = self.client(clients + 4, seed)?;
@@ -146,6 +151,7 @@ impl Shop {
         let all = std::mem::take(&mut *self.acknowledged.lock().expect("no holder panics"));
         let step = all.len().div_ceil(most.max(1)).max(1);
         let left = Arc::new(Mutex::new(all.into_iter().step_by(step).collect::<Vec<_>>()));
+
         let mut inside = JoinSet::new();
         for number in 0..at_once {
             let (mut caller, _) = self.client(1_000 + number, 0)?;
@@ -159,6 +165,7 @@ impl Shop {
                 }
             });
         }
+
         while let Some(ended) = inside.join_next().await {
             ended?;
         }
@@ -230,12 +237,14 @@ impl Shop {
             Some(_) | None => &decisions[draw.usize(..decisions.len())],
         };
         let Some(offer) = seen["offerId"].as_str().map(str::to_owned) else { return };
+
         let key = format!("r{}", self.unique());
         let body = json!({"customerId": customer, "recommendationId": answer["recommendationId"],
             "rank": seen["rank"], "outcome": "impression"});
         let call = Call::Respond { customer: customer.to_owned(), offer, key: key.clone() };
         let request = Request::new(Method::POST, "/api/v1/respond", body.clone()).keyed(&key);
         let (id, answered) = caller.record(call, request, |_, body| responded(body)).await;
+
         if answered.is_some() {
             self.acknowledged.lock().expect("no holder panics").push(Acknowledged { id, body, key });
         }
@@ -271,11 +280,13 @@ impl Shop {
             let request =
                 update_offer(&mut caller, &offer, json!({"shortDesc": value.to_string()}), in_change_set).await;
             in_change_set = !in_change_set;
+
             let call = Call::Edit { offer: offer.clone(), value };
             let revised = |_, body: &Value| Some(Answer::Revised { revision: body["revision"].as_u64()? });
             if let (_, Some((Answer::Revised { revision }, _))) = caller.record(call, request, revised).await {
                 least = revision;
             }
+
             for _ in 0..2 {
                 let call = Call::ReadOffer { offer: offer.clone(), least };
                 let request = Request { least: Some(least), ..Request::new(Method::GET, &path, Value::Null) };
@@ -297,6 +308,7 @@ impl Shop {
             let body = json!({"name": name, "status": "active", "priority": 95});
             let made = create(&mut caller, Call::Create { global: None, per_customer: None }, body).await;
             sleep(BRIEF).await;
+
             // One that may have been made without our knowing stays as it is.
             let Some(offer) = made else { continue };
             in_change_set = !in_change_set;
@@ -313,6 +325,7 @@ impl Shop {
                     break;
                 }
             }
+
             sleep(BRIEF).await;
         }
     }

@@ -20,12 +20,14 @@ fn draw(per_second: &[usize], faults: &[(u64, u64, Kind)]) -> Result<String, std
     let most = per_second.iter().copied().max().unwrap_or(0).max(1) as f64;
     let x = |second: f64| LEFT + (WIDTH - LEFT - 8.0) * (second / seconds).clamp(0.0, 1.0);
     let y = |count: f64| TOP + (HEIGHT - TOP - BOTTOM) * (1.0 - count / most);
+
     let mut svg = String::new();
     writeln!(
         svg,
         r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" font-family="sans-serif" font-size="11">"#
     )?;
     writeln!(svg, r#"<rect width="{WIDTH}" height="{HEIGHT}" fill="white"/>"#)?;
+
     for (from_us, until_us, kind) in faults {
         let from = x(*from_us as f64 / 1e6);
         let until = x(*until_us as f64 / 1e6);
@@ -38,12 +40,14 @@ fn draw(per_second: &[usize], faults: &[(u64, u64, Kind)]) -> Result<String, std
             kind.as_str(),
         )?;
     }
+
     let points: Vec<String> = per_second
         .iter()
         .enumerate()
         .map(|(second, count)| format!("{:.1},{:.1}", x(second as f64 + 0.5), y(*count as f64)))
         .collect();
     writeln!(svg, r##"<polyline fill="none" stroke="#1f2937" stroke-width="1.5" points="{}"/>"##, points.join(" "))?;
+
     writeln!(svg, r##"<path d="M{LEFT} {TOP}V{0}H{1}" fill="none" stroke="#6b7280"/>"##, y(0.0), x(seconds))?;
     for part in 0..=4 {
         let count = (most * f64::from(part) / 4.0).round();
@@ -53,6 +57,7 @@ fn draw(per_second: &[usize], faults: &[(u64, u64, Kind)]) -> Result<String, std
         let second = (seconds * f64::from(part) / 8.0).round();
         writeln!(svg, r#"<text x="{:.1}" y="{}" text-anchor="middle">{second} s</text>"#, x(second), HEIGHT - 16.0)?;
     }
+
     let mut at = LEFT;
     let mut kinds: Vec<Kind> = faults.iter().map(|(_, _, kind)| *kind).collect();
     kinds.sort_unstable();
@@ -62,6 +67,7 @@ fn draw(per_second: &[usize], faults: &[(u64, u64, Kind)]) -> Result<String, std
         writeln!(svg, r#"<text x="{}" y="15">{}</text>"#, at + 14.0, kind.as_str())?;
         at += 100.0;
     }
+
     writeln!(svg, "</svg>")?;
     Ok(svg)
 }

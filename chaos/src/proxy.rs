@@ -103,10 +103,12 @@ async fn relay(
     let dialer = dialer(&first, addresses);
     let there = dialer.map(|dialer| (dialer, number));
     let back = dialer.map(|dialer| (number, dialer));
+
     links.open(there).await;
     let mut to = TcpStream::connect(upstream).await?;
     to.set_nodelay(true)?;
     to.write_all(&first).await?;
+
     let (from_read, from_write) = from.into_split();
     let (to_read, to_write) = to.into_split();
     // Half a connection is of no use to nodes: whichever ends first ends both.

@@ -92,10 +92,12 @@ impl Report {
         }
         answers.sort_unstable();
         about_customers.sort_unstable();
+
         let felt = |fault| feel(fault, &answers, &about_customers, &unknown_at);
         let faults: Vec<Felt> = faults.into_iter().map(felt).collect();
         let is_failover = |fault: &Fault| fault.kind == Kind::Kill && fault.hit_a_leader && fault.keeps_quorum;
         let failovers = faults.iter().filter(|felt| is_failover(&felt.fault));
+
         Report {
             run,
             passed: verdicts.iter().all(Verdict::holds),
@@ -146,11 +148,13 @@ impl Report {
             self.unknown,
             self.worst_failover_ms,
         )?;
+
         writeln!(text, "## What must hold\n\n| | Invariant | Answers examined | Violations |\n|---|---|---:|---:|")?;
         for verdict in &self.verdicts {
             let mark = if verdict.holds() { "holds" } else { "**FAILS**" };
             writeln!(text, "| {mark} | {} | {} | {} |", verdict.invariant, verdict.examined, verdict.violations)?;
         }
+
         for verdict in self.verdicts.iter().filter(|verdict| !verdict.holds()) {
             writeln!(text, "\n### {}\n", verdict.invariant)?;
             if let Some(why) = &verdict.undecided {
@@ -163,6 +167,7 @@ impl Report {
                 writeln!(text, "* {} (operations {:?})", violation.what.replace('\n', "\n  "), violation.operations)?;
             }
         }
+
         writeln!(text, "\n## Answers per second\n\n![Answers per second, faults shaded](throughput.svg)\n")?;
         writeln!(text, "## Faults\n")?;
         writeln!(
@@ -174,6 +179,7 @@ impl Report {
             text,
             "| At | Lasted | Fault | Answers | Unknown | Longest wait | Silence |\n|---:|---:|---|---:|---:|---:|---:|"
         )?;
+
         for Felt { fault, ok, unknown, silence_ms, longest_wait_ms } in &self.faults {
             let at = fault.from_us as f64 / 1e6;
             let lasted = (fault.until_us - fault.from_us) as f64 / 1e6;
@@ -185,6 +191,7 @@ impl Report {
                 "| {at:.1} s | {lasted:.1} s | {kind}{led}: {what} | {ok} | {unknown} | {longest_wait_ms} ms | {silence_ms} ms |"
             )?;
         }
+
         Ok(text)
     }
 }
@@ -212,15 +219,18 @@ fn feel(fault: Fault, answers: &[(u64, u64)], about_customers: &[(u64, u64)], un
     let until = fault.until_us;
     let first = |of: &[(u64, u64)]| of.partition_point(|(returned, _)| *returned < from);
     let during = &answers[first(answers)..answers.partition_point(|(returned, _)| *returned <= until)];
+
     let mut silence_us = 0;
     let mut last = from;
     for (returned, _) in during.iter().copied().chain([(until, until)]) {
         silence_us = silence_us.max(returned - last);
         last = returned;
     }
+
     let overlaps = |answer: &&(u64, u64)| answer.1 <= until;
     let waits = about_customers[first(about_customers)..].iter().filter(overlaps);
     let waits = waits.map(|(returned, invoked)| returned - invoked);
+
     Felt {
         ok: during.len(),
         unknown: unknown_at.iter().filter(|at| (from..=until).contains(at)).count(),

@@ -65,10 +65,12 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Report> {
     let recorder = Arc::new(Recorder::start(&history_path)?);
     let (open, members) = watch::channel(cluster.members());
     let endpoints = Arc::new(Endpoints { urls: cluster.urls(), open: members });
+
     let limit = (settings.faults.as_secs() * SCARCE_PER_SECOND).max(1);
     let shop = Shop::open(Arc::clone(&endpoints), Arc::clone(&recorder), limit).await?;
     let exports = Exports::start(settings, endpoints).await?;
     let inside = shop.fill(settings.clients, settings.seed)?;
+
     let mut nemesis = Nemesis::new(cluster, operator, Arc::clone(&recorder), settings.seed, open);
     let (faults, mut recovery) = suffer(&mut nemesis, settings).await;
     if recovery.is_ok() {
@@ -77,13 +79,16 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Report> {
             sleep(POLL_INTERVAL).await;
         }
     }
+
     shop.close();
     leave(inside).await?;
+
     let mut exported = None;
     if recovery.is_ok() {
         sleep(SETTLE).await;
         recovery = examine(&shop, exports).await.map(|read| exported = Some(read));
     }
+
     nemesis.cluster.check_processes()?;
     recorder.note("the nodes are told to stop".to_owned());
     for number in nemesis.cluster.members() {
@@ -98,6 +103,7 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Report> {
     verdicts.extend(exported.iter().flat_map(|exported| exported.check(&history)));
     verdicts.push(stood(&nemesis.cluster, &faults, recovery, settings)?);
     verdicts.push(enough(&history, &faults, &settings.kinds));
+
     let run = Run {
         seed: settings.seed,
         nodes: settings.nodes,
@@ -108,6 +114,7 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Report> {
     };
     let report = Report::new(run, &history, faults, verdicts);
     report.write(&settings.out)?;
+
     if report.passed {
         // Only what went wrong needs its disks to be understood.
         std::fs::remove_dir_all(settings.out.join("nodes"))?;
@@ -122,6 +129,7 @@ pub(crate) async fn found(settings: &Settings) -> anyhow::Result<(Cluster, Opera
     if nodes.exists() {
         std::fs::remove_dir_all(&nodes)?;
     }
+
     let mut cluster = Cluster::new(&settings.binary, &nodes, settings.shards).await?;
     let operator = Operator::new(cluster.urls())?;
     // The first founds the cluster that the others join.
@@ -131,6 +139,7 @@ pub(crate) async fn found(settings: &Settings) -> anyhow::Result<(Cluster, Opera
             anyhow::bail!("node {number} did not start: {words}");
         }
     }
+
     operator.whole(&cluster).await?;
     settings.upgrade_to.iter().for_each(|binary| cluster.begin_upgrade(binary));
     Ok((cluster, operator))

@@ -76,10 +76,12 @@ impl Cluster {
             held.push([ReservedPort::new()?, ReservedPort::new()?]);
             proxies.push(TcpListener::bind(local).await?);
         }
+
         let mut nodes = Vec::new();
         for [http, peer] in &held {
             nodes.push(Node { http: http.address, peer: peer.address, standing: Standing::Absent });
         }
+
         let advertised = proxies.iter().map(|proxy| Ok(proxy.local_addr()?.to_string()));
         let advertised = Arc::new(advertised.collect::<anyhow::Result<Vec<_>>>()?);
         let links = Links::default();
@@ -87,6 +89,7 @@ impl Cluster {
             Proxy::start(listener, number, node.peer, Arc::clone(&advertised), links.clone())
         };
         let proxies = proxies.into_iter().zip(&nodes).enumerate().map(start).collect();
+
         let binary = binary.to_owned();
         let directory = directory.to_owned();
         Ok(Cluster {
@@ -203,10 +206,12 @@ impl Cluster {
         } else {
             Entrance::Joins(others.join(","))
         };
+
         let Node { http, peer, .. } = self.nodes[number];
         let newer = self.upgrade.iter().find_map(|(binary, upgraded)| upgraded.contains(&number).then_some(binary));
         let mut command = cluster_node(newer.unwrap_or(&self.binary), [http, peer], &self.data(number), &entrance);
         command.args(["--advertise-peer", &self.advertised[number]]).args(options).env_remove("PROFFER_ADMIN_KEY_FILE");
+
         self.note(number, "started")?;
         self.nodes[number].standing = Standing::Running(Process::spawn(command, Some(&self.log(number)))?);
         Ok(())

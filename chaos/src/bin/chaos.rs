@@ -75,10 +75,12 @@ impl Args {
         if let Some(abuses) = &self.tenants {
             return tenants::run(&settings, abuses).await;
         }
+
         eprintln!("seed {}", settings.seed);
         if self.sale {
             return sale::live::run(&settings).await;
         }
+
         let report = run(&settings).await?;
         Ok(Verdict {
             text: format!("{}\n{}", report.markdown(), settings.out.join("report.md").display()),
@@ -97,11 +99,13 @@ impl Args {
                 binary.display()
             );
         }
+
         let faults = Duration::try_from_secs_f64(self.minutes * 60.0).context("--minutes cannot be waited for")?;
         let mut kinds = self.nemesis.clone();
         kinds.extend(self.upgrade_to.as_ref().map(|_| Kind::Upgrade));
         kinds.sort_unstable();
         kinds.dedup();
+
         let seed = self.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
         let nodes = usize::from(self.nodes);
         let shards = self.shards;

@@ -42,6 +42,7 @@ pub fn check(history: &[Operation]) -> Verdict {
             (_, _) => {}
         }
     }
+
     for (offer, (global, _)) in limits(history) {
         let (Some(limit), Some(seen)) = (global, offers.get(offer)) else { continue };
         verdict.examined += 1;
@@ -50,6 +51,7 @@ pub fn check(history: &[Operation]) -> Verdict {
         if counted > limit {
             verdict.violated(format!("{offer}: {counted} impressions were acknowledged, the limit is {limit}"), []);
         }
+
         for (id, budget) in &seen.settled {
             let spent = budget.spent;
             if spent < counted as i64 {
@@ -63,6 +65,7 @@ pub fn check(history: &[Operation]) -> Verdict {
             }
         }
     }
+
     verdict
 }
 

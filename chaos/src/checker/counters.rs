@@ -26,6 +26,7 @@ pub fn check(history: &[Operation]) -> Verdict {
         let timed = Timed { id: operation.id, invoked_us: operation.invoked_us, returned_us, op };
         offers.entry(offer).or_default().push(timed);
     }
+
     for (offer, calls) in offers {
         match search(&Counter, &calls, SEARCH_STEPS_MAX) {
             Found::Order => {}
@@ -33,6 +34,7 @@ pub fn check(history: &[Operation]) -> Verdict {
             Found::GivenUp { steps } => verdict.undecided = Some(format!("{offer}: not decided in {steps} steps")),
         }
     }
+
     verdict
 }
 

@@ -55,6 +55,7 @@ impl Export {
             }
             Entry::Vacant(place) => place.insert(hasher.finish()),
         };
+
         match kind {
             "watermark" => self.watermark = time.max(&self.watermark).to_owned(),
             "gap" => self.gaps.push(id.to_owned()),
@@ -63,6 +64,7 @@ impl Export {
             }
             _ => {}
         }
+
         if !offer.is_empty() && kind != "alert" {
             let sums = self.offers.entry(offer.to_owned()).or_default();
             let is_impression = record["outcome"] == "impression" && record["counted"] == true;
@@ -94,11 +96,13 @@ impl Export {
     ) -> Verdict {
         let mut verdict = Verdict::new(invariant);
         self.faults.iter().for_each(|fault| verdict.violated(fault.clone(), []));
+
         let rows = report["items"].as_array().into_iter().flatten();
         let rows: BTreeMap<_, _> = rows.filter_map(|row| Some((row["offerId"].as_str()?, row))).collect();
         let count = |offer: &str, column: &str| rows.get(offer).and_then(|row| row[column].as_u64()).unwrap_or(0);
         let exported = |offer: &str| self.offers.get(offer).copied().unwrap_or_default();
         let is_whole = self.committed_gap().is_none();
+
         for offer in rows.keys().copied().chain(self.offers.keys().map(String::as_str)) {
             let sums = exported(offer);
             let spend = rows.get(offer).map_or(0, |row| micros(&row["spend"]));
@@ -109,6 +113,7 @@ impl Export {
                 verdict.violated(format!("{offer}: the export has {sums:?}, and the report {:?}", rows.get(offer)), []);
             }
         }
+
         for operation in history {
             let (Call::ReadBudget { offer, settled: true, .. }, Some((_, Answer::Budget(budget)))) =
                 (&operation.call, operation.answered())
@@ -119,6 +124,7 @@ impl Export {
             let in_report = count(offer, "impressions");
             let reported = exported(offer).reported;
             verdict.examined += in_report as usize;
+
             if budget.spent != in_report as i64 {
                 verdict.violated(
                     format!("{offer}: {} units are spent, and the report has {in_report}", budget.spent),
@@ -132,6 +138,7 @@ impl Export {
                 verdict.violated(what, []);
             }
         }
+
         verdict
     }
 }

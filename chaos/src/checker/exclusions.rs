@@ -16,12 +16,14 @@ pub fn check(history: &[Operation]) -> Verdict {
             *known = (*known).min((returned_us, operation.id));
         }
     }
+
     let earliest = excluded.values().map(|(returned_us, _)| *returned_us).min().unwrap_or(u64::MAX);
     for operation in history {
         let Outcome::Ok { sent_us, answer: Answer::Decided { offers }, .. } = &operation.outcome else { continue };
         if *sent_us <= earliest {
             continue;
         }
+
         verdict.examined += 1;
         for offer in offers {
             if let Some((returned_us, exclusion)) = excluded.get(offer.as_str())
@@ -32,6 +34,7 @@ pub fn check(history: &[Operation]) -> Verdict {
             }
         }
     }
+
     verdict
 }
 

@@ -76,6 +76,7 @@ pub fn search<M: Model>(model: &M, calls: &[Timed<M::Op>], steps_max: u64) -> Fo
     let mut fewest_left = usize::MAX;
     let mut stuck = Vec::new();
     let mut steps = 0;
+
     loop {
         let Some(end) = open.first_return() else { return Found::Order };
         let candidates = next(model, calls, &open, end, &state);
@@ -84,6 +85,7 @@ pub fn search<M: Model>(model: &M, calls: &[Timed<M::Op>], steps_max: u64) -> Fo
             stuck = open.before(calls, end).filter(|at| calls[*at].returned_us.is_some()).collect();
         }
         path.push(Choice { candidates, taken: None, before: state.clone() });
+
         // Forward if there is a way, else back to where there was another.
         loop {
             let Some(choice) = path.last_mut() else {
@@ -96,10 +98,12 @@ pub fn search<M: Model>(model: &M, calls: &[Timed<M::Op>], steps_max: u64) -> Fo
                 path.pop();
                 continue;
             };
+
             steps += 1;
             if steps > steps_max {
                 return Found::GivenUp { steps: steps_max };
             }
+
             open.take(calls, at);
             choice.taken = Some(at);
             debug_assert!(model.step(&choice.before, &calls[at].op).is_some());
@@ -158,6 +162,7 @@ impl Open {
         let head = calls.len();
         let mut order: Vec<usize> = (0..head).collect();
         order.sort_by_key(|at| (calls[*at].invoked_us, *at));
+
         let mut after = vec![head; head + 1];
         let mut ahead = vec![head; head + 1];
         let mut last = head;
@@ -166,6 +171,7 @@ impl Open {
             last = at;
         }
         (after[last], ahead[head]) = (head, last);
+
         let returns = calls.iter().enumerate().filter_map(|(at, call)| Some((call.returned_us?, at))).collect();
         let mut draw = fastrand::Rng::with_seed(0x1157);
         let marks = calls.iter().map(|_| draw.u128(..)).collect();

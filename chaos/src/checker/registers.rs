@@ -28,6 +28,7 @@ pub fn check(history: &[Operation]) -> Verdict {
         let timed = Timed { id: operation.id, invoked_us: operation.invoked_us, returned_us, op };
         customers.entry(customer).or_default().push(timed);
     }
+
     for (customer, mut calls) in customers {
         drop_unseen_writes(&mut calls);
         match search(&Register, &calls, SEARCH_STEPS_MAX) {
@@ -36,6 +37,7 @@ pub fn check(history: &[Operation]) -> Verdict {
             Found::GivenUp { steps } => verdict.undecided = Some(format!("{customer}: not decided in {steps} steps")),
         }
     }
+
     verdict
 }
 

@@ -33,6 +33,7 @@ pub fn check(history: &[Operation]) -> Verdict {
             edits.unknown.insert(*value);
         }
     }
+
     let none = Edits::default();
     for operation in history {
         let (Call::ReadOffer { offer, least }, Some((_, Answer::Offer { catalog, revision, value }))) =
@@ -40,16 +41,19 @@ pub fn check(history: &[Operation]) -> Verdict {
         else {
             continue;
         };
+
         verdict.examined += 1;
         if catalog < least {
             verdict.violated(format!("asked for revision {least}, answered at {catalog}"), [operation.id]);
         }
+
         let edits = offers.get(offer.as_str()).unwrap_or(&none);
         if let Some((missed, _)) = edits.at.range(revision + 1..).next().filter(|(missed, _)| *missed <= least) {
             let what =
                 format!("{offer} as of revision {revision}, though {least} was asked for, and {missed} changed it");
             verdict.violated(what, [operation.id]);
         }
+
         let is_right = match (edits.at.get(revision), value) {
             (Some(known), value) => *value == Some(*known),
             // Before the first edit; or by one of which nobody heard.
@@ -62,6 +66,7 @@ pub fn check(history: &[Operation]) -> Verdict {
             verdict.violated(what, [operation.id]);
         }
     }
+
     verdict
 }
 

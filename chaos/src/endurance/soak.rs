@@ -83,12 +83,14 @@ async fn visit(caller: Caller, number: u64, customers: u64, due: Instant) -> any
     let request = caller.request(Method::POST, "recommend").header("Idempotency-Key", number);
     let answer = send(request.json(&json!({"customerId": customer, "limit": 3}))).await?;
     let latency = due.elapsed();
+
     for (outcome, rank) in OUTCOMES {
         let mut body = json!({"customerId": customer, "outcome": outcome, "rank": rank});
         body["recommendationId"] = answer["recommendationId"].clone();
         body["idempotencyKey"] = format!("{number}-{outcome}-{rank}").into();
         ensure!(caller.post("respond", body).await?["duplicate"] == false, "a new outcome was taken for a retry");
     }
+
     if number.is_multiple_of(10) {
         let profile = json!({"attributes": {format!("name{number}"): number}});
         send(caller.request(Method::PUT, &format!("profiles/{customer}")).json(&profile)).await?;
@@ -96,11 +98,13 @@ async fn visit(caller: Caller, number: u64, customers: u64, due: Instant) -> any
             .post("events", json!({"customerId": customer, "type": "visit", "idempotencyKey": format!("e{number}")}))
             .await?;
     }
+
     if number.is_multiple_of(100) {
         let guest = format!("profiles/guest{number}");
         send(caller.request(Method::PUT, &guest).json(&json!({"segments": ["guest"]}))).await?;
         send(caller.request(Method::DELETE, &guest)).await?;
     }
+
     Ok(latency)
 }
 
@@ -125,6 +129,7 @@ async fn back_office(caller: Caller, second: u64, customers: u64) -> anyhow::Res
 pub async fn run(settings: &Settings, rate: u32, day_s: u32) -> anyhow::Result<Verdict> {
     let days = settings.faults.as_secs() / u64::from(day_s);
     ensure!(days >= DAYS_MIN, "--minutes must hold {DAYS_MIN} times --day");
+
     let (cluster, caller) = start(settings, &["--erase-within", &day_s.to_string()]).await?;
     compress_time(&caller, day_s).await?;
     caller.add_offers(1_000).await?;
@@ -134,6 +139,7 @@ pub async fn run(settings: &Settings, rate: u32, day_s: u32) -> anyhow::Result<V
     let per_day = u64::from(per_second) * u64::from(day_s);
     let customers = (per_day / 40).clamp(1, 3_000) * 10;
     let imported = (IMPORT_LINES * u64::from(day_s) / 2).min(30_000);
+
     let mut office = JoinSet::<anyhow::Result<()>>::new();
     let mut office_rounds = 0;
     let mut ticks = interval(Duration::from_secs(1) / per_second);
@@ -141,6 +147,7 @@ pub async fn run(settings: &Settings, rate: u32, day_s: u32) -> anyhow::Result<V
     let mut text = "| Day | Outcomes/s | Refused | Memory, MB | Open files | Disk, MB | p99, ms |\n|--:|--:|--:|--:|--:|--:|--:|\n".to_owned();
     let mut history = Vec::new();
     let mut faults = Vec::new();
+
     let begun = Instant::now();
     for day in 1..=days {
         let mut peaks = Peaks::default();
@@ -164,21 +171,25 @@ pub async fn run(settings: &Settings, rate: u32, day_s: u32) -> anyhow::Result<V
                 }
             }
         }
+
         ended.extend(std::mem::take(&mut visits).join_all().await);
         faults.extend(ended.iter().find_map(|end| end.as_ref().err()).map(|error| format!("day {day}: {error:#}")));
         let times: Vec<_> = ended.into_iter().flatten().collect();
         let refused = per_day - times.len() as u64;
         let reached = (times.len() * OUTCOMES.len()) as f64 / dawn.elapsed().as_secs_f64();
         peaks.p99_ms = p99_ms(times);
+
         let Peaks { memory_mb, files, disk_mb, p99_ms } = peaks;
         writeln!(text, "| {day} | {reached:.0} | {refused} | {memory_mb:.0} | {files} | {disk_mb:.0} | {p99_ms:.1} |")?;
         eprintln!("day {day} of {days}: {memory_mb:.0} MB");
         history.push(peaks);
     }
+
     if begun.elapsed().as_secs_f64() > (days * u64::from(day_s)) as f64 * 1.02 {
         faults.push("the rate was not kept".to_owned());
     }
     faults.extend(history[history.len() - 1].grown_since(&history[1]).iter().map(|name| format!("{name} grew")));
+
     for fault in &faults {
         write!(text, "\nFAILED: {fault}")?;
     }

@@ -123,6 +123,7 @@ impl Abuse {
         let admin = caller_of(
             operator.post("/cluster/tenants/hostile/api-keys", json!({"name": "admin", "roles": ["admin"]})).await?,
         )?;
+
         admin.add_offers(if self.has_many_offers() { 30_000 } else { 1_000 }).await?;
         send(profiles(&admin, "import/profiles", 2_000, 0)).await?;
         if matches!(self, Abuse::Expressions | Abuse::ShortExpressions | Abuse::Edits) {
@@ -136,6 +137,7 @@ impl Abuse {
             let quotas = json!({"callsPerSecond": FLOOD_QUOTA});
             send(operator.request(Method::PUT, "/cluster/tenants/hostile/quotas").json(&quotas)).await?;
         }
+
         let roles = if self.has_many_offers() || matches!(self, Abuse::Catalog | Abuse::WhatIf) {
             json!(["editor", "customer-reader"])
         } else {
@@ -154,6 +156,7 @@ impl Abuse {
             let names: Map<_, _> = (0..count).map(|name| (format!("n{number}_{name}"), json!(1))).collect();
             caller.request(Method::PUT, &format!("profiles/c{}", number / 2)).json(&json!({"attributes": names}))
         };
+
         match self {
             Abuse::Imports | Abuse::Uploads => profiles(caller, "import/profiles", 2_000, number),
             Abuse::LargeImports => profiles(caller, "import/profiles", 100_000, number),
@@ -205,6 +208,7 @@ impl Abuse {
             );
             stalled.write_all(head.as_bytes()).await?;
         }
+
         let work = async {
             for mut call in calls.iter().cycle().map_while(RequestBuilder::try_clone) {
                 if self == Abuse::Keys {
@@ -216,6 +220,7 @@ impl Abuse {
                 while let Ok(Some(_)) = answer.chunk().await {}
             }
         };
+
         tokio::select! {
             biased;
             _ = stop.changed() => {}
@@ -249,9 +254,11 @@ async fn round(settings: &Settings, abuse: Abuse, window: Duration) -> anyhow::R
     let (mut cluster, victim) = start(settings, &[]).await?;
     victim.add_offers(1_000).await?;
     let hostile = abuse.prepare(&victim).await?;
+
     let attackers = if abuse == Abuse::Nothing { 0 } else { ATTACKERS };
     let calls: Vec<_> =
         (0..attackers).map(|number| [0, 1].map(|turn| abuse.call(&hostile, 2 * number + turn))).collect();
+
     measure(&victim, settings.clients, WARM_UP).await;
     let alone = measure(&victim, settings.clients, window).await;
 
@@ -266,15 +273,18 @@ async fn round(settings: &Settings, abuse: Abuse, window: Duration) -> anyhow::R
             attackers.join_all().await.into_iter().collect::<anyhow::Result<Vec<_>>>()
         })
     });
+
     abuse.begun(&hostile).await?;
     measure(&victim, settings.clients, WARM_UP).await;
     let beside = measure(&victim, settings.clients, window).await;
+
     drop(attacking);
     let statuses = attack.await??.concat();
     ensure!(
         !statuses.iter().any(|status| (400..=405).contains(status)),
         "{abuse:?} sends a wrong call, so it proves nothing"
     );
+
     cluster.kill(0).await?;
     Ok(([alone.0, alone.1, beside.0 / alone.0, beside.1 / alone.1], statuses))
 }
@@ -290,6 +300,7 @@ pub async fn run(settings: &Settings, abuses: &[Abuse]) -> anyhow::Result<Verdic
     let mut passed = true;
     let mut text =
         "| Abuse | Its answers | Other tenant alone | Rate kept | p99 | Holds |\n|---|---|--:|--:|--:|---|".to_owned();
+
     for abuse in abuses {
         let mut rounds = Vec::new();
         let mut answers = BTreeMap::<u16, u32>::new();
@@ -300,6 +311,7 @@ pub async fn run(settings: &Settings, abuses: &[Abuse]) -> anyhow::Result<Verdic
                 *answers.entry(status).or_default() += 1;
             }
         }
+
         let [rate, p99, kept, slower] = std::array::from_fn(|figure| {
             rounds.sort_by(|a, b| a[figure].total_cmp(&b[figure]));
             rounds[ROUNDS / 2][figure]
@@ -307,6 +319,7 @@ pub async fn run(settings: &Settings, abuses: &[Abuse]) -> anyhow::Result<Verdic
         let holds = kept >= 0.8 && slower <= 2.0;
         passed &= holds;
         eprintln!("{abuse:?}: {kept:.2} of the rate, {slower:.1} times the p99");
+
         let answers =
             answers.iter().map(|(status, count)| format!("{count} × {status}")).collect::<Vec<_>>().join(", ");
         let percent = kept * 100.0;
@@ -316,5 +329,6 @@ pub async fn run(settings: &Settings, abuses: &[Abuse]) -> anyhow::Result<Verdic
             "\n| {abuse:?} | {answers} | {rate:.0}/s, p99 {p99:.1} ms | {percent:.0} % | × {slower:.1} | {holds} |"
         )?;
     }
+
     Ok(Verdict { text, passed })
 }

@@ -37,9 +37,11 @@ impl Nemesis {
         self.whole().await.context("before a disk is filled")?;
         let victim = self.victim().await;
         let id = self.operator.id(&self.cluster, victim).await.context("no node reports the id of this node")?;
+
         self.say(format!("fill the disk of node {victim} ({id})"));
         let filled = Instant::now();
         self.cluster.set_disk_full(victim, true)?;
+
         let is_relieved = |status: &Value| {
             let nodes = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
             let Some(node) = nodes.iter().find(|node| node["node"] == *id) else { return false };
@@ -49,6 +51,7 @@ impl Nemesis {
         };
         self.operator.until_elsewhere(&self.cluster, victim, &format!("led without {id}"), is_relieved).await?;
         let ms = filled.elapsed().as_millis();
+
         sleep(self.millis(1_000, 6_000)).await;
         self.cluster.set_disk_full(victim, false)?;
         self.whole().await.context("after a full disk")?;
@@ -74,10 +77,12 @@ impl Nemesis {
         let old = self.operator.id(&self.cluster, victim).await.context("no node reports the id of this node")?;
         self.say(format!("kill node {victim} ({old}) and flip bits in its log"));
         self.cluster.kill(victim).await?;
+
         let Some(flipped) = flip(&self.cluster.data(victim), &mut self.draw)? else {
             self.revive(&[victim]).await?;
             return Ok(format!("node {victim} killed; its log is too short to flip bits in"));
         };
+
         self.cluster.note(victim, &format!("bits are flipped: {flipped}"))?;
         self.cluster.start(victim)?;
         let started = self.cluster.started(victim).await;
@@ -85,6 +90,7 @@ impl Nemesis {
             self.whole().await.context("after a rotten log")?;
             return Ok(format!("bits flipped in the log of node {victim} ({flipped}); it came back by itself"));
         }
+
         self.say(format!("node {victim} does not start on a rotten log"));
         self.cluster.kill(victim).await?;
         self.replace(victim, &old).await?;
@@ -105,11 +111,13 @@ fn flip(data: &Path, draw: &mut Rng) -> anyhow::Result<Option<String>> {
             segments.push((written as u64, entry.path()));
         }
     }
+
     let Some((length, path)) = segments.into_iter().max() else { return Ok(None) };
     let end = (length as f64 * ROTTEN_PART) as u64;
     if end <= HEAD_BYTES {
         return Ok(None);
     }
+
     let file = OpenOptions::new().read(true).write(true).open(&path)?;
     let mut places = Vec::new();
     for _ in 0..draw.usize(1..=FLIPS_MAX) {
@@ -121,6 +129,7 @@ fn flip(data: &Path, draw: &mut Rng) -> anyhow::Result<Option<String>> {
         places.push(format!("{at}.{bit}"));
     }
     file.sync_all()?;
+
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     Ok(Some(format!("{name} at {}", places.join(", "))))
 }

@@ -48,6 +48,7 @@ impl Nemesis {
             nodes.filter_map(|node| node["node"].as_str().map(str::to_owned)).collect()
         };
         let nodes = names(&status);
+
         for _ in 0..TRANSFERS {
             let group = self.draw.u64(..=shards);
             let group = if group == shards { "meta".to_owned() } else { group.to_string() };
@@ -59,6 +60,7 @@ impl Nemesis {
             let _ = self.operator.once(&self.cluster, &path, &json!({"node": to})).await;
             sleep(self.millis(50, 600)).await;
         }
+
         self.operator.insist(&self.cluster, "/cluster/rebalance", &Value::Null).await?;
         Ok(format!("{TRANSFERS} leaderships handed over, then spread evenly again"))
     }
@@ -67,6 +69,7 @@ impl Nemesis {
     async fn exchange(&mut self) -> anyhow::Result<String> {
         let Some(new) = self.cluster.vacant() else { return self.hand_over().await };
         let old = self.victim().await;
+
         self.say(format!("node {new} joins"));
         self.cluster.start(new)?;
         if let Started::Refused(words) = self.cluster.started(new).await? {
@@ -74,10 +77,12 @@ impl Nemesis {
             anyhow::bail!("node {new} could not join: {words}");
         }
         self.tell_clients(None);
+
         let id = self.operator.id(&self.cluster, old).await.context("no node reports the id of this node")?;
         sleep(self.millis(1, 3_000)).await;
         self.say(format!("drain node {old} ({id})"));
         self.operator.insist(&self.cluster, &format!("/cluster/nodes/{id}/drain"), &Value::Null).await?;
+
         let of = |status: &Value| -> Option<Value> {
             status["nodes"].as_array()?.iter().find(|node| node["node"] == *id).cloned()
         };
@@ -85,6 +90,7 @@ impl Nemesis {
         let is_empty =
             |status: &Value| of(status).is_some_and(|node| node["leads"] == 0 && node["replicas"].as_u64() <= Some(1));
         self.operator.until(&self.cluster, &format!("{id} empty"), is_empty).await?;
+
         self.tell_clients(Some(old));
         self.say(format!("remove {id}"));
         let path = format!("/cluster/nodes/{id}/remove");
@@ -92,6 +98,7 @@ impl Nemesis {
         self.operator
             .until_elsewhere(&self.cluster, old, &format!("without {id}"), |status| of(status).is_none())
             .await?;
+
         self.say(format!("node {old} is taken away"));
         self.cluster.vacate(old).await?;
         self.whole().await.context("after a node was exchanged")?;

@@ -149,8 +149,10 @@ impl Nemesis {
                 rounds += 1;
             }
             let Some(kind) = left.pop() else { break };
+
             let pause = self.millis(300, 2_000);
             sleep(pause).await;
+
             (self.hit_a_leader, self.keeps_quorum) = (false, true);
             let from_us = self.recorder.now_us();
             match self.inject(kind).await {
@@ -209,11 +211,13 @@ impl Nemesis {
         }
         // Of the three replicas of a shard two may stand on any two nodes.
         self.keeps_quorum = victims.len() == 1;
+
         for victim in &victims {
             self.say(format!("kill node {victim}"));
             self.cluster.kill(*victim).await?;
             sleep(self.millis(0, 300)).await;
         }
+
         sleep(self.millis(300, 4_000)).await;
         self.revive(&victims).await?;
         Ok(match victims[..] {
@@ -294,6 +298,7 @@ impl Nemesis {
         let running = self.cluster.running();
         let drawn = running[self.draw.usize(..running.len())];
         let Some(status) = self.operator.status(&self.cluster).await else { return drawn };
+
         let of = |node: &Value| node["httpAddress"].as_str().and_then(|address| self.cluster.at(address));
         let nodes = status["nodes"].as_array().map_or(&[][..], Vec::as_slice);
         let leads = |number: usize| {
@@ -301,6 +306,7 @@ impl Nemesis {
         };
         let leads_meta = nodes.iter().find(|node| node["node"] == status["metaLeader"]).and_then(of);
         let busiest = running.iter().copied().max_by_key(|number| leads(*number));
+
         let victim = match self.draw.u8(..4) {
             0 | 1 => leads_meta,
             2 => busiest,

@@ -22,9 +22,11 @@ impl Nemesis {
         let shape = self.draw.u8(..7);
         let Partition { ways, called } = cut(shape, victim, &running);
         let length = self.millis(400, 8_000);
+
         self.say(format!("cut {called} for {length:?}"));
         self.cluster.links().cut(ways);
         let mut description = format!("{called} cut for {} ms", length.as_millis());
+
         if self.draw.u8(..4) == 0 {
             let stopped = running[0];
             sleep(length / 4).await;
@@ -37,6 +39,7 @@ impl Nemesis {
         } else {
             sleep(length).await;
         }
+
         self.cluster.links().heal();
         Ok(description)
     }
@@ -46,6 +49,7 @@ fn cut(shape: u8, victim: usize, nodes: &[usize]) -> Partition {
     let others = || nodes.iter().copied().filter(move |node| *node != victim);
     let both = |one: usize, other: usize| [(one, other), (other, one)];
     let other = others().next().unwrap_or(victim);
+
     let (ways, called): (BTreeSet<Way>, String) = match shape {
         0 | 1 => (others().flat_map(|node| both(victim, node)).collect(), format!("node {victim} from all others")),
         2 => (others().map(|node| (victim, node)).collect(), format!("all that node {victim} says")),
@@ -68,6 +72,7 @@ fn cut(shape: u8, victim: usize, nodes: &[usize]) -> Partition {
             )
         }
     };
+
     Partition { ways, called }
 }
 

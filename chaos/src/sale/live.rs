@@ -29,6 +29,7 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Verdict> {
     let post = |node: usize, path: &str| {
         http.post(format!("{}/api/v1{path}", urls[node % settings.nodes])).header("X-API-Key", DEV_KEY)
     };
+
     post(0, "/import?wait=all").json(&catalog()).send().await?.error_for_status()?;
     post(0, GIFT_CODES_PATH).body(gift_codes()).send().await?.error_for_status()?;
 
@@ -39,6 +40,7 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Verdict> {
     let calm_since = Cell::new(None);
     let now_ms = || begun.elapsed().as_millis() as u64;
     let mut sale = Sale::new(settings.seed, 0, settings.faults.as_millis() as u64);
+
     let shopping = async {
         let mut calls = JoinSet::new();
         let mut turn = 0;
@@ -54,6 +56,7 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Verdict> {
             }
         }
     };
+
     let suffering = async {
         let result = suffer(&mut nemesis, settings).await;
         calm_since.set(Some(Instant::now()));

@@ -134,10 +134,12 @@ impl Sale {
             let pause_ms = if self.shoppers.len() == CARTS { DOUBT_MS + HOLD_MS + 2 * CLOCK_LAG_MS } else { 0 };
             self.add(vec![*step], now_ms + pause_ms);
         }
+
         let (_, shopper) =
             self.due.first().copied().filter(|(at_ms, _)| *at_ms <= now_ms && self.under_way < CALLS_MAX)?;
         self.due.pop_first();
         self.under_way += 1;
+
         let id = format!("shopper-{shopper}");
         let code = json!({"customerId": id, "code": "sale", "cartId": id, "orderId": id});
         let merge = format!("/profiles/member-{shopper}/merge");
@@ -160,6 +162,7 @@ impl Sale {
             let (from_ms, known_ms) = shopper.had_unit.unwrap_or((sent_ms, 0));
             shopper.had_unit = Some((from_ms, until_ms.max(known_ms)));
         };
+
         let body = match reply {
             Some((200, body)) => body,
             None | Some((429 | 503, _)) => {
@@ -176,6 +179,7 @@ impl Sale {
                 return self.violations.push(format!("shopper {number}: {step:?} was answered with {status} {body}"));
             }
         };
+
         let is_served = match step {
             Step::Recommend => self.note_gift(number, &body),
             // A unit cannot expire while its profile is being merged.
@@ -208,6 +212,7 @@ impl Sale {
                 true
             }
         };
+
         let steps = &mut self.shoppers[number].steps;
         steps.pop();
         if !steps.is_empty() {
@@ -250,6 +255,7 @@ impl Sale {
         if !self.is_over() || [self.redeemed, self.gifts.len()] != [UNITS; 2] {
             violations.push(format!("the sale must end with exactly {UNITS} of each: {}", self.summary()));
         }
+
         let (mut begins, mut ends): (Vec<u64>, Vec<u64>) =
             self.shoppers.iter().filter_map(|shopper| shopper.had_unit).unzip();
         begins.sort_unstable();
@@ -262,6 +268,7 @@ impl Sale {
                 ));
             }
         }
+
         violations.truncate(crate::limits::VIOLATIONS_LISTED_MAX);
         violations
     }

@@ -145,12 +145,14 @@ impl EscrowAccount {
             account.net_loans = known.net_loans;
         }
         account.minted = minted.max(known.map_or(0, |known| known.minted));
+
         // Lent units stay lent. All others are reserved and then spent, so that a rolling cap frees them after one window.
         account.granted_seen = granted;
         account.returned = returned;
         // The shard may have minted the units that it lent, and not reported them.
         account.minted += if lent > 0 { units(lent - account.out()) } else { 0 };
         account.spent = account.out().min(lent);
+
         account.reserved = account.free();
         account.confirm(account.reserved, spent_by);
         account.recent = (Timestamp(i64::MIN), 0, 0);
@@ -165,10 +167,12 @@ impl EscrowAccount {
             self.granted_seen = message.granted;
             self.kind = message.kind;
         }
+
         self.span.until = self.span.until.min(message.span.until);
         if self.is_newer_quote(message) {
             self.quote = message.quote;
         }
+
         if message.version > self.version {
             self.version = message.version;
             self.unit = message.unit.max(1);
@@ -180,6 +184,7 @@ impl EscrowAccount {
             known.taken_elsewhere = known.taken_elsewhere.max(received.taken_elsewhere);
             known.returned_elsewhere = known.returned_elsewhere.max(received.returned_elsewhere);
         }
+
         self.advance_time(now);
         match message.recall {
             Recall::Nothing => {}

@@ -65,11 +65,13 @@ impl Holdings {
             reserved += i128::from(report.reserved);
             spent += report.spent;
         }
+
         let pool = account.pool();
         let in_flight = i128::from(account.limit()) - pool - free - reserved - spent;
         // A limit that was lowered or overshot leaves less than nothing.
         let unit = account.unit();
         let actions = |amount: i128| units(amount) / unit;
+
         self.accounts += 1;
         self.exhausted += u64::from(actions(pool) + actions(free) + actions(in_flight) == 0);
         let sums = [&mut self.pool, &mut self.in_flight, &mut self.free, &mut self.reserved, &mut self.spent];

@@ -400,6 +400,7 @@ impl Ledger {
     pub fn see(&mut self, shard: ShardId, report: EscrowReport, now: Timestamp) -> Result<(), LedgerError> {
         let account = self.accounts.get_mut(&report.account).ok_or(LedgerError::Unknown)?;
         account.check(shard, &report)?;
+
         let given = account.shards.entry(shard).or_default();
         let fresh = given.last.is_none_or(|last| {
             last.granted_seen <= report.granted_seen
@@ -410,6 +411,7 @@ impl Ledger {
         if report.version == account.version && report.soft.is_none() {
             given.loose = false;
         }
+
         given.minted_seen = given.minted_seen.max(report.minted);
         account.returned_numbers.extend(given.take_numbers_back(report.returned));
         given.returned_seen = given.returned_seen.max(report.returned);
@@ -417,6 +419,7 @@ impl Ledger {
             let before = given.last.replace(report);
             account.tell_pacer(before, &report, now);
         }
+
         account.mark_sold_out();
         if account.ends_by(now) && account.state == AccountState::Open {
             account.state = AccountState::Closing;
@@ -480,6 +483,7 @@ impl Ledger {
         } else {
             Recall::Nothing
         };
+
         Some(EscrowMessage {
             account: id,
             granted: account.shards.get(&shard).map_or(0, |given| given.granted),

@@ -96,6 +96,7 @@ impl<'a, 'b> SlotContext<'a, 'b> {
                 bitset::and(into, &fits);
                 continue;
             }
+
             let (channel_wide, exact) = if any_on_channel {
                 (on_channel.map(|content| &content.any), None)
             } else if self.evaluation.flow.mode == PlacementMatchMode::Exact {
@@ -123,6 +124,7 @@ impl<'a, 'b> SlotContext<'a, 'b> {
         let (part, position) = self.ctx.locate(offer_index);
         let block = &part.block;
         let stays = |place| !block.creative_rules(place).any(|own| rules.iter().any(|rule| rule.key == own.key));
+
         let mut on_channel = block
             .contents
             .range(position)
@@ -132,6 +134,7 @@ impl<'a, 'b> SlotContext<'a, 'b> {
         if on_channel.peek().is_none() {
             return self.needs_content();
         }
+
         let any_on_channel = placement == PlacementKey::NONE || self.evaluation.flow.mode == PlacementMatchMode::None;
         !on_channel.filter(|(place, content)| stays(*place) && self.takes(content)).any(|(_, content)| {
             any_on_channel
@@ -160,6 +163,7 @@ impl<'a, 'b> SlotContext<'a, 'b> {
         if channel == ChannelKey::NONE {
             return Show::Nothing;
         }
+
         let (number, part) = match &self.ctx.snapshot.parts[..] {
             [_, delta] if offer_index >= delta.first() => (1, delta),
             parts => (0, &parts[0]),
@@ -170,6 +174,7 @@ impl<'a, 'b> SlotContext<'a, 'b> {
         let on_channel = || range.clone().map(|place| (place, &block.contents.items()[place]));
         let on_channel = || on_channel().filter(|(_, content)| content.channel == channel && self.takes(content));
         let only = |wanted: PlacementKey| move |(_, content): &(usize, &Content)| content.placement == wanted;
+
         let mut lost_to_rule = false;
         let mut lost_to_request = false;
         let mut usable = |(place, content): &(usize, &'b Content)| {
@@ -181,6 +186,7 @@ impl<'a, 'b> SlotContext<'a, 'b> {
             lost_to_request |= excluded;
             !excluded
         };
+
         let mut found = smallvec::SmallVec::<[&'b Content; 4]>::new();
         if placement == PlacementKey::NONE || mode == PlacementMatchMode::None {
             found.extend(on_channel().filter(&mut usable).map(|(_, content)| content));
@@ -191,6 +197,7 @@ impl<'a, 'b> SlotContext<'a, 'b> {
                 found.extend(open.filter(&mut usable).map(|(_, content)| content));
             }
         }
+
         match &found[..] {
             [] if lost_to_request => Show::LostToRequest,
             [] if lost_to_rule => Show::LostToRule,

@@ -38,16 +38,19 @@ pub(crate) fn compute(
         .filter(|(_, field)| wanted.is_empty() || wanted.contains(&field.name))
         .map(|(number, field)| (field.index, facts.meter.charge(Spender::Offer(at.who().0), || at.computed(number))))
         .collect();
+
     if let Some(placeholders) = placeholders {
         let members = placeholders
             .iter()
             .map(|(source, program)| (source, facts.meter.charge(Spender::Offer(at.who().0), || program.eval(&at))));
         computed.push((PLACEHOLDERS, Value::map(members)));
     }
+
     if !properties.is_empty() {
         let members = properties.iter().map(|(name, program)| (Arc::clone(name), program.eval(&at)));
         computed.push((PROPERTIES, Value::Map(Arc::new(members.collect()))));
     }
+
     computed
 }
 

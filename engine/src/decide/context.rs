@@ -389,6 +389,7 @@ pub(crate) fn recent_history(snapshot: &Snapshot, profile: Option<&Profile>) -> 
             times: 1,
         })
         .collect();
+
     let mut complete = true;
     if let Some(interactions) = &profile.interactions {
         complete = profile.is_history_whole();
@@ -399,12 +400,14 @@ pub(crate) fn recent_history(snapshot: &Snapshot, profile: Option<&Profile>) -> 
             }
         }
     }
+
     seen.sort_by_key(|seen| seen.offer);
     seen.dedup_by(|later, kept| {
         let same = later.offer == kept.offer;
         kept.times += if same { later.times } else { 0 };
         same
     });
+
     seen.iter_mut().for_each(|seen| seen.offer_index = snapshot.offer_index(seen.offer));
     History { seen, past: profile.exposures.len() as u64, complete }
 }

@@ -85,6 +85,7 @@ fn is_emptied_by_silence<'a>(
     let Some(rules) = evaluation.flow.rules else { return false };
     let slot = SlotContext::new(ctx, evaluation, lane.slot_scope, lane.candidate_set);
     let may_ask_all = !evaluation.late_everywhere.is_empty() || !evaluation.late_by_slot.is_empty();
+
     ctx.snapshot.parts.iter().any(|part| {
         let block = &part.block;
         let columns = &part.block.rule_columns[rules];
@@ -93,6 +94,7 @@ fn is_emptied_by_silence<'a>(
                 || columns.late.as_ref().is_some_and(|late| late.has(position))
                 || columns.late_creatives.binary_search(&position).is_ok()
         };
+
         let competing = bitset::ones(&part.present.0).filter(|position| block.general.has(*position));
         competing.filter(|position| asks(*position)).any(|position| {
             let offer_index = part.first() + position;

@@ -104,6 +104,7 @@ pub fn enrollments_of(
     if offers.is_empty() {
         return Vec::new();
     }
+
     let nothing = Experiments::default();
     let known = profile.and_then(Profile::experiments).unwrap_or(&nothing);
     let bucketing_id = || profile.and_then(Profile::bucketing_id).unwrap_or(&request.customer);
@@ -111,6 +112,7 @@ pub fn enrollments_of(
     let of_flow = flow.and_then(|flow| flow.experiment.as_ref());
     let experiments =
         snapshot.shared.global_holdout.iter().chain(of_flow.filter(|experiment| experiment.key == arm.experiment));
+
     let enrollments = experiments.map(|experiment| {
         // A customer in a flow's experiment is in the global treatment group.
         let (control, stratum) =
@@ -127,6 +129,7 @@ pub fn enrollments_of(
             stratum,
         }
     });
+
     enrollments.filter_map(|enrollment| known.news(enrollment, at.now)).collect()
 }
 
@@ -161,6 +164,7 @@ pub fn take_of(
         seed: 0,
         steps: snapshot.shared.decision_steps,
     };
+
     let policies = policy_takes(&ctx, subject, binding, decision);
     let implied = |channel: ChannelKey| snapshot.shared.channels.get(&channel).is_some_and(|channel| channel.implicit);
     let counts_of = |(proposition, rank): (&Proposition, u16)| {
@@ -168,6 +172,7 @@ pub fn take_of(
     };
     let counts: Vec<_> = decision.propositions.iter().zip(1..).flat_map(counts_of).collect();
     let is_control = decision.arm.as_ref().is_some_and(|arm| arm.control);
+
     // Proposing an offer ends its ghost, so that its outcomes count again.
     let history = subject.profile.and_then(|profile| profile.interactions.as_ref());
     let takes_anything = !policies.is_empty()
@@ -184,6 +189,7 @@ pub fn take_of(
     if !takes_anything && !taking.enrolls {
         return None;
     }
+
     // Enrolling twice is enrolling once: a retry may decide anew, as it does where nothing is taken, and its answer need not be kept.
     // A batch over everybody would fill the table of keys with them, and outcomes find no place.
     let idempotency = taking.idempotency.filter(|_| takes_anything);
@@ -206,6 +212,7 @@ pub fn take_of(
             takes: proposition.takes.clone(),
         }
     });
+
     Some(Take {
         tenant: request.tenant.clone(),
         customer: request.customer.clone(),
@@ -268,6 +275,7 @@ fn policy_takes(
         let selector = flow.policies.map(|number| &snapshot.shared.parts.policies.values()[number]);
         policies.iter().filter(move |policy| selector.is_some_and(|selector| selector.selects(&policy.key)))
     };
+
     let Some(flow) = slots::choose_flow(&snapshot.shared, request) else { return found };
     // A flow with conditions selects its policies only once its branch is known.
     let may_hold = match flow.fork {
@@ -277,21 +285,25 @@ fn policy_takes(
     if !may_hold {
         return found;
     }
+
     binding.follow(&snapshot.names, subject.symbols);
     let (flow, facts) = qualify::lead(ctx, flow, subject, binding, &mut Vec::new());
     let strict: Vec<&Policy> = selected(flow).filter(|policy| policy.strict).collect();
     let evaluation = FlowEvaluation::bare(flow, facts);
     let overrides: Vec<&Policy> = selected(flow).filter(|policy| contact::lifts(&evaluation, policy)).collect();
+
     for (proposition, rank) in decision.propositions.iter().zip(1..) {
         let Some(offer_index) = snapshot.offer_index(proposition.offer) else { continue };
         if proposition.kind == PropositionKind::Fallback {
             continue;
         }
+
         let slot_scope = SlotScope { channel: proposition.channel, placement: proposition.placement };
         let candidate = Candidate { offer_index, offer: proposition.offer, creative: proposition.creative, slot_scope };
         let expires_at = expiry(at.now, snapshot.reservation_seconds(slot_scope.channel));
         let is_mandatory = proposition.kind == PropositionKind::Mandatory;
         let is_lifted = overrides.iter().any(|policy| contact::is_bound(ctx, &evaluation, &policy.scopes, &candidate));
+
         for policy in &strict {
             let PolicyCheck::Impressions(counting) = &policy.check else { continue };
             // A proposition that bypasses a policy still counts toward it, but is not refused by it.
@@ -308,6 +320,7 @@ fn policy_takes(
             }
         }
     }
+
     found
 }
 

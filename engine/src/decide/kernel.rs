@@ -52,8 +52,10 @@ pub fn decide(
     let before = subject.profile.filter(|_| !request.earlier.is_empty());
     let before = before.map(|profile| before_answer(snapshot, profile, &request.earlier));
     let subject = Subject { profile: before.as_deref().or(subject.profile), ..subject };
+
     binding.follow(&snapshot.names, subject.symbols);
     binding.open.follow(snapshot.parts.iter().map(|part| &part.block.schedules), at);
+
     let measured = measured(snapshot, subject.profile, request, at);
     let local = snapshot.customer_instant(subject, at.now);
     let ctx = DecisionContext {
@@ -210,11 +212,13 @@ fn assemble(
     let evaluation = filling.evaluation;
     let request = ctx.request;
     let flow = evaluation.flow;
+
     let degraded = is_degraded(ctx, evaluation, (&filling.pools.available, &filling.mandatory), lanes, outcomes);
     let is_withheld = routing.control() == Some(ControlGroupAction::NoOffers);
     let ghosts = if is_withheld { withhold(ctx, outcomes) } else { Vec::new() };
     let propositions = propositions(ctx, evaluation, lanes, outcomes);
     let explanation = filling.reasons.take().map(|reasons| explain(ctx, reasons, outcomes, &propositions, &ghosts));
+
     let budget_limited = filling.budget_limited || filling.pools.budget_limited;
     let slots = lanes.iter().zip(&*outcomes).filter(|(lane, _)| lane.number.is_some());
     Decision {

@@ -86,6 +86,7 @@ pub(super) fn note_features(
         let (Part { block, .. }, position) = ctx.locate(pick.offer_index);
         OfferFacts::new(facts, ctx.shared, block, position)
     };
+
     scratch.absent_features.clear();
     // This work has a budget of its own, so that logging never changes an answer.
     let logged = facts.meter.within(ctx.shared.decision_steps, || {
@@ -98,6 +99,7 @@ pub(super) fn note_features(
                 scratch.absent_features.extend(read.filter_map(|model| at.absent_features(model)));
             }
         }
+
         let TrainingFeatures { of_request, of_offer } = ctx.shared.training.as_ref()?;
         let mut logged = LoggedFeatures {
             of_request: of_request
@@ -107,6 +109,7 @@ pub(super) fn note_features(
             offer_expressions: of_offer.iter().map(|(text, _)| Arc::clone(text)).collect(),
             of_offers: Vec::new(),
         };
+
         let mut bytes = encoded_len(&logged);
         for at in outcomes.iter().flat_map(|filled| &filled.picks).map(at) {
             let values: Vec<Value> = of_offer.iter().map(|(_, program)| loggable(program.eval(&at))).collect();
@@ -118,6 +121,7 @@ pub(super) fn note_features(
         }
         (!logged.of_offers.is_empty()).then(|| Box::new(logged))
     });
+
     scratch.features = logged.flatten();
 }
 

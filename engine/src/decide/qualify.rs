@@ -175,6 +175,7 @@ impl<'a> FlowEvaluation<'a> {
         if !self.facts.meter.spend(ctx.shared.wide_rules.len() as u64 / 4) {
             return true;
         }
+
         let selector = &ctx.shared.parts.rules.values()[rules];
         let (part, position) = ctx.locate(offer_index);
         let block = &part.block;
@@ -183,6 +184,7 @@ impl<'a> FlowEvaluation<'a> {
         let fails_wide = |(rule, scopes): &(Rule, Scopes)| {
             applies(rule) && self.binds(ctx, scopes, offer_index, NOWHERE) && fails(rule)
         };
+
         block.rule_columns[rules].late.as_ref().is_some_and(|late| late.has(position))
             && (!self.is_eligible(ctx, offer_index, Predicate::looks_at_offers)
                 || block.own_rules(position).any(|rule| applies(rule) && fails(rule))
@@ -260,6 +262,7 @@ pub(crate) fn gather_facts<'a>(
             facts[usize::from(slot)] = value;
         }
     };
+
     let request: &'a Request = ctx.request;
     if let Some(channel) = request.channel.and_then(|channel| ctx.shared.channels.get(&channel)) {
         show(ATTRIBUTES, "channel", &channel.name);
@@ -269,6 +272,7 @@ pub(crate) fn gather_facts<'a>(
     for (slot, value) in ctx.measured {
         facts[usize::from(slot.0)] = value;
     }
+
     let readable = request.readable.as_deref();
     let overlay = |facts: &mut [&'a Value], slots: &[u32], named: &'a [(Symbol, Value)]| match readable {
         None => overlay(facts, slots, named),
@@ -278,6 +282,7 @@ pub(crate) fn gather_facts<'a>(
             overlay(facts, slots, listed);
         }
     };
+
     if let Some(profile) = subject.profile {
         overlay(&mut facts, binding.slots(CUSTOMER), &profile.attributes);
         let bound = profile.segments.iter().map(|symbol| binding.segments()[symbol.0 as usize]);
@@ -289,6 +294,7 @@ pub(crate) fn gather_facts<'a>(
             }
         }
     }
+
     // In order: a row may be named by what an earlier one says.
     for loading in &flow.enrich {
         match loading {
@@ -319,6 +325,7 @@ pub(crate) fn gather_facts<'a>(
             }
         }
     }
+
     segments.sort_unstable();
     segments.dedup();
     RequestFacts {
@@ -349,6 +356,7 @@ pub(crate) fn qualify(ctx: &DecisionContext<'_>, evaluation: &mut FlowEvaluation
     let creatives = |part: &Part| part.block.contents.items().len();
     let lost = ctx.snapshot.parts.iter().map(|part| LazyBitset::new(scratch, bitset::words_for(creatives(part))));
     evaluation.lost = lost.collect();
+
     let Some(rules) = evaluation.flow.rules else { return };
     let selector = &ctx.shared.parts.rules.values()[rules];
     let mut spare = scratch.blank();
@@ -361,9 +369,11 @@ pub(crate) fn qualify(ctx: &DecisionContext<'_>, evaluation: &mut FlowEvaluation
         evaluation.recheck.extend(columns.late_creatives.iter().map(|position| part.first() + position));
     }
     scratch.give(spare);
+
     if evaluation.facts.meter.is_exceeded() {
         return charge_indexed_rules(ctx, evaluation);
     }
+
     for (number, (rule, scopes)) in ctx.shared.wide_rules.iter().enumerate() {
         if !selector.selects(&rule.key) {
             continue;
@@ -385,6 +395,7 @@ pub(crate) fn qualify(ctx: &DecisionContext<'_>, evaluation: &mut FlowEvaluation
             }
         }
     }
+
     bar_recent_by_own_rules(ctx, evaluation, selector);
     for (part, lost) in ctx.snapshot.parts.iter().zip(&evaluation.lost) {
         let position = |place: u32| part.block.content_positions[place as usize];

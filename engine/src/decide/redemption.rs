@@ -58,6 +58,7 @@ impl Situation<'_> {
         let blocked = call.blocked_until.map(Rejection::TooManyTries);
         let (offer, pool) =
             self.find_code(&call.code, catalog, secret)?.ok_or(blocked.unwrap_or(Rejection::UnknownCode))?;
+
         let at = self.snapshot.customer_instant(self.subject, self.at.now).unwrap_or(*self.at);
         let respond = self.redemption(catalog, offer, &call.step, &at);
         let order = self.known_order(&respond);
@@ -78,6 +79,7 @@ impl Situation<'_> {
             Some(ShardOp::Hold(Box::new(Hold { tenant, customer, offer, cart, units })))
         };
         let record = |respond| Some(measure_respond(catalog, self.subject.profile, respond, &at));
+
         match (&call.step, order.map(OrderRecord::is_refunded)) {
             (CodeStep::Redeem(_), Some(true)) => return Err(Rejection::Refunded.into()),
             (CodeStep::Redeem(_), Some(false)) | (CodeStep::Refund(_), Some(true)) => {
@@ -99,11 +101,13 @@ impl Situation<'_> {
             (CodeStep::Refund(_), _) => return Err(Rejection::UnknownOrder.into()),
             (CodeStep::Check | CodeStep::Hold | CodeStep::Redeem(_), availability) => availability?,
         }
+
         self.check_rules(offer, binding)?;
         if call.subtotal.zip(pool.terms.minimum).is_some_and(|(subtotal, minimum)| subtotal < minimum.0) {
             return Err(Rejection::BelowMinimum.into());
         }
         self.check_units(offer, &respond.counts, &accepted)?;
+
         let op = match call.step {
             CodeStep::Redeem(_) => record(respond),
             CodeStep::Hold if !respond.counts.is_empty() => {
@@ -146,6 +150,7 @@ impl Situation<'_> {
             CodeStep::Refund(id) => Some(OrderReport { id: id.clone(), refund: Some(RefundId::Given(String::new())) }),
             CodeStep::Check | CodeStep::Hold | CodeStep::Release => None,
         };
+
         let request = RespondRequest {
             tenant: self.request.tenant.clone(),
             customer: self.request.customer.clone(),
@@ -165,6 +170,7 @@ impl Situation<'_> {
             opt_out: None,
             withheld: false,
         };
+
         let mut respond = plan_respond(catalog, self.subject.profile, self.escrow, request, at);
         respond.counts.retain(|unit| unit.count_on == CountEvent::Outcome(REDEMPTION));
         // A held-out customer who has the code uses a unit like anybody else.
@@ -248,6 +254,7 @@ impl Situation<'_> {
                 }
             }
         }
+
         if accounts.is_empty() {
             return Ok(());
         }

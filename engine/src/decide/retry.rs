@@ -44,11 +44,13 @@ impl Situation<'_> {
         let mut reasons: Vec<Option<RemovalReason>> = self.examine(binding, scratch.steps, |ctx, _, _| {
             propositions.iter().zip(1..).map(|(proposition, rank)| lost_unit(ctx, proposition, (id, rank))).collect()
         });
+
         let profile = self.subject.profile.map(|profile| self.before(profile, first, (id, decided_at)));
         let mut request = self.request.clone();
         request.exclude_creatives = self.other_creatives(propositions);
         // The first call has counted its units against the caller's share.
         request.spared_caps.clear();
+
         let subject = Subject { profile: profile.as_ref(), ..self.subject };
         Situation { subject, request: &request, escrow: &PrepaidEscrow, ..*self }.examine(
             binding,
@@ -59,6 +61,7 @@ impl Situation<'_> {
                 let is_active = evaluation.flow.active && slots::choose_flow(ctx.shared, ctx.request).is_some();
                 let lanes = slots::open(ctx, evaluation.flow, is_active);
                 let pools = Pools::new(ctx, &evaluation, lanes.len(), binding, scratch);
+
                 for (proposition, reason) in propositions.iter().zip(&mut reasons) {
                     let lane = lanes.iter().find(|lane| lane.number == proposition.slot && lane.active);
                     let slot = lane.map(|lane| SlotContext::new(ctx, &evaluation, lane.slot_scope, lane.candidate_set));
@@ -67,12 +70,14 @@ impl Situation<'_> {
                         .or(*reason);
                 }
                 couple(&lanes, propositions, &mut reasons);
+
                 pools.recycle(scratch);
                 let over_budget = evaluation.over_budget();
                 evaluation.recycle(scratch);
                 over_budget.map_or(Ok(()), Err)
             },
         )?;
+
         Ok((1..).zip(reasons).filter_map(|(rank, reason)| Some((rank, reason?))).collect())
     }
 
@@ -80,6 +85,7 @@ impl Situation<'_> {
     fn before(&self, profile: &Profile, first: &FirstAnswer, (id, decided_at): (DecisionId, Timestamp)) -> Profile {
         let mut before = profile.clone();
         let interactions = before.interactions.get_or_insert_default();
+
         let mut exposures = profile.exposures.to_vec();
         for shown in interactions.answers.iter().filter(|answer| (answer.decision, answer.outcome) == (id, IMPRESSION))
         {
@@ -90,6 +96,7 @@ impl Situation<'_> {
             }
         }
         before.exposures = exposures.into_iter().collect();
+
         (interactions.cap_uses, interactions.reservations) = Default::default();
         interactions.policy_holds.retain(|hold| hold.decision != id);
         interactions.metrics.rewind(&self.snapshot.shared.impression_metrics, &first.metrics);
@@ -134,6 +141,7 @@ fn objection(slot: &SlotContext<'_, '_>, available: &[u64], proposition: &Propos
     let ctx = slot.ctx;
     let Some(offer_index) = ctx.snapshot.offer_index(proposition.offer) else { return Some(RemovalReason::Status) };
     let (part, position) = ctx.locate(offer_index);
+
     let (reason, show) = match proposition.kind {
         PropositionKind::Fallback if !part.live.has(position) => return Some(RemovalReason::Status),
         PropositionKind::Fallback if part.excluded.has(position) => return Some(RemovalReason::EmergencyExcluded),
@@ -151,6 +159,7 @@ fn objection(slot: &SlotContext<'_, '_>, available: &[u64], proposition: &Propos
             (reason, slot.show(offer_index))
         }
     };
+
     let has_content = proposition.creative == CreativeKey::NONE
         || matches!(show, Show::Creative(content) if content.key == proposition.creative);
     match reason {

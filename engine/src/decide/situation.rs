@@ -36,6 +36,7 @@ impl Situation<'_> {
         let Situation { snapshot, subject, escrow, learned, request, at } = *self;
         binding.follow(&snapshot.names, subject.symbols);
         binding.open.follow(snapshot.parts.iter().map(|part| &part.block.schedules), at);
+
         let shared = &*snapshot.shared;
         let profile = subject.profile;
         let measured = measured(snapshot, profile, request, at);
@@ -54,6 +55,7 @@ impl Situation<'_> {
             history: recent_history(snapshot, profile),
             measured: &measured,
         };
+
         let flow = slots::choose_flow(shared, request).unwrap_or(&shared.flows[shared.base_flow]);
         let (flow, facts) = qualify::lead(&ctx, flow, subject, binding, &mut Vec::new());
         evaluate(&ctx, FlowEvaluation::bare(flow, facts), binding)

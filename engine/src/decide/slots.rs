@@ -73,6 +73,7 @@ pub(crate) fn choose_flow<'a>(shared: &'a Shared, request: &Request) -> Option<&
     if let Some(key) = request.flow {
         return shared.flow_numbers.get(&key).map(|number| &shared.flows[*number]);
     }
+
     let (own, channel, placement) = match request.slots.first().map(|slot| slot.target) {
         None => (None, request.channel, None),
         Some(SlotTarget::Placement(placement)) => {
@@ -86,6 +87,7 @@ pub(crate) fn choose_flow<'a>(shared: &'a Shared, request: &Request) -> Option<&
             }
         },
     };
+
     let route = |placement: Option<PlacementKey>| {
         let channel = channel?;
         shared.routes.iter().find(|route| route.channel == channel && route.placement == placement)?.flow
@@ -132,9 +134,11 @@ fn lane(ctx: &DecisionContext<'_>, target: SlotTarget, limit: usize, number: u16
             (Some(key), activity, activity.map(|activity| activity.placement))
         }
     };
+
     let placed = placement.and_then(|placement| shared.placements.get(&placement));
     let channel = placed.map_or(ChannelKey::NONE, |placement| placement.channel);
     let collection = activity.map(|activity| activity.collection);
+
     OpenSlot {
         number: Some(number),
         activity: key,

@@ -75,6 +75,7 @@ pub(crate) fn find_suppressed(ctx: &DecisionContext<'_>, scratch: &mut Scratch) 
     let single = &mut found.single;
     single
         .extend(ctx.request.exclude_offers.iter().filter_map(|offer| Some((None, ctx.snapshot.offer_index(*offer)?))));
+
     for part in &ctx.snapshot.parts {
         for position in &*part.block.closed {
             let caps = part.block.caps.of(*position).iter();
@@ -82,6 +83,7 @@ pub(crate) fn find_suppressed(ctx: &DecisionContext<'_>, scratch: &mut Scratch) 
             single.extend(closed.map(|cap| (cap.placement, part.first() + position)));
         }
     }
+
     let Some(profile) = ctx.profile else { return found };
     for opt_out in profile.opt_outs() {
         match opt_out {
@@ -99,6 +101,7 @@ pub(crate) fn find_suppressed(ctx: &DecisionContext<'_>, scratch: &mut Scratch) 
             OptOut::All => found.everywhere.write().fill(u64::MAX),
         }
     }
+
     for touched in profile.caps_touched() {
         for part in &ctx.snapshot.parts {
             let Ok(index) = part.block.cap_of.binary_search_by_key(&touched, |(cap, _, _)| *cap) else { continue };
@@ -109,6 +112,7 @@ pub(crate) fn find_suppressed(ctx: &DecisionContext<'_>, scratch: &mut Scratch) 
             }
         }
     }
+
     if ctx.snapshot.parts.iter().any(|part| part.block.has_backfills) {
         single.extend(reached_by_history(ctx, profile));
     }
@@ -175,21 +179,25 @@ pub(crate) fn units(ctx: &DecisionContext<'_>, caps: &[CapPlan], slot_scope: Slo
         if !cap.counts_in(slot_scope.placement) {
             continue;
         }
+
         let free = ctx.escrow.free(cap.cap, ctx.at.now);
         if is_short(ctx, cap, free.as_ref(), slot_scope, 0) {
             return None;
         }
         let Some(free) = free else { continue };
+
         let Span { from, until } = ctx.tenant_frame.valid;
         let sees_next_later = (from.plus_ms(1)..until).contains(&free.until.plus_ms(-OPEN_AHEAD_MS));
         let has_action = |amount| cap.cost <= free.unit && free.unit <= amount;
         lasts &= has_action(free.amount) && free.until >= until && !sees_next_later;
         lasts &= free.next.is_none_or(|(_, amount)| has_action(amount));
+
         if cap.paced && free.worth != Worth::ZERO {
             sum = sum.plus(free.worth);
             dearest = dearest.filter(|(_, worth)| *worth >= free.worth).or(Some((cap.cap, free.worth)));
         }
     }
+
     Some(((dearest.map_or(CapKey(0), |(cap, _)| cap), sum), lasts))
 }
 

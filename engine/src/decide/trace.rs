@@ -199,6 +199,7 @@ impl Trace {
             names = rename(&mut profile, subject.symbols);
             profile
         });
+
         let recorded = Recorded {
             revision: decision.revision,
             request: Request { explain: Explain::Off, ..request.clone() },
@@ -286,6 +287,7 @@ impl Trace {
         if codec::encode(&self.recorded.decision) == codec::encode(decision) {
             return None;
         }
+
         let recorded = format!("{:#?}", self.recorded.decision);
         let replayed = format!("{decision:#?}");
         let mut path: Vec<&str> = Vec::new();
@@ -296,6 +298,7 @@ impl Trace {
             path.push(one.trim().split([':', ' ', '(', '{']).next().unwrap_or_default());
             one != other
         });
+
         let (one, other) = found.unwrap_or(("nothing more", "more, or nothing"));
         Some(Difference { path: path.join("/"), recorded: one.trim().to_owned(), replayed: other.trim().to_owned() })
     }
@@ -349,6 +352,7 @@ fn rename(profile: &mut Profile, symbols: &Symbols) -> Vec<Arc<str>> {
     let mut used: Vec<Symbol> = named.chain(profile.segments.iter().copied()).collect();
     used.sort_unstable();
     used.dedup();
+
     let renamed = |symbol: &mut Symbol| {
         let place = used.binary_search(symbol).expect("every symbol of the profile is in the list");
         *symbol = Symbol(place as u32);
@@ -357,6 +361,7 @@ fn rename(profile: &mut Profile, symbols: &Symbols) -> Vec<Arc<str>> {
     all(&mut profile.attributes);
     profile.rows.iter_mut().for_each(|(_, row)| all(row));
     profile.segments.iter_mut().for_each(renamed);
+
     used.iter().map(|symbol| Arc::clone(symbols.name(*symbol))).collect()
 }
 

@@ -61,6 +61,7 @@ impl ArmResult {
         if phases.is_empty() {
             return ArmResult::of(tally);
         }
+
         let total: f64 = phases.iter().map(ExperimentTally::weight).sum();
         let mut rate = 0.0;
         let mut revenue = 0.0;
@@ -72,6 +73,7 @@ impl ArmResult {
             revenue += weight * arm.sample().map_or(0.0, |sample| sample.mean);
             squares += weight * weight / arm.customers as f64;
         }
+
         let rate = rate / total;
         let interval = Some(wilson(rate, total * total / squares));
         ArmResult { tally, rate: Some(rate), interval, revenue: Some(revenue / total) }
@@ -107,6 +109,7 @@ impl ExperimentResult {
         let rates = treated.rate.zip(held.rate).filter(|_| !phases.is_empty());
         let absolute_lift = rates.map(|(treated, held)| treated - held);
         let shares: Vec<_> = phases.iter().map(|phase| [phase.treatment.share(), phase.control.share()]).collect();
+
         // A single customer shows no variance, so that of the whole arm stands in.
         let sample = |arm: &ArmTally, whole: &ArmTally| {
             let variance = if arm.customers < 2 { whole } else { arm }.sample()?.variance;
@@ -115,6 +118,7 @@ impl ExperimentResult {
         let samples = |phase: &ExperimentTally| {
             Some([sample(&phase.treatment, &all.treatment)?, sample(&phase.control, &all.control)?])
         };
+
         ExperimentResult {
             treatment: treated,
             control: held,

@@ -120,6 +120,7 @@ impl Problem<'_> {
         let mut weights = vec![0.0; size];
         let mut loss = self.loss(&weights);
         let mut curvature = vec![0.0; size * size];
+
         for _ in 0..STEPS {
             let mut slope: Vec<f64> = weights.iter().map(|weight| RIDGE * weight).collect();
             curvature.fill(0.0);
@@ -133,6 +134,7 @@ impl Problem<'_> {
                     row.weights.iter().for_each(|other| curvature[one * size + other] += variance);
                 }
             }
+
             let step = newton(&mut curvature, &slope);
             let gain = slope.iter().zip(&step).fold(0.0, |sum, (slope, step)| sum + slope * step);
             let mut share = 1.0;
@@ -143,6 +145,7 @@ impl Problem<'_> {
                 share /= 2.0;
                 is_better.then_some((next, left))
             });
+
             // None: what is left to gain is less than sums are exact to.
             let Some((next, left)) = taken else { break };
             (weights, loss) = (next, left);
@@ -150,6 +153,7 @@ impl Problem<'_> {
                 break;
             }
         }
+
         weights
     }
 }
@@ -209,9 +213,11 @@ impl Table {
                 (offer, Regression::fit(whole(offer), counted))
             })
             .collect();
+
         let mut groups: Vec<Group> = fitted.iter().flat_map(|(_, of_offer)| of_offer.groups.iter().copied()).collect();
         groups.sort_unstable();
         groups.dedup();
+
         let weights = fitted.iter().flat_map(|(_, of_offer)| {
             let of_groups = groups.iter().map(|(feature, group)| of_offer.of(*feature, *group));
             std::iter::once(of_offer.everybody()).chain(of_groups)

@@ -103,10 +103,12 @@ impl Learned {
         let categories: Vec<_> = priors
             .map(|(key, tally)| (*key, Propensity::learned(*tally, all.value, PropensitySource::Category)))
             .collect();
+
         let shown = || tallies.offers.iter().filter(|(_, tally)| tally.shown > 0);
         let highest = categories.iter().fold(all.value, |highest, (_, prior)| highest.max(prior.value));
         let offers = shown().map(|(_, tally)| Propensity::learned(*tally, highest, PropensitySource::Offer).value);
         let ceiling = offers.fold(highest, f64::max);
+
         let calibrations = Calibrations::new(&tallies.receptions);
         let uplifts = Uplifts::new(&tallies.strata);
         let offers = Index::new(shown().copied());
@@ -120,6 +122,7 @@ impl Learned {
             regressions: OnlineRegressions::NONE,
             tallies,
         };
+
         let whole = |offer| learned.propensity(offer, None).value;
         learned.regressions = OnlineRegressions::new(&learned.tallies.receptions, whole);
         learned

@@ -167,6 +167,7 @@ pub fn welch(strata: &[[Sample; 2]]) -> Option<MeanDifference> {
     let total = Some(strata.iter().map(weight).sum::<f64>()).filter(|total| *total > 0.0)?;
     let weighted = || strata.iter().map(|pair| (weight(pair) / total, pair)).filter(|(weight, _)| *weight > 0.0);
     let value = weighted().fold(0.0, |sum, (weight, [first, second])| sum + weight * (first.mean - second.mean));
+
     let parts = || {
         weighted().flat_map(|(weight, pair)| pair.map(|of| (weight * weight * of.variance / of.size as f64, of.size)))
     };
@@ -175,6 +176,7 @@ pub fn welch(strata: &[[Sample; 2]]) -> Option<MeanDifference> {
     if is_single(0) || is_single(1) || !(sum > 0.0 && sum.is_finite()) {
         return Some(MeanDifference { value, interval: None });
     }
+
     // Shares of the sum, so that the squares of tiny variances do not vanish.
     let degrees = 1.0 / parts().map(|(part, size)| (part / sum) * (part / sum) / (size - 1).max(1) as f64).sum::<f64>();
     let half = student_t_quantile(0.975, degrees) * libm::sqrt(sum);
@@ -197,6 +199,7 @@ pub fn always_valid(strata: &[[Share; 2]]) -> Option<AlwaysValid> {
         sum += weight * difference;
         spread += weight * weight * cautious_variance(first, second, count);
     }
+
     let growth = libm::log(spread / MIXTURE);
     let p = libm::exp(0.5 * (growth - sum * sum / spread)).min(1.0);
     let half = libm::sqrt(spread * (growth - 2.0 * libm::log(0.05)));
@@ -261,12 +264,14 @@ pub fn student_t_quantile(p: f64, degrees: f64) -> f64 {
     if degrees >= MANY_DEGREES && p == 0.975 {
         return expanded(NORMAL_975, degrees);
     }
+
     let above = 1.0 - p;
     let mut low = 0.0;
     let mut high = 1.0;
     while student_t_above(high, degrees) > above && high < 1e9 {
         high *= 2.0;
     }
+
     for _ in 0..HALVINGS {
         let middle = low + (high - low) / 2.0;
         if middle <= low || middle >= high {

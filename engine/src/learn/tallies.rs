@@ -57,12 +57,14 @@ impl Tallies {
             let full = u64::from(FULL_WEIGHT);
             counter.combine(counter, |sum, _| sum.saturating_add(mix(seed.wrapping_add(GAMMA)) % full) / full)
         }
+
         fn round<K, C: Counter>(entries: &mut Vec<(K, C)>, seed: impl Fn(&K) -> u64) {
             entries.retain_mut(|(key, counter)| {
                 *counter = whole(*counter, seed(key));
                 *counter != C::default()
             });
         }
+
         self.all = whole(self.all, 0);
         round(&mut self.offers, |offer| offer.0.into());
         round(&mut self.categories, |category| category.0.into());

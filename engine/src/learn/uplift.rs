@@ -119,10 +119,12 @@ impl Surfaces {
         if !Surfaces::is_known_apart(&total) {
             return None;
         }
+
         let treated = Arm::new(total.treated);
         let control = Arm::new(total.control);
         let mut surfaces = Surfaces { treated, control, spread: NEGLIGIBLE * NEGLIGIBLE, imputed: (0.0, 0.0) };
         surfaces.spread = surfaces.spread.max(surfaces.between(strata.clone()));
+
         let mut sums = (0.0, 0.0);
         let mut sizes = (0.0, 0.0);
         for cohorts in strata {
@@ -130,6 +132,7 @@ impl Surfaces {
             sums = (sums.0 + one, sums.1 + other);
             sizes = (sizes.0 + cohorts.treated.size() as f64, sizes.1 + cohorts.control.size() as f64);
         }
+
         surfaces.imputed = (sums.0 / f64::max(sizes.0, 1.0), sums.1 / f64::max(sizes.1, 1.0));
         Some(surfaces)
     }
@@ -157,6 +160,7 @@ impl Surfaces {
             };
             (weight, rate(treated) - rate(control))
         });
+
         let mut count = 0.0;
         let mut sum = 0.0;
         let mut squares = 0.0;
@@ -167,9 +171,11 @@ impl Surfaces {
             squares += weight * weight;
             mean += weight * effect;
         }
+
         if count < 2.0 {
             return 0.0;
         }
+
         mean /= sum;
         let apart = effects.fold(0.0, |apart, (weight, effect)| apart + weight * (effect - mean) * (effect - mean));
         (apart - (count - 1.0)) / (sum - squares / sum)

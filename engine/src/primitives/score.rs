@@ -162,6 +162,7 @@ pub fn relevance(weights: &Relevance, signals: &RelevanceSignals, now: Timestamp
         sum += weight * signal;
         total += weight;
     };
+
     if let Some(weight) = weights.channel_match {
         add(weight, if signals.on_channel { 1.0 } else { 0.0 });
     }
@@ -171,6 +172,7 @@ pub fn relevance(weights: &Relevance, signals: &RelevanceSignals, now: Timestamp
     if let (Some(weight), (shared, preferred @ 1..)) = (weights.segment_match, signals.segments) {
         add(weight, shared as f64 / preferred as f64);
     }
+
     if total > 0.0 { (sum / total).max(RELEVANCE_FLOOR) } else { 1.0 }
 }
 

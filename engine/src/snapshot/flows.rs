@@ -331,6 +331,7 @@ impl Compiler<'_> {
         };
         let mut flow = self.unpublished();
         flow.active = is_active(self.authored.key) && unrolled.called.iter().all(|called| is_active(*called));
+
         let names = &mut *self.names;
         let parts = &mut *self.parts;
         let mut inventories = Vec::new();
@@ -376,6 +377,7 @@ impl Compiler<'_> {
                 Node::Conditional(_) | Node::CallFlow(_) => {}
             }
         }
+
         let mut number = |channel: Option<ChannelKey>| {
             let plan = match (score, formula) {
                 (Some(score), _) => Plan::new(catalog, score, channel),
@@ -388,11 +390,13 @@ impl Compiler<'_> {
         let named = overrides.filter_map(|other| catalog.channels().key_of(&other.channel.as_ref()?.0));
         flow.plan = number(None);
         flow.channel_plans = named.map(|channel| (channel, number(Some(channel)))).collect_by_insert();
+
         let of_score = score.map(Score::model_keys).into_iter().flatten();
         let of_formula = formula
             .map_or(Vec::new(), |formula| formula.models_read().into_iter().chain(formula.model_key.clone()).collect());
         flow.learners = learners(catalog, of_score.chain(of_formula.iter().map(String::as_str)));
         flow.epsilon = score.map(|score| score.epsilon).or(formula.map(|formula| formula.epsilon)).unwrap_or(0.0);
+
         inventories.retain(|inventory| *inventory != CompiledInventory::All);
         flow.inventory = parts.inventories.number(match inventories.len() {
             0 => CompiledInventory::All,

@@ -152,11 +152,13 @@ impl Snapshot {
         let mut shared = Shared::new(catalog, &mut names);
         adjust(&mut shared);
         let policies = policies::compile(catalog, &mut names);
+
         let rows: Vec<_> = catalog.offers().iter().cloned().collect();
         let base = offers::compile::compile(catalog, &shared, &mut names, &rows);
         let order = shared.default_plan().clone();
         let compiled =
             Compiled { names: names.count(), facts: names.fact_count(), fields: names.fields().len(), order };
+
         let mut snapshot = Snapshot {
             tenant: tenant.clone(),
             revision,

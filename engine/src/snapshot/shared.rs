@@ -151,6 +151,7 @@ impl Shared {
         let settings = catalog.settings();
         let calendar = Calendar::of(settings);
         let mut parts = Parts::default();
+
         // What a filter of one flow reads, another one may load.
         for flow in catalog.flows().iter() {
             Flow::name_prefixes(catalog, names, flow.key);
@@ -161,6 +162,7 @@ impl Shared {
             flow_numbers.insert(flow.key, flows.len());
             flows.push(Flow::new(catalog, names, &mut parts, flow));
         }
+
         let by_key = |key: &str| flow_numbers.get(&catalog.flow_by_key(key)?.key).copied();
         let routes = settings.routes.iter().filter_map(|route| {
             let placement = match &route.placement_id {
@@ -172,6 +174,7 @@ impl Shared {
         });
         let routes = routes.collect();
         let default_flow = settings.default_flow_key.as_deref().and_then(by_key);
+
         let mut wide: Vec<_> = catalog
             .wide_rules()
             .filter(|rule| rule.body.status == Status::Active)
@@ -182,10 +185,12 @@ impl Shared {
             .collect();
         wide.sort_dyn_by_key(|((rule, _), _)| rule.order());
         let (wide_rules, wide_sources) = wide.into_iter().unzip();
+
         let (computed, computed_of) = compute(catalog, names);
         let guardrails = Guardrails::new(catalog, names, &mut parts);
         let models = models::compile(catalog, names, &computed);
         let collections: Vec<_> = catalog.collections().iter().cloned().collect();
+
         Shared {
             zone_attribute: settings.zone_attribute(),
             global_holdout: settings.global_holdout.as_ref().map(|holdout| CompiledExperiment {
@@ -353,6 +358,7 @@ fn compute(catalog: &TenantCatalog, names: &mut Names) -> (Vec<ComputedField>, B
                 is_built_on: false,
             });
         }
+
         let own: &mut [ComputedField] = &mut fields[first..];
         let read: BTreeSet<u16> = own.iter().flat_map(|field| field.program.offer_fields()).copied().collect();
         let read: BTreeSet<&str> = read.iter().map(|field| names.fields()[usize::from(*field)].name.as_str()).collect();

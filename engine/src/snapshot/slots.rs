@@ -148,6 +148,7 @@ impl Names {
         if let Some(slot) = self.find_fact(namespace, &name.path) {
             return Some(slot);
         }
+
         let slot = self.next_slot()?;
         let known = Arc::make_mut(&mut self.0);
         known.namespaces[usize::from(namespace)].1.insert(name.path.as_str().into(), slot);

@@ -43,6 +43,7 @@ impl Snapshot {
                 Touched::Everything => return self.rebuild(catalog, revision),
             }
         }
+
         let mut next = self.clone();
         next.revision = revision;
         let mut names = Names::clone(&self.names);
@@ -60,16 +61,19 @@ impl Snapshot {
             let shared = Shared { largest: catalog.largest_values(), ..Shared::clone(&self.shared) };
             next.follow(catalog, &names, shared);
         }
+
         if !offers.is_empty() {
             next.replace(catalog, &mut names, offers);
         }
         for key in overlays {
             next.overlay(catalog, key);
         }
+
         let sources = &next.shared.parts.references;
         if !sources.values().is_empty() || !next.references.is_empty() {
             next.references = References::new(catalog, &names, sources);
         }
+
         // The same names keep their identity, so that shards need not bind their symbols again.
         if names.count() != self.names.count() || !names.agree_on_metrics(&self.names) {
             next.names = Arc::new(names);
@@ -115,6 +119,7 @@ impl Snapshot {
         {
             offers.extend(delta.block.keys.iter().copied());
         }
+
         let base = &mut self.parts[0];
         for key in &offers {
             if let Some(position) = base.block.position(*key) {
@@ -122,6 +127,7 @@ impl Snapshot {
                 clear(&mut base.live.0, position);
             }
         }
+
         let offset = base.range().end;
         let rows: Vec<_> = offers.iter().filter_map(|key| catalog.offers().get(*key)).cloned().collect();
         let delta = compile::compile(catalog, &self.shared, names, &rows);
@@ -150,6 +156,7 @@ impl Part {
             .by_sub_category
             .iter()
             .filter(|(key, _)| was.sub_categories.get(key) != shared.sub_categories.get(key));
+
         let switched = categories.map(|(_, members)| members).chain(sub_categories.map(|(_, members)| members));
         let mut stale = vec![0; present.0.len()];
         switched.for_each(|members| members.or_into(&mut stale));

@@ -56,9 +56,11 @@ impl Ledger {
             given.granted = given.granted.max(report.granted_seen);
             version = version.max(report.version);
         }
+
         if is_under_way && version == account.version {
             return false;
         }
+
         account.version = version.saturating_add(1);
         for shard in (0..shards).map(ShardId) {
             account.shards.entry(shard).or_default().loose = true;

@@ -77,12 +77,14 @@ impl Ledger {
         if account.state != AccountState::Open || account.soft || account.cooling_ms > 0 || !timetable.is_sound() {
             return false;
         }
+
         let size = account.size();
         if let Some(pacer) = &mut account.pacer {
             let before = pacer.quote();
             pacer.follow(size, timetable, now);
             return pacer.quote() != before;
         }
+
         account.pacer = Some(Box::new(match earlier.filter(|_| inherits) {
             Some(earlier) => earlier.successor(size, timetable.clone(), now).having_used(account.used()),
             None => Pacer::new(size, timetable.clone(), account.used(), now),

@@ -254,6 +254,7 @@ impl Pacer {
         if !self.needs_step(now) {
             return false;
         }
+
         let root = i128::from(self.size.root());
         let amount = i128::from(self.used) - i128::from(self.stepped.used);
         let units = amount * UNIT / i128::from(self.size.unit);
@@ -265,12 +266,14 @@ impl Pacer {
             false => (units.max(0) - self.due(now)).clamp(-most, most) + units.min(0),
         };
         let change = i128::from(self.mean_score.0).saturating_mul(ahead).div_euclid(2 * root * UNIT);
+
         let amount = amount.clamp(i64::MIN.into(), i64::MAX.into()) as i64;
         self.plan.book(Span { from: self.stepped.at, until: now }, self.worth, amount);
         // Units that pay no worth, as those of a holdout, would drive it up without end.
         let highest = self.mean_score.plus(self.mean_score).max(self.worth);
         self.worth = Worth((i128::from(self.worth.0) + change).clamp(0, highest.0.max(0).into()) as i64);
         self.stepped = Mark { at: now, used: self.used };
+
         let mut morning = self.quote.morning;
         if self.is_new_day(now) {
             self.morning_at = day_start(self.plan.timetable.period, now);

@@ -89,6 +89,7 @@ impl Pacer {
         let start = open.from.max(self.first_day.from);
         let before_end = |parts: i64| open.until.plus_ms(-open.until.since_ms(start) / parts);
         let used_by = |at| pace.unwrap_or(1.0) * self.planned(at).saturating_sub(planned) as f64;
+
         // With a worth above 0 there is more demand than the plan admits. In the first half, a quiet night would pass for a lack of demand.
         let may_be_used = self.worth.0 > self.mean_score.0 / QUOTE_STEPS || pace.is_none() || now < before_end(2);
         let left_over = if may_be_used && now < open.until {
@@ -96,9 +97,11 @@ impl Pacer {
         } else {
             left.saturating_sub(used_by(open.until) as u64) / unit * unit
         };
+
         let is_gone = |at| used_by(at) >= left as f64 && self.held_back(at) < unit;
         let ends = || (left_over == 0).then(|| first_instant(now.min(open.until), open.until, is_gone));
         let lasts_until = self.used_up_at.filter(|_| left < unit).or_else(ends);
+
         let units_min = UNITS_MIN * unit as f64;
         let is_much = |amount: u64| amount as f64 >= (SHARE_MIN * limit as f64).max(units_min);
         let missed_after = |at| limit as f64 * self.plan.rest(at) as f64 / self.plan.rest(start) as f64;
@@ -111,6 +114,7 @@ impl Pacer {
             } else {
                 Verdict::OnPlan
             };
+
         let worth = if self.quote.worth == Worth::HELD { self.worth } else { self.quote.worth };
         Outlook { used: self.used, planned, worth, lasts_until, left_over, verdict }
     }

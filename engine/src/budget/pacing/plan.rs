@@ -191,6 +191,7 @@ impl Plan {
         if !next.learns || next.open_percent.len() != self.slices.len() {
             return (Plan::straight(next), mean);
         }
+
         let open = self.timetable.open;
         let whole = self.rest(self.timetable.open.from);
         let scale = i128::from(mean_score.0.max(1));
@@ -213,6 +214,7 @@ impl Plan {
             let dearer = i128::from(slice.worth.0) - i128::from(mean.unwrap_or(slice.worth).0);
             raw.push((index, (by_use + INERTIA * old) * (scale + GAIN * dearer).clamp(scale / 2, scale * 2) / scale));
         }
+
         // The slices that learn keep their total weight. The others stay as they are.
         let before: i128 = raw.iter().map(|(index, _)| i128::from(self.slices[*index].weight)).sum();
         let after = raw.iter().map(|(_, weight)| weight).sum::<i128>().max(1);
@@ -221,6 +223,7 @@ impl Plan {
             let weight = ((EVEN_PARTS - 1) * weight * before / after + before / count) / EVEN_PARTS;
             learned.slices[index].weight = u32::try_from(weight.max(1)).unwrap_or(u32::MAX);
         }
+
         let weights = learned.slices.iter().map(|slice| slice.weight);
         (Plan::weighted(weights, next), learned.mean_worth(self.timetable.period))
     }

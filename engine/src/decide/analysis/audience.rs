@@ -89,6 +89,7 @@ impl Audience {
             let judged = config.map(|config| unjudged(catalog, &config).map_or(Ok(config), Err));
             // An unjudged rule is only validated. Compiling it could take a pass over all offers.
             let status = if matches!(judged, Some(Ok(_))) { "active" } else { "paused" };
+
             let Value::Map(members) = rule.write() else { unreachable!("records write maps") };
             let added = [("name", "audience"), ("status", status)].map(|(name, text)| (name.into(), Value::text(text)));
             let id = format!("audience-{revision}-{index}");
@@ -98,16 +99,19 @@ impl Audience {
             copy.rehearse(revision, &command).map_err(|refusal| (index, refusal))?;
             configs.extend(judged);
         }
+
         let snapshot =
             snapshot.update(copy.tenant(tenant).expect("the copy is of this tenant"), &[Touched::Shared], revision);
         // The snapshot has compiled the same rules, so all of their names have their numbers.
         let mut names = Names::clone(&snapshot.names);
+
         let mut read: Vec<String> = configs.iter().flatten().flat_map(names_read).collect();
         read.sort_unstable();
         read.dedup();
         read.retain(|name| Name::from(name.as_str()).namespace != Namespace::Metric);
         let attributes = read.into_iter().map(|name| (names.fact(&Name::from(name.as_str())), name));
         let attributes = attributes.map(|(slot, name)| (name, slot)).collect();
+
         let rules = configs.into_iter().map(|config| config.map(|config| lower_rule(&mut names, &config))).collect();
         Ok(Audience { snapshot, rules, attributes })
     }
@@ -136,12 +140,14 @@ impl Audience {
         let mut count =
             AudienceCount { total: 0, passing: vec![0; self.rules.len()], missing: vec![0; self.attributes.len()] };
         let Some(symbols) = state.symbols(&snapshot.tenant) else { return Some(count) };
+
         let request = &Request::new(snapshot.tenant.clone(), CustomerId::new(""));
         let flow = slots::choose_flow(shared, request).unwrap_or(&shared.flows[shared.base_flow]);
         let at = &Instant { now, frame: snapshot.calendar().frame(now) };
         let mut binding = Binding::new();
         let mut rows = Vec::new();
         binding.follow(&snapshot.names, symbols);
+
         for profile in state.listed_profiles(&snapshot.tenant, include_visitors) {
             if !is_wanted() {
                 return None;
@@ -163,6 +169,7 @@ impl Audience {
             };
             rows.clear();
             let (_, facts) = qualify::lead(&ctx, flow, subject, &binding, &mut rows);
+
             count.total += 1;
             // A decision that exceeds its work budget proposes nothing.
             let passes = |rule: &Predicate| rule.holds_for_all(&facts) && !facts.meter.is_exceeded();
@@ -172,6 +179,7 @@ impl Audience {
                 *missing += u64::from(slot.is_none_or(|slot| facts.value(slot).is_null()));
             }
         }
+
         Some(count)
     }
 }

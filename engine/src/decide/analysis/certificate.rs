@@ -66,6 +66,7 @@ impl Situation<'_> {
             .map(|chosen| worth_of(snapshot, escrow, chosen, at.now, |free| free.morning).score())
             .sum();
         let had = earned(snapshot, escrow, decision, at.now)? - cost;
+
         let mut request = Request { explain: Explain::Off, arbitration: Some(Arbitration::Optimal), ..request.clone() };
         // Without limits, a mandatory offer that the answer did not have would take a place and earn nothing.
         let mandatory = snapshot.parts.iter().flat_map(|part| {
@@ -76,6 +77,7 @@ impl Situation<'_> {
         request
             .exclude_offers
             .extend(mandatory.filter(|offer| decision.propositions.iter().all(|chosen| chosen.offer != *offer)));
+
         let mut scratch = Scratch::new();
         scratch.steps = Some(snapshot.shared.decision_steps.saturating_mul(EXPLANATION_BUDGETS));
         let binding = &mut Binding::new();
@@ -86,6 +88,7 @@ impl Situation<'_> {
             let best = decide(snapshot, subject, binding, &escrow, learned, &request, at, seed, scratch);
             best.remarks.over_budget.is_none().then(|| regular(&best).map(|chosen| chosen.score).sum::<f64>())
         };
+
         let fresh = subject.profile.map(Profile::without_contacts);
         let free = best(Subject { profile: fresh.as_ref(), ..subject }, true)?;
         let limited = best(subject, false)?;
@@ -167,11 +170,13 @@ impl Earnings {
         if samples == 0 || earned <= 0.0 {
             return None;
         }
+
         let all = decisions.max(samples) as f64;
         let sampled = samples as f64;
         let mean = self.missed / sampled;
         let variance = (self.squares - self.missed * mean).max(0.0) / (sampled - 1.0).max(1.0);
         let error = 1.96 * libm::sqrt(variance / sampled) + 3.0 * self.largest.max(earned / all) / sampled;
+
         Some(Certificate {
             decisions,
             samples,

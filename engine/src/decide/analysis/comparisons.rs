@@ -145,12 +145,14 @@ impl Probe<'_, '_, '_> {
         let actual = self.value(&name);
         let is_paid = self.at.facts.meter.spend(condition_steps(&actual, &condition.expected));
         let result = is_paid.then(|| condition.test(&actual, self.at.calendar())).flatten();
+
         let orders = matches!(
             condition.operator,
             Operator::Gt | Operator::Gte | Operator::Lt | Operator::Lte | Operator::Between
         );
         let left = if orders { std::slice::from_ref(&actual) } else { members(&actual) };
         let mismatch = mismatch(left, members(&condition.expected)).filter(|_| result.is_none());
+
         Comparison {
             test: Test::Condition(condition.operator.as_str().to_owned(), condition.expected),
             inputs: vec![(name, actual)],
@@ -188,6 +190,7 @@ impl Probe<'_, '_, '_> {
     fn term(self, source: String) -> Option<Comparison> {
         let ast = expr::parse(&source).ok()?;
         let result = compare::equal(&self.evaluate(&ast, ast.root())?, &Value::Bool(true), self.at.calendar());
+
         let mut operations = ast.nodes().iter().filter_map(|node| {
             if let NodeKind::Binary(operator, left, right) = node.kind { Some((operator, left, right)) } else { None }
         });
@@ -200,6 +203,7 @@ impl Probe<'_, '_, '_> {
                 mismatch(&[left], &[right])
             }
         });
+
         let names: BTreeSet<&Name> = ast.names().take(COMPARISONS_MAX).collect();
         let inputs = names.into_iter().map(|name| (name.clone(), self.value(name))).collect();
         Some(Comparison { test: Test::Expression(source), inputs, result, mismatch })

@@ -120,6 +120,7 @@ fn counts(
         let again = chosen.iter().filter(|other| of(other)).count() as u64;
         counting.limits.iter().any(|limit| is_reached_after(ctx, limit, counted, again))
     };
+
     let own = |other: &Chosen| other.offer == candidate.offer;
     match counting.tally {
         Tally::ByScope => {}
@@ -128,9 +129,11 @@ fn counts(
             return is_bound(ctx, evaluation, scopes, candidate) && reached(Counted::Offer(candidate.offer), &own);
         }
     }
+
     if !counting.limits.iter().any(|limit| ctx.could_reach(limit, Counted::All, chosen.len() as u64)) {
         return false;
     }
+
     let slot_scope = candidate.slot_scope;
     let category = ctx.category(candidate.offer_index);
     let sub_category = ctx.sub_category(candidate.offer_index);

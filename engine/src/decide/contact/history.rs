@@ -34,6 +34,7 @@ pub(crate) fn remove_blocked(
     if !contact.by_slot.iter().any(|policy| concerns(&policy)) {
         return clear(left, &contact.blocked, &contact.lifted);
     }
+
     let words = left.len();
     let copy = |of: &LazyBitset, scratch: &mut Scratch| {
         let mut copied = LazyBitset::new(scratch, words);
@@ -45,9 +46,11 @@ pub(crate) fn remove_blocked(
     let mut blocked = copy(&contact.blocked, scratch);
     let mut lifted = copy(&contact.lifted, scratch);
     let mut set = LazyBitset::new(scratch, words);
+
     for policy in contact.by_slot.iter().filter(concerns) {
         bar_in_slot(ctx, evaluation, policy, slot, left, (&mut blocked, &mut lifted), &mut set);
     }
+
     clear(left, &blocked, &lifted);
     [blocked, lifted, set].into_iter().for_each(|bitset| scratch.give(bitset.into_buffer()));
 }
@@ -83,6 +86,7 @@ fn bar_in_slot(
         }
         return;
     }
+
     if covers_slot(scopes, slot_scope) {
         match limits_by_scope(&policy.check) {
             Some(limits) => {
@@ -100,6 +104,7 @@ fn bar_in_slot(
             }
         }
     }
+
     for (offer_index, creative) in shown_here(ctx, scopes, slot, left) {
         let candidate = Candidate { offer_index, offer: ctx.offer(offer_index), creative, slot_scope };
         if blocks(ctx, evaluation, policy, &candidate, &[]) {
@@ -154,6 +159,7 @@ fn bar_by_count(ctx: &DecisionContext<'_>, limits: &[Limit], scopes: &Scopes, ev
     if everywhere && is_any_reached(ctx, limits, Counted::All) {
         return into.write().fill(u64::MAX);
     }
+
     for category in &scopes.categories {
         if is_any_reached(ctx, limits, Counted::Category(*category)) {
             or_members(ctx, into, |block| block.by_category.get(category));
@@ -167,12 +173,14 @@ fn bar_by_count(ctx: &DecisionContext<'_>, limits: &[Limit], scopes: &Scopes, ev
             or_members(ctx, into, |block| block.by_sub_category.get(sub_category));
         }
     }
+
     if scopes.offers.is_empty() {
         return;
     }
     if limits.iter().any(|limit| limit.most == 0) {
         return set_offers(ctx, into, &scopes.offers);
     }
+
     for seen in &ctx.history.seen {
         let Some(offer_index) = seen.offer_index else { continue };
         if scopes.offers.binary_search(&seen.offer).is_ok() && is_any_reached(ctx, limits, Counted::Offer(seen.offer)) {

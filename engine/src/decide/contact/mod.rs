@@ -27,11 +27,13 @@ pub(crate) fn evaluate_policies<'a>(
     let bitset = |scratch: &mut Scratch| LazyBitset::new(scratch, words);
     let mut contact = Contact { blocked: bitset(scratch), lifted: bitset(scratch), ..Contact::default() };
     let mut set = bitset(scratch);
+
     for policy in ctx.snapshot.policies.iter().filter(|policy| selector.selects(&policy.key)) {
         // Most limits are far from what a history holds: their policies need no further look.
         if !ctx.history.may_hold(policy.least, most as u64) {
             continue;
         }
+
         contact.policies.push(policy);
         let scopes = &policy.scopes;
         if !scopes.channels.is_empty() || !scopes.placements.is_empty() || !scopes.creatives.is_empty() {
@@ -40,6 +42,7 @@ pub(crate) fn evaluate_policies<'a>(
         if policy.check.counts_choices() {
             contact.counting.push(policy);
         }
+
         let everywhere = evaluation.binds_everything(scopes);
         if let PolicyCheck::Override(_) = &policy.check {
             contact.overrides = true;
@@ -50,6 +53,7 @@ pub(crate) fn evaluate_policies<'a>(
             history::bar(ctx, evaluation, policy, everywhere, &mut contact.blocked, &mut set);
         }
     }
+
     scratch.give(set.into_buffer());
     evaluation.contact = contact;
 }

@@ -21,11 +21,13 @@ pub(crate) fn factors(
     } else {
         scorer.modifiers(block, offer_index, position, Some(creative))
     };
+
     let optimized = scorer.optimized(block, offer_index, position);
     let at = OfferFacts::new(&scorer.slot.evaluation.facts, scorer.slot.ctx.shared, block, position);
     let set = scorer.plan.weights(&block.offers[position as usize].body, block.categories[position as usize]);
     let features = scorer.plan.models_read(set).flat_map(|model| at.feature_effects(model)).collect();
     let model_values = scorer.plan.formula_models.iter().map(|model| (*model, at.model_value(*model))).collect();
+
     Factors {
         optimized,
         pacing: scorer.paced_score(offer_index),
@@ -46,10 +48,12 @@ fn assemble(scorer: &Scorer<'_, '_, '_>, offer_index: u32, modifiers: Modifiers,
     let block = &part.block;
     let offer = &block.offers[position as usize].body;
     let evaluation = scorer.slot.evaluation;
+
     // A control group ranked by priority is still told what the flow's own plan would see.
     let own = &scorer.slot.ctx.shared.parts.plans.values()[evaluation.flow.plan_on(scorer.slot.slot_scope.channel)];
     let set = own.weights(offer, block.categories[position as usize]);
     let seen = Scorer { plan: own, ..*scorer };
+
     let ctx = scorer.slot.ctx;
     let propensity = seen.propensity(block, position);
     let models = &evaluation.facts.models;
@@ -57,6 +61,7 @@ fn assemble(scorer: &Scorer<'_, '_, '_>, offer_index: u32, modifiers: Modifiers,
         let at = OfferFacts::new(&evaluation.facts, ctx.shared, block, position);
         (shadow, at.propensity_by(Some(shadow)).value)
     });
+
     let prieu = own.factors(offer, set, seen.personal(block, offer_index, position), &ctx.shared.largest);
     Factors {
         propensity: prieu.propensity,

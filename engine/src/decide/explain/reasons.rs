@@ -111,6 +111,7 @@ pub(crate) fn reason(slot: &SlotContext<'_, '_>, available: &[u64], offer_index:
     {
         return unavailable(ctx, offer_index);
     }
+
     let (part, position) = ctx.locate(offer_index);
     if !part.block.inventories[evaluation.flow.inventory].has(position) || !slot.admits(offer_index) {
         return RemovalReason::Inventory;
@@ -118,6 +119,7 @@ pub(crate) fn reason(slot: &SlotContext<'_, '_>, available: &[u64], offer_index:
     if slot.needs_content() && !slot.has_content(offer_index) {
         return RemovalReason::Creative;
     }
+
     if let Some(rule) = failing_rule(slot, offer_index) {
         return RemovalReason::Rule(rule);
     }
@@ -127,6 +129,7 @@ pub(crate) fn reason(slot: &SlotContext<'_, '_>, available: &[u64], offer_index:
     if let Some(reason) = screen::failing(ctx, evaluation, offer_index) {
         return reason;
     }
+
     if suppress::is_opted_out(ctx, offer_index, slot_scope) {
         return RemovalReason::OptOut;
     }
@@ -138,6 +141,7 @@ pub(crate) fn reason(slot: &SlotContext<'_, '_>, available: &[u64], offer_index:
     if ctx.request.exclude_offers.contains(&ctx.offer(offer_index)) {
         return RemovalReason::Excluded;
     }
+
     if let Some(reason) = suppress::cap_reached(ctx, offer_index, slot_scope, &[]) {
         return reason;
     }
@@ -169,9 +173,11 @@ fn failing_rule(slot: &SlotContext<'_, '_>, offer_index: u32) -> Option<RuleKey>
     let is_failing = |rule: &&Rule| {
         rule.effect == Effect::Hard && evaluation.selects(ctx, rule.key) && !evaluation.passes(ctx, rule, offer_index)
     };
+
     // An offer's own rules are in order, so those after the first that fails need no answer.
     let own = block.own_rules(position).find(is_failing);
     let wide = wide.map(|(rule, _)| rule).filter(is_failing).min_by_key(|rule| rule.order());
+
     // Creatives fall in rule order until none is left that fits.
     let mut of_contents: Vec<&Rule> =
         block.contents.range(position).flat_map(|place| block.creative_rules(place)).filter(is_failing).collect();
@@ -181,5 +187,6 @@ fn failing_rule(slot: &SlotContext<'_, '_>, offer_index: u32) -> Option<RuleKey>
         let fallen = &of_contents[..count];
         slot.is_emptied_by(offer_index, fallen).then(|| of_contents[count - 1])
     });
+
     [own, wide, emptying].into_iter().flatten().min_by_key(|rule| rule.order()).map(|rule| rule.key)
 }

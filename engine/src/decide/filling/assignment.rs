@@ -93,6 +93,7 @@ impl Solver {
         let mut things: Vec<(OfferKey, u16)> = lists.iter().flatten().map(|candidate| candidate.thing).collect();
         things.sort_unstable();
         things.dedup();
+
         let mut edges = Vec::new();
         for (place, (list, of)) in lists.iter().zip(places).enumerate() {
             for (index, candidate) in list.iter().enumerate() {
@@ -101,6 +102,7 @@ impl Solver {
                 edges.push(Edge { place, thing, index, worth, taken: false });
             }
         }
+
         Solver { edges, room: places.iter().map(|place| place.room).collect(), taken_by: vec![None; things.len()] }
     }
 
@@ -109,6 +111,7 @@ impl Solver {
         let start = |room: &usize| (*room > 0).then_some(Reached { gain: 0, by: None });
         let mut places: Vec<Option<Reached>> = self.room.iter().map(start).collect();
         let mut things: Vec<Option<Reached>> = vec![None; self.taken_by.len()];
+
         // No way gains by going in circles: what is chosen is best for its number.
         loop {
             if !meter.spend(self.edges.len().div_ceil(EDGES_PER_STEP) as u64) {
@@ -132,12 +135,14 @@ impl Solver {
                 break;
             }
         }
+
         let free = self.taken_by.iter().zip(&things).enumerate().filter(|(_, (taken, _))| taken.is_none());
         let ends = free.filter_map(|(thing, (_, reached))| Some((thing, (*reached)?.gain)));
         let Some((end, gain)) = ends.max_by_key(|(_, gain)| *gain) else { return false };
         if gain < 0 {
             return false;
         }
+
         let mut thing = end;
         loop {
             // Into a thing by an edge that is not taken, out of its slot by one that is, until a slot has room.

@@ -44,11 +44,13 @@ pub(crate) fn admit(
     if slot.needs_content() && !slot.has_content(offer_index) {
         return Err(RemovalReason::Creative);
     }
+
     let creative = match slot.show_by(offer_index, false) {
         Show::Creative(content) => content.key,
         Show::Nothing => CreativeKey::NONE,
         Show::LostToRule | Show::LostToRequest => return Err(RemovalReason::Excluded),
     };
+
     let offer = ctx.offer(offer_index);
     if ctx.request.exclude_offers.contains(&offer) {
         return Err(RemovalReason::Excluded);
@@ -59,6 +61,7 @@ pub(crate) fn admit(
     if is_past_limit(ctx, offer, chosen) {
         return Err(RemovalReason::MandatoryPerDay);
     }
+
     let candidate = Candidate { offer_index, offer, creative, slot_scope: slot.slot_scope };
     match contact::blocker(ctx, evaluation, &candidate, chosen, true) {
         Some(policy) => Err(RemovalReason::Policy(policy)),

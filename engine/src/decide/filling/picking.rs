@@ -37,6 +37,7 @@ impl<'a, 'b> Filling<'a, 'b> {
                 }
             }
         }
+
         for (index, offer_index) in mandatory.iter().enumerate() {
             for (number, (lane, filled)) in lanes.iter().zip(outcomes.iter_mut()).enumerate() {
                 if !admitted[number * mandatory.len() + index] {
@@ -66,17 +67,20 @@ impl<'a, 'b> Filling<'a, 'b> {
             filled.empty = Some(EmptyReason::Inactive);
             return;
         };
+
         let had_room = self.filled < self.most;
         let slot = self.slot_context(lane);
         if let Some(reasons) = &mut self.reasons {
             explain::explain_slot(&slot, &self.pools.available, &self.mandatory, &left, reasons);
         }
+
         if !bitset::is_empty(&left) {
             self.pick(lane, &slot, &mut left, filled, scratch);
         }
         if self.reasons.is_some() {
             self.explain_paced(lane, &left, filled);
         }
+
         if scratch.notes_selections {
             filled.competitors = Some(left);
         } else {
@@ -113,9 +117,11 @@ impl<'a, 'b> Filling<'a, 'b> {
         let room = |filling: &Self, filled: &Filled| {
             (lane.limit.saturating_sub(filled.picks.len())).min(filling.most.saturating_sub(filling.filled))
         };
+
         if !explained {
             self.clear_barred(lane, left);
         }
+
         let mut want = if explained { usize::MAX } else { room(self, filled) };
         let mut examined = 0;
         let round = self.filled;
@@ -127,6 +133,7 @@ impl<'a, 'b> Filling<'a, 'b> {
             {
                 return;
             }
+
             let scorer = self.scorer(slot);
             let ranked = if self.explores() {
                 self.shuffled(&scorer, left, want, round)
@@ -148,6 +155,7 @@ impl<'a, 'b> Filling<'a, 'b> {
                     self.consider(lane, slot, *candidate, filled);
                 }
             }
+
             if ranked.len() < want || room(self, filled) == 0 {
                 return;
             }
@@ -173,6 +181,7 @@ impl<'a, 'b> Filling<'a, 'b> {
         if again && let Some(reason) = suppress::cap_reached(ctx, offer_index, lane.slot_scope, &self.chosen) {
             return self.note(offer_index, reason);
         }
+
         let creative = slot.creative(offer_index);
         if self.evaluation.contact.counts_choices() {
             let candidate =
@@ -182,11 +191,13 @@ impl<'a, 'b> Filling<'a, 'b> {
                 return policy.map_or((), |policy| self.note(offer_index, RemovalReason::Policy(policy)));
             }
         }
+
         let factors = self
             .reasons
             .as_ref()
             .map(|_| Box::new(explain::factors(&self.scorer(slot), offer_index, creative, self.explores())));
         self.choose(lane.slot_scope, offer_index, creative, false);
+
         let score = score::score(ranked.log_score);
         let kind = PropositionKind::Regular;
         filled.picks.push(Pick {
@@ -216,6 +227,7 @@ impl<'a, 'b> Filling<'a, 'b> {
             filled.empty = Some(EmptyReason::NoCandidate);
             return;
         };
+
         let ctx = self.ctx;
         let shown = ctx.snapshot.offer_index(fallback).and_then(|offer_index| {
             let (part, position) = ctx.locate(offer_index);
@@ -232,6 +244,7 @@ impl<'a, 'b> Filling<'a, 'b> {
             filled.empty = Some(EmptyReason::FallbackUnavailable);
             return;
         };
+
         filled.picks.push(self.unscored(slot, offer_index, creative, PropositionKind::Fallback));
         self.filled += 1;
     }

@@ -82,6 +82,7 @@ impl Filling<'_, '_> {
         let left = filled.competitors.as_deref()?;
         let scorer = self.scorer(&slot);
         let logged = self.ctx.snapshot.offer_index(question.offer);
+
         self.evaluation.facts.meter.within(u32::MAX, || {
             let competing =
                 logged.filter(|offer| bitset::has(left, *offer) && !self.is_ruled_out(lane, &slot, *offer, before));
@@ -176,9 +177,11 @@ impl Filling<'_, '_> {
         let models = &self.evaluation.facts.models;
         let scorer = self.scorer(&slot);
         let left = filled.competitors.as_deref().unwrap_or_default();
+
         // A decision that explores does not know which picks the best assignment to all slots would have had.
         let steps = if self.epsilon() > 0.0 && self.is_shared(lanes) { &[] } else { &steps[..] };
         let mut probabilities = self.chances((lane, &scorer, left), steps, !self.explores(), beliefs).into_iter();
+
         selections.extend(filled.picks.iter().map(|pick| {
             if pick.ranked.is_none() {
                 return LoggedSelection::CERTAIN;
@@ -262,6 +265,7 @@ impl Filling<'_, '_> {
             steps[..own].partition_point(|step| !self.is_ruled_out(lane, scorer.slot, offer, step.before))
         };
         let competitors: Vec<_> = bitset::ones(left).map(|offer| (offer, ranks(offer))).collect();
+
         let mut chances = vec![0.0; picks.len() + 1];
         for regime in regimes.iter_mut().filter(|regime| regime.weight > 0.0) {
             let mut events = Vec::with_capacity(competitors.len());
@@ -272,6 +276,7 @@ impl Filling<'_, '_> {
             chances.iter_mut().zip(&reached).for_each(|(chance, reached)| *chance += regime.weight * reached);
             regime.weight *= reached[picks.len()];
         }
+
         regimes.iter_mut().for_each(|regime| regime.weight /= chances[picks.len()]);
         Some(chances.windows(2).map(|pair| pair[1] / pair[0]).collect())
     }
@@ -290,6 +295,7 @@ impl Filling<'_, '_> {
             scorer.rank_one(offer)
         };
         let Some(best) = rank(1.0) else { return Some(()) };
+
         let is_power =
             scorer.plan.formula.is_none() && scorer.plan.objectives.is_none() && scorer.paced_score(offer).is_none();
         let draws = if is_power { &POWER_DRAWS[..] } else { &CURVE_DRAWS };
@@ -298,6 +304,7 @@ impl Filling<'_, '_> {
             events.push(Event { at: best, ranks, change: Change::Fixed(scorer.split(offer)) });
             return Some(());
         }
+
         let mut at = best;
         let mut rate = 0.0;
         for pair in draws.windows(2) {
@@ -348,6 +355,7 @@ impl Scorer<'_, '_, '_> {
             let is_precomputed = self.is_precomputed(block, columns);
             let seen = &self.seen[part.range()];
             let soft = self.slot.evaluation.flow.rules.map(|rules| &block.rule_columns[rules].soft.0);
+
             // Returns the offers of a word whose scores are the precomputed ones.
             let plain =
                 |index: usize| if is_precomputed { !seen[index] & !soft.map_or(0, |soft| soft[index]) } else { 0 };
@@ -364,6 +372,7 @@ impl Scorer<'_, '_, '_> {
                 let counts = is_tied(position) && is_out.is_none_or(|is_out| !is_out(part.first() + position));
                 if counts { ties::split(part, position) } else { 0.0 }
             };
+
             let alike = block.by_split(with.standing);
             if alike.len() <= FEW_ALIKE || is_out.is_some() || !is_precomputed {
                 let competing = alike.iter().copied().filter(|position| bitset::has(words, *position));
@@ -436,6 +445,7 @@ impl Race {
         let none = Rates { any: vec![0.0; picks.len()], pick: vec![0.0; picks.len()] };
         let mut rates = none.clone();
         let mut level = f64::INFINITY;
+
         for group in events.chunk_by(|one, next| one.at.ties_with(&next.at)) {
             if group[0].at.log_score < level {
                 race.descend(&rates, level - group[0].at.log_score);
@@ -444,6 +454,7 @@ impl Race {
             if race.waiting[..picks.len()].iter().all(|chance| *chance == 0.0) {
                 break;
             }
+
             let mut splits = none.clone();
             for event in group {
                 match event.change {
@@ -453,6 +464,7 @@ impl Race {
             }
             race.descend(&splits, f64::INFINITY);
         }
+
         race.descend(&rates, f64::INFINITY);
         race.reached
     }

@@ -36,6 +36,7 @@ impl Filling<'_, '_> {
             }
             lefts.push(left);
         }
+
         if scratch.notes_selections {
             for (filled, left) in outcomes.iter_mut().zip(&lefts) {
                 let Some(left) = left else { continue };
@@ -43,6 +44,7 @@ impl Filling<'_, '_> {
             }
         }
         let competitors = if self.reasons.is_some() { lefts.clone() } else { Vec::new() };
+
         let room = |filled: &Filled, lane: &OpenSlot| lane.limit.saturating_sub(filled.picks.len());
         let open = lanes.iter().zip(&*outcomes).zip(&lefts).filter(|(_, left)| left.is_some());
         let most: usize = open.map(|((lane, filled), _)| room(filled, lane)).sum();
@@ -63,6 +65,7 @@ impl Filling<'_, '_> {
             places.push(RankedSlot { slot, room: room(filled, lane), candidates: candidates.collect() });
             ranked.push(best);
         }
+
         let meter = &self.evaluation.facts.meter;
         let assigned = meter.charge(Spender::Arbitration, || assignment::assign(&places, most, meter));
 
@@ -75,14 +78,17 @@ impl Filling<'_, '_> {
                 bitset::clear(left, candidate.offer_index);
             }
         }
+
         for ((lane, left), filled) in lanes.iter().zip(&mut lefts).zip(outcomes.iter_mut()) {
             if let Some(left) = left.as_mut().filter(|left| !bitset::is_empty(left)) {
                 self.pick(lane, &self.slot_context(lane), left, filled, scratch);
             }
         }
+
         for ((lane, competitors), filled) in lanes.iter().zip(&competitors).zip(&*outcomes) {
             competitors.iter().for_each(|competitors| self.explain_paced(lane, competitors, filled));
         }
+
         for ((lane, left), filled) in lanes.iter().zip(lefts).zip(outcomes) {
             match left {
                 None => filled.empty = Some(EmptyReason::Inactive),

@@ -128,6 +128,7 @@ impl<'a, 'b> Pools<'a, 'b> {
         let slot = &SlotContext::new(ctx, evaluation, slot_scope, CandidateSet::All);
         slot.narrow(left);
         self.counters.reach(0, left, None);
+
         if evaluation.is_barred(slot_scope) {
             left.fill(0);
         }
@@ -145,11 +146,13 @@ impl<'a, 'b> Pools<'a, 'b> {
                 bitset::clear(left, offer_index & !LOST_TO_RULE);
             }
         }
+
         self.qualify_late(slot, left);
         if !evaluation.late_tests.is_empty() {
             screen::screen_late(ctx, evaluation, left);
         }
         let qualified = self.counters.reach(1, left, None);
+
         let mut idle = lost_to_request.is_empty() && self.suppression.is_idle(ctx, slot_scope, left);
         if !idle {
             self.suppression.suppress(ctx, slot_scope, left);
@@ -159,11 +162,13 @@ impl<'a, 'b> Pools<'a, 'b> {
             idle &= part.block.global_caps.is_none() || self.check_units(number, slot_scope, left);
         }
         let unsuppressed = self.counters.reach(2, left, qualified.filter(|_| idle));
+
         let idle = contact::is_idle(evaluation, slot_scope);
         if !idle {
             contact::remove_blocked(ctx, evaluation, slot, left, scratch);
         }
         self.counters.reach(3, left, unsuppressed.filter(|_| idle));
+
         let number = evaluation.plan_on(ctx, slot_scope);
         for part in &ctx.snapshot.parts {
             if let Some(zero) = &part.block.plans[number].zero {
@@ -182,11 +187,13 @@ impl<'a, 'b> Pools<'a, 'b> {
         let mut all_stay = true;
         let mut stocks = self.paced.stock.borrow_mut();
         let Some(capped) = &block.global_caps else { return true };
+
         let slot = &mut stocks[number];
         let stamp = ctx.escrow.stamp().filter(|_| ctx.request.spared_caps.is_empty());
         let mut stock = stamp.and_then(|stamp| Stock::follow(slot, block, stamp, ctx.tenant_frame.valid));
         let pays = block.has_paced_caps && !self.evaluation.by_priority;
         let left = &mut left[part.range()];
+
         let mut uncached = Vec::new();
         if stock.as_ref().is_none_or(|stock| bitset::any_both_except(left, &capped.0, stock.known())) {
             for (index, (word, mask)) in
@@ -206,6 +213,7 @@ impl<'a, 'b> Pools<'a, 'b> {
                 }
             }
         }
+
         let has_cached = pays && stock.is_some_and(|stock| stock.paced().is_some());
         if has_cached || !uncached.is_empty() {
             self.paced.lists.push(ShortList { slot_scope, part: number, has_cached, uncached });
@@ -236,6 +244,7 @@ impl<'a, 'b> Pools<'a, 'b> {
         let evaluation = self.evaluation;
         let slot_scope = slot.slot_scope;
         let Some(rules) = evaluation.flow.rules else { return };
+
         let everywhere = !evaluation.late_everywhere.is_empty();
         for part in &ctx.snapshot.parts {
             let late = part.block.rule_columns[rules].late.as_ref();
@@ -253,6 +262,7 @@ impl<'a, 'b> Pools<'a, 'b> {
                 left[word] &= !(asked & self.failed[word]);
             }
         }
+
         if evaluation.is_late_in(ctx, slot_scope) {
             for word in 0..left.len() {
                 for offer_index in bitset::ones_of(left[word], word as u32 * 64) {

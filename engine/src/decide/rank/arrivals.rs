@@ -42,6 +42,7 @@ impl EarlyArrivals {
         let is_last_step = self.is_begun || cells.len() <= CELLS_AT_ONCE;
         let from = if self.is_begun { Point::DOUBLED } else { Point::START };
         let until = if is_last_step { Point::END } else { Point::DOUBLED };
+
         match (&part.block.positions, failed) {
             // The usual case has a loop of its own. A key without an offer has a position beyond `failed`.
             (Positions::Dense(positions), Some(failed)) => {
@@ -55,6 +56,7 @@ impl EarlyArrivals {
                 positions.get(key).filter(|position| failed.is_none_or(|failed| !bitset::has(failed, *position)))
             }),
         }
+
         self.arrivals[known..].sort_unstable_by_key(|(_, _, point)| point.order());
         self.end = if is_last_step { round.end() } else { round.time(until) };
         self.rounds += usize::from(is_last_step);

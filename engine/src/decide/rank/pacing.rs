@@ -53,6 +53,7 @@ impl Scorer<'_, '_, '_> {
         }
         let mut best = self.best_unpaced(&unpaced, want);
         scratch.give(unpaced);
+
         if want == usize::MAX {
             self.each_paced(left, |offer_index, (_, worth)| best.extend(self.after_pacing(offer_index, worth)));
             self.sort(&mut best);
@@ -72,11 +73,13 @@ impl Scorer<'_, '_, '_> {
         let mut least = floor(best);
         let columns = &block.plans[self.plan_number];
         let lift = libm::exp(self.lift(block, columns) + BOUND_SLACK);
+
         let bounded = |(position, (_, worth)): (u32, Stocked)| {
             Bounded::new(&columns.linear, lift, position, worth).filter(|offer| offer.most() >= least)
         };
         let uncached = list.uncached.iter().copied().filter(|(position, _)| bitset::has(left, *position));
         let mut unsorted: Vec<_> = uncached.filter_map(bounded).collect();
+
         let mut stocks = self.paced.stock.borrow_mut();
         let mut sorted = &[][..];
         if let Some(stock) = stocks[list.part].as_mut().filter(|_| list.has_cached) {
@@ -85,6 +88,7 @@ impl Scorer<'_, '_, '_> {
                 None => unsorted.extend(stock.paced_among(block, left).filter_map(bounded)),
             }
         }
+
         let mut unsorted = BinaryHeap::from(unsorted);
         while let Some(offer) = take_highest(&mut sorted, left, &mut unsorted, least) {
             if let Some(ranked) = self.after_pacing(part.first() + offer.position, offer.worth) {

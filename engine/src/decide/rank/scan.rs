@@ -16,6 +16,7 @@ impl Scorer<'_, '_, '_> {
         if want == 0 {
             return best;
         }
+
         let all = want == usize::MAX;
         // The last of the wanted, once there are so many: what is worse is passed by.
         let mut least = f64::NEG_INFINITY;
@@ -27,6 +28,7 @@ impl Scorer<'_, '_, '_> {
             let words = &left[part.range()];
             let scores = &columns.scores[..];
             let standings = &block.standings[..];
+
             let mut passed = PassedTies::default();
             let tie = |with: Ranked| Tie { part, columns, words, lift, want, with };
             let mut settled = None;
@@ -41,6 +43,7 @@ impl Scorer<'_, '_, '_> {
                     }
                     break;
                 }
+
                 let first = *chunk as usize * WORDS;
                 let chunk_words = &words[first..(first + WORDS).min(words.len())];
                 for (index, word) in chunk_words.iter().enumerate() {
@@ -67,11 +70,13 @@ impl Scorer<'_, '_, '_> {
                         if self.slot.evaluation.facts.meter.is_exceeded() {
                             return SmallVec::new();
                         }
+
                         let ranked = Ranked::new(log_score, offer_index, standings[position as usize]);
                         if all {
                             best.push(ranked);
                             continue;
                         }
+
                         // Most of a large tie would be replaced again, so the search by time starts at its first member.
                         let is_large = log_score == bound + lift
                             && settled != Some((log_score, ranked.standing))
@@ -82,6 +87,7 @@ impl Scorer<'_, '_, '_> {
                         } else {
                             self.insert(&mut best, want, ranked);
                         }
+
                         if let Some(Ranked { log_score, standing, .. }) = best.get(want - 1) {
                             if (*log_score, *standing) != (least, last) {
                                 passed.count = 0;
@@ -98,6 +104,7 @@ impl Scorer<'_, '_, '_> {
                 self.settle_passed(&tie(best[want - 1]), &passed, &mut best);
             }
         }
+
         if all {
             self.sort(&mut best);
         }

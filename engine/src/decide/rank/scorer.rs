@@ -106,6 +106,7 @@ impl Scorer<'_, '_, '_> {
         if self.plan.priority_only {
             return columns.scores[position as usize];
         }
+
         let mut terms = columns.scores[position as usize];
         if self.plan.formula.is_some() {
             terms = self.formula_terms(block, offer_index, position);
@@ -119,6 +120,7 @@ impl Scorer<'_, '_, '_> {
                 let ctx = self.slot.ctx;
                 let offer = &block.offers[position as usize].body;
                 let category = block.categories[position as usize];
+
                 // What does not matter is not looked up.
                 let mut personal = Personal::NEUTRAL;
                 if is_adapted {
@@ -130,10 +132,12 @@ impl Scorer<'_, '_, '_> {
                 if is_uplifted {
                     personal.tau = self.tau(block, position);
                 }
+
                 let weight = if is_weighted { self.weight(offer_index) } else { FULL_WEIGHT };
                 terms = self.plan.terms(offer, category, personal, weight, &ctx.shared.largest);
             }
         }
+
         if self.is_plain(block, offer_index, position) {
             return terms;
         }
@@ -214,6 +218,7 @@ impl Scorer<'_, '_, '_> {
             let value = profile.fatigue(block.keys[position as usize], half_life, ctx.at.now);
             modifiers.fatigue = score::fatigue_factor(strength, value);
         }
+
         if !self.slot.evaluation.facts.meter.spend(self.slot.evaluation.soft.len() as u64) {
             return modifiers;
         }
@@ -232,6 +237,7 @@ impl Scorer<'_, '_, '_> {
                 }
             }
         }
+
         for (key, predicate, multiplier) in &ctx.shared.guardrails.soft {
             if !self.slot.evaluation.holds(ctx, Spender::Guardrail(*key), predicate, offer_index) {
                 modifiers.matching *= multiplier;
@@ -252,6 +258,7 @@ impl Scorer<'_, '_, '_> {
         let evaluation = self.slot.evaluation;
         let mut rules = SmallVec::<[&Rule; 8]>::new();
         let Some(selection) = evaluation.flow.rules else { return rules };
+
         if block.rule_columns[selection].soft.has(position) {
             let is_soft = |rule: &&Rule| rule.effect != Effect::Hard && evaluation.selects(ctx, rule.key);
             rules.extend(block.own_rules(position).filter(is_soft));
@@ -263,12 +270,14 @@ impl Scorer<'_, '_, '_> {
                 }
             }
         }
+
         for number in &evaluation.soft {
             let (rule, scopes) = &ctx.shared.wide_rules[*number];
             if evaluation.binds(ctx, scopes, offer_index, self.slot.slot_scope) {
                 rules.push(rule);
             }
         }
+
         rules.sort_by_key(|rule| rule.order());
         rules.dedup_by_key(|rule| rule.key);
         rules

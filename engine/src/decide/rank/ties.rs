@@ -224,11 +224,13 @@ impl Scorer<'_, '_, '_> {
         let usual = split(part, alike[HEAVY_MAX.min(alike.len() - 1)]);
         let heavy = alike.iter().copied().take_while(|position| split(part, *position) > usual);
         heavy.filter(|position| tie.has(*position)).for_each(|position| self.consider(tie, best, position, f64::NAN));
+
         // No member that arrives later than this can enter.
         let deadline = |best: &mut [Ranked]| match best.get_mut(tie.want - 1) {
             Some(last) if last.ties_with(&tie.with) => latest(self.turn(last, f64::INFINITY), usual),
             Some(_) | None => f64::INFINITY,
         };
+
         let early = &mut self.arrivals.early.borrow_mut()[usize::from(part.offset > 0)];
         let mut read = 0;
         let mut until = deadline(best);
@@ -241,6 +243,7 @@ impl Scorer<'_, '_, '_> {
                 self.consider(tie, best, *position, time);
                 until = deadline(best);
             }
+
             read = early.arrivals.len();
             if early.end > until {
                 return true;

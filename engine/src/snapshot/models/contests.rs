@@ -23,10 +23,12 @@ impl Shared {
             let Model { active: true, kind: ModelKind::Versus { champion, challenger, percent }, .. } = *model else {
                 continue;
             };
+
             let champion = self.models[champion].key;
             let challenger = self.models[challenger].key;
             let contest = Contest { model: model.key, champion, challenger };
             let phase = Phase::of(percent);
+
             let is_needed = match enrolled() {
                 Some(part) => part.side(contest).is_some_and(|side| side.phase != phase),
                 None => flow.is_some_and(|flow| self.scores_by(flow, model.key)),

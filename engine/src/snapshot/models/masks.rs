@@ -140,6 +140,7 @@ impl Layout {
                     if edges[0] == edges[2] {
                         continue;
                     }
+
                     let Test { feature, left, is_missing_left, is_zero_missing } = &split.test;
                     let left = match left {
                         Inputs::AtMost(threshold) => (threshold.to_bits(), None),
@@ -152,6 +153,7 @@ impl Layout {
                     });
                     layout.cuts[owner].push(Cut { test, edges });
                 }
+
                 let cuts = std::array::from_fn(|owner| before[owner]..layout.cuts[owner].len());
                 layout.words.push(Word { all: bits(0, values.len() as u8), cuts });
                 layout.leaves.push(std::array::from_fn(|bit| values.get(bit).copied().unwrap_or(-0.0)));
@@ -214,6 +216,7 @@ impl Masks {
             facts.meter.lend(CELL_STEPS_MAX, || own.collect())
         });
         let inputs: Vec<Box<[u64]>> = inputs.collect::<Option<_>>()?;
+
         let source = |position: usize| {
             earlier.iter().find_map(|(before, masks)| {
                 let there = before.position(block.keys[position])? as usize;
@@ -225,6 +228,7 @@ impl Masks {
             Group { words: OnceLock::new(), sources: Mutex::new(sources) }
         });
         let groups = groups.collect();
+
         let columns = columns(trees, block).cloned().collect();
         Some(Masks { model, groups, inputs, columns })
     }
@@ -244,6 +248,7 @@ impl Masks {
             let trees = &self.model.trees;
             let layout = self.layout();
             let sources = std::mem::take(&mut *self.groups[group].sources());
+
             let mut words = vec![Lanes([0; GROUP]); layout.words.len().next_multiple_of(RUNS)];
             let mut inputs = vec![f64::NAN; trees.features.len()];
             for (lane, (source, own)) in sources.iter().zip(&self.inputs[group * GROUP..]).enumerate() {
@@ -336,9 +341,11 @@ impl Snapshot {
         let earlier = before.iter().flat_map(|before| &before.parts);
         let earlier: Vec<(&OfferBlock, &Arc<Masks>)> =
             earlier.flat_map(|part| part.block.masks.iter().flatten().map(|masks| (&*part.block, masks))).collect();
+
         let gating = shared.models.iter().filter(|model| self.names.is_gating(&model.name)).map(|model| model.key);
         let named = shared.parts.plans.values().iter().flat_map(Plan::models).chain(gating);
         let used: Vec<_> = named.flat_map(|key| members(&shared.models, key)).map(|model| model.key).collect();
+
         let offers: u64 = self.parts.iter().map(|part| part.block.len as u64).sum();
         let mut room = shared.cells_max.saturating_sub(catalog.compiled_cells());
         let mut all = vec![vec![None; shared.models.len()]; self.parts.len()];
@@ -349,6 +356,7 @@ impl Snapshot {
             let is_linear = trees.forest.trees.iter().any(|tree| !tree.linear.is_empty());
             let Some(left) = room.checked_sub(offers * trees.words).filter(|_| !is_linear) else { continue };
             room = left;
+
             let earlier: Vec<_> = earlier.iter().filter(|(_, masks)| masks.model.trees.splits_like(trees)).collect();
             let same = earlier.iter().map(|(_, masks)| &masks.model).find(|masked| masked.trees == *trees);
             let masked =
@@ -366,6 +374,7 @@ impl Snapshot {
                     current.or_else(|| Masks::new(Arc::clone(&masked), block, shared, &sources).map(Arc::new));
             }
         }
+
         for (part, masks) in self.parts.iter_mut().zip(all) {
             let addresses = |masks: &[Option<Arc<Masks>>]| {
                 masks

@@ -85,6 +85,7 @@ pub enum ModelKind {
 pub(crate) fn compile(catalog: &TenantCatalog, names: &mut Names, computed: &[ComputedField]) -> Box<[Model]> {
     let rows = || catalog.models().iter();
     let place = |key: &str| rows().position(|row| row.body.key.as_deref() == Some(key));
+
     let compiled = rows().map(|row| {
         let kind = row.body.typed().and_then(|config| {
             Some(match &config {
@@ -105,6 +106,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, names: &mut Names, computed: &[Co
                 ModelConfig::Uplift(config) => ModelKind::Uplift(strata::strata(catalog, names, config)?),
             })
         });
+
         Model {
             key: row.key,
             name: row.body.key.clone().unwrap_or_default(),

@@ -39,6 +39,7 @@ impl OfferFacts<'_, '_> {
         if !model.active {
             return None;
         }
+
         let meter = &self.facts.meter;
         let spender = Spender::Model(model.key);
         let head = (*models.found(place).head.get_or_init(|| meter.charge(spender, || estimator.head(self.facts))))?;

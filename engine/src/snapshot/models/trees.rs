@@ -128,6 +128,7 @@ impl<'a> OfferFacts<'a, '_> {
         let spender = Spender::Model(models.all[place].key);
         let steps = trees.words.div_ceil(MASK_WORDS_PER_STEP);
         let masks = self.block.masks.get(place).and_then(Option::as_deref);
+
         let scores = models.found(place).scores.get_or_init(|| {
             let mut inputs = vec![f64::NAN; trees.features.len()];
             meter.charge(spender, || {
@@ -137,6 +138,7 @@ impl<'a> OfferFacts<'a, '_> {
             });
             Box::new(Scores { inputs, masks: OnceCell::new(), groups: RefCell::default() })
         });
+
         let number = self.position / GROUP as u32;
         let lane = self.position as usize % GROUP;
         let mut groups = scores.groups.borrow_mut();

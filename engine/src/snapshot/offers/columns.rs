@@ -280,6 +280,7 @@ impl PlanColumns {
         let mut uplifted = false;
         let mut zero = Vec::new();
         let mut scores = vec![0.0; len];
+
         for (position, offer) in block.by_key() {
             let offer = &offer.body;
             let category = block.categories[position as usize];
@@ -287,6 +288,7 @@ impl PlanColumns {
                 scores[position as usize] = f64::INFINITY;
                 continue;
             }
+
             let set = plan.weights(offer, category);
             adaptive |= plan.reads_propensity(set);
             let method_counts = plan.objectives.as_ref().is_none_or(|objectives| objectives.score != 0.0);
@@ -306,6 +308,7 @@ impl PlanColumns {
             }
             scores[position as usize] = plan.terms(offer, category, Personal::NEUTRAL, FULL_WEIGHT, largest);
         }
+
         let best = |(scores, standings): (&[f64], &[Standing])| {
             let bound = scores.iter().copied().fold(f64::NEG_INFINITY, f64::max);
             let reaching = scores.iter().zip(standings).filter(|(score, _)| **score >= bound);
@@ -314,6 +317,7 @@ impl PlanColumns {
         let chunks = scores.chunks(CHUNK).zip(block.standings.chunks(CHUNK));
         let mut chunks: Vec<((f64, Standing), u32)> = chunks.map(best).zip(0..).collect();
         chunks.sort_by(|((left, first), _), ((right, other), _)| right.total_cmp(left).then(first.cmp(other)));
+
         let class = |position: usize| (scores[position], block.standings[position], block.offers[position].body.split);
         let is_uniform = |word: &usize| (1..64).all(|bit| class(word * 64 + bit) == class(word * 64));
         PlanColumns {

@@ -36,13 +36,16 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
         rows.iter().map(|row| (category(catalog, &row.body), sub_category(catalog, &row.body))).collect();
     let order = in_score_order(shared, rows, &homes);
     let positions = inverse(&order);
+
     let facts = Facts::new(catalog, names, rows, &positions);
     let keys: Vec<OfferKey> = rows.iter().map(|row| row.key).collect();
     let standings: Vec<Standing> = rows.iter().map(|row| Standing::of(&row.body)).collect();
+
     let (contents, rules, rules_of) = users(catalog, names, &keys);
     let contents = contents.arrange(&order);
     let content_of = places(&contents, |content| Some(content.key));
     let (rules, rules_of_content) = rules_of_contents(catalog, names, rules, &content_of, contents.items().len());
+
     let caps = caps(catalog, &keys).arrange(&order);
     let categories: Arc<[_]> = order.iter().map(|row| homes[*row as usize].0).collect();
     let sub_categories: Arc<[_]> = order.iter().map(|row| homes[*row as usize].1).collect();
@@ -50,9 +53,11 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
         let caps = &caps;
         (0..len as u32).filter(move |position| caps.of(*position).iter().any(holds))
     };
+
     let rules_of = rules_of.arrange(&order);
     let eligibility = facts.eligibility.arrange(&order);
     let recency = recency(len, &eligibility, &rules, &rules_of);
+
     let mut block = OfferBlock {
         len,
         offers: order.iter().map(|row| Arc::clone(&rows[*row as usize])).collect(),
@@ -105,6 +110,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
         fatigue: Arc::default(),
         plans: Box::default(),
     };
+
     block.derive(catalog, names, shared, None);
     block
 }
@@ -166,6 +172,7 @@ impl Facts {
         let mut tags = Vec::<(&str, Vec<u32>)>::new();
         let mut eligibility = Collected::new();
         let mut preferred = Collected::new();
+
         for ((row, offer), position) in rows.iter().enumerate().zip(positions) {
             let offer = &offer.body;
             put(&mut general.0, *position, offer.kind == OfferKind::General);
@@ -181,6 +188,7 @@ impl Facts {
             lower_eligibility(names, &offer.eligibility).for_each(|predicate| eligibility.push(row, predicate));
             names.segments(&offer.preferred_segments).into_iter().for_each(|segment| preferred.push(row, segment));
         }
+
         let tagged = tags.into_iter().map(|(tag, positions)| (Box::from(tag), Members::new(len, positions))).collect();
         Facts { general, live, excluded, tagged, eligibility, preferred }
     }

@@ -31,17 +31,20 @@ impl OfferBlock {
         if was.is_none_or(|was| was.fatigue != shared.fatigue) {
             self.follow_fatigue(shared);
         }
+
         self.collections = (0..shared.collections.len())
             .map(|number| match was.and_then(|was| was.same_collection(shared, number)) {
                 Some(known) => Arc::clone(&self.collections[known]),
                 None => Arc::new(self.collect(catalog, &shared.collections[number].body)),
             })
             .collect();
+
         let inventories = shared.parts.inventories.values().iter().map(|inventory| {
             let known = was.and_then(|was| was.parts.inventories.values().iter().position(|known| known == inventory));
             known.map_or_else(|| self.take_inventory(inventory), |known| Arc::clone(&self.inventories[known]))
         });
         self.inventories = inventories.collect();
+
         let plans = shared.parts.plans.values().iter().map(|plan| {
             let was = was.filter(|was| !plan.is_relative() || was.largest == shared.largest);
             match was.and_then(|was| was.parts.plans.values().iter().position(|known| known == plan)) {
@@ -50,6 +53,7 @@ impl OfferBlock {
             }
         });
         self.plans = plans.collect();
+
         let changed = self.follow_fields(names, shared, was);
         let wide = wide_columns(self, shared, was, &changed);
         self.rule_columns = rule_columns(self, shared, &wide, was, &changed);
@@ -150,6 +154,7 @@ impl OfferBlock {
         if stale.is_empty() {
             return Vec::new();
         }
+
         let mut columns = vec![vec![Cell::Stored(Value::Null); self.len]; stale.len()];
         let built_in = stale.iter().any(|(_, field)| field.built_in);
         let readings: Vec<_> = stale.iter().map(|(_, field)| field.metric.clone().map(Arc::new)).collect();
@@ -163,6 +168,7 @@ impl OfferBlock {
                     column[position as usize] = Cell::Metric(Arc::clone(reading));
                     continue;
                 }
+
                 let stored = match field.name.as_str() {
                     _ if !field.built_in => None,
                     "id" => Some(Value::text(&offer.id)),
@@ -178,6 +184,7 @@ impl OfferBlock {
                 column[position as usize] = stored.map_or_else(custom, Cell::Stored);
             }
         }
+
         let mut fields = std::mem::take(&mut self.fields).into_vec();
         let mut changed = Vec::new();
         for ((number, _), cells) in stale.iter().zip(columns) {

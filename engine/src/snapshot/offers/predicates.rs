@@ -91,23 +91,27 @@ impl Thresholds {
             let order = |bound: &Bound| (bound.is_lower, bound.position);
             left.key.total_cmp(&right.key).then_with(|| order(left).cmp(&order(right)))
         });
+
         let bucket = bounds.len().div_ceil(BUCKETS_MAX).next_multiple_of(GROUP);
         let words = bitset::words_for(len);
         let count = bounds.len().div_ceil(bucket) + 1;
         let mut rows = vec![0; count * words];
         let row = |number: usize| number * words..(number + 1) * words;
+
         let mut earlier = vec![0; words];
         for (number, bucket) in bounds.chunks(bucket).enumerate() {
             let upper = bucket.iter().filter(|bound| !bound.is_lower);
             upper.for_each(|bound| bitset::set(&mut earlier, bound.position));
             rows[row(number + 1)].copy_from_slice(&earlier);
         }
+
         let mut later = vec![0; words];
         for (number, bucket) in bounds.chunks(bucket).enumerate().rev() {
             bitset::or(&mut rows[row(number)], &later);
             let lower = bucket.iter().filter(|bound| bound.is_lower);
             lower.for_each(|bound| bitset::set(&mut later, bound.position));
         }
+
         Thresholds {
             slot: key.slot,
             missing_passes: key.missing_passes,

@@ -153,6 +153,7 @@ impl RuleColumns {
         let mut late = Bits::none(block.len);
         let mut soft = Bits::none(block.len);
         let mut boosts = vec![0.0f64; block.len];
+
         let mut require = |predicate: &Predicate, position: u32| {
             if let Predicate::Request(check) = predicate {
                 index.require(check, position);
@@ -163,6 +164,7 @@ impl RuleColumns {
                 }
             }
         };
+
         for (position, _) in block.by_key() {
             for rule in block.own_rules(position).filter(|rule| selector.selects(&rule.key)) {
                 match rule.effect {
@@ -176,6 +178,7 @@ impl RuleColumns {
             }
             block.eligibility.of(position).iter().for_each(|predicate| require(predicate, position));
         }
+
         let (creative_index, late_creatives) = index_creatives(block, selector, &mut soft, &mut boosts);
         let index = index.build();
         let late = late.if_any().map(Arc::new);
@@ -260,6 +263,7 @@ fn index_creatives(
     if block.rules_of_content.items().is_empty() {
         return (PredicateIndex::default(), Arc::default());
     }
+
     let mut index = Builder::new(block.contents.items().len());
     let mut late = Vec::new();
     for position in 0..block.len as u32 {
@@ -282,6 +286,7 @@ fn index_creatives(
         }
         boosts[position as usize] += best;
     }
+
     late.dedup();
     (index.build(), late.into())
 }

@@ -163,6 +163,7 @@ impl Stock {
         if number == self.orders.len() {
             self.orders.push(Order { linear: Arc::clone(linear), lift, seen: 0, offers: Vec::new() });
         }
+
         let seen = std::mem::replace(&mut self.orders[number].seen, self.arrivals.len());
         if seen < self.arrivals.len() {
             let bounded = |position: &u32| Bounded::new(linear, lift, *position, self.get(block, *position).1);

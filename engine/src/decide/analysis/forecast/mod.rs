@@ -92,9 +92,11 @@ impl Forecast {
             .map(Visitor::most_propositions)
             .sum::<u64>()
             .div_ceil(USUAL_PROPOSITIONS * demand.visitors.len().max(1) as u64);
+
         let most = (FORECAST_VISITS / days).min(FORECAST_DAY_VISITS) / size.max(1);
         let weight = demand.per_day.div_ceil(most.min(fitting).max(1)).max(1);
         let visits_per_day = (demand.per_day + weight / 2) / weight;
+
         let calendar = catalogs.last().expect("there is a catalog").snapshot.calendar();
         Forecast {
             explained_one_in: (visits_per_day * length_ms / DAY_MS.unsigned_abs() / FORECAST_EXPLAINED).max(1),
@@ -123,14 +125,17 @@ impl Forecast {
             self.begin_day(catalogs);
             return !self.is_done;
         }
+
         self.next += 1;
         let now = self.demand.instant(self.days[day], (number as f64 + 0.5) / self.visits_per_day as f64);
         if !self.span.contains(now) {
             return true;
         }
+
         let visitors = Arc::clone(&self.demand.visitors);
         let (visitor, id) = visitor(&visitors, number);
         let visit = Visit { visitor, id, now, day, seed: xxh3_64_with_seed(&number.to_le_bytes(), day as u64) };
+
         let last = self.runs.len() - 1;
         let mut answers = Vec::new();
         for (index, (run, under)) in self.runs.iter_mut().zip(catalogs).enumerate() {
@@ -143,6 +148,7 @@ impl Forecast {
             }
             answers.push(run.visit(*under, &visit, self.weight));
         }
+
         self.visits += 1;
         self.note_displaced(&answers[0], &answers[last]);
         true
@@ -176,11 +182,13 @@ impl Forecast {
         let from = self.days[self.days.len() - 1].until;
         self.is_done = from >= self.span.until;
         let Some(last) = catalogs.get(self.runs.len() - 1).filter(|_| !self.is_done) else { return };
+
         self.days.push(last.snapshot.calendar().frame(from).day);
         self.next = 0;
         for (run, under) in self.runs.iter_mut().zip(catalogs) {
             run.pools.begin_day(*under, from);
         }
+
         for number in 0..self.visits_per_day {
             let (_, id) = visitor(&self.demand.visitors, number);
             let draw = xxh3_64_with_seed(id.customer.0.as_bytes(), self.days.len() as u64) as f64 / u64::MAX as f64;

@@ -72,12 +72,14 @@ impl Pools {
                 if self.by_cap.get(&cap.cap).is_some_and(|pool| pool.span.contains(now)) {
                     continue;
                 }
+
                 let ended = self.by_cap.remove(&cap.cap);
                 let Balance { used, pacer } = balance(cap.cap, ended).unwrap_or(Balance { used: 0, pacer: None });
                 let span = period_of(cap).map_or(Span::ALWAYS, |period| calendar.span_at(period, now));
                 let batch = (cap.limit / cap.cost / PACED_UNITS_MIN).clamp(1, self.weight);
                 let terms = terms_of(cap, span);
                 let size = Size { limit: cap.limit, unit: cap.cost * batch };
+
                 let pacer =
                     timetable_of(calendar, offer, cap, span, pacer.as_ref(), now).map(|timetable| match pacer {
                         Some(mut running)
@@ -89,11 +91,13 @@ impl Pools {
                         Some(other) => other.successor(size, timetable, now).having_used(used),
                         None => Pacer::new(size, timetable, used, now),
                     });
+
                 let part = |number: u64| {
                     let amount = used / COOLING_PARTS + u64::from(number <= used % COOLING_PARTS);
                     (now.plus_ms(terms.cooling_ms / COOLING_PARTS as i64 * number as i64), amount)
                 };
                 let cooling = (1..=COOLING_PARTS).filter(|_| terms.cooling_ms > 0).map(part).collect();
+
                 let offer = offer.key;
                 let limit = cap.limit;
                 let cooling_ms = terms.cooling_ms;

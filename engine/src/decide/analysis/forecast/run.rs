@@ -95,12 +95,14 @@ impl Run {
         let request = Request { explain: Explain::Full { limit: u32::MAX }, ..visit.request() };
         let at = Instant { now: visit.now, frame: under.snapshot.calendar().frame(visit.now) };
         let subject = Subject { profile: Some(&profile), symbols };
+
         let mut scratch = Scratch::new();
         scratch.steps = Some(under.catalog.quotas().decision_steps.saturating_mul(EXPLANATION_BUDGETS));
         let binding = &mut Binding::new();
         let learned = trace.learned();
         let decision =
             decide(under.snapshot, subject, binding, &self.pools, learned, &request, &at, visit.seed, &mut scratch);
+
         for removed in decision.explanation.iter().flat_map(|explanation| &explanation.removed) {
             *self.offers.entry(removed.offer).or_default().lost.entry(removed.reason).or_default() += 1;
         }
@@ -118,6 +120,7 @@ impl Run {
         let subject = Subject { profile: Some(&profile), symbols };
         let at = Instant { now, frame: snapshot.calendar().frame(now) };
         let binding = &mut Binding::new();
+
         let mut delivered = BTreeMap::new();
         let mut waiting = weight;
         let mut take = None;
@@ -133,10 +136,12 @@ impl Run {
                 visit.seed,
                 &mut self.scratch,
             );
+
             let is_control = decision.arm.as_ref().is_some_and(|arm| arm.control);
             let pays = |chosen: &Proposition| chosen.kind == PropositionKind::Regular && !is_control;
             let rooms = decision.propositions.iter().map(|chosen| self.pools.room(under, chosen, pays(chosen), now));
             let served = rooms.filter(|_| parts_left > 0).fold(waiting, u64::min).max(1);
+
             // The simulated customer gets the history of the last part. `enrolls` makes a take of every answer, so that impressions find it.
             let id = DecisionId(visit.seed);
             let taking = Taking {
@@ -158,11 +163,13 @@ impl Run {
                 outcome.exhausted_at = outcome.exhausted_at.or(were_last.then_some(now));
                 *delivered.entry(chosen.offer).or_default() += count;
             }
+
             waiting -= served;
             if waiting == 0 {
                 break;
             }
         }
+
         let local = snapshot.customer_instant(subject, now).unwrap_or(at);
         if let Some(take) = take {
             self.record(under, visit, profile, take, &local);
@@ -175,6 +182,7 @@ impl Run {
         let Profile { exposures, interactions, .. } = profile;
         let ProfileId { tenant, customer } = &visit.id;
         self.histories.put_profile(&visit.id, Profile { exposures, interactions, ..Profile::default() });
+
         let is_own = |account| matches!(account, TakeAccount::Profile { .. });
         take.propositions.iter_mut().for_each(|chosen| chosen.takes.retain(|unit| is_own(unit.account)));
         take.counts.retain(|(_, unit)| is_own(unit.account));
@@ -182,6 +190,7 @@ impl Run {
         let decision = take.decision;
         let answerable_until = take.answerable_until;
         self.apply(ShardOp::Take(Box::new(take)), at.now);
+
         for (chosen, rank) in propositions.iter().zip(1..).filter(|(chosen, _)| !chosen.implied_impression) {
             let request = RespondRequest {
                 tenant: tenant.clone(),
