@@ -41,7 +41,7 @@ async fn no_policy_takes_a_config_that_would_switch_it_off() {
     let mut rows = vec![row(&[
         "Policy",
         "Unknown customer",
-        "Member",
+        "Field",
         "missing or null",
         "empty",
         "wrong type",

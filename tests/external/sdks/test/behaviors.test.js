@@ -295,7 +295,7 @@ behavior("Python's typed requests lose the client's ids", "kevel", {}, async (sh
   ]);
 });
 
-behavior("Python needs numbers as ids, and a member decisions", "kevel", {}, async (shop) => {
+behavior("Python needs numbers as ids, and a field decisions", "kevel", {}, async (shop) => {
   front.edit(({ body }) => (body.decisions.div0.adId = body.decisions.div0.offerId));
   assert.equal(await python(shop, TYPED_REQUEST), "ValueError");
   front.edit(({ body }) => delete body.decisions);
