@@ -13,14 +13,14 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::history::{Answer, Call, Line, write};
+use crate::history::{Call, CallResult, Line, write};
 use crate::limits::{CALL_MAX, CONNECT_MAX, TRY_MAX, TRY_PAUSE};
 use crate::supervisor::DEV_KEY;
 
 /// Writes the history of a run, and keeps its clock.
 #[derive(Debug)]
 pub struct Recorder {
-    begun: Instant,
+    started_at: Instant,
     /// All clients write to it, a line at a time.
     file: Mutex<BufWriter<File>>,
     next: AtomicU64,
@@ -36,7 +36,7 @@ impl Recorder {
         let file = File::create(path).with_context(|| format!("cannot write {}", path.display()))?;
         let next = AtomicU64::new(0);
         let answered = AtomicU64::new(0);
-        Ok(Recorder { begun: Instant::now(), file: Mutex::new(BufWriter::new(file)), next, answered })
+        Ok(Recorder { started_at: Instant::now(), file: Mutex::new(BufWriter::new(file)), next, answered })
     }
 
     /// Microseconds since the run began.
@@ -45,7 +45,7 @@ impl Recorder {
     }
 
     fn us_at(&self, instant: Instant) -> u64 {
-        u64::try_from((instant - self.begun).as_micros()).unwrap_or(u64::MAX)
+        u64::try_from((instant - self.started_at).as_micros()).unwrap_or(u64::MAX)
     }
 
     /// Returns the number of calls answered so far.
@@ -200,8 +200,8 @@ impl Caller {
         &mut self,
         call: Call,
         request: Request,
-        read: impl FnOnce(u64, &Value) -> Option<Answer>,
-    ) -> (u64, Option<(Answer, Value)>) {
+        read: impl FnOnce(u64, &Value) -> Option<CallResult>,
+    ) -> (u64, Option<(CallResult, Value)>) {
         self.record_failing(call, request, |_| None, read).await
     }
 
@@ -210,13 +210,13 @@ impl Caller {
         &mut self,
         call: Call,
         request: Request,
-        refused: impl FnOnce(StatusCode) -> Option<Answer>,
-        read: impl FnOnce(u64, &Value) -> Option<Answer>,
-    ) -> (u64, Option<(Answer, Value)>) {
+        refused: impl FnOnce(StatusCode) -> Option<CallResult>,
+        read: impl FnOnce(u64, &Value) -> Option<CallResult>,
+    ) -> (u64, Option<(CallResult, Value)>) {
         let recorder = Arc::clone(&self.recorder);
         let id = recorder.next.fetch_add(1, Ordering::Relaxed);
-        let begun_us = recorder.now_us();
-        recorder.put(&Line::Invoke { id, client: self.client, at_us: begun_us, call });
+        let invoked_us = recorder.now_us();
+        recorder.put(&Line::Invoke { id, client: self.client, at_us: invoked_us, call });
 
         let reached = self.reach(&request).await;
         let at_us = recorder.now_us();
@@ -230,7 +230,7 @@ impl Caller {
             },
             Reached::Fail { status, why } => match status.and_then(refused) {
                 Some(answer) => {
-                    (Line::Ok { id, at_us, sent_us: begun_us, answer: answer.clone() }, Some((answer, Value::Null)))
+                    (Line::Ok { id, at_us, sent_us: invoked_us, answer: answer.clone() }, Some((answer, Value::Null)))
                 }
                 None => (Line::Fail { id, at_us, why }, None),
             },

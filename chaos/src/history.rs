@@ -12,21 +12,21 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "call", rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum Call {
-    /// A new offer. Answered with [`Answer::Created`].
+    /// A new offer. Answered with [`CallResult::Created`].
     Create {
         /// Limit of its global cap on impressions.
         global: Option<u64>,
         /// Limit of its cap on impressions of each customer.
         per_customer: Option<u64>,
     },
-    /// A decision that reserves what it proposes. Answered with [`Answer::Decided`].
+    /// A decision that reserves what it proposes. Answered with [`CallResult::Decided`].
     Recommend {
         /// The customer to decide for.
         customer: String,
         /// Idempotency key.
         key: Option<String>,
     },
-    /// An impression of a proposed offer. Answered with [`Answer::Responded`].
+    /// An impression of a proposed offer. Answered with [`CallResult::Responded`].
     Respond {
         /// The customer who saw the offer.
         customer: String,
@@ -35,36 +35,37 @@ pub enum Call {
         /// Idempotency key: no other operation has it.
         key: String,
     },
-    /// An acknowledged `Respond`, sent once more with its key. Answered with [`Answer::Responded`].
+    /// An acknowledged `Respond`, sent once more with its key. Answered with [`CallResult::Responded`].
     Repeat {
         /// Id of the operation that is repeated.
         of: u64,
     },
-    /// An order of the simulator's shop, or one of its refunds. Answered with [`Answer::Done`]. The simulator checks these itself.
+    /// An order of the simulator's shop, or one of its refunds. Answered with [`CallResult::Done`].
+    /// The simulator checks these itself.
     Order {
         /// The number of the order.
         order: u64,
         /// The number of the refund.
         refund: Option<u64>,
     },
-    /// Sets the one number in a customer's profile. Answered with [`Answer::Done`].
+    /// Sets the one number in a customer's profile. Answered with [`CallResult::Done`].
     WriteProfile {
         /// The customer whose profile is written.
         customer: String,
         /// The number: no other write of this profile has it.
         value: u64,
     },
-    /// Reads that number. Answered with [`Answer::Profile`].
+    /// Reads that number. Answered with [`CallResult::Profile`].
     ReadProfile {
         /// The customer whose profile is read.
         customer: String,
     },
-    /// An emergency exclusion, for ever. Answered with [`Answer::Done`].
+    /// An emergency exclusion, for ever. Answered with [`CallResult::Done`].
     Exclude {
         /// The offer to exclude.
         offer: String,
     },
-    /// The accounts of an offer's global cap. Answered with [`Answer::Budget`].
+    /// The accounts of an offer's global cap. Answered with [`CallResult::Budget`].
     ReadBudget {
         /// The offer whose accounts are read.
         offer: String,
@@ -73,14 +74,14 @@ pub enum Call {
         /// Everything was healed long enough ago, and no other call is under way.
         settled: bool,
     },
-    /// Sets the one number in an offer's description. Answered with [`Answer::Revised`].
+    /// Sets the one number in an offer's description. Answered with [`CallResult::Revised`].
     Edit {
         /// The offer to edit.
         offer: String,
         /// The number: no other edit of this offer has it.
         value: u64,
     },
-    /// Reads that number, of a catalog that is not older than a revision. Answered with [`Answer::Offer`].
+    /// Reads that number, of a catalog that is not older than a revision. Answered with [`CallResult::Offer`].
     ReadOffer {
         /// The offer to read.
         offer: String,
@@ -92,7 +93,7 @@ pub enum Call {
 /// The answer to a call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "answer", rename_all = "camelCase", rename_all_fields = "camelCase")]
-pub enum Answer {
+pub enum CallResult {
     /// To a write that has nothing to tell.
     Done,
     /// The id of what was created.
@@ -196,7 +197,7 @@ pub enum Outcome {
         /// Time when the answer arrived.
         returned_us: u64,
         /// The answer.
-        answer: Answer,
+        answer: CallResult,
     },
     /// Refused, and certainly without effect.
     Fail,
@@ -206,7 +207,7 @@ pub enum Outcome {
 
 impl Operation {
     /// The answer, if there was one, and when it came.
-    pub fn answered(&self) -> Option<(u64, &Answer)> {
+    pub fn answered(&self) -> Option<(u64, &CallResult)> {
         match &self.outcome {
             Outcome::Ok { returned_us, answer, .. } => Some((*returned_us, answer)),
             Outcome::Fail | Outcome::Unknown => None,
@@ -245,7 +246,7 @@ pub enum Line {
         sent_us: u64,
         /// The answer.
         #[serde(flatten)]
-        answer: Answer,
+        answer: CallResult,
     },
     /// It was refused without effect.
     Fail {
@@ -333,7 +334,7 @@ mod tests {
 
     #[test]
     fn what_is_written_is_read_and_a_call_without_an_end_is_unknown() {
-        let answer = Answer::Profile { value: Some(3) };
+        let answer = CallResult::Profile { value: Some(3) };
         let lines = [
             invoke(0),
             invoke(1),
@@ -353,7 +354,7 @@ mod tests {
 
     #[test]
     fn the_lines_say_what_they_are() {
-        let responded = Answer::Responded(Responded { recorded: true, ..Responded::default() });
+        let responded = CallResult::Responded(Responded { recorded: true, ..Responded::default() });
         let lines = text(&[invoke(4), Line::Ok { id: 4, at_us: 2, sent_us: 1, answer: responded }]);
         let golden = concat!(
             r#"{"type":"invoke","id":4,"client":7,"atUs":40,"call":"readProfile","customer":"c"}"#,

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::client::{Caller, Endpoints, Reached, Recorder, Request};
-use crate::history::{Answer, Budget, Call, Responded};
+use crate::history::{Budget, Call, CallResult, Responded};
 
 /// Each customer may see the scarce offer so often.
 const PER_CUSTOMER: u64 = 3;
@@ -81,17 +81,17 @@ impl Shop {
         for (name, priority, (global, per_customer, caps)) in
             [("scarce", 90, scarce), ("counted", 80, counted), ("edited", 10, plain)]
         {
-            let mut made = None;
+            let mut offer_id = None;
             // A slow machine may leave it open whether one was made: then there is one more that nobody looks at.
             for turn in 0..SETUP_TRIES {
                 let name = format!("{name} {turn}");
                 let body = json!({"name": name, "status": "active", "priority": priority, "caps": caps});
-                made = create(&mut caller, Call::Create { global, per_customer }, body).await;
-                if made.is_some() {
+                offer_id = create(&mut caller, Call::Create { global, per_customer }, body).await;
+                if offer_id.is_some() {
                     break;
                 }
             }
-            offers.push(made.with_context(|| format!("{name} is not made: the history says why"))?);
+            offers.push(offer_id.with_context(|| format!("{name} is not made: the history says why"))?);
         }
 
         let [scarce, counted, edited]: [String; 3] = offers.try_into().expect("three were made");
@@ -107,22 +107,22 @@ impl Shop {
     /// # Errors
     /// When a client cannot be built.
     pub fn fill(self: &Arc<Shop>, clients: u64, seed: u64) -> anyhow::Result<JoinSet<()>> {
-        let mut inside = JoinSet::new();
+        let mut tasks = JoinSet::new();
         for number in 1..=clients {
             let (caller, draw) = self.client(number, seed)?;
-            inside.spawn(Arc::clone(self).shop(caller, draw));
+            tasks.spawn(Arc::clone(self).shop(caller, draw));
         }
 
         for number in [1, 2] {
             let (caller, draw) = self.client(clients + number, seed)?;
-            inside.spawn(Arc::clone(self).count(caller, draw));
+            tasks.spawn(Arc::clone(self).count(caller, draw));
         }
 
         let (caller, _) = self.client(clients + 3, seed)?;
-        inside.spawn(Arc::clone(self).edit(caller));
+        tasks.spawn(Arc::clone(self).edit(caller));
         let (caller, _) = self.client(clients + 4, seed)?;
-        inside.spawn(Arc::clone(self).exclude(caller));
-        Ok(inside)
+        tasks.spawn(Arc::clone(self).exclude(caller));
+        Ok(tasks)
     }
 
     fn client(&self, number: u64, seed: u64) -> anyhow::Result<(Caller, Rng)> {
@@ -147,16 +147,16 @@ impl Shop {
     ///
     /// # Errors
     /// When a client cannot be built.
-    pub async fn repeat(self: &Arc<Shop>, most: usize, at_once: u64) -> anyhow::Result<()> {
+    pub async fn repeat(self: &Arc<Shop>, max_calls: usize, at_once: u64) -> anyhow::Result<()> {
         let all = std::mem::take(&mut *self.acknowledged.lock().expect("no holder panics"));
-        let step = all.len().div_ceil(most.max(1)).max(1);
+        let step = all.len().div_ceil(max_calls.max(1)).max(1);
         let left = Arc::new(Mutex::new(all.into_iter().step_by(step).collect::<Vec<_>>()));
 
-        let mut inside = JoinSet::new();
+        let mut tasks = JoinSet::new();
         for number in 0..at_once {
             let (mut caller, _) = self.client(1_000 + number, 0)?;
             let left = Arc::clone(&left);
-            inside.spawn(async move {
+            tasks.spawn(async move {
                 loop {
                     let next = left.lock().expect("no holder panics").pop();
                     let Some(Acknowledged { id, body, key }) = next else { break };
@@ -166,7 +166,7 @@ impl Shop {
             });
         }
 
-        while let Some(ended) = inside.join_next().await {
+        while let Some(ended) = tasks.join_next().await {
             ended?;
         }
         Ok(())
@@ -264,7 +264,7 @@ impl Shop {
         let path = format!("/api/v1/offers/{offer}/budget?consistency=linearizable");
         let request = Request::new(Method::GET, path, Value::Null);
         match caller.record(call, request, |_, body| budget(body)).await.1 {
-            Some((Answer::Budget(budget), _)) => Some(budget),
+            Some((CallResult::Budget(budget), _)) => Some(budget),
             Some(_) | None => None,
         }
     }
@@ -282,8 +282,8 @@ impl Shop {
             in_change_set = !in_change_set;
 
             let call = Call::Edit { offer: offer.clone(), value };
-            let revised = |_, body: &Value| Some(Answer::Revised { revision: body["revision"].as_u64()? });
-            if let (_, Some((Answer::Revised { revision }, _))) = caller.record(call, request, revised).await {
+            let revised = |_, body: &Value| Some(CallResult::Revised { revision: body["revision"].as_u64()? });
+            if let (_, Some((CallResult::Revised { revision }, _))) = caller.record(call, request, revised).await {
                 least = revision;
             }
 
@@ -292,7 +292,7 @@ impl Shop {
                 let request = Request { least: Some(least), ..Request::new(Method::GET, &path, Value::Null) };
                 let read = |catalog, body: &Value| {
                     let value = body["shortDesc"].as_str().and_then(|text| text.parse().ok());
-                    Some(Answer::Offer { catalog, revision: body["revision"].as_u64()?, value })
+                    Some(CallResult::Offer { catalog, revision: body["revision"].as_u64()?, value })
                 };
                 caller.record(call, request, read).await;
             }
@@ -306,11 +306,11 @@ impl Shop {
         while self.is_open() {
             let name = format!("brief {}", self.unique());
             let body = json!({"name": name, "status": "active", "priority": 95});
-            let made = create(&mut caller, Call::Create { global: None, per_customer: None }, body).await;
+            let offer_id = create(&mut caller, Call::Create { global: None, per_customer: None }, body).await;
             sleep(BRIEF).await;
 
             // One that may have been made without our knowing stays as it is.
-            let Some(offer) = made else { continue };
+            let Some(offer) = offer_id else { continue };
             in_change_set = !in_change_set;
             // As often as it takes, also when the shop is about to close: it is recommended until then.
             for _ in 0..20 {
@@ -319,7 +319,7 @@ impl Shop {
                     update_offer(&mut caller, &offer, json!({"emergencyExcluded": true}), in_change_set).await;
                 let request = Request { may_repeat: request.method == Method::PUT, ..request };
                 let done = |_, body: &Value| {
-                    (body["emergencyExcluded"] == true || body["status"] == "published").then_some(Answer::Done)
+                    (body["emergencyExcluded"] == true || body["status"] == "published").then_some(CallResult::Done)
                 };
                 if caller.record(call, request, done).await.1.is_some() {
                     break;
@@ -347,9 +347,9 @@ async fn update_offer(caller: &mut Caller, offer: &str, set: Value, in_change_se
 
 async fn create(caller: &mut Caller, call: Call, body: Value) -> Option<String> {
     let request = Request::new(Method::POST, "/api/v1/offers", body);
-    let created = |_, body: &Value| Some(Answer::Created { offer: body["id"].as_str()?.to_owned() });
+    let created = |_, body: &Value| Some(CallResult::Created { offer: body["id"].as_str()?.to_owned() });
     match caller.record(call, request, created).await.1 {
-        Some((Answer::Created { offer }, _)) => Some(offer),
+        Some((CallResult::Created { offer }, _)) => Some(offer),
         Some(_) | None => None,
     }
 }
@@ -365,7 +365,7 @@ async fn recommend(caller: &mut Caller, customer: &str, key: Option<&str>) -> Op
     let decided = |_, body: &Value| {
         let offers =
             body["decisions"].as_array()?.iter().map(|decision| Some(decision["offerId"].as_str()?.to_owned()));
-        Some(Answer::Decided { offers: offers.collect::<Option<Vec<_>>>()? })
+        Some(CallResult::Decided { offers: offers.collect::<Option<Vec<_>>>()? })
     };
     Some(caller.record(call, request, decided).await.1?.1)
 }
@@ -373,19 +373,19 @@ async fn recommend(caller: &mut Caller, customer: &str, key: Option<&str>) -> Op
 async fn write_profile(caller: &mut Caller, customer: String, value: u64) {
     let path = format!("/api/v1/profiles/{customer}");
     let request = Request::new(Method::PUT, path, json!({"attributes": {"n": value}}));
-    caller.record(Call::WriteProfile { customer, value }, request, |_, _| Some(Answer::Done)).await;
+    caller.record(Call::WriteProfile { customer, value }, request, |_, _| Some(CallResult::Done)).await;
 }
 
 async fn read_profile(caller: &mut Caller, customer: String) {
     let request = Request::new(Method::GET, format!("/api/v1/profiles/{customer}"), Value::Null);
-    let nothing = |status| (status == StatusCode::NOT_FOUND).then_some(Answer::Profile { value: None });
-    let read = |_, body: &Value| Some(Answer::Profile { value: Some(whole(&body["attributes"]["n"])?) });
+    let nothing = |status| (status == StatusCode::NOT_FOUND).then_some(CallResult::Profile { value: None });
+    let read = |_, body: &Value| Some(CallResult::Profile { value: Some(whole(&body["attributes"]["n"])?) });
     caller.record_failing(Call::ReadProfile { customer }, request, nothing, read).await;
 }
 
-fn responded(body: &Value) -> Option<Answer> {
+fn responded(body: &Value) -> Option<CallResult> {
     let is = |member: &str| body[member].as_bool();
-    Some(Answer::Responded(Responded {
+    Some(CallResult::Responded(Responded {
         recorded: is("recorded")?,
         duplicate: is("duplicate")?,
         late: is("late")?,
@@ -394,9 +394,9 @@ fn responded(body: &Value) -> Option<Answer> {
     }))
 }
 
-fn budget(body: &Value) -> Option<Answer> {
+fn budget(body: &Value) -> Option<CallResult> {
     let number = |member: &str| body[member].as_i64();
-    Some(Answer::Budget(Budget {
+    Some(CallResult::Budget(Budget {
         limit: number("limit")?,
         pool: number("pool")?,
         in_flight: number("inFlight")?,
@@ -419,11 +419,11 @@ mod tests {
     fn answers_are_read_whole_or_not_at_all() {
         let answer = json!({"recorded": true, "duplicate": false, "late": true, "repeat": false, "overCap": false});
         let expected = Responded { recorded: true, late: true, ..Responded::default() };
-        assert_eq!(responded(&answer), Some(Answer::Responded(expected)));
+        assert_eq!(responded(&answer), Some(CallResult::Responded(expected)));
         assert_eq!(responded(&json!({"recorded": true})), None);
         let answer = json!({"limit": 9, "pool": -1, "inFlight": 2, "free": 3, "reserved": 4, "spent": 1, "shards": []});
         let expected = Budget { limit: 9, pool: -1, in_flight: 2, free: 3, reserved: 4, spent: 1 };
-        assert_eq!(budget(&answer), Some(Answer::Budget(expected)));
+        assert_eq!(budget(&answer), Some(CallResult::Budget(expected)));
         assert_eq!(budget(&json!({"offerId": "o", "accounts": []})), None);
         assert_eq!(
             (whole(&json!(7)), whole(&json!(7.0)), whole(&json!(7.5)), whole(&json!("7"))),

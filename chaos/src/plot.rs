@@ -17,9 +17,9 @@ pub fn throughput(per_second: &[usize], faults: &[(u64, u64, Kind)]) -> String {
 
 fn draw(per_second: &[usize], faults: &[(u64, u64, Kind)]) -> Result<String, std::fmt::Error> {
     let seconds = per_second.len().max(1) as f64;
-    let most = per_second.iter().copied().max().unwrap_or(0).max(1) as f64;
+    let peak = per_second.iter().copied().max().unwrap_or(0).max(1) as f64;
     let x = |second: f64| LEFT + (WIDTH - LEFT - 8.0) * (second / seconds).clamp(0.0, 1.0);
-    let y = |count: f64| TOP + (HEIGHT - TOP - BOTTOM) * (1.0 - count / most);
+    let y = |count: f64| TOP + (HEIGHT - TOP - BOTTOM) * (1.0 - count / peak);
 
     let mut svg = String::new();
     writeln!(
@@ -50,7 +50,7 @@ fn draw(per_second: &[usize], faults: &[(u64, u64, Kind)]) -> Result<String, std
 
     writeln!(svg, r##"<path d="M{LEFT} {TOP}V{0}H{1}" fill="none" stroke="#6b7280"/>"##, y(0.0), x(seconds))?;
     for part in 0..=4 {
-        let count = (most * f64::from(part) / 4.0).round();
+        let count = (peak * f64::from(part) / 4.0).round();
         writeln!(svg, r#"<text x="{}" y="{:.1}" text-anchor="end">{count}</text>"#, LEFT - 5.0, y(count) + 4.0)?;
     }
     for part in 0..=8 {

@@ -101,10 +101,10 @@ async fn relay(
     from.set_nodelay(true)?;
     let first = timeout(TRY_MAX, first_message(&mut from)).await.map_err(io::Error::other)??;
     let dialer = dialer(&first, addresses);
-    let there = dialer.map(|dialer| (dialer, number));
+    let forward = dialer.map(|dialer| (dialer, number));
     let back = dialer.map(|dialer| (number, dialer));
 
-    links.open(there).await;
+    links.open(forward).await;
     let mut to = TcpStream::connect(upstream).await?;
     to.set_nodelay(true)?;
     to.write_all(&first).await?;
@@ -114,7 +114,7 @@ async fn relay(
     // Half a connection is of no use to nodes: whichever ends first ends both.
     tokio::select! {
         biased;
-        ended = pump(from_read, to_write, there, links) => ended,
+        ended = pump(from_read, to_write, forward, links) => ended,
         ended = pump(to_read, from_write, back, links) => ended,
     }
 }
@@ -199,7 +199,7 @@ mod tests {
         stream
     }
 
-    async fn heard(stream: &mut TcpStream, bytes: &[u8]) -> bool {
+    async fn is_echoed(stream: &mut TcpStream, bytes: &[u8]) -> bool {
         let mut back = vec![0; bytes.len()];
         let read = timeout(MOMENT, stream.read_exact(&mut back)).await;
         read.is_ok_and(|read| read.is_ok()) && back == bytes
@@ -220,10 +220,10 @@ mod tests {
             comes_back(&mut stream, &hello("10.0.0.1:700")).await;
             links.cut([way]);
             stream.write_all(b"held").await.unwrap();
-            assert!(!heard(&mut stream, b"held").await, "{way:?}");
+            assert!(!is_echoed(&mut stream, b"held").await, "{way:?}");
             // A new connection gets nowhere either, and others are not touched.
             let mut new = dial(address, "10.0.0.1:700").await;
-            assert!(!heard(&mut new, b"p").await, "{way:?}");
+            assert!(!is_echoed(&mut new, b"p").await, "{way:?}");
             let mut other = dial(address, "10.0.0.1:7000").await;
             comes_back(&mut other, &hello("10.0.0.1:7000")).await;
             links.heal();

@@ -32,7 +32,7 @@ pub struct Run {
 /// A fault and what clients felt of it.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Felt {
+pub struct FaultImpact {
     /// The fault.
     #[serde(flatten)]
     pub fault: Fault,
@@ -63,7 +63,7 @@ pub struct Report {
     /// Longest wait for the answer to a call about a customer while one node that led was killed and came back.
     pub worst_failover_ms: u64,
     /// In the order in which they were injected.
-    pub faults: Vec<Felt>,
+    pub faults: Vec<FaultImpact>,
     /// The verdicts of the checks.
     pub verdicts: Vec<Verdict>,
     /// Answers in each second.
@@ -93,10 +93,10 @@ impl Report {
         answers.sort_unstable();
         about_customers.sort_unstable();
 
-        let felt = |fault| feel(fault, &answers, &about_customers, &unknown_at);
-        let faults: Vec<Felt> = faults.into_iter().map(felt).collect();
+        let impact = |fault| measure_impact(fault, &answers, &about_customers, &unknown_at);
+        let faults: Vec<FaultImpact> = faults.into_iter().map(impact).collect();
         let is_failover = |fault: &Fault| fault.kind == Kind::Kill && fault.hit_a_leader && fault.keeps_quorum;
-        let failovers = faults.iter().filter(|felt| is_failover(&felt.fault));
+        let failovers = faults.iter().filter(|impact| is_failover(&impact.fault));
 
         Report {
             run,
@@ -104,7 +104,7 @@ impl Report {
             ok: answers.len(),
             failed: history.len() - answers.len() - unknown_at.len(),
             unknown: unknown_at.len(),
-            worst_failover_ms: failovers.map(|felt| felt.longest_wait_ms).max().unwrap_or(0),
+            worst_failover_ms: failovers.map(|impact| impact.longest_wait_ms).max().unwrap_or(0),
             faults,
             verdicts,
             per_second,
@@ -122,17 +122,17 @@ impl Report {
         };
         write("report.json", serde_json::to_string_pretty(self)? + "\n")?;
         let spans: Vec<_> =
-            self.faults.iter().map(|felt| (felt.fault.from_us, felt.fault.until_us, felt.fault.kind)).collect();
+            self.faults.iter().map(|impact| (impact.fault.from_us, impact.fault.until_us, impact.fault.kind)).collect();
         write("throughput.svg", throughput(&self.per_second, &spans))?;
         write("report.md", self.markdown())
     }
 
     /// For people.
     pub fn markdown(&self) -> String {
-        self.tell().expect("memory can be written")
+        self.render_markdown().expect("memory can be written")
     }
 
-    fn tell(&self) -> Result<String, std::fmt::Error> {
+    fn render_markdown(&self) -> Result<String, std::fmt::Error> {
         let mut text = String::new();
         let Run { seed, nodes, shards, clients, faults_for_s, kinds } = &self.run;
         let kinds: Vec<_> = kinds.iter().map(|kind| kind.as_str()).collect();
@@ -180,7 +180,7 @@ impl Report {
             "| At | Lasted | Fault | Answers | Unknown | Longest wait | Silence |\n|---:|---:|---|---:|---:|---:|---:|"
         )?;
 
-        for Felt { fault, ok, unknown, silence_ms, longest_wait_ms } in &self.faults {
+        for FaultImpact { fault, ok, unknown, silence_ms, longest_wait_ms } in &self.faults {
             let at = fault.from_us as f64 / 1e6;
             let lasted = (fault.until_us - fault.from_us) as f64 / 1e6;
             let kind = fault.kind.as_str();
@@ -214,7 +214,12 @@ fn is_about_a_customer(call: &Call) -> bool {
 }
 
 /// Answers, and those to calls about customers: when each came and when it was asked for, in the order in which they came.
-fn feel(fault: Fault, answers: &[(u64, u64)], about_customers: &[(u64, u64)], unknown_at: &[u64]) -> Felt {
+fn measure_impact(
+    fault: Fault,
+    answers: &[(u64, u64)],
+    about_customers: &[(u64, u64)],
+    unknown_at: &[u64],
+) -> FaultImpact {
     let from = fault.from_us;
     let until = fault.until_us;
     let first = |of: &[(u64, u64)]| of.partition_point(|(returned, _)| *returned < from);
@@ -231,7 +236,7 @@ fn feel(fault: Fault, answers: &[(u64, u64)], about_customers: &[(u64, u64)], un
     let waits = about_customers[first(about_customers)..].iter().filter(overlaps);
     let waits = waits.map(|(returned, invoked)| returned - invoked);
 
-    Felt {
+    FaultImpact {
         ok: during.len(),
         unknown: unknown_at.iter().filter(|at| (from..=until).contains(at)).count(),
         silence_ms: silence_us / 1_000,
@@ -243,13 +248,13 @@ fn feel(fault: Fault, answers: &[(u64, u64)], about_customers: &[(u64, u64)], un
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Answer, Outcome};
+    use crate::history::{CallResult, Outcome};
 
     fn operation(id: u64, invoked_ms: u64, returned_ms: Option<u64>) -> Operation {
         let answered = |returned_ms: u64| Outcome::Ok {
             sent_us: invoked_ms * 1_000,
             returned_us: returned_ms * 1_000,
-            answer: Answer::Done,
+            answer: CallResult::Done,
         };
         let outcome = returned_ms.map_or(Outcome::Unknown, answered);
         let call = Call::ReadProfile { customer: "c".to_owned() };
@@ -283,8 +288,8 @@ mod tests {
     #[test]
     fn what_clients_felt_of_a_fault_is_measured_while_it_lasted() {
         let report = report();
-        let felt = &report.faults[0];
-        assert_eq!((felt.ok, felt.unknown, felt.silence_ms, felt.longest_wait_ms), (2, 1, 1_600, 1_900));
+        let impact = &report.faults[0];
+        assert_eq!((impact.ok, impact.unknown, impact.silence_ms, impact.longest_wait_ms), (2, 1, 1_600, 1_900));
         assert_eq!((report.ok, report.failed, report.unknown, report.worst_failover_ms), (5, 0, 1, 1_900));
         assert_eq!(report.per_second, [1, 1, 1, 1, 0, 0, 0, 0, 0, 1]);
         assert!(report.passed);

@@ -69,10 +69,10 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Report> {
     let limit = (settings.faults.as_secs() * SCARCE_PER_SECOND).max(1);
     let shop = Shop::open(Arc::clone(&endpoints), Arc::clone(&recorder), limit).await?;
     let exports = Exports::start(settings, endpoints).await?;
-    let inside = shop.fill(settings.clients, settings.seed)?;
+    let tasks = shop.fill(settings.clients, settings.seed)?;
 
     let mut nemesis = Nemesis::new(cluster, operator, Arc::clone(&recorder), settings.seed, open);
-    let (faults, mut recovery) = suffer(&mut nemesis, settings).await;
+    let (faults, mut recovery) = run_faults(&mut nemesis, settings).await;
     if recovery.is_ok() {
         let until = Instant::now() + PATIENCE;
         while recorder.answered() < OK_MIN as u64 && Instant::now() < until {
@@ -81,7 +81,7 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Report> {
     }
 
     shop.close();
-    leave(inside).await?;
+    leave(tasks).await?;
 
     let mut exported = None;
     if recovery.is_ok() {
@@ -101,7 +101,7 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Report> {
     let history = read(BufReader::new(std::fs::File::open(&history_path)?))?;
     let mut verdicts = check(&history);
     verdicts.extend(exported.iter().flat_map(|exported| exported.check(&history)));
-    verdicts.push(stood(&nemesis.cluster, &faults, recovery, settings)?);
+    verdicts.push(check_survival(&nemesis.cluster, &faults, recovery, settings)?);
     verdicts.push(enough(&history, &faults, &settings.kinds));
 
     let run = Run {
@@ -135,8 +135,8 @@ pub(crate) async fn found(settings: &Settings) -> anyhow::Result<(Cluster, Opera
     // The first founds the cluster that the others join.
     for number in 0..settings.nodes {
         cluster.start(number)?;
-        if let Started::Refused(words) = cluster.started(number).await? {
-            anyhow::bail!("node {number} did not start: {words}");
+        if let Started::Refused(last_output) = cluster.started(number).await? {
+            anyhow::bail!("node {number} did not start: {last_output}");
         }
     }
 
@@ -145,10 +145,10 @@ pub(crate) async fn found(settings: &Settings) -> anyhow::Result<(Cluster, Opera
     Ok((cluster, operator))
 }
 
-pub(crate) async fn suffer(nemesis: &mut Nemesis, settings: &Settings) -> (Vec<Fault>, anyhow::Result<()>) {
+pub(crate) async fn run_faults(nemesis: &mut Nemesis, settings: &Settings) -> (Vec<Fault>, anyhow::Result<()>) {
     sleep(CALM).await;
-    let (faults, raged) = nemesis.rage(&settings.kinds, Instant::now() + settings.faults).await;
-    let healed = match raged {
+    let (faults, injected) = nemesis.inject_until(&settings.kinds, Instant::now() + settings.faults).await;
+    let healed = match injected {
         Ok(()) => nemesis.heal().await.context("after the last fault"),
         Err(error) => Err(error),
     };
@@ -158,8 +158,8 @@ pub(crate) async fn suffer(nemesis: &mut Nemesis, settings: &Settings) -> (Vec<F
     (faults, healed)
 }
 
-async fn leave(mut inside: JoinSet<()>) -> anyhow::Result<()> {
-    while let Some(left) = inside.join_next().await {
+async fn leave(mut tasks: JoinSet<()>) -> anyhow::Result<()> {
+    while let Some(left) = tasks.join_next().await {
         left?;
     }
     Ok(())
@@ -175,7 +175,7 @@ async fn examine(shop: &Arc<Shop>, exports: Exports) -> anyhow::Result<Exported>
 }
 
 /// Nodes serve again once they are healed, and none ends or panics by itself.
-pub(crate) fn stood(
+pub(crate) fn check_survival(
     cluster: &Cluster,
     faults: &[Fault],
     recovery: anyhow::Result<()>,
@@ -217,7 +217,7 @@ fn enough(history: &[Operation], faults: &[Fault], kinds: &[Kind]) -> Verdict {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Answer, Call, Outcome};
+    use crate::history::{Call, CallResult, Outcome};
 
     #[test]
     fn a_run_without_a_named_fault_or_with_few_answers_fails() {
@@ -226,7 +226,7 @@ mod tests {
             client: 0,
             invoked_us: id,
             call: Call::ReadProfile { customer: "c".to_owned() },
-            outcome: Outcome::Ok { sent_us: id, returned_us: id, answer: Answer::Profile { value: None } },
+            outcome: Outcome::Ok { sent_us: id, returned_us: id, answer: CallResult::Profile { value: None } },
         };
         let fault = |kind| Fault {
             kind,

@@ -58,7 +58,7 @@ enum Standing {
 pub enum Started {
     /// It answers.
     Serving,
-    /// It ended: so it said last.
+    /// The process exited. The text is the end of its log.
     Refused(String),
 }
 
@@ -166,8 +166,8 @@ impl Cluster {
         self.which(|standing| matches!(standing, Standing::Absent)).first().copied()
     }
 
-    fn which(&self, is_so: impl Fn(&Standing) -> bool) -> Vec<usize> {
-        (0..self.nodes.len()).filter(|number| is_so(&self.nodes[*number].standing)).collect()
+    fn which(&self, predicate: impl Fn(&Standing) -> bool) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|number| predicate(&self.nodes[*number].standing)).collect()
     }
 
     /// Returns a node's data directory.
@@ -236,7 +236,7 @@ impl Cluster {
             }
             sleep(POLL_INTERVAL).await;
         }
-        bail!("node {number} did not serve within {START_MAX:?}; it said:\n{}", log_tail(&self.log(number)));
+        bail!("node {number} did not serve within {START_MAX:?}; its log ends with:\n{}", log_tail(&self.log(number)));
     }
 
     /// Returns the exit status of a node that has ended, and marks the node as down.
@@ -257,7 +257,8 @@ impl Cluster {
     pub fn check_processes(&mut self) -> anyhow::Result<()> {
         for number in self.running() {
             if let Some(status) = self.ended(number)? {
-                self.deaths.push(format!("node {number}: {status}; it said last:\n{}", log_tail(&self.log(number))));
+                self.deaths
+                    .push(format!("node {number}: {status}; its log ends with:\n{}", log_tail(&self.log(number))));
             }
         }
         Ok(())

@@ -14,8 +14,8 @@ pack() { # file, body of the program; prints the checksum
     sha256sum "$1" | cut -d ' ' -f 1
 }
 refused() { # expected words, package, checksum
-    if "$install" "$2" "$3" "my prefix" 2>said; then exit 1; fi
-    grep "$1" said
+    if "$install" "$2" "$3" "my prefix" 2>stderr.log; then exit 1; fi
+    grep "$1" stderr.log
     test "$("my prefix/bin/proffer")" = first
     test "$(ls -A "my prefix/bin")" = proffer
 }

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::Verdict;
-use crate::history::{Answer, Call, Operation, Responded};
+use crate::history::{Call, CallResult, Operation, Responded};
 
 /// An acknowledged outcome that is sent again with its key is known, and answered as it was.
 pub fn check(history: &[Operation]) -> Verdict {
     let mut verdict = Verdict::new("what was acknowledged is known when it comes again");
     let mut first: BTreeMap<u64, &Responded> = BTreeMap::new();
     for operation in history {
-        let Some((_, Answer::Responded(now))) = operation.answered() else { continue };
+        let Some((_, CallResult::Responded(now))) = operation.answered() else { continue };
         if let Call::Respond { .. } = &operation.call {
             first.insert(operation.id, now);
         }
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     fn history(repeated: Responded) -> [Operation; 2] {
-        [shown(20, "a"), ok(40, Call::Repeat { of: 20 }, Answer::Responded(repeated))]
+        [shown(20, "a"), ok(40, Call::Repeat { of: 20 }, CallResult::Responded(repeated))]
     }
 
     #[test]
@@ -46,12 +46,12 @@ mod tests {
     fn an_acknowledgment_that_came_of_a_second_try_is_one() {
         let tried_twice = Responded { duplicate: true, ..COUNTED };
         let [_, again] = history(tried_twice);
-        let first = ok(20, super::super::fixtures::respond("a"), Answer::Responded(tried_twice));
+        let first = ok(20, super::super::fixtures::respond("a"), CallResult::Responded(tried_twice));
         assert!(check(&[first, again]).holds());
     }
 
     #[test]
-    fn nothing_is_said_of_what_was_not_answered() {
+    fn unanswered_calls_are_not_judged() {
         assert_eq!(check(&[shown(20, "a"), unknown(40, Call::Repeat { of: 20 })]).examined, 0);
     }
 }

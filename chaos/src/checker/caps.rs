@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Verdict, limits};
-use crate::history::{Answer, Call, Operation};
+use crate::history::{Call, CallResult, Operation};
 
 /// The known facts about an offer's impressions.
 #[derive(Default)]
@@ -20,13 +20,13 @@ pub fn check(history: &[Operation]) -> Verdict {
     let mut offers: BTreeMap<&str, Seen<'_>> = BTreeMap::new();
     for operation in history {
         match (&operation.call, operation.answered()) {
-            (Call::Respond { offer, .. }, Some((_, Answer::Responded(responded)))) => {
+            (Call::Respond { offer, .. }, Some((_, CallResult::Responded(responded)))) => {
                 offers.entry(offer).or_default().counted += u64::from(responded.counts());
             }
             (Call::Respond { offer, .. }, None) => {
                 offers.entry(offer).or_default().unknown += u64::from(operation.is_unknown());
             }
-            (Call::ReadBudget { offer, settled, .. }, Some((_, Answer::Budget(budget)))) => {
+            (Call::ReadBudget { offer, settled, .. }, Some((_, CallResult::Budget(budget)))) => {
                 verdict.examined += 1;
                 if budget.spent + budget.reserved > budget.limit {
                     let what = format!(
@@ -84,7 +84,7 @@ mod tests {
             vec![
                 create(Some(2), None),
                 shown(20, "a"),
-                ok(40, respond("b"), Answer::Responded(over)),
+                ok(40, respond("b"), CallResult::Responded(over)),
                 unknown(60, respond("c")),
                 fail(80, respond("d")),
                 budget(100, true, spent(2, counted)),

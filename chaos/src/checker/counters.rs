@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Verdict;
 use super::linearizable::{Counter, CounterOp, Found, Timed, search};
-use crate::history::{Answer, Call, Operation};
+use crate::history::{Call, CallResult, Operation};
 use crate::limits::SEARCH_STEPS_MAX;
 
 /// `spent`, where it is asked for as of one instant, is a counter: what reads see and impressions add has an order that agrees with all of them.
@@ -13,11 +13,13 @@ pub fn check(history: &[Operation]) -> Verdict {
     let mut offers: BTreeMap<&str, Vec<Timed<CounterOp>>> = BTreeMap::new();
     for operation in history {
         let (offer, op, returned_us) = match (&operation.call, operation.answered()) {
-            (Call::Respond { offer, .. }, Some((returned_us, Answer::Responded(responded)))) if responded.counts() => {
+            (Call::Respond { offer, .. }, Some((returned_us, CallResult::Responded(responded))))
+                if responded.counts() =>
+            {
                 (offer, CounterOp::Add, Some(returned_us))
             }
             (Call::Respond { offer, .. }, None) if operation.is_unknown() => (offer, CounterOp::Add, None),
-            (Call::ReadBudget { offer, linearizable: true, .. }, Some((returned_us, Answer::Budget(budget)))) => {
+            (Call::ReadBudget { offer, linearizable: true, .. }, Some((returned_us, CallResult::Budget(budget)))) => {
                 verdict.examined += 1;
                 (offer, CounterOp::Read(budget.spent), Some(returned_us))
             }

@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use serde_json::Value;
 
 use super::Verdict;
-use crate::history::{Answer, Call, Operation};
+use crate::history::{Call, CallResult, Operation};
 
 /// The sums of one offer in an export.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -115,7 +115,7 @@ impl Export {
         }
 
         for operation in history {
-            let (Call::ReadBudget { offer, settled: true, .. }, Some((_, Answer::Budget(budget)))) =
+            let (Call::ReadBudget { offer, settled: true, .. }, Some((_, CallResult::Budget(budget)))) =
                 (&operation.call, operation.answered())
             else {
                 continue;
@@ -148,7 +148,7 @@ fn impressions_of(history: &[Operation], wanted: &str) -> (u64, u64) {
     let calls =
         || history.iter().filter(|operation| matches!(&operation.call, Call::Respond { offer, .. } if offer == wanted));
     let counted =
-        calls().filter(|call| matches!(call.answered(), Some((_, Answer::Responded(flags))) if flags.counts()));
+        calls().filter(|call| matches!(call.answered(), Some((_, CallResult::Responded(flags))) if flags.counts()));
     (counted.count() as u64, calls().filter(|call| call.is_unknown()).count() as u64)
 }
 
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
     use crate::history::{Budget, Outcome, Responded};
 
-    fn answered(call: Call, answer: Answer) -> Operation {
+    fn answered(call: Call, answer: CallResult) -> Operation {
         Operation { id: 0, client: 0, invoked_us: 0, call, outcome: Outcome::Ok { sent_us: 0, returned_us: 1, answer } }
     }
 
@@ -169,10 +169,10 @@ mod tests {
 
     fn violations(records: &[Value], [in_report, spent, acknowledged]: [i64; 3]) -> usize {
         let respond = Call::Respond { customer: "c".into(), offer: "o".into(), key: "k".into() };
-        let seen = answered(respond, Answer::Responded(Responded { recorded: true, ..Responded::default() }));
+        let seen = answered(respond, CallResult::Responded(Responded { recorded: true, ..Responded::default() }));
         let mut history = vec![seen; acknowledged as usize];
         let read = Call::ReadBudget { offer: "o".into(), linearizable: true, settled: true };
-        history.push(answered(read, Answer::Budget(Budget { spent, ..Budget::default() })));
+        history.push(answered(read, CallResult::Budget(Budget { spent, ..Budget::default() })));
         let mut export = Export::default();
         records.iter().for_each(|record| export.add(record));
         export.check("", &history, &json!({"items": [{"offerId": "o", "impressions": in_report}]}), true).violations

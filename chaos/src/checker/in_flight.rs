@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Verdict;
-use crate::history::{Answer, Call, Operation};
+use crate::history::{Call, CallResult, Operation};
 
 /// Maximum time that a unit may be in flight when there are no faults.
 const LONGEST_US: u64 = 5_000_000;
@@ -15,7 +15,7 @@ pub fn check(history: &[Operation]) -> Verdict {
     // Since when something was seen in flight each time, and by which operation first.
     let mut moving: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
     for operation in history {
-        if let (Call::ReadBudget { offer, settled: true, .. }, Some((returned_us, Answer::Budget(budget)))) =
+        if let (Call::ReadBudget { offer, settled: true, .. }, Some((returned_us, CallResult::Budget(budget)))) =
             (&operation.call, operation.answered())
         {
             verdict.examined += 1;

@@ -1,13 +1,13 @@
 //! The ledger's identity.
 
 use super::Verdict;
-use crate::history::{Answer, Call, Operation};
+use crate::history::{Call, CallResult, Operation};
 
 /// Every unit of a limit is in exactly one place: `pool + inFlight + free + reserved + spent = limit`, in every answer.
 pub fn check(history: &[Operation]) -> Verdict {
     let mut verdict = Verdict::new("every unit of a limit is in exactly one place");
     for operation in history {
-        if let (Call::ReadBudget { offer, .. }, Some((_, Answer::Budget(budget)))) =
+        if let (Call::ReadBudget { offer, .. }, Some((_, CallResult::Budget(budget)))) =
             (&operation.call, operation.answered())
         {
             verdict.examined += 1;

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::history::{Answer, Call, Operation};
+use crate::history::{Call, CallResult, Operation};
 use crate::limits::VIOLATIONS_LISTED_MAX;
 
 /// The result of checking one invariant.
@@ -82,7 +82,7 @@ pub fn check(history: &[Operation]) -> Vec<Verdict> {
 /// The limits that offers were created with: of all customers, and of each.
 fn limits(history: &[Operation]) -> BTreeMap<&str, (Option<u64>, Option<u64>)> {
     let created = history.iter().filter_map(|operation| match (&operation.call, operation.answered()) {
-        (Call::Create { global, per_customer }, Some((_, Answer::Created { offer }))) => {
+        (Call::Create { global, per_customer }, Some((_, CallResult::Created { offer }))) => {
             Some((offer.as_str(), (*global, *per_customer)))
         }
         (_, _) => None,
@@ -98,7 +98,7 @@ mod fixtures {
     use super::*;
 
     /// An operation that begins at `at` and takes 10 µs; its id is `at`.
-    pub fn ok(at: u64, call: Call, answer: Answer) -> Operation {
+    pub fn ok(at: u64, call: Call, answer: CallResult) -> Operation {
         let outcome = Outcome::Ok { sent_us: at, returned_us: at + 10, answer };
         Operation { id: at, client: 0, invoked_us: at, call, outcome }
     }
@@ -112,7 +112,7 @@ mod fixtures {
     }
 
     pub fn create(global: Option<u64>, per_customer: Option<u64>) -> Operation {
-        ok(0, Call::Create { global, per_customer }, Answer::Created { offer: "o".to_owned() })
+        ok(0, Call::Create { global, per_customer }, CallResult::Created { offer: "o".to_owned() })
     }
 
     pub fn respond(customer: &str) -> Call {
@@ -123,12 +123,12 @@ mod fixtures {
         Responded { recorded: true, duplicate: false, late: false, repeat: false, over_cap: false };
 
     pub fn shown(at: u64, customer: &str) -> Operation {
-        ok(at, respond(customer), Answer::Responded(COUNTED))
+        ok(at, respond(customer), CallResult::Responded(COUNTED))
     }
 
     pub fn budget(at: u64, settled: bool, budget: Budget) -> Operation {
         let call = Call::ReadBudget { offer: "o".to_owned(), linearizable: true, settled };
-        ok(at, call, Answer::Budget(budget))
+        ok(at, call, CallResult::Budget(budget))
     }
 
     /// A budget that adds up.
@@ -158,17 +158,17 @@ mod fixtures {
         let history = [
             create(Some(2), Some(1)),
             shown(20, "a"),
-            ok(40, Call::Repeat { of: 20 }, Answer::Responded(repeated)),
-            ok(60, Call::WriteProfile { customer: "a".to_owned(), value: 1 }, Answer::Done),
-            ok(80, Call::ReadProfile { customer: "a".to_owned() }, Answer::Profile { value: Some(1) }),
-            ok(100, Call::Recommend { customer: "a".to_owned(), key: None }, Answer::Decided { offers: vec![o()] }),
-            ok(120, Call::Exclude { offer: o() }, Answer::Done),
-            ok(140, Call::Recommend { customer: "a".to_owned(), key: None }, Answer::Decided { offers: vec![] }),
-            ok(160, Call::Edit { offer: o(), value: 1 }, Answer::Revised { revision: 7 }),
+            ok(40, Call::Repeat { of: 20 }, CallResult::Responded(repeated)),
+            ok(60, Call::WriteProfile { customer: "a".to_owned(), value: 1 }, CallResult::Done),
+            ok(80, Call::ReadProfile { customer: "a".to_owned() }, CallResult::Profile { value: Some(1) }),
+            ok(100, Call::Recommend { customer: "a".to_owned(), key: None }, CallResult::Decided { offers: vec![o()] }),
+            ok(120, Call::Exclude { offer: o() }, CallResult::Done),
+            ok(140, Call::Recommend { customer: "a".to_owned(), key: None }, CallResult::Decided { offers: vec![] }),
+            ok(160, Call::Edit { offer: o(), value: 1 }, CallResult::Revised { revision: 7 }),
             ok(
                 180,
                 Call::ReadOffer { offer: o(), least: 7 },
-                Answer::Offer { catalog: 8, revision: 7, value: Some(1) },
+                CallResult::Offer { catalog: 8, revision: 7, value: Some(1) },
             ),
             budget(200, true, spent(2, 1)),
         ];

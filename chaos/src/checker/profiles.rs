@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Verdict, limits};
-use crate::history::{Answer, Call, Operation};
+use crate::history::{Call, CallResult, Operation};
 
 /// No customer is acknowledged more impressions of an offer than its cap allows.
 pub fn check(history: &[Operation]) -> Verdict {
@@ -11,7 +11,7 @@ pub fn check(history: &[Operation]) -> Verdict {
     let limits = limits(history);
     let mut counted: BTreeMap<(&str, &str), Vec<u64>> = BTreeMap::new();
     for operation in history {
-        if let (Call::Respond { customer, offer, .. }, Some((_, Answer::Responded(responded)))) =
+        if let (Call::Respond { customer, offer, .. }, Some((_, CallResult::Responded(responded)))) =
             (&operation.call, operation.answered())
             && responded.counts()
         {
@@ -39,7 +39,7 @@ mod tests {
         let mut history = vec![create(None, Some(2)), shown(20, "a"), shown(40, "b"), shown(60, "a")];
         assert!(check(&history).holds());
         history.push(unknown(80, respond("a")));
-        history.push(ok(100, respond("a"), Answer::Responded(Responded { over_cap: true, ..COUNTED })));
+        history.push(ok(100, respond("a"), CallResult::Responded(Responded { over_cap: true, ..COUNTED })));
         assert!(check(&history).holds());
         history.push(shown(120, "a"));
         let verdict = check(&history);

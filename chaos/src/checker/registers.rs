@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Verdict;
 use super::linearizable::{Found, Register, RegisterOp, Timed, search};
-use crate::history::{Answer, Call, Operation};
+use crate::history::{Call, CallResult, Operation};
 use crate::limits::SEARCH_STEPS_MAX;
 
 /// Each profile reads as if its reads and writes happened one after the other: no read at a leader of yesterday, no acknowledged write lost.
@@ -13,13 +13,13 @@ pub fn check(history: &[Operation]) -> Verdict {
     let mut customers: BTreeMap<&str, Vec<Timed<RegisterOp>>> = BTreeMap::new();
     for operation in history {
         let (customer, op, returned_us) = match (&operation.call, operation.answered()) {
-            (Call::WriteProfile { customer, value }, Some((returned_us, Answer::Done))) => {
+            (Call::WriteProfile { customer, value }, Some((returned_us, CallResult::Done))) => {
                 (customer, RegisterOp::Write(*value), Some(returned_us))
             }
             (Call::WriteProfile { customer, value }, None) if operation.is_unknown() => {
                 (customer, RegisterOp::Write(*value), None)
             }
-            (Call::ReadProfile { customer }, Some((returned_us, Answer::Profile { value }))) => {
+            (Call::ReadProfile { customer }, Some((returned_us, CallResult::Profile { value }))) => {
                 verdict.examined += 1;
                 (customer, RegisterOp::Read(*value), Some(returned_us))
             }
@@ -61,13 +61,17 @@ mod tests {
     }
 
     fn read(at: u64, value: Option<u64>) -> Operation {
-        ok(at, Call::ReadProfile { customer: "a".to_owned() }, Answer::Profile { value })
+        ok(at, Call::ReadProfile { customer: "a".to_owned() }, CallResult::Profile { value })
     }
 
     #[test]
     fn many_unanswered_writes_hide_no_stale_read() {
         let mut history: Vec<_> = (1..=40).map(|value| unknown(20 * value, write(value))).collect();
-        history.extend([ok(1_000, write(50), Answer::Done), ok(1_020, write(51), Answer::Done), read(1_040, Some(50))]);
+        history.extend([
+            ok(1_000, write(50), CallResult::Done),
+            ok(1_020, write(51), CallResult::Done),
+            read(1_040, Some(50)),
+        ]);
         let verdict = check(&history);
         assert_eq!((verdict.violations, verdict.undecided), (1, None));
     }
@@ -75,7 +79,7 @@ mod tests {
     #[test]
     fn a_stale_read_and_a_lost_write_are_seen() {
         let history = |value| {
-            let written = |at, value| ok(at, write(value), Answer::Done);
+            let written = |at, value| ok(at, write(value), CallResult::Done);
             vec![written(20, 1), written(40, 2), unknown(60, write(3)), fail(80, write(4)), read(100, value)]
         };
         assert!(check(&history(Some(2))).holds() && check(&history(Some(3))).holds());

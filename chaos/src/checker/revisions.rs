@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Verdict;
-use crate::history::{Answer, Call, Operation};
+use crate::history::{Call, CallResult, Operation};
 
 /// The known facts about one offer's edits.
 #[derive(Default)]
@@ -24,7 +24,7 @@ pub fn check(history: &[Operation]) -> Verdict {
     for operation in history {
         let Call::Edit { offer, value } = &operation.call else { continue };
         let edits = offers.entry(offer).or_default();
-        if let Some((_, Answer::Revised { revision })) = operation.answered() {
+        if let Some((_, CallResult::Revised { revision })) = operation.answered() {
             edits.at.insert(*revision, *value);
             if let Some(other) = given.insert((offer, *revision), operation.id) {
                 verdict.violated(format!("two edits of {offer} are revision {revision}"), [other, operation.id]);
@@ -36,7 +36,7 @@ pub fn check(history: &[Operation]) -> Verdict {
 
     let none = Edits::default();
     for operation in history {
-        let (Call::ReadOffer { offer, least }, Some((_, Answer::Offer { catalog, revision, value }))) =
+        let (Call::ReadOffer { offer, least }, Some((_, CallResult::Offer { catalog, revision, value }))) =
             (&operation.call, operation.answered())
         else {
             continue;
@@ -80,12 +80,12 @@ mod tests {
     }
 
     fn edited(at: u64, value: u64, revision: u64) -> Operation {
-        ok(at, edit(value), Answer::Revised { revision })
+        ok(at, edit(value), CallResult::Revised { revision })
     }
 
     fn read(least: u64, catalog: u64, revision: u64, value: Option<u64>) -> usize {
         let call = Call::ReadOffer { offer: "o".to_owned(), least };
-        let read = ok(80, call, Answer::Offer { catalog, revision, value });
+        let read = ok(80, call, CallResult::Offer { catalog, revision, value });
         check(&[edited(20, 1, 5), edited(40, 2, 9), unknown(60, edit(3)), read]).violations
     }
 
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn edits_of_two_offers_may_be_one_revision() {
-        let other = ok(40, Call::Edit { offer: "p".to_owned(), value: 2 }, Answer::Revised { revision: 5 });
+        let other = ok(40, Call::Edit { offer: "p".to_owned(), value: 2 }, CallResult::Revised { revision: 5 });
         assert_eq!(check(&[edited(20, 1, 5), other]).violations, 0);
     }
 }

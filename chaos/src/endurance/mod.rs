@@ -78,8 +78,8 @@ async fn start(settings: &Settings, options: &[&str]) -> anyhow::Result<(Cluster
         cluster.wipe(0)?;
     }
     cluster.start_with(0, options)?;
-    if let Started::Refused(words) = cluster.started(0).await? {
-        bail!("the node did not start:\n{words}");
+    if let Started::Refused(last_output) = cluster.started(0).await? {
+        bail!("the node did not start:\n{last_output}");
     }
     let caller = Caller::new(&cluster.urls()[0], DEV_KEY)?;
     Ok((cluster, caller))

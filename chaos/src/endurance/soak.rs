@@ -148,11 +148,11 @@ pub async fn run(settings: &Settings, rate: u32, day_s: u32) -> anyhow::Result<V
     let mut history = Vec::new();
     let mut faults = Vec::new();
 
-    let begun = Instant::now();
+    let started_at = Instant::now();
     for day in 1..=days {
         let mut peaks = Peaks::default();
         let mut ended = Vec::new();
-        let dawn = Instant::now();
+        let day_start = Instant::now();
         for number in (day - 1) * per_day..day * per_day {
             let due = ticks.tick().await;
             if visits.len() == VISITS_MAX {
@@ -176,7 +176,7 @@ pub async fn run(settings: &Settings, rate: u32, day_s: u32) -> anyhow::Result<V
         faults.extend(ended.iter().find_map(|end| end.as_ref().err()).map(|error| format!("day {day}: {error:#}")));
         let times: Vec<_> = ended.into_iter().flatten().collect();
         let refused = per_day - times.len() as u64;
-        let reached = (times.len() * OUTCOMES.len()) as f64 / dawn.elapsed().as_secs_f64();
+        let reached = (times.len() * OUTCOMES.len()) as f64 / day_start.elapsed().as_secs_f64();
         peaks.p99_ms = p99_ms(times);
 
         let Peaks { memory_mb, files, disk_mb, p99_ms } = peaks;
@@ -185,7 +185,7 @@ pub async fn run(settings: &Settings, rate: u32, day_s: u32) -> anyhow::Result<V
         history.push(peaks);
     }
 
-    if begun.elapsed().as_secs_f64() > (days * u64::from(day_s)) as f64 * 1.02 {
+    if started_at.elapsed().as_secs_f64() > (days * u64::from(day_s)) as f64 * 1.02 {
         faults.push("the rate was not kept".to_owned());
     }
     faults.extend(history[history.len() - 1].grown_since(&history[1]).iter().map(|name| format!("{name} grew")));

@@ -102,7 +102,7 @@ impl Abuse {
     }
 
     /// Waits until a large import has begun to write.
-    async fn begun(self, caller: &Caller) -> anyhow::Result<()> {
+    async fn wait_until_started(self, caller: &Caller) -> anyhow::Result<()> {
         if !matches!(self, Abuse::LargeImports | Abuse::LargeCatalog) {
             return Ok(());
         }
@@ -118,7 +118,8 @@ impl Abuse {
 
     /// Makes the hostile tenant, and returns a caller with its role.
     async fn prepare(self, operator: &Caller) -> anyhow::Result<Caller> {
-        let caller_of = |made: Value| Caller::new(&operator.url, made["key"].as_str().context("no key was made")?);
+        let caller_of =
+            |created: Value| Caller::new(&operator.url, created["key"].as_str().context("no key was made")?);
         operator.post("/cluster/tenants", json!({"tenant": "hostile"})).await?;
         let admin = caller_of(
             operator.post("/cluster/tenants/hostile/api-keys", json!({"name": "admin", "roles": ["admin"]})).await?,
@@ -274,7 +275,7 @@ async fn round(settings: &Settings, abuse: Abuse, window: Duration) -> anyhow::R
         })
     });
 
-    abuse.begun(&hostile).await?;
+    abuse.wait_until_started(&hostile).await?;
     measure(&victim, settings.clients, WARM_UP).await;
     let beside = measure(&victim, settings.clients, window).await;
 

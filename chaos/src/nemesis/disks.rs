@@ -25,7 +25,7 @@ impl Nemesis {
     pub(super) async fn lose_disk(&mut self) -> anyhow::Result<String> {
         let victim = self.victim().await;
         let old = self.operator.id(&self.cluster, victim).await.context("no node reports the id of this node")?;
-        self.say(format!("kill node {victim} ({old}) and empty its disk"));
+        self.log_step(format!("kill node {victim} ({old}) and empty its disk"));
         self.cluster.kill(victim).await?;
         sleep(self.millis(1, 1_000)).await;
         let ms = self.replace(victim, &old).await?.as_millis();
@@ -38,7 +38,7 @@ impl Nemesis {
         let victim = self.victim().await;
         let id = self.operator.id(&self.cluster, victim).await.context("no node reports the id of this node")?;
 
-        self.say(format!("fill the disk of node {victim} ({id})"));
+        self.log_step(format!("fill the disk of node {victim} ({id})"));
         let filled = Instant::now();
         self.cluster.set_disk_full(victim, true)?;
 
@@ -75,7 +75,7 @@ impl Nemesis {
     pub(super) async fn flip_bits(&mut self) -> anyhow::Result<String> {
         let victim = self.victim().await;
         let old = self.operator.id(&self.cluster, victim).await.context("no node reports the id of this node")?;
-        self.say(format!("kill node {victim} ({old}) and flip bits in its log"));
+        self.log_step(format!("kill node {victim} ({old}) and flip bits in its log"));
         self.cluster.kill(victim).await?;
 
         let Some(flipped) = flip(&self.cluster.data(victim), &mut self.draw)? else {
@@ -91,7 +91,7 @@ impl Nemesis {
             return Ok(format!("bits flipped in the log of node {victim} ({flipped}); it came back by itself"));
         }
 
-        self.say(format!("node {victim} does not start on a rotten log"));
+        self.log_step(format!("node {victim} does not start on a rotten log"));
         self.cluster.kill(victim).await?;
         self.replace(victim, &old).await?;
         Ok(format!(

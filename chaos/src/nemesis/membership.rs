@@ -32,7 +32,7 @@ impl Nemesis {
         if shards >= SCALED_SHARDS_MAX {
             return self.kill_some().await;
         }
-        self.say(format!("scale to {} shards", shards + 1));
+        self.log_step(format!("scale to {} shards", shards + 1));
         // A refusal, because the last scaling still runs, changes nothing.
         let asked = self.operator.once(&self.cluster, "/cluster/scale", &json!({"shards": shards + 1})).await;
         sleep(Duration::from_millis(self.draw.u64(..KILL_WITHIN_MS))).await;
@@ -53,7 +53,7 @@ impl Nemesis {
             let group = self.draw.u64(..=shards);
             let group = if group == shards { "meta".to_owned() } else { group.to_string() };
             let Some(to) = self.draw.choice(nodes.iter()) else { break };
-            self.say(format!("hand the leadership of {group} over to {to}"));
+            self.log_step(format!("hand the leadership of {group} over to {to}"));
             self.hit_a_leader = true;
             // It may be refused: not every node has a voter of it.
             let path = format!("/cluster/shards/{group}/transfer");
@@ -70,17 +70,17 @@ impl Nemesis {
         let Some(new) = self.cluster.vacant() else { return self.hand_over().await };
         let old = self.victim().await;
 
-        self.say(format!("node {new} joins"));
+        self.log_step(format!("node {new} joins"));
         self.cluster.start(new)?;
-        if let Started::Refused(words) = self.cluster.started(new).await? {
-            self.cluster.blame(new, &format!("it could not join; it said last:\n{words}"));
-            anyhow::bail!("node {new} could not join: {words}");
+        if let Started::Refused(last_output) = self.cluster.started(new).await? {
+            self.cluster.blame(new, &format!("it could not join; its log ends with:\n{last_output}"));
+            anyhow::bail!("node {new} could not join: {last_output}");
         }
         self.tell_clients(None);
 
         let id = self.operator.id(&self.cluster, old).await.context("no node reports the id of this node")?;
         sleep(self.millis(1, 3_000)).await;
-        self.say(format!("drain node {old} ({id})"));
+        self.log_step(format!("drain node {old} ({id})"));
         self.operator.insist(&self.cluster, &format!("/cluster/nodes/{id}/drain"), &Value::Null).await?;
 
         let of = |status: &Value| -> Option<Value> {
@@ -92,14 +92,14 @@ impl Nemesis {
         self.operator.until(&self.cluster, &format!("{id} empty"), is_empty).await?;
 
         self.tell_clients(Some(old));
-        self.say(format!("remove {id}"));
+        self.log_step(format!("remove {id}"));
         let path = format!("/cluster/nodes/{id}/remove");
         self.operator.insist_within(&self.cluster, &path, &json!({"reduceRedundancy": false}), REMOVAL_MAX).await?;
         self.operator
             .until_elsewhere(&self.cluster, old, &format!("without {id}"), |status| of(status).is_none())
             .await?;
 
-        self.say(format!("node {old} is taken away"));
+        self.log_step(format!("node {old} is taken away"));
         self.cluster.vacate(old).await?;
         self.whole().await.context("after a node was exchanged")?;
         Ok(format!("node {new} joined, node {old} ({id}) was drained and removed"))

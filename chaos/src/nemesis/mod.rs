@@ -137,7 +137,7 @@ impl Nemesis {
     ///
     /// # Errors
     /// When a node does not serve again though all is healed, with what was injected until then.
-    pub async fn rage(&mut self, kinds: &[Kind], until: Instant) -> (Vec<Fault>, anyhow::Result<()>) {
+    pub async fn inject_until(&mut self, kinds: &[Kind], until: Instant) -> (Vec<Fault>, anyhow::Result<()>) {
         let mut faults = Vec::new();
         let mut left: Vec<Kind> = Vec::new();
         let mut rounds = 0;
@@ -213,7 +213,7 @@ impl Nemesis {
         self.keeps_quorum = victims.len() == 1;
 
         for victim in &victims {
-            self.say(format!("kill node {victim}"));
+            self.log_step(format!("kill node {victim}"));
             self.cluster.kill(*victim).await?;
             sleep(self.millis(0, 300)).await;
         }
@@ -229,7 +229,7 @@ impl Nemesis {
     async fn pause_one(&mut self) -> anyhow::Result<String> {
         let victim = self.victim().await;
         let length = self.millis(30, 6_000);
-        self.say(format!("stop node {victim} for {length:?}"));
+        self.log_step(format!("stop node {victim} for {length:?}"));
         self.cluster.pause(victim)?;
         sleep(length).await;
         self.cluster.resume(victim)?;
@@ -240,7 +240,7 @@ impl Nemesis {
         let running = self.cluster.running();
         match self.draw.u8(..3) {
             0 => {
-                self.say("kill all nodes at once".to_owned());
+                self.log_step("kill all nodes at once".to_owned());
                 for number in &running {
                     self.cluster.kill(*number).await?;
                 }
@@ -271,7 +271,7 @@ impl Nemesis {
     }
 
     async fn stop_and_start(&mut self, number: usize) -> anyhow::Result<()> {
-        self.say(format!("stop node {number} in order"));
+        self.log_step(format!("stop node {number} in order"));
         if !self.cluster.terminate(number).await? {
             self.cluster.blame(number, "it did not end well when it was told to stop");
         }
@@ -281,13 +281,13 @@ impl Nemesis {
     /// Starts nodes that are down, side by side, and waits until they serve.
     async fn revive(&mut self, numbers: &[usize]) -> anyhow::Result<()> {
         for number in numbers {
-            self.say(format!("start node {number}"));
+            self.log_step(format!("start node {number}"));
             self.cluster.start(*number)?;
         }
         for number in numbers {
-            if let Started::Refused(words) = self.cluster.started(*number).await? {
-                self.cluster.blame(*number, &format!("it did not start again; it said last:\n{words}"));
-                anyhow::bail!("node {number} did not start again: {words}");
+            if let Started::Refused(last_output) = self.cluster.started(*number).await? {
+                self.cluster.blame(*number, &format!("it did not start again; its log ends with:\n{last_output}"));
+                anyhow::bail!("node {number} did not start again: {last_output}");
             }
         }
         Ok(())
@@ -324,13 +324,13 @@ impl Nemesis {
     }
 
     /// Between two lengths: the shorter, the likelier.
-    fn millis(&mut self, least: u64, most: u64) -> Duration {
-        let low = (least.max(1) as f64).ln();
-        let high = (most as f64).ln();
+    fn millis(&mut self, min_ms: u64, max_ms: u64) -> Duration {
+        let low = (min_ms.max(1) as f64).ln();
+        let high = (max_ms as f64).ln();
         Duration::from_millis((low + (high - low) * self.draw.f64()).exp() as u64)
     }
 
-    fn say(&self, what: String) {
+    fn log_step(&self, what: String) {
         self.recorder.note(what);
     }
 

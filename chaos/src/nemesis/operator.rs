@@ -116,8 +116,13 @@ impl Operator {
     ///
     /// # Errors
     /// With what it says, when it is not in time.
-    pub async fn until(&self, cluster: &Cluster, what: &str, is_so: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
-        self.until_said(&cluster.running(), what, is_so).await
+    pub async fn until(
+        &self,
+        cluster: &Cluster,
+        what: &str,
+        predicate: impl Fn(&Value) -> bool,
+    ) -> anyhow::Result<Value> {
+        self.until_reported_by(&cluster.running(), what, predicate).await
     }
 
     /// As [`Operator::until`], by what others than one node say: that one may not be told any more.
@@ -129,17 +134,22 @@ impl Operator {
         cluster: &Cluster,
         but: usize,
         what: &str,
-        is_so: impl Fn(&Value) -> bool,
+        predicate: impl Fn(&Value) -> bool,
     ) -> anyhow::Result<Value> {
         let others: Vec<usize> = cluster.running().into_iter().filter(|number| *number != but).collect();
-        self.until_said(&others, what, is_so).await
+        self.until_reported_by(&others, what, predicate).await
     }
 
-    async fn until_said(&self, by: &[usize], what: &str, is_so: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
+    async fn until_reported_by(
+        &self,
+        by: &[usize],
+        what: &str,
+        predicate: impl Fn(&Value) -> bool,
+    ) -> anyhow::Result<Value> {
         let deadline = Instant::now() + DRAIN_MAX;
         loop {
             let status = self.status_of(by).await;
-            if let Some(status) = status.as_ref().filter(|status| is_so(status)) {
+            if let Some(status) = status.as_ref().filter(|status| predicate(status)) {
                 return Ok(status.clone());
             }
             if Instant::now() > deadline {

@@ -10,7 +10,7 @@ use crate::proxy::Way;
 /// Ways that are cut, and what that is called.
 struct Partition {
     ways: BTreeSet<Way>,
-    called: String,
+    label: String,
 }
 
 impl Nemesis {
@@ -20,17 +20,17 @@ impl Nemesis {
         let mut running = self.cluster.running();
         self.draw.shuffle(&mut running);
         let shape = self.draw.u8(..7);
-        let Partition { ways, called } = cut(shape, victim, &running);
+        let Partition { ways, label } = cut(shape, victim, &running);
         let length = self.millis(400, 8_000);
 
-        self.say(format!("cut {called} for {length:?}"));
+        self.log_step(format!("cut {label} for {length:?}"));
         self.cluster.links().cut(ways);
-        let mut description = format!("{called} cut for {} ms", length.as_millis());
+        let mut description = format!("{label} cut for {} ms", length.as_millis());
 
         if self.draw.u8(..4) == 0 {
             let stopped = running[0];
             sleep(length / 4).await;
-            self.say(format!("stop node {stopped} meanwhile"));
+            self.log_step(format!("stop node {stopped} meanwhile"));
             self.cluster.pause(stopped)?;
             sleep(length / 2).await;
             self.cluster.resume(stopped)?;
@@ -50,7 +50,7 @@ fn cut(shape: u8, victim: usize, nodes: &[usize]) -> Partition {
     let both = |one: usize, other: usize| [(one, other), (other, one)];
     let other = others().next().unwrap_or(victim);
 
-    let (ways, called): (BTreeSet<Way>, String) = match shape {
+    let (ways, label): (BTreeSet<Way>, String) = match shape {
         0 | 1 => (others().flat_map(|node| both(victim, node)).collect(), format!("node {victim} from all others")),
         2 => (others().map(|node| (victim, node)).collect(), format!("all that node {victim} says")),
         3 => (others().map(|node| (node, victim)).collect(), format!("all that node {victim} hears")),
@@ -73,7 +73,7 @@ fn cut(shape: u8, victim: usize, nodes: &[usize]) -> Partition {
         }
     };
 
-    Partition { ways, called }
+    Partition { ways, label }
 }
 
 #[cfg(test)]
@@ -89,7 +89,7 @@ mod tests {
         assert_eq!(cut(3, 0, &nodes).ways, BTreeSet::from([(1, 0), (2, 0)]));
         assert_eq!(cut(5, 0, &nodes).ways, BTreeSet::from([(0, 2)]));
         let five = cut(6, 0, &[4, 3, 2, 1, 0]);
-        assert_eq!((five.ways.len(), &*five.called), (12, "nodes [4, 3] from [2, 1, 0]"));
+        assert_eq!((five.ways.len(), &*five.label), (12, "nodes [4, 3] from [2, 1, 0]"));
         for shape in 0..7 {
             assert!(cut(shape, 1, &nodes).ways.iter().all(|(one, other)| one != other), "{shape}");
         }

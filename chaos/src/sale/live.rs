@@ -14,7 +14,7 @@ use crate::client::Recorder;
 use crate::endurance::Verdict;
 use crate::limits::{TRY_MAX, WHOLE_MAX};
 use crate::nemesis::{Kind, Nemesis};
-use crate::run::{Settings, found, stood, suffer};
+use crate::run::{Settings, check_survival, found, run_faults};
 use crate::supervisor::DEV_KEY;
 
 /// Runs the sale for as long as `settings` has faults, and then until the last unit is sold.
@@ -36,9 +36,9 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Verdict> {
     let recorder = Arc::new(Recorder::start(&settings.out.join("history.jsonl"))?);
     let (open, _members) = watch::channel(cluster.members());
     let mut nemesis = Nemesis::new(cluster, operator, recorder, settings.seed, open);
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let calm_since = Cell::new(None);
-    let now_ms = || begun.elapsed().as_millis() as u64;
+    let now_ms = || started_at.elapsed().as_millis() as u64;
     let mut sale = Sale::new(settings.seed, 0, settings.faults.as_millis() as u64);
 
     let shopping = async {
@@ -57,15 +57,16 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Verdict> {
         }
     };
 
-    let suffering = async {
-        let result = suffer(&mut nemesis, settings).await;
+    let injecting = async {
+        let result = run_faults(&mut nemesis, settings).await;
         calm_since.set(Some(Instant::now()));
         result
     };
-    let ((), (faults, recovery)) = tokio::join!(shopping, suffering);
+    let ((), (faults, recovery)) = tokio::join!(shopping, injecting);
 
     let mut violations = sale.violations();
-    violations.extend(stood(&nemesis.cluster, &faults, recovery, settings)?.told.into_iter().map(|told| told.what));
+    violations
+        .extend(check_survival(&nemesis.cluster, &faults, recovery, settings)?.told.into_iter().map(|told| told.what));
     let lines = faults.iter().map(|fault| format!("* {}", fault.what)).chain([String::new(), sale.summary()]);
     let lines = lines.chain(violations.iter().map(|what| format!("VIOLATION: {what}")));
     Ok(Verdict { text: lines.collect::<Vec<_>>().join("\n"), passed: violations.is_empty() })

@@ -104,8 +104,8 @@ pub struct Unseen {
 }
 
 impl Grants {
-    /// Collects the ledger's unspent grants, and lists up to `most` unconfirmed ones. O(accounts × shards).
-    pub fn of(ledger: &Ledger, most: usize) -> Self {
+    /// Collects the ledger's unspent grants, and lists up to `max_listed` unconfirmed ones. O(accounts × shards).
+    pub fn of(ledger: &Ledger, max_listed: usize) -> Self {
         let mut grants = Grants::default();
         for (id, account) in ledger.accounts().filter(|(_, account)| account.state() != AccountState::Closed) {
             let reports: BTreeMap<_, _> = account.reports().collect_by_insert();
@@ -115,7 +115,7 @@ impl Grants {
                 let actions = totals.granted.saturating_sub(seen) / account.unit();
                 let with = grants.with.entry(shard).or_default();
                 *with = with.saturating_add(actions + at_hand / account.unit());
-                if actions > 0 && grants.unseen.len() < most {
+                if actions > 0 && grants.unseen.len() < max_listed {
                     grants.unseen.push(Unseen { account: id, shard, granted: totals.granted, actions });
                 }
             }

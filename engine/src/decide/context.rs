@@ -296,14 +296,14 @@ impl DecisionContext<'_> {
     /// This quick test rules out most limits before any impressions are counted by time window.
     pub(crate) fn could_reach(&self, limit: &Limit, counted: Counted, choices: u64) -> bool {
         let History { seen, past, complete } = &self.history;
-        let most = match counted {
+        let upper_bound = match counted {
             Counted::Offer(offer) => match seen.binary_search_by_key(&offer, |seen| seen.offer) {
                 Ok(index) => u64::from(seen[index].times),
                 Err(_) => 0,
             },
             _ => *past,
         };
-        !complete || most + choices >= limit.most
+        !complete || upper_bound + choices >= limit.max_count
     }
 
     /// Returns the number of impressions of `counted` in `window`, including those that strict contact policies have

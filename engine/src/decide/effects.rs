@@ -312,7 +312,7 @@ fn policy_takes(
                 found.extend(counting.limits.iter().map(|limit| PolicyTake {
                     rank,
                     counted,
-                    limit: if passes_by { u64::MAX } else { limit.most },
+                    limit: if passes_by { u64::MAX } else { limit.max_count },
                     window: limit.window.at(at),
                     earlier_only: !counting.choices,
                     expires_at,

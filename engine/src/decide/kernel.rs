@@ -177,8 +177,8 @@ fn evaluate<'a>(
 ) {
     qualify::qualify(ctx, evaluation, scratch);
     screen::screen(ctx, evaluation);
-    let most = lanes.iter().map(|lane| lane.limit).sum::<usize>() + ctx.request.earlier.len();
-    contact::evaluate_policies(ctx, evaluation, most, scratch);
+    let max_picks = lanes.iter().map(|lane| lane.limit).sum::<usize>() + ctx.request.earlier.len();
+    contact::evaluate_policies(ctx, evaluation, max_picks, scratch);
     recheck_excluded_creatives(ctx, evaluation);
 }
 

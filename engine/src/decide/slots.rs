@@ -109,7 +109,7 @@ pub(crate) fn open(ctx: &DecisionContext<'_>, flow: &Flow, flow_active: bool) ->
             number: None,
             activity: None,
             slot_scope: SlotScope { channel, placement: PlacementKey::NONE },
-            limit: request.limit.unwrap_or(DEFAULT_LIMIT).min(flow.most) as usize,
+            limit: request.limit.unwrap_or(DEFAULT_LIMIT).min(flow.max_candidates) as usize,
             active: flow_active && is_channel_open(ctx, channel),
             atomic: false,
             candidate_set: CandidateSet::All,

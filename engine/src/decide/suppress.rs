@@ -172,7 +172,7 @@ pub(crate) fn exhausted(
 /// The flag is true if the result can be cached for all slots, until the minute ends or the escrow changes.
 pub(crate) fn units(ctx: &DecisionContext<'_>, caps: &[CapPlan], slot_scope: SlotScope) -> Option<(Stocked, bool)> {
     let mut sum = Worth::ZERO;
-    let mut dearest = None::<(CapKey, Worth)>;
+    let mut costliest = None::<(CapKey, Worth)>;
     let mut lasts = true;
     for cap in caps.iter().filter(|cap| cap.scope == CapScope::Global) {
         lasts &= cap.strict && cap.placement.is_none() && !cap.gives_codes;
@@ -194,11 +194,11 @@ pub(crate) fn units(ctx: &DecisionContext<'_>, caps: &[CapPlan], slot_scope: Slo
 
         if cap.paced && free.worth != Worth::ZERO {
             sum = sum.plus(free.worth);
-            dearest = dearest.filter(|(_, worth)| *worth >= free.worth).or(Some((cap.cap, free.worth)));
+            costliest = costliest.filter(|(_, worth)| *worth >= free.worth).or(Some((cap.cap, free.worth)));
         }
     }
 
-    Some(((dearest.map_or(CapKey(0), |(cap, _)| cap), sum), lasts))
+    Some(((costliest.map_or(CapKey(0), |(cap, _)| cap), sum), lasts))
 }
 
 /// Returns true if a global cap cannot cover one more proposition after `taken` earlier ones. A strict cap needs

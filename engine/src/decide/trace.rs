@@ -508,12 +508,12 @@ mod tests {
         let cohort = |converted| Cohort::new(100, converted, 1);
         let cohorts = Cohorts { treated: cohort(30), control: cohort(10) };
         let of = |model| (StratumKey { model, offer: OfferKey(70), stratum: 0 }, cohorts);
-        let nobodys = of(None);
+        let without_model = of(None);
         let one = of(Some(ModelKey(4)));
         let other = of(Some(ModelKey(5)));
-        let mut trace = trace_of(Tallies { strata: vec![nobodys, one, other], ..Tallies::default() });
+        let mut trace = trace_of(Tallies { strata: vec![without_model, one, other], ..Tallies::default() });
         assert_eq!(trace.encode(), self::trace().encode(), "τ was not read");
-        for (place, cohorts) in [nobodys, one, other] {
+        for (place, cohorts) in [without_model, one, other] {
             trace.strata.tau = TauRead::Of(place.model);
             let read = Trace::decode(&trace.encode()).unwrap();
             assert_eq!(read.learned.tallies().strata, [(place, cohorts)]);
@@ -536,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_left_is_withheld_and_said_of_the_slots() {
+    fn what_others_left_is_withheld_and_reported_for_the_slots() {
         let mut all = decision();
         all.propositions.push(Proposition { kind: PropositionKind::Fallback, ..all.propositions[0].clone() });
         let left = |contention: Contention, decision: &Decision| {

@@ -143,10 +143,10 @@ mod tests {
 
     #[test]
     fn nothing_that_is_drawn_is_0_or_1() {
-        let least = within_unit(0);
-        let most = within_unit(u64::MAX);
-        assert!(0.0 < least && most < 1.0, "{least} {most}");
-        assert_eq!(least, 1.0 - most, "as far from one end as from the other");
+        let lowest = within_unit(0);
+        let highest = within_unit(u64::MAX);
+        assert!(0.0 < lowest && highest < 1.0, "{lowest} {highest}");
+        assert_eq!(lowest, 1.0 - highest, "as far from one end as from the other");
     }
 
     #[test]

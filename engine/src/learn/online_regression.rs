@@ -36,9 +36,9 @@ fn softplus(x: f64) -> f64 {
 
 /// A group of customers: those whose value of one feature falls into one bin. Holds the index of the feature and the
 /// index of the bin, both from 0.
-type Group = (u8, u8);
+type FeatureGroup = (u8, u8);
 
-fn groups_of(groups: Groups) -> impl Iterator<Item = Group> {
+fn groups_of(groups: Groups) -> impl Iterator<Item = FeatureGroup> {
     (0..).zip(groups.iter())
 }
 
@@ -48,7 +48,7 @@ pub struct Regression {
     /// The intercept, followed by the weight of each feature bin in `groups`.
     weights: Vec<f64>,
     /// The feature bins that had at least one customer, in ascending order.
-    groups: Vec<Group>,
+    groups: Vec<FeatureGroup>,
 }
 
 /// The counts of the customers who share the same bin in every feature: the indexes of their weights, their
@@ -63,7 +63,7 @@ impl Regression {
     /// Fits the regression to one offer's counts, sorted by key. `whole` is the offer's propensity over all customers.
     /// O(steps · (rows · features² + groups³)), and less if one feature has many groups.
     pub fn fit(whole: f64, counted: &[(Reception, Tally)]) -> Self {
-        let mut groups: Vec<Group> = counted.iter().flat_map(|(place, _)| groups_of(place.groups)).collect();
+        let mut groups: Vec<FeatureGroup> = counted.iter().flat_map(|(place, _)| groups_of(place.groups)).collect();
         groups.sort_unstable();
         groups.dedup();
         let place = |group| groups.binary_search(&group).map_or(0, |place| place + 1);
@@ -197,7 +197,7 @@ impl Entry for u32 {
 #[derive(Clone, Debug)]
 struct Table {
     /// The feature bins that occur in the regression of any offer, sorted.
-    groups: Vec<Group>,
+    groups: Vec<FeatureGroup>,
     /// Maps an offer to its row of `weights`.
     by_offer: Index<u32>,
     /// One row per offer: the intercept, followed by the weight of each feature bin in `groups`.
@@ -214,7 +214,8 @@ impl Table {
             })
             .collect();
 
-        let mut groups: Vec<Group> = fitted.iter().flat_map(|(_, of_offer)| of_offer.groups.iter().copied()).collect();
+        let mut groups: Vec<FeatureGroup> =
+            fitted.iter().flat_map(|(_, of_offer)| of_offer.groups.iter().copied()).collect();
         groups.sort_unstable();
         groups.dedup();
 
@@ -365,8 +366,8 @@ mod tests {
 
     #[test]
     fn absurd_sums_give_a_number() {
-        let most = u64::MAX;
-        let strange = [counted(&[0], most, most), counted(&[0, 1], 5, most), counted(&[0, 254], most, 0)];
+        let huge = u64::MAX;
+        let strange = [counted(&[0], huge, huge), counted(&[0, 1], 5, huge), counted(&[0, 254], huge, 0)];
         for whole in [1e-9, 0.5, 1.0 - 1e-9, 1.0] {
             let found = Regression::fit(whole, &strange);
             for groups in [&[0][..], &[0, 1], &[0, 254], &[3, 3, 3, 3]] {

@@ -64,7 +64,7 @@ pub struct Flow {
     /// The share of decisions that rank in random order.
     pub epsilon: f64,
     /// Maximum number of candidates that remain after ranking.
-    pub most: u32,
+    pub max_candidates: u32,
     /// The method that distributes offers among slots, unless the request overrides it.
     pub arbitration: Arbitration,
     /// The computed fields to include in responses. An empty list includes all.
@@ -184,7 +184,7 @@ impl Flow {
             plan: parts.plans.number(Plan::priority_weighted()),
             channel_plans: BTreeMap::new(),
             epsilon: 0.0,
-            most: 50,
+            max_candidates: 50,
             arbitration: Arbitration::Greedy,
             computed: Vec::new(),
             properties: BTreeMap::new(),
@@ -241,7 +241,7 @@ impl Flow {
 #[derive(Clone, Debug)]
 pub struct Fork {
     /// The branch conditions, in evaluation order.
-    whens: Vec<Check>,
+    conditions: Vec<Check>,
     /// The target of each condition, followed by the target for when no condition holds.
     pub(super) targets: Vec<BranchTarget>,
 }
@@ -260,7 +260,7 @@ impl Fork {
     pub(crate) fn choose(&self, holds: impl Fn(&Check) -> bool) -> &Flow {
         let mut fork = self;
         loop {
-            let taken = fork.whens.iter().position(&holds).unwrap_or(fork.whens.len());
+            let taken = fork.conditions.iter().position(&holds).unwrap_or(fork.conditions.len());
             match &fork.targets[taken] {
                 BranchTarget::Fork(next) => fork = next,
                 BranchTarget::Way(flow) => return flow,
@@ -298,18 +298,18 @@ impl Compiler<'_> {
     }
 
     fn fork(&mut self, conditional: &Conditional, choices: &mut Vec<usize>) -> Fork {
-        let whens = conditional.branches.iter().map(|branch| match program(self.names, &branch.when) {
+        let conditions = conditional.branches.iter().map(|branch| match program(self.names, &branch.when) {
             Some(program) => Check::Program(Arc::new(program)),
             None => Check::Constant(false),
         });
-        let whens: Vec<Check> = whens.collect();
-        let targets = (0..=whens.len()).map(|choice| {
+        let conditions: Vec<Check> = conditions.collect();
+        let targets = (0..=conditions.len()).map(|choice| {
             choices.push(choice);
             let target = self.branch_target(choices);
             choices.pop();
             target
         });
-        Fork { targets: targets.collect(), whens }
+        Fork { targets: targets.collect(), conditions }
     }
 
     fn branch_target(&mut self, choices: &mut Vec<usize>) -> BranchTarget {
@@ -369,7 +369,7 @@ impl Compiler<'_> {
                         config.set.iter().filter_map(|(name, text)| Some((Arc::from(&**name), program(names, text)?)));
                     flow.properties.extend(set);
                 }
-                Node::Rank(rank) => flow.most = rank.max_candidates,
+                Node::Rank(rank) => flow.max_candidates = rank.max_candidates,
                 Node::Compute(compute) => flow.computed.clone_from(&compute.fields),
                 Node::Response(response) => flow.compact = response.response_format == ResponseFormat::Compact,
                 Node::Group(group) => flow.arbitration = group.arbitration,

@@ -1,7 +1,7 @@
 //! The conditions that must hold once all faults are repaired and clients have stopped: all nodes serve, the last unit is sold, accounts close, and
 //! replicas agree.
 
-use proffer_chaos::history::{Answer, Call};
+use proffer_chaos::history::{Call, CallResult};
 use proffer_cluster::Handle;
 use serde_json::{Value, json};
 
@@ -160,7 +160,7 @@ impl Run {
             let began = self.sim.now_ms;
             if let Some(reply) = self.insist("POST", "/respond", &body, until) {
                 let call = Call::Respond { customer, offer: offer.id.clone(), key };
-                self.workload.note(began, call, Answer::Responded(responded(&reply)));
+                self.workload.note(began, call, CallResult::Responded(responded(&reply)));
             }
         }
         self.violated(format!("the last unit of {name} was not sold within {} s", SOLD_MS_MAX / 1_000));
@@ -188,7 +188,7 @@ impl Run {
                 self.violated(format!("{held} units of {} are still reserved: reservations do not lapse", offer.name));
             }
             let call = Call::ReadBudget { offer: offer.id, linearizable: false, settled: true };
-            self.workload.note(self.sim.now_ms, call, Answer::Budget(budget));
+            self.workload.note(self.sim.now_ms, call, CallResult::Budget(budget));
         }
         for number in 0..CUSTOMERS {
             let wish = json!({"customerId": format!("c{number}"), "channel": "web"});

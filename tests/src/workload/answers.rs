@@ -1,6 +1,6 @@
 //! Client-side interpretation of the responses to calls.
 
-use proffer_chaos::history::{Answer, Budget, Call, Responded};
+use proffer_chaos::history::{Budget, Call, CallResult, Responded};
 use serde_json::Value;
 
 use super::{FEED, Kept, NUMBER, Offer, PACED_PRIORITY, Role, Workload, header};
@@ -25,9 +25,9 @@ pub(crate) fn budget(reply: &Reply) -> Budget {
 }
 
 impl Workload {
-    pub(super) fn understand(&mut self, number: usize, reply: &Reply) -> Answer {
+    pub(super) fn understand(&mut self, number: usize, reply: &Reply) -> CallResult {
         let client = &mut self.clients[number];
-        let Some(wish) = &client.wish else { return Answer::Done };
+        let Some(wish) = &client.wish else { return CallResult::Done };
         let body = &reply.body;
         match &wish.call {
             Call::Recommend { customer, .. } => {
@@ -70,7 +70,7 @@ impl Workload {
                 if let Some(customer) = sees {
                     self.see(customer, &id, &offers);
                 }
-                Answer::Decided { offers }
+                CallResult::Decided { offers }
             }
             Call::Respond { .. } | Call::Repeat { .. } => {
                 let responded = responded(reply);
@@ -84,29 +84,29 @@ impl Workload {
                     };
                     keep(&mut self.kept, kept, &self.draws);
                 }
-                Answer::Responded(responded)
+                CallResult::Responded(responded)
             }
             &Call::Order { order, refund } => {
                 self.note_order(order, refund, body);
-                Answer::Done
+                CallResult::Done
             }
-            Call::WriteProfile { .. } => Answer::Done,
+            Call::WriteProfile { .. } => CallResult::Done,
             Call::Exclude { .. } => {
                 // That of the write: the entity may be newer, by what somebody else wrote since.
                 self.excluded_at = self.excluded_at.max(header(reply, "x-catalog-revision").unwrap_or(0));
-                Answer::Done
+                CallResult::Done
             }
             Call::Create { .. } => {
                 let id = body["id"].as_str().unwrap_or_default().to_owned();
                 let name = body["name"].as_str().unwrap_or_default().to_owned();
                 let is_limited = body["caps"].as_array().is_some_and(|caps| !caps.is_empty());
                 self.offers.push(Offer { id: id.clone(), name, role: Role::Fleeting { is_limited } });
-                Answer::Created { offer: id }
+                CallResult::Created { offer: id }
             }
-            Call::ReadProfile { .. } => Answer::Profile { value: body["attributes"]["number"].as_u64() },
-            Call::ReadBudget { .. } => Answer::Budget(budget(reply)),
-            Call::Edit { .. } => Answer::Revised { revision: header(reply, "x-catalog-revision").unwrap_or(0) },
-            Call::ReadOffer { .. } => Answer::Offer {
+            Call::ReadProfile { .. } => CallResult::Profile { value: body["attributes"]["number"].as_u64() },
+            Call::ReadBudget { .. } => CallResult::Budget(budget(reply)),
+            Call::Edit { .. } => CallResult::Revised { revision: header(reply, "x-catalog-revision").unwrap_or(0) },
+            Call::ReadOffer { .. } => CallResult::Offer {
                 catalog: header(reply, "x-catalog-revision").unwrap_or(0),
                 revision: body["revision"].as_u64().unwrap_or(0),
                 value: body["description"].as_str().and_then(|text| text.parse().ok()),

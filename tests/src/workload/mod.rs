@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::body::Body;
 use axum::http::Request;
-use proffer_chaos::history::{Answer, Call, Operation, Outcome};
+use proffer_chaos::history::{Call, CallResult, Operation, Outcome};
 use serde_json::{Value, json};
 
 use crate::sim::host::{KEY, Reply, Slot};
@@ -318,7 +318,7 @@ impl Workload {
             | Role::Fleeting { .. } => (None, None),
         };
         let at = now_ms * 1_000;
-        let outcome = Outcome::Ok { sent_us: at, returned_us: at, answer: Answer::Created { offer: id.clone() } };
+        let outcome = Outcome::Ok { sent_us: at, returned_us: at, answer: CallResult::Created { offer: id.clone() } };
         let call = Call::Create { global, per_customer };
         self.history.push(Operation { id: self.history.len() as u64, client: 0, invoked_us: at, call, outcome });
         self.offers.push(Offer { id, name, role });
@@ -495,7 +495,7 @@ impl Workload {
         let invoked_us = wish.began_ms * 1_000;
         if let Some((customer, value)) = self.read_by(number, &reply) {
             let id = self.history.len() as u64;
-            let outcome = Outcome::Ok { sent_us, returned_us, answer: Answer::Profile { value } };
+            let outcome = Outcome::Ok { sent_us, returned_us, answer: CallResult::Profile { value } };
             let call = Call::ReadProfile { customer };
             self.history.push(Operation { id, client: number as u64, invoked_us, call, outcome });
         }
@@ -504,7 +504,7 @@ impl Workload {
     }
 
     /// Asks once for something outside the clients' ways, and writes it down: for the end of a run.
-    pub fn note(&mut self, now_ms: u64, call: Call, answer: Answer) {
+    pub fn note(&mut self, now_ms: u64, call: Call, answer: CallResult) {
         let at = now_ms * 1_000;
         let outcome = Outcome::Ok { sent_us: at, returned_us: at + 999, answer };
         self.history.push(Operation { id: self.history.len() as u64, client: CLIENTS, invoked_us: at, call, outcome });

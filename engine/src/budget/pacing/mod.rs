@@ -258,12 +258,12 @@ impl Pacer {
         let root = i128::from(self.size.root());
         let amount = i128::from(self.used) - i128::from(self.stepped.used);
         let units = amount * UNIT / i128::from(self.size.unit);
-        let most = (root * UNIT / 8).max(BURST_UNITS * UNIT);
+        let max_ahead = (root * UNIT / 8).max(BURST_UNITS * UNIT);
         // Use that is held at the lead says nothing of the demand, except that it is too high.
         let ahead = match amount > 0 && self.worth < self.mean_score && self.is_at_its_lead(now) {
-            true => most,
+            true => max_ahead,
             // Returned units count in full. Otherwise reserving slowly and releasing at once would drive the worth up for nothing.
-            false => (units.max(0) - self.due(now)).clamp(-most, most) + units.min(0),
+            false => (units.max(0) - self.due(now)).clamp(-max_ahead, max_ahead) + units.min(0),
         };
         let change = i128::from(self.mean_score.0).saturating_mul(ahead).div_euclid(2 * root * UNIT);
 

@@ -103,17 +103,18 @@ impl Pacer {
         let lasts_until = self.used_up_at.filter(|_| left < unit).or_else(ends);
 
         let units_min = UNITS_MIN * unit as f64;
-        let is_much = |amount: u64| amount as f64 >= (SHARE_MIN * limit as f64).max(units_min);
+        let is_significant = |amount: u64| amount as f64 >= (SHARE_MIN * limit as f64).max(units_min);
         let missed_after = |at| limit as f64 * self.plan.rest(at) as f64 / self.plan.rest(start) as f64;
         let is_early = |at| at < before_end(EARLY_PARTS) && missed_after(at) >= units_min;
-        let verdict =
-            if (left < unit || is_much(self.used.saturating_sub(planned))) && lasts_until.is_some_and(is_early) {
-                Verdict::EndsEarly
-            } else if is_much(left_over) {
-                Verdict::StaysUnused
-            } else {
-                Verdict::OnPlan
-            };
+        let verdict = if (left < unit || is_significant(self.used.saturating_sub(planned)))
+            && lasts_until.is_some_and(is_early)
+        {
+            Verdict::EndsEarly
+        } else if is_significant(left_over) {
+            Verdict::StaysUnused
+        } else {
+            Verdict::OnPlan
+        };
 
         let worth = if self.quote.worth == Worth::HELD { self.worth } else { self.quote.worth };
         Outlook { used: self.used, planned, worth, lasts_until, left_over, verdict }

@@ -211,8 +211,11 @@ impl Plan {
                 }
                 false => old,
             };
-            let dearer = i128::from(slice.worth.0) - i128::from(mean.unwrap_or(slice.worth).0);
-            raw.push((index, (by_use + INERTIA * old) * (scale + GAIN * dearer).clamp(scale / 2, scale * 2) / scale));
+            let above_mean = i128::from(slice.worth.0) - i128::from(mean.unwrap_or(slice.worth).0);
+            raw.push((
+                index,
+                (by_use + INERTIA * old) * (scale + GAIN * above_mean).clamp(scale / 2, scale * 2) / scale,
+            ));
         }
 
         // The slices that learn keep their total weight. The others stay as they are.

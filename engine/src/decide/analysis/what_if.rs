@@ -56,14 +56,14 @@ impl Totals {
 
 /// Returns true if `proposition` uses a unit of `cap`. Caps on redemptions and soft caps on outcomes are not counted.
 pub(crate) fn is_taken(cap: &CapDefinition, proposition: &Proposition) -> bool {
-    let comes = match (&cap.count_on, cap.enforcement) {
+    let is_counted = match (&cap.count_on, cap.enforcement) {
         // A customer who has a personal code takes no other.
         _ if cap.origin == CapOrigin::Codes => proposition.takes.iter().any(|take| take.cap == cap.cap),
         (CountOn::Outcome(_), _) if cap.count_on.is_redemption() => false,
         (CountOn::Outcome(_), Enforcement::Soft) => false,
         (CountOn::Decision | CountOn::Impression, _) | (CountOn::Outcome(_), Enforcement::Strict) => true,
     };
-    comes && cap.placement.is_none_or(|only| only == proposition.placement)
+    is_counted && cap.placement.is_none_or(|only| only == proposition.placement)
 }
 
 /// A summary of how a catalog change would alter a set of recorded decisions.

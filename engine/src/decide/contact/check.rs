@@ -151,10 +151,9 @@ fn counts(
         || sub_category.is_some_and(|sub| {
             let again = chosen.iter().filter(|other| other.sub_category == Some(sub)).count() as u64;
             scopes.sub_categories.contains(&sub)
-                && counting
-                    .limits
-                    .iter()
-                    .any(|limit| ctx.impressions_in_sub_category(sub, limit.window.at(ctx.at)) + again >= limit.most)
+                && counting.limits.iter().any(|limit| {
+                    ctx.impressions_in_sub_category(sub, limit.window.at(ctx.at)) + again >= limit.max_count
+                })
         })
         || scopes.offers.binary_search(&candidate.offer).is_ok() && reached(Counted::Offer(candidate.offer), &own)
         || scopes.creatives.contains(&candidate.creative)
@@ -164,7 +163,7 @@ fn counts(
 /// Returns true if past impressions plus `choices` offers already chosen for this response reach `limit`.
 pub(super) fn is_reached_after(ctx: &DecisionContext<'_>, limit: &Limit, counted: Counted, choices: u64) -> bool {
     ctx.could_reach(limit, counted, choices)
-        && ctx.impressions(counted, limit.window.at(ctx.at)) + choices >= limit.most
+        && ctx.impressions(counted, limit.window.at(ctx.at)) + choices >= limit.max_count
 }
 
 pub(super) fn is_any_reached(ctx: &DecisionContext<'_>, limits: &[Limit], counted: Counted) -> bool {

@@ -168,7 +168,7 @@ fn bar_by_count(ctx: &DecisionContext<'_>, limits: &[Limit], scopes: &Scopes, ev
     for sub_category in &scopes.sub_categories {
         let reached = limits
             .iter()
-            .any(|limit| ctx.impressions_in_sub_category(*sub_category, limit.window.at(ctx.at)) >= limit.most);
+            .any(|limit| ctx.impressions_in_sub_category(*sub_category, limit.window.at(ctx.at)) >= limit.max_count);
         if reached {
             or_members(ctx, into, |block| block.by_sub_category.get(sub_category));
         }
@@ -177,7 +177,7 @@ fn bar_by_count(ctx: &DecisionContext<'_>, limits: &[Limit], scopes: &Scopes, ev
     if scopes.offers.is_empty() {
         return;
     }
-    if limits.iter().any(|limit| limit.most == 0) {
+    if limits.iter().any(|limit| limit.max_count == 0) {
         return set_offers(ctx, into, &scopes.offers);
     }
 
@@ -247,11 +247,11 @@ fn gather(
             // Each scope has its own answer.
             Tally::ByScope => return Gathered::Set,
             Tally::All => return Gathered::all_if(is_any_reached(ctx, limits, Counted::All)),
-            Tally::Own if limits.iter().any(|limit| limit.most == 0) => return Gathered::All,
+            Tally::Own if limits.iter().any(|limit| limit.max_count == 0) => return Gathered::All,
             Tally::Own => {
                 for seen in &ctx.history.seen {
                     if let Some(offer_index) = seen.offer_index
-                        && limits.iter().any(|limit| ctx.history.may_hold_of(seen, limit.most))
+                        && limits.iter().any(|limit| ctx.history.may_hold_of(seen, limit.max_count))
                         && is_any_reached(ctx, limits, Counted::Offer(seen.offer))
                     {
                         bitset::set(set.write(), offer_index);

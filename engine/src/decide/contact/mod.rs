@@ -14,11 +14,11 @@ pub(crate) use check::{Candidate, blocker, is_bound, lifts};
 pub(crate) use choices::{is_barred_by_choices, is_exhausted};
 pub(crate) use history::{is_idle, remove_blocked};
 
-/// Finds the offers that the flow's contact policies block in all slots. `most` bounds the answer's propositions.
+/// Finds the offers that the flow's contact policies block in all slots. `max_picks` bounds the answer's propositions.
 pub(crate) fn evaluate_policies<'a>(
     ctx: &DecisionContext<'a>,
     evaluation: &mut FlowEvaluation<'a>,
-    most: usize,
+    max_picks: usize,
     scratch: &mut Scratch,
 ) {
     let Some(number) = evaluation.flow.policies else { return };
@@ -30,7 +30,7 @@ pub(crate) fn evaluate_policies<'a>(
 
     for policy in ctx.snapshot.policies.iter().filter(|policy| selector.selects(&policy.key)) {
         // Most limits are far from what a history holds: their policies need no further look.
-        if !ctx.history.may_hold(policy.least, most as u64) {
+        if !ctx.history.may_hold(policy.least, max_picks as u64) {
             continue;
         }
 

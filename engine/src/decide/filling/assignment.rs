@@ -42,19 +42,19 @@ pub struct RankedSlot {
     pub slot: u16,
     /// The maximum number of offers in the slot.
     pub room: usize,
-    /// The slot's candidates, best first. Only the first `most` (see [`assign`]) are needed, because one of them is
+    /// The candidates, best first. Only the first `max_picks` (see [`assign`]) are needed, because one of them is
     /// always free to replace a later candidate.
     pub candidates: Vec<Candidate>,
 }
 
-/// Assigns at most `most` candidates to slots, each item once and within each slot's room. Maximizes the total score,
+/// Assigns up to `max_picks` candidates to slots, each item once and within each slot's room. Maximizes total score,
 /// then the number of candidates, then their ranks. Returns the indexes of each slot's chosen candidates,
 /// ascending. O(most · slots · candidates · path).
 /// Charges the work to `meter`, and stops choosing once the work budget is exceeded.
-pub fn assign(places: &[RankedSlot], most: usize, meter: &Meter) -> Vec<Vec<usize>> {
-    let most = most.min(CHOSEN_MAX);
-    let mut solving = Solver::new(places, most);
-    for _ in 0..most {
+pub fn assign(places: &[RankedSlot], max_picks: usize, meter: &Meter) -> Vec<Vec<usize>> {
+    let max_picks = max_picks.min(CHOSEN_MAX);
+    let mut solving = Solver::new(places, max_picks);
+    for _ in 0..max_picks {
         if !solving.augment(meter) {
             break;
         }
@@ -86,8 +86,8 @@ struct Reached {
 }
 
 impl Solver {
-    fn new(places: &[RankedSlot], most: usize) -> Self {
-        let candidates = |place: &RankedSlot| place.candidates[..place.candidates.len().min(most)].to_vec();
+    fn new(places: &[RankedSlot], max_picks: usize) -> Self {
+        let candidates = |place: &RankedSlot| place.candidates[..place.candidates.len().min(max_picks)].to_vec();
         let lists: Vec<Vec<Candidate>> = places.iter().map(candidates).collect();
         let largest = lists.iter().flatten().map(|candidate| candidate.score).fold(0.0, f64::max);
         let mut things: Vec<(OfferKey, u16)> = lists.iter().flatten().map(|candidate| candidate.thing).collect();
@@ -191,8 +191,8 @@ mod tests {
 
     use super::*;
 
-    fn assign(places: &[RankedSlot], most: usize) -> Vec<Vec<usize>> {
-        super::assign(places, most, &Meter::new(u32::MAX))
+    fn assign(places: &[RankedSlot], max_picks: usize) -> Vec<Vec<usize>> {
+        super::assign(places, max_picks, &Meter::new(u32::MAX))
     }
 
     fn place(slot: u16, room: usize, candidates: &[(u32, f64)]) -> RankedSlot {
@@ -250,12 +250,19 @@ mod tests {
     }
 
     /// The largest sum of scores by trying everything.
-    fn best(places: &[RankedSlot], slot: usize, room: usize, from: usize, used: &mut Vec<u32>, most: usize) -> f64 {
-        if slot == places.len() || most == 0 {
+    fn best(
+        places: &[RankedSlot],
+        slot: usize,
+        room: usize,
+        from: usize,
+        used: &mut Vec<u32>,
+        max_picks: usize,
+    ) -> f64 {
+        if slot == places.len() || max_picks == 0 {
             return 0.0;
         }
         let next_room = places.get(slot + 1).map_or(0, |place| place.room);
-        let mut largest = best(places, slot + 1, next_room, 0, used, most);
+        let mut largest = best(places, slot + 1, next_room, 0, used, max_picks);
         if room == 0 {
             return largest;
         }
@@ -265,7 +272,7 @@ mod tests {
                 continue;
             }
             used.push(offer);
-            largest = largest.max(score + best(places, slot, room - 1, index + 1, used, most - 1));
+            largest = largest.max(score + best(places, slot, room - 1, index + 1, used, max_picks - 1));
             used.pop();
         }
         largest
@@ -275,7 +282,7 @@ mod tests {
         #[test]
         fn no_choice_has_a_larger_sum(
             slots in prop::collection::vec((0usize..3, prop::collection::vec((0u32..5, 0u32..8), 0..5)), 1..4),
-            most in 1usize..5,
+            max_picks in 1usize..5,
         ) {
             let slots = slots.iter().enumerate().map(|(number, (room, candidates))| {
                 let mut candidates: Vec<(u32, f64)> =
@@ -285,11 +292,11 @@ mod tests {
                 place(number as u16, *room, &candidates)
             });
             let places: Vec<RankedSlot> = slots.collect();
-            let chosen = assign(&places, most);
-            let expected = best(&places, 0, places[0].room, 0, &mut Vec::new(), most);
+            let chosen = assign(&places, max_picks);
+            let expected = best(&places, 0, places[0].room, 0, &mut Vec::new(), max_picks);
             prop_assert!((total(&places, &chosen) - expected).abs() < 1e-9, "{places:?}: {chosen:?}, not {expected}");
             let mut all = offers(&places, &chosen).concat();
-            prop_assert!(all.len() <= most);
+            prop_assert!(all.len() <= max_picks);
             prop_assert!(places.iter().zip(&chosen).all(|(place, chosen)| chosen.len() <= place.room));
             all.sort_unstable();
             all.dedup();
@@ -299,7 +306,7 @@ mod tests {
         #[test]
         fn candidates_beyond_the_number_chosen_and_the_order_of_slots_change_nothing(
             scores in prop::collection::vec(prop::collection::vec(0u32..4, 6), 2..4),
-            most in 1usize..4,
+            max_picks in 1usize..4,
             turned in any::<bool>(),
         ) {
             let slots = scores.iter().enumerate().map(|(number, scores)| {
@@ -308,12 +315,12 @@ mod tests {
                 place(number as u16, 2, &candidates)
             });
             let mut places: Vec<RankedSlot> = slots.collect();
-            let whole = offers(&places, &assign(&places, most));
-            places.iter_mut().for_each(|place| place.candidates.truncate(most));
-            prop_assert_eq!(&offers(&places, &assign(&places, most)), &whole);
+            let whole = offers(&places, &assign(&places, max_picks));
+            places.iter_mut().for_each(|place| place.candidates.truncate(max_picks));
+            prop_assert_eq!(&offers(&places, &assign(&places, max_picks)), &whole);
             if turned {
                 places.reverse();
-                let mut found = offers(&places, &assign(&places, most));
+                let mut found = offers(&places, &assign(&places, max_picks));
                 found.reverse();
                 prop_assert_eq!(found, whole);
             }

@@ -27,8 +27,8 @@ impl<'a, 'b> Filling<'a, 'b> {
                 let standing = lane.active.then(|| mandatory::admit(&slot, &self.pools.available, *offer_index, &[]));
                 admitted.push(matches!(standing, Some(Ok(_))));
                 let Some(standing) = standing else { continue };
-                let came = standing.map_or_else(|reason| depth(&reason), |_| u8::MAX);
-                self.pools.counters.reach_alone(*offer_index, FIRST_AFTER.map(|first| came >= depth(&first)));
+                let depth_reached = standing.map_or_else(|reason| depth(&reason), |_| u8::MAX);
+                self.pools.counters.reach_alone(*offer_index, FIRST_AFTER.map(|first| depth_reached >= depth(&first)));
                 if let Err(reason) = standing {
                     self.budget_limited |= matches!(reason, RemovalReason::GlobalCap(_));
                     if let Some(reasons) = &mut self.reasons {
@@ -43,7 +43,7 @@ impl<'a, 'b> Filling<'a, 'b> {
                 if !admitted[number * mandatory.len() + index] {
                     continue;
                 }
-                if self.filled == self.most || filled.picks.len() == lane.limit {
+                if self.filled == self.max_propositions || filled.picks.len() == lane.limit {
                     self.note(*offer_index, RemovalReason::Outscored);
                     continue;
                 }
@@ -68,7 +68,7 @@ impl<'a, 'b> Filling<'a, 'b> {
             return;
         };
 
-        let had_room = self.filled < self.most;
+        let had_room = self.filled < self.max_propositions;
         let slot = self.slot_context(lane);
         if let Some(reasons) = &mut self.reasons {
             explain::explain_slot(&slot, &self.pools.available, &self.mandatory, &left, reasons);
@@ -115,7 +115,7 @@ impl<'a, 'b> Filling<'a, 'b> {
         let ctx = self.ctx;
         let explained = self.reasons.is_some();
         let room = |filling: &Self, filled: &Filled| {
-            (lane.limit.saturating_sub(filled.picks.len())).min(filling.most.saturating_sub(filling.filled))
+            (lane.limit.saturating_sub(filled.picks.len())).min(filling.max_propositions.saturating_sub(filling.filled))
         };
 
         if !explained {

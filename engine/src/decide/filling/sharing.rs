@@ -23,7 +23,7 @@ impl Filling<'_, '_> {
     /// Fills all slots together for the highest total score. Slots that stay empty get their fallback offers.
     pub(crate) fn share(&mut self, lanes: &[OpenSlot], outcomes: &mut [Filled], scratch: &mut Scratch) {
         let ctx = self.ctx;
-        let mut lefts: Vec<Option<Vec<u64>>> = Vec::with_capacity(lanes.len());
+        let mut remaining: Vec<Option<Vec<u64>>> = Vec::with_capacity(lanes.len());
         for lane in lanes {
             let mut left = self.pools.competing(lane, scratch);
             if let Some(left) = &mut left {
@@ -34,28 +34,28 @@ impl Filling<'_, '_> {
                 }
                 self.clear_barred(lane, left);
             }
-            lefts.push(left);
+            remaining.push(left);
         }
 
         if scratch.notes_selections {
-            for (filled, left) in outcomes.iter_mut().zip(&lefts) {
+            for (filled, left) in outcomes.iter_mut().zip(&remaining) {
                 let Some(left) = left else { continue };
                 filled.competitors.insert(scratch.blank()).extend_from_slice(left);
             }
         }
-        let competitors = if self.reasons.is_some() { lefts.clone() } else { Vec::new() };
+        let competitors = if self.reasons.is_some() { remaining.clone() } else { Vec::new() };
 
         let room = |filled: &Filled, lane: &OpenSlot| lane.limit.saturating_sub(filled.picks.len());
-        let open = lanes.iter().zip(&*outcomes).zip(&lefts).filter(|(_, left)| left.is_some());
-        let most: usize = open.map(|((lane, filled), _)| room(filled, lane)).sum();
-        let most = most.min(self.most.saturating_sub(self.filled)).min(CHOSEN_MAX);
+        let open = lanes.iter().zip(&*outcomes).zip(&remaining).filter(|(_, left)| left.is_some());
+        let max_picks: usize = open.map(|((lane, filled), _)| room(filled, lane)).sum();
+        let max_picks = max_picks.min(self.max_propositions.saturating_sub(self.filled)).min(CHOSEN_MAX);
 
         let mut ranked = Vec::with_capacity(lanes.len());
         let mut places = Vec::with_capacity(lanes.len());
-        for ((lane, left), (filled, slot)) in lanes.iter().zip(&lefts).zip(outcomes.iter().zip(0u16..)) {
+        for ((lane, left), (filled, slot)) in lanes.iter().zip(&remaining).zip(outcomes.iter().zip(0u16..)) {
             let best = left
                 .as_ref()
-                .map(|left| self.scorer(&self.slot_context(lane)).best(left, most, scratch))
+                .map(|left| self.scorer(&self.slot_context(lane)).best(left, max_picks, scratch))
                 .unwrap_or_default();
             let copy = if ctx.request.duplicates == Duplicates::Never { 0 } else { slot };
             let candidates = best.iter().map(|ranked| Candidate {
@@ -67,10 +67,10 @@ impl Filling<'_, '_> {
         }
 
         let meter = &self.evaluation.facts.meter;
-        let assigned = meter.charge(Spender::Arbitration, || assignment::assign(&places, most, meter));
+        let assigned = meter.charge(Spender::Arbitration, || assignment::assign(&places, max_picks, meter));
 
         for (number, lane) in lanes.iter().enumerate() {
-            let Some(left) = &mut lefts[number] else { continue };
+            let Some(left) = &mut remaining[number] else { continue };
             let slot = self.slot_context(lane);
             for index in &assigned[number] {
                 let candidate = ranked[number][*index];
@@ -79,7 +79,7 @@ impl Filling<'_, '_> {
             }
         }
 
-        for ((lane, left), filled) in lanes.iter().zip(&mut lefts).zip(outcomes.iter_mut()) {
+        for ((lane, left), filled) in lanes.iter().zip(&mut remaining).zip(outcomes.iter_mut()) {
             if let Some(left) = left.as_mut().filter(|left| !bitset::is_empty(left)) {
                 self.pick(lane, &self.slot_context(lane), left, filled, scratch);
             }
@@ -89,13 +89,13 @@ impl Filling<'_, '_> {
             competitors.iter().for_each(|competitors| self.explain_paced(lane, competitors, filled));
         }
 
-        for ((lane, left), filled) in lanes.iter().zip(lefts).zip(outcomes) {
+        for ((lane, left), filled) in lanes.iter().zip(remaining).zip(outcomes) {
             match left {
                 None => filled.empty = Some(EmptyReason::Inactive),
                 Some(left) => {
                     scratch.give(left);
                     if filled.picks.is_empty() {
-                        let has_room = self.filled < self.most;
+                        let has_room = self.filled < self.max_propositions;
                         self.fall_back(lane, &self.slot_context(lane), filled, has_room);
                     }
                 }

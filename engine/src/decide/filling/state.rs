@@ -57,7 +57,7 @@ pub(crate) struct Filling<'a, 'b> {
     pub(super) chosen: SmallVec<[Chosen; 8]>,
     /// The number of propositions so far, including fallback offers.
     pub(super) filled: usize,
-    pub(super) most: usize,
+    pub(super) max_propositions: usize,
     pub(crate) budget_limited: bool,
     pub(crate) reasons: Option<Reasons>,
 }
@@ -86,7 +86,7 @@ impl<'a, 'b> Filling<'a, 'b> {
             arrivals: KnownArrivals::default(),
             chosen: SmallVec::new(),
             filled: 0,
-            most: ctx.request.limit.map_or(usize::MAX, |limit| limit as usize),
+            max_propositions: ctx.request.limit.map_or(usize::MAX, |limit| limit as usize),
             budget_limited: false,
             reasons: match ctx.request.explain {
                 Explain::Off => None,

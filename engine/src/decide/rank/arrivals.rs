@@ -26,7 +26,7 @@ pub(super) struct EarlyArrivals {
     /// The number of rounds (consecutive time intervals of the search) whose arrivals are all in `arrivals`.
     pub(super) rounds: usize,
     /// True if the first step of the next search round, up to `Point::DOUBLED`, is already listed.
-    is_begun: bool,
+    is_round_started: bool,
     /// All arrivals before this time are listed.
     pub(super) end: f64,
     /// The listed arrivals as (offer position, search round, point within the round), earliest first.
@@ -39,8 +39,8 @@ impl EarlyArrivals {
         let round = ROUNDS[self.rounds];
         let known = self.arrivals.len();
         let cells = cells(part, round);
-        let is_last_step = self.is_begun || cells.len() <= CELLS_AT_ONCE;
-        let from = if self.is_begun { Point::DOUBLED } else { Point::START };
+        let is_last_step = self.is_round_started || cells.len() <= CELLS_AT_ONCE;
+        let from = if self.is_round_started { Point::DOUBLED } else { Point::START };
         let until = if is_last_step { Point::END } else { Point::DOUBLED };
 
         match (&part.block.positions, failed) {
@@ -60,7 +60,7 @@ impl EarlyArrivals {
         self.arrivals[known..].sort_unstable_by_key(|(_, _, point)| point.order());
         self.end = if is_last_step { round.end() } else { round.time(until) };
         self.rounds += usize::from(is_last_step);
-        self.is_begun = !is_last_step;
+        self.is_round_started = !is_last_step;
     }
 
     // Not inlined, so that the loop keeps its values in registers.

@@ -70,12 +70,12 @@ impl Scorer<'_, '_, '_> {
         // A score below this cannot enter.
         let floor = |best: &[Ranked]| best.get(want - 1).map_or(0.0, |last| score::score(last.log_score - BOUND_SLACK));
         let block = &*part.block;
-        let mut least = floor(best);
+        let mut min_score = floor(best);
         let columns = &block.plans[self.plan_number];
         let lift = libm::exp(self.lift(block, columns) + BOUND_SLACK);
 
         let bounded = |(position, (_, worth)): (u32, Stocked)| {
-            Bounded::new(&columns.linear, lift, position, worth).filter(|offer| offer.most() >= least)
+            Bounded::new(&columns.linear, lift, position, worth).filter(|offer| offer.max_score() >= min_score)
         };
         let uncached = list.uncached.iter().copied().filter(|(position, _)| bitset::has(left, *position));
         let mut unsorted: Vec<_> = uncached.filter_map(bounded).collect();
@@ -90,10 +90,10 @@ impl Scorer<'_, '_, '_> {
         }
 
         let mut unsorted = BinaryHeap::from(unsorted);
-        while let Some(offer) = take_highest(&mut sorted, left, &mut unsorted, least) {
+        while let Some(offer) = take_highest(&mut sorted, left, &mut unsorted, min_score) {
             if let Some(ranked) = self.after_pacing(part.first() + offer.position, offer.worth) {
                 self.insert(best, want, ranked);
-                least = floor(best);
+                min_score = floor(best);
             }
         }
     }
@@ -148,13 +148,18 @@ impl Scorer<'_, '_, '_> {
     }
 }
 
-/// Takes the offer with the highest bound from an ascending list or a heap, unless that bound is below `least`.
+/// Takes the offer with the highest bound from an ascending list or a heap, unless that bound is below `min_score`.
 /// Offers of the list count only if they are in `left`.
-fn take_highest(sorted: &mut &[Bounded], left: &[u64], heap: &mut BinaryHeap<Bounded>, least: f64) -> Option<Bounded> {
-    let end = sorted.iter().rposition(|offer| offer.most() < least || bitset::has(left, offer.position));
+fn take_highest(
+    sorted: &mut &[Bounded],
+    left: &[u64],
+    heap: &mut BinaryHeap<Bounded>,
+    min_score: f64,
+) -> Option<Bounded> {
+    let end = sorted.iter().rposition(|offer| offer.max_score() < min_score || bitset::has(left, offer.position));
     *sorted = &sorted[..end.map_or(0, |last| last + 1)];
     let highest = if sorted.last() > heap.peek() { sorted.split_off_last().copied() } else { heap.pop() };
-    highest.filter(|offer| offer.most() >= least)
+    highest.filter(|offer| offer.max_score() >= min_score)
 }
 
 /// Returns the total worth, as selected by `read`, of the paced caps that a proposition takes a unit of.

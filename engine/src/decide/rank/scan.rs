@@ -19,7 +19,7 @@ impl Scorer<'_, '_, '_> {
 
         let all = want == usize::MAX;
         // The last of the wanted, once there are so many: what is worse is passed by.
-        let mut least = f64::NEG_INFINITY;
+        let mut min_score = f64::NEG_INFINITY;
         let mut last = Standing::AFTER_ALL;
         for part in &ctx.snapshot.parts {
             let block = &part.block;
@@ -34,10 +34,10 @@ impl Scorer<'_, '_, '_> {
             let mut settled = None;
             let chunks = columns.order.iter().zip(&columns.bounds).zip(&columns.standings).enumerate();
             'chunks: for (number, ((chunk, bound), standing)) in chunks {
-                if bound + lift < least {
+                if bound + lift < min_score {
                     break;
                 }
-                if (bound + lift).total_cmp(&least).is_eq() && *standing >= last {
+                if (bound + lift).total_cmp(&min_score).is_eq() && *standing >= last {
                     if *standing == last {
                         passed.note_many();
                     }
@@ -50,11 +50,11 @@ impl Scorer<'_, '_, '_> {
                     let mut positions = ones_of(*word, ((first + index) * 64) as u32);
                     // Most offers are passed by. A loop of their own keeps its values in registers.
                     while let Some(position) = positions.find(|position| {
-                        let most = scores[*position as usize] + lift;
-                        if most < least {
+                        let max_score = scores[*position as usize] + lift;
+                        if max_score < min_score {
                             return false;
                         }
-                        let is_level = most.total_cmp(&least).is_eq();
+                        let is_level = max_score.total_cmp(&min_score).is_eq();
                         let standing = standings[*position as usize];
                         if is_level && standing == last {
                             passed.note(*position);
@@ -63,7 +63,7 @@ impl Scorer<'_, '_, '_> {
                     }) {
                         let offer_index = part.first() + position;
                         let log_score = self.log_score(block, columns, offer_index, position);
-                        if log_score < least {
+                        if log_score < min_score {
                             continue;
                         }
                         // The decision will be discarded, and all remaining offers would tie.
@@ -89,10 +89,10 @@ impl Scorer<'_, '_, '_> {
                         }
 
                         if let Some(Ranked { log_score, standing, .. }) = best.get(want - 1) {
-                            if (*log_score, *standing) != (least, last) {
+                            if (*log_score, *standing) != (min_score, last) {
                                 passed.count = 0;
                             }
-                            (least, last) = (*log_score, *standing);
+                            (min_score, last) = (*log_score, *standing);
                             if is_large && best[want - 1].ties_with(&ranked) {
                                 break 'chunks;
                             }

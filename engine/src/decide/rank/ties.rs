@@ -72,8 +72,8 @@ impl Tie<'_> {
     }
 
     fn is_level(&self, position: u32) -> bool {
-        let most = self.columns.scores[position as usize] + self.lift;
-        most.to_bits() == self.with.log_score.to_bits()
+        let max_score = self.columns.scores[position as usize] + self.lift;
+        max_score.to_bits() == self.with.log_score.to_bits()
             && self.part.block.standings[position as usize] == self.with.standing
     }
 

@@ -50,7 +50,7 @@ impl WindowKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
     /// The number of impressions at which the limit starts to block.
-    pub most: u64,
+    pub max_count: u64,
     /// The window in which impressions are counted.
     pub window: WindowKind,
 }
@@ -130,7 +130,7 @@ impl PolicyCheck {
     /// Returns the minimum number of impressions, including earlier choices, at which the check can block.
     fn least(&self) -> u64 {
         let PolicyCheck::Impressions(counting) = self else { return 0 };
-        counting.limits.iter().map(|limit| limit.most).min().unwrap_or(u64::MAX)
+        counting.limits.iter().map(|limit| limit.max_count).min().unwrap_or(u64::MAX)
     }
 }
 
@@ -206,7 +206,7 @@ fn count(limits: Vec<Limit>, tally: Tally, choices: bool) -> PolicyCheck {
 fn compile_check(catalog: &TenantCatalog, names: &mut Names, config: &PolicyConfig) -> Option<PolicyCheck> {
     Some(match config {
         PolicyConfig::FrequencyCap(config) => {
-            let per = |most: Option<u64>, window| most.map(|most| Limit { most, window });
+            let per = |max_count: Option<u64>, window| max_count.map(|max_count| Limit { max_count, window });
             let limits = [
                 per(config.max_per_day, WindowKind::of(Period::Day, config.window)),
                 per(config.max_per_week, WindowKind::of(Period::Week, config.window)),
@@ -216,7 +216,7 @@ fn compile_check(catalog: &TenantCatalog, names: &mut Names, config: &PolicyConf
             count(limits.into_iter().flatten().collect(), Tally::ByScope, true)
         }
         PolicyConfig::Cooldown(config) => {
-            let limit = Limit { most: 1, window: WindowKind::Rolling(hours_ms(config.cooldown_hours)) };
+            let limit = Limit { max_count: 1, window: WindowKind::Rolling(hours_ms(config.cooldown_hours)) };
             count(vec![limit], Tally::ByScope, false)
         }
         // Budgets remove their offers before any policy runs.
@@ -241,7 +241,7 @@ fn compile_check(catalog: &TenantCatalog, names: &mut Names, config: &PolicyConf
         }
         PolicyConfig::CrossChannelCap(config) => {
             let window = WindowKind::Rolling(days_ms(config.period_days));
-            count(vec![Limit { most: config.max_total, window }], Tally::Own, true)
+            count(vec![Limit { max_count: config.max_total, window }], Tally::Own, true)
         }
         PolicyConfig::CustomerTotalCap(config) => {
             let window = match config.period_type {
@@ -250,7 +250,7 @@ fn compile_check(catalog: &TenantCatalog, names: &mut Names, config: &PolicyConf
                 TotalPeriod::Monthly => WindowKind::of(Period::Month, config.window),
                 TotalPeriod::Alltime => WindowKind::Lifetime,
             };
-            count(vec![Limit { most: config.max_total, window }], Tally::All, true)
+            count(vec![Limit { max_count: config.max_total, window }], Tally::All, true)
         }
         PolicyConfig::AllowOverride(config) => PolicyCheck::Override(names.segments(&config.required_segments)),
         PolicyConfig::CategorySuppression(config) => {

@@ -72,7 +72,7 @@ struct Cut {
 #[derive(Debug)]
 pub struct Masks {
     model: Arc<Masked>,
-    groups: Vec<Group>,
+    groups: Vec<MaskGroup>,
     /// The inputs of each offer's own features, as bits, by position. An offer with equal inputs has equal masks.
     inputs: Vec<Box<[u64]>>,
     /// The columns from which those inputs came.
@@ -81,7 +81,7 @@ pub struct Masks {
 
 /// The masks of neighboring offers.
 #[derive(Debug)]
-struct Group {
+struct MaskGroup {
     /// The masks, by [`Layout::place`] of their word.
     words: OnceLock<Arc<[Lanes]>>,
     /// Until then, the place of each offer's masks in an earlier snapshot. `None` if the offer is new or has changed.
@@ -193,7 +193,7 @@ impl Layout {
     }
 }
 
-impl Group {
+impl MaskGroup {
     fn sources(&self) -> MutexGuard<'_, Vec<Option<Source>>> {
         self.sources.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -219,13 +219,14 @@ impl Masks {
 
         let source = |position: usize| {
             earlier.iter().find_map(|(before, masks)| {
-                let there = before.position(block.keys[position])? as usize;
-                (masks.inputs[there] == inputs[position]).then(|| masks.groups[there / GROUP].source(there % GROUP))?
+                let old_position = before.position(block.keys[position])? as usize;
+                (masks.inputs[old_position] == inputs[position])
+                    .then(|| masks.groups[old_position / GROUP].source(old_position % GROUP))?
             })
         };
         let groups = (0..block.len).step_by(GROUP).map(|first| {
             let sources = (first..block.len).take(GROUP).map(source).collect();
-            Group { words: OnceLock::new(), sources: Mutex::new(sources) }
+            MaskGroup { words: OnceLock::new(), sources: Mutex::new(sources) }
         });
         let groups = groups.collect();
 
@@ -252,8 +253,11 @@ impl Masks {
             let mut words = vec![Lanes([0; GROUP]); layout.words.len().next_multiple_of(RUNS)];
             let mut inputs = vec![f64::NAN; trees.features.len()];
             for (lane, (source, own)) in sources.iter().zip(&self.inputs[group * GROUP..]).enumerate() {
-                if let Some((earlier, there)) = source {
-                    words.iter_mut().zip(&**earlier).for_each(|(word, earlier)| word.0[lane] = earlier.0[*there]);
+                if let Some((earlier, old_position)) = source {
+                    words
+                        .iter_mut()
+                        .zip(&**earlier)
+                        .for_each(|(word, earlier)| word.0[lane] = earlier.0[*old_position]);
                     continue;
                 }
                 for (feature, bits) in trees.owned_by(Owner::Offer).zip(own) {

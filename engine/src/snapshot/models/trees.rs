@@ -55,12 +55,12 @@ pub(super) struct Scores {
     inputs: Vec<f64>,
     masks: OnceCell<RequestMasks>,
     /// The groups of offers that were scored, by the address of their block and by number.
-    groups: RefCell<HashMap<(usize, u32), Group>>,
+    groups: RefCell<HashMap<(usize, u32), ScoredGroup>>,
 }
 
 /// The values of neighboring offers.
 #[derive(Clone, Debug, Default)]
-struct Group {
+struct ScoredGroup {
     values: [Option<f64>; GROUP],
     /// True for the offers that the work budget has paid for.
     is_paid: [bool; GROUP],
@@ -142,7 +142,8 @@ impl<'a> OfferFacts<'a, '_> {
         let number = self.position / GROUP as u32;
         let lane = self.position as usize % GROUP;
         let mut groups = scores.groups.borrow_mut();
-        let Group { values, is_paid } = groups.entry((std::ptr::from_ref(self.block).addr(), number)).or_default();
+        let ScoredGroup { values, is_paid } =
+            groups.entry((std::ptr::from_ref(self.block).addr(), number)).or_default();
         if !std::mem::replace(&mut is_paid[lane], true) {
             meter.charge(spender, || match masks {
                 _ if !meter.spend(if models.trial_offers == 0 { steps } else { 0 }) || values[lane].is_some() => {}

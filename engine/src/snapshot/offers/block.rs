@@ -107,11 +107,11 @@ pub enum Positions {
 impl Positions {
     /// Builds the map from (key, position) pairs sorted by key.
     pub(crate) fn new(sorted: Vec<(OfferKey, u32)>) -> Self {
-        let most = sorted.last().map_or(0, |(key, _)| key.0 as usize + 1);
-        if most > 4 * sorted.len() {
+        let dense_len = sorted.last().map_or(0, |(key, _)| key.0 as usize + 1);
+        if dense_len > 4 * sorted.len() {
             return Positions::Sparse(sorted.into());
         }
-        let mut positions = vec![u32::MAX; most];
+        let mut positions = vec![u32::MAX; dense_len];
         for (key, position) in sorted {
             positions[key.0 as usize] = position;
         }

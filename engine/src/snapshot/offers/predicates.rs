@@ -36,7 +36,7 @@ struct Thresholds {
     missing_passes: bool,
     all: Bits,
     /// The bounds, sorted by key and split into groups.
-    groups: Box<[Group]>,
+    groups: Box<[BoundGroup]>,
     /// Number of groups per bucket.
     bucket: usize,
     /// Last key of each bucket.
@@ -57,17 +57,17 @@ struct Bound {
 
 /// A run of bounds with consecutive keys, which are compared at once.
 #[derive(Clone, Copy, Debug)]
-struct Group {
+struct BoundGroup {
     keys: [f64; GROUP],
     positions: [u32; GROUP],
     /// Bit mask of the keys that are lower bounds.
     lower: u32,
 }
 
-impl Group {
+impl BoundGroup {
     fn new(bounds: &[Bound]) -> Self {
         // What fills up the last group is an upper bound that no number reaches: it never fails.
-        let mut group = Group { keys: [f64::NAN; GROUP], positions: [0; GROUP], lower: 0 };
+        let mut group = BoundGroup { keys: [f64::NAN; GROUP], positions: [0; GROUP], lower: 0 };
         for (index, bound) in bounds.iter().enumerate() {
             group.keys[index] = bound.key;
             group.positions[index] = bound.position;
@@ -116,7 +116,7 @@ impl Thresholds {
             slot: key.slot,
             missing_passes: key.missing_passes,
             all: Bits::of(len, bounds.iter().map(|bound| bound.position)),
-            groups: bounds.chunks(GROUP).map(Group::new).collect(),
+            groups: bounds.chunks(GROUP).map(BoundGroup::new).collect(),
             bucket: bucket / GROUP,
             last_keys: bounds.chunks(bucket).map(|bucket| bucket[bucket.len() - 1].key).collect(),
             words,
@@ -145,7 +145,7 @@ impl Thresholds {
 #[derive(Clone, Copy, Debug, Default)]
 struct Failing<'a> {
     row: &'a [u64],
-    groups: &'a [Group],
+    groups: &'a [BoundGroup],
     value: f64,
 }
 

@@ -22,7 +22,7 @@ const ORDERS_MAX: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Bounded {
     /// The bound, as the bits of a positive `f64`. The bits compare in the same order as the number.
-    most: u64,
+    max_score: u64,
     pub(crate) position: u32,
     pub(crate) worth: Worth,
 }
@@ -32,14 +32,14 @@ impl Bounded {
     #[inline]
     pub(crate) fn new(linear: &[f64], lift: f64, position: u32, worth: Worth) -> Option<Self> {
         // `min` turns 0 × ∞, which bounds nothing, into ∞.
-        let most = (linear[position as usize] * lift).min(f64::INFINITY) - worth.score();
-        (most > 0.0).then_some(Bounded { most: most.to_bits(), position, worth })
+        let max_score = (linear[position as usize] * lift).min(f64::INFINITY) - worth.score();
+        (max_score > 0.0).then_some(Bounded { max_score: max_score.to_bits(), position, worth })
     }
 
     /// Returns the upper bound of the offer's score after pacing.
     #[inline]
-    pub(crate) fn most(self) -> f64 {
-        f64::from_bits(self.most)
+    pub(crate) fn max_score(self) -> f64 {
+        f64::from_bits(self.max_score)
     }
 }
 

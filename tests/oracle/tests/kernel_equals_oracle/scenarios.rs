@@ -190,7 +190,7 @@ fn the_last_unit_of_a_profile_cap_fills_one_of_two_slots() {
 }
 
 #[test]
-fn a_global_cap_without_units_is_passed_over_and_said() {
+fn a_global_cap_without_units_is_skipped_and_reported() {
     let mut scene = Scene::new();
     scene.offer("a", &[("budget", Value::map([("maxImpressions", number(5.0))]))]).offer("b", &[]);
     let decision = scene.decide(&scene.request());

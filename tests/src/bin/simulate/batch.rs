@@ -50,8 +50,8 @@ fn one(seed: u64, runs: Runs, bug: Option<InjectedFault>) -> Result<Value, Strin
     }
     let parsed = text.lines().last().and_then(|line| serde_json::from_str::<Value>(line).ok());
     parsed.ok_or_else(|| {
-        let said = String::from_utf8_lossy(&output.stderr);
-        let panic = said.lines().find(|line| line.contains("panicked")).unwrap_or("it said nothing");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let panic = stderr.lines().find(|line| line.contains("panicked")).unwrap_or("no panic message");
         format!("the process ended with {}: {panic}", output.status)
     })
 }

@@ -93,8 +93,8 @@ impl Forecast {
             .sum::<u64>()
             .div_ceil(USUAL_PROPOSITIONS * demand.visitors.len().max(1) as u64);
 
-        let most = (FORECAST_VISITS / days).min(FORECAST_DAY_VISITS) / size.max(1);
-        let weight = demand.per_day.div_ceil(most.min(fitting).max(1)).max(1);
+        let max_visits = (FORECAST_VISITS / days).min(FORECAST_DAY_VISITS) / size.max(1);
+        let weight = demand.per_day.div_ceil(max_visits.min(fitting).max(1)).max(1);
         let visits_per_day = (demand.per_day + weight / 2) / weight;
 
         let calendar = catalogs.last().expect("there is a catalog").snapshot.calendar();
