@@ -88,7 +88,7 @@ pub(super) fn line_schema(own: &[Schema], generator: &mut SchemaGenerator) -> Sc
         "properties": {
             "type": {"enum": ["decision", "problem", "brokenOff"]},
             "customerId": {"type": "string"},
-            "answer": {"type": "object", "description": "As that customer's call would be answered."},
+            "answer": {"type": "object", "description": "The response to the decision request for this customer."},
             "problem": generator.subschema_for::<Document>(),
         },
         "additionalProperties": false,

@@ -26,6 +26,6 @@ pub(super) fn in_path<'a, K: TableKey, T>(
 /// Returns the offer that a query parameter names, or `None` if the parameter is absent.
 pub(super) fn offer_in_query(ctx: &RequestContext, parameter: &str) -> Result<Option<OfferKey>, Problem> {
     let Some(name) = ctx.query.get(parameter) else { return Ok(None) };
-    let unknown = || Problem::invalid(&format!("/query/{parameter}"), format!("{name:?} does not exist"));
+    let unknown = || Problem::invalid(&format!("/query/{parameter}"), format!("the offer {name:?} does not exist"));
     key_named(ctx.view.catalog.offers(), name).map(Some).ok_or_else(unknown)
 }

@@ -68,7 +68,8 @@ pub(super) async fn offloaded<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Problem> {
     offload::call(&*app.config.offload, Pool::Background, work).await.map_err(|lost| {
-        tracing::error!(%lost, "a long computation failed");
+        tracing::error!(%lost, "a background computation ended without a result, so its request failed; unless the \
+                                node is shutting down, report this as a bug");
         Problem::Internal
     })
 }

@@ -36,7 +36,7 @@ pub async fn of_names(ctx: &RequestContext, mut names: BTreeSet<String>) -> Vec<
 }
 
 fn of_unknown(attribute: &str) -> String {
-    format!("no profile has an attribute {attribute:?}: check its spelling with GET /attributes")
+    format!("no profile has an attribute {attribute:?}; check its spelling with GET /api/v1/attributes")
 }
 
 /// Returns the deadline for asking the shards about warnings.
@@ -86,7 +86,7 @@ fn of_survey(catalog: &TenantCatalog, reads: &CustomerReads, probes: &[Probe], s
                 }
             }
             Probe::Segment(name) if result.is_absent => {
-                warnings.insert(format!("no profile is in the segment {name:?}: check its spelling"));
+                warnings.insert(format!("no profile is in the segment {name:?}; check its spelling"));
             }
             Probe::Value { attribute, value, .. } if !result.is_found && comparable.contains(attribute) => {
                 unseen.entry((attribute, result.is_absent)).or_default().insert(shown(value));
@@ -99,7 +99,7 @@ fn of_survey(catalog: &TenantCatalog, reads: &CustomerReads, probes: &[Probe], s
         let values = values.into_iter().take(VALUES_LISTED).collect::<Vec<_>>().join(" or ");
         let nobody =
             if is_absent { "no profile".to_owned() } else { format!("none of {} sampled profiles", survey.profiles) };
-        warnings.insert(format!("{nobody} has {values}{more} in the attribute {attribute:?}: check spelling and case"));
+        warnings.insert(format!("{nobody} has {values}{more} in the attribute {attribute:?}; check spelling and case"));
     }
     warnings.into_iter().collect()
 }
@@ -110,7 +110,8 @@ fn of_mismatch(attribute: &str, stored: StoredType, condition: &Condition) -> St
     let expected = condition.expected.as_list().and_then(other_type).unwrap_or(&condition.expected);
     let expected = AttributeType::of(expected).unwrap_or(AttributeType::Text);
     format!(
-        "the attribute {attribute:?} is stored as {list}{}, which a condition cannot compare with its {} value: those profiles never pass it",
+        "the attribute {attribute:?} is stored as {list}{}, but a condition compares it with a value of type {}, so \
+         those profiles never match; use the same type in both",
         stored.item.as_str(),
         expected.as_str()
     )
@@ -125,7 +126,7 @@ pub fn of_event(catalog: &TenantCatalog, event_type: &str) -> Option<String> {
     let mut active = catalog.metrics().iter().filter(|metric| metric.body.status == Status::Active);
     let is_counted = active.any(|metric| metric.body.events.iter().any(|known| known == event_type));
     (!is_counted)
-        .then(|| format!("no active metric counts the event type {event_type:?}: check its spelling, or add a metric"))
+        .then(|| format!("no active metric counts the event type {event_type:?}; check its spelling, or add a metric"))
 }
 
 /// Returns the first [`WARNINGS_MAX`] warnings, followed by a line that counts the omitted warnings.
@@ -145,22 +146,27 @@ pub async fn of_decision(ctx: &RequestContext, decided: &Decided) -> Vec<String>
 /// Warns if an offer's `category` is new, because a typo would exempt the offer from the intended category's rules.
 pub fn of_category(tenant: &TenantCatalog, name: &str) -> Option<String> {
     let is_new = tenant.categories().by_name(name).is_none();
-    is_new
-        .then(|| format!("the category {name:?} is new and has no rules; name it in categoryId to refuse unknown ones"))
+    is_new.then(|| {
+        format!(
+            "the category {name:?} is new and has no rules; check its spelling, or use the field categoryId, which \
+             accepts only existing categories"
+        )
+    })
 }
 
-/// Warns if an import line moves an entity to another offer or scope. `before` holds the members that changed.
+/// Warns if an import line moves an entity to another offer or scope. `before` holds the fields that changed.
 pub fn of_move(kind: EntityKind, name: &str, before: &Value) -> Option<String> {
     let before = before.as_map()?;
     let member =
         ["scopeId", "scopes", "offerId", "channelId"].into_iter().find(|member| before.contains_key(*member))?;
     Some(format!(
-        "the {} {name:?} exists and MOVES to another {member}; a second one needs a name of its own",
+        "the {} {name:?} already exists, and the import changes its {member}; to create a second one, give it a \
+         different name",
         kind.noun()
     ))
 }
 
-/// Returns `object` with the member `warnings`, if there are any.
+/// Returns `object` with the field `warnings`, if there are any.
 pub fn attach(object: Value, warnings: Vec<String>) -> Value {
     if warnings.is_empty() {
         return object;
@@ -178,7 +184,13 @@ pub async fn of_work(ctx: &RequestContext, kind: EntityKind, ids: &[String]) -> 
     let trying = offload::call(&*ctx.app.config.offload, Pool::Background, move || {
         let costly = spenders.into_iter().filter(|spender| view.snapshot.can_exceed_budget(*spender));
         let steps = view.catalog.quotas().decision_steps;
-        costly.map(|spender| view.catalog.describe_spender(spender).1).map(|words| format!("with the longest list or text that a request may bring, {words} exceeds the work budget of {steps} steps: such requests are REFUSED")).collect()
+        let warning = |subject| {
+            format!(
+                "{subject} exceeds the work budget of {steps} steps for a request with the longest allowed list or \
+                 text, so such requests are refused; simplify it, or ask an operator to raise the quota decisionSteps"
+            )
+        };
+        costly.map(|spender| view.catalog.describe_spender(spender).1).map(warning).collect()
     });
     // The write is done. Its answer must not time out for a warning.
     let patience = ctx.deadline.saturating_duration_since(Instant::now()) / 2;

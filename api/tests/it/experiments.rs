@@ -126,7 +126,7 @@ async fn a_result_says_what_came_of_both_arms_and_how_sure_that_is() {
     assert!(((ends[0] + ends[1]) / 2.0 - value).abs() < 1e-9 && revenue["degreesOfFreedom"].as_f64().unwrap() >= 1.0);
     assert_eq!(
         (&found["complete"], &found["unreachableShards"], begins(&found)),
-        (&json!(true), &json!([]), vec!["no_offers shows nothing to control", "outcomes of offers that were first"])
+        (&json!(true), &json!([]), vec!["no_offers shows nothing to the con", "the difference may be biased, beca"])
     );
     assert_eq!(
         found["flows"],
@@ -225,7 +225,7 @@ async fn editing_a_flow_keeps_the_experiment_while_its_key_stays_and_flows_may_s
     }
     let found = results(&node, "spring").await;
     assert_eq!((arm(&found, "treatment"), arm(&found, "control")), ([treated, 0, moved - held], [held, 0, 0]));
-    assert_eq!(begins(&found)[..2], ["the holdout share changed from 25 ", "some customers were found in the o"]);
+    assert_eq!(begins(&found)[..2], ["the holdout share changed from 25 ", "some customers moved to the other "]);
 
     // Another flow with the key is the same experiment.
     publish(&node, "other", json!({"enabled": true, "key": "spring", "holdoutPercent": 60, "windowDays": 7})).await;
@@ -270,7 +270,7 @@ async fn by_priority_alone_both_arms_are_proposed_something_and_enrolled() {
     }
     let found = results(&node, "simple").await;
     assert_eq!((arm(&found, "treatment"), arm(&found, "control")), ([30 - held, 30 - held, 0], [held, held, 0]));
-    assert_eq!(begins(&found), ["outcomes of offers that were first"], "both arms are shown something");
+    assert_eq!(begins(&found), ["the difference may be biased, beca"], "both arms are shown something");
     let by_offer = node.ok("GET", "/api/v1/experiments/simple/results?offerId=A", "").await;
     assert_eq!(by_offer["notes"].as_array().unwrap().len(), 1, "the arms choose differently: {by_offer}");
     assert_eq!(arm(&results(&node, "spring").await, "control"), [0; 3]);
@@ -344,7 +344,7 @@ async fn the_treated_are_compared_by_the_model_that_scores_them() {
     // Those who are held out are compared with all of them, as ever.
     let whole = results(&node, "duel").await;
     assert_eq!((arm(&whole, "treatment"), whole.get("model")), ([challenged + others, challenged, 0], None));
-    for (model, why) in [("none", "does not exist"), ("old", "is no champion_challenger")] {
+    for (model, why) in [("none", "does not exist"), ("old", "must have the type champion_challenger")] {
         let reply = node.call("GET", &format!("/api/v1/experiments/duel/results?model={model}"), "").await;
         assert_eq!((reply.status, reply.pointers()), (StatusCode::BAD_REQUEST, vec!["/query/model".to_owned()]));
         assert!(reply.json().to_string().contains(why), "{}", reply.json());

@@ -166,7 +166,7 @@ test("the review warns of a limit that is used up already, and shows no new cont
   await call(`change-sets/${id}`, { name: "Other" }, "PUT");
   await sees(page, "Somebody has edited this change");
   await click(page, "button", "Publish now");
-  await sees(page, "has another hash");
+  await sees(page, "the hash does not match");
 });
 
 test("the history undoes an edit of the Studio and one of the API", async () => {

@@ -136,7 +136,7 @@ const EMPTY = {
   fallback_unavailable: "the fallback offer may not be shown",
   coupling: "a coupled slot stayed empty",
   limit: "earlier slots used up the limit",
-  holdout: "the customer is held out",
+  holdout: "the customer is in a holdout",
 };
 
 /** @param {string} reason */

@@ -264,7 +264,7 @@ async fn a_saved_trace_replays_to_the_same_bytes_and_one_that_was_altered_is_ref
     std::fs::write(path("trace"), altered).expect("written");
     let output = run(&node, &["replay", &path("trace")]);
     assert!(!output.status.success());
-    assert!(text(&output.stderr).contains("is no trace that this cluster made"), "{}", text(&output.stderr));
+    assert!(text(&output.stderr).contains("is not a trace that this cluster signed"), "{}", text(&output.stderr));
 }
 
 #[test]

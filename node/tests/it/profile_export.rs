@@ -188,7 +188,7 @@ async fn caps_go_on_after_an_export_with_history() {
 
     source.run("proffer export profiles out --history").unwrap();
     let refusal = source.run("proffer import out/*").unwrap_err();
-    assert!(refusal.contains("has counted the record already") && refusal.contains("nothing was written"), "{refusal}");
+    assert!(refusal.contains("which has already counted it") && refusal.contains("nothing was written"), "{refusal}");
     let copy = copy_of(&source);
     for (customer, is_offered) in [("ann", false), ("bob", true), ("cy", false)] {
         assert_eq!([source.offers_to(customer).await, copy.offers_to(customer).await], [is_offered; 2], "{customer}");

@@ -119,12 +119,18 @@ pub async fn create_for(ctx: &RequestContext, tenant: &TenantId, allowed: &[Role
     check_rights(ctx, &body.roles)?;
     if allows(MONITOR, &body.roles) && tenant != ctx.tenant() {
         // In another tenant, no operator could list or revoke it.
-        let message = format!("make keys with the role operator or monitor in your own tenant, {}", ctx.tenant());
+        let message = format!(
+            "a key with the role operator or monitor cannot belong to another tenant; create it in your own tenant, {}",
+            ctx.tenant()
+        );
         return Err(Problem::Forbidden(message));
     }
     if let Some(role) = body.roles.iter().find(|role| !allowed.contains(role)) {
-        let message =
-            format!("the tenant {tenant} has an administrator, who makes its keys with the role {}", role.as_str());
+        let message = format!(
+            "the tenant {tenant} has a valid admin key, so an operator cannot create a key with the role {} for it; \
+             ask the tenant's admin",
+            role.as_str()
+        );
         return Err(Problem::Forbidden(message));
     }
     let key = KeyText::draw(ctx.now(), &*ctx.app.config.entropy);
@@ -189,7 +195,8 @@ fn changeable(ctx: &RequestContext) -> Result<String, Problem> {
 fn check_rights(ctx: &RequestContext, roles: &[Role]) -> Result<(), Problem> {
     if allows(MONITOR, roles) && !ctx.identity.roles.contains(&Role::Operator) {
         return Err(Problem::Forbidden(
-            "only an operator makes and ends keys with the role operator or monitor".to_owned(),
+            "only an operator can create, rotate or revoke keys with the role operator or monitor; use an operator key"
+                .to_owned(),
         ));
     }
     Ok(())

@@ -37,7 +37,7 @@ impl Lines for File {
                 None
             }
             Err(error) => {
-                tracing::error!(%error, "a backup failed: its file is truncated");
+                tracing::error!(%error, "a backup failed, so its file is incomplete; take a new backup");
                 None
             }
         })

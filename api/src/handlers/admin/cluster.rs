@@ -225,13 +225,13 @@ fn pending(report: &ClusterReport, progress: &BTreeMap<Group, Progress>) -> Vec<
     {
         let name = group.in_words();
         let Some(Progress { lags, .. }) = progress.get(&group) else {
-            reasons.push(format!("{name}: no leader answers"));
+            reasons.push(format!("{name}: no leader responds"));
             continue;
         };
         reasons.extend(moving.contains(&group).then(|| format!("{name}: a replica or the leadership has yet to move")));
         reasons.extend(lags.iter().filter(|(_, lag)| **lag != Some(0)).map(|(node, lag)| match lag {
-            Some(lag) => format!("{name}: the replica on {} lacks {lag} entries", NodeName(*node)),
-            None => format!("{name}: the replica on {} does not answer", NodeName(*node)),
+            Some(lag) => format!("{name}: the replica on {} is {lag} log entries behind", NodeName(*node)),
+            None => format!("{name}: the replica on {} does not respond", NodeName(*node)),
         }));
     }
     reasons
@@ -378,7 +378,9 @@ pub async fn transfer(ctx: Arc<RequestContext>) -> HandlerResult {
     let group = match (name, name.parse()) {
         (META, _) => Group::Meta,
         (_, Ok(shard)) => Group::Shard(ShardId(shard)),
-        (_, Err(_)) => return Err(Problem::invalid("/path/shard", "must be a shard's number, or meta")),
+        (_, Err(_)) => {
+            return Err(Problem::invalid("/path/shard", "must be a shard number, or \"meta\" for the catalog"));
+        }
     };
     let body: Transfer = typed(&ctx.json()?)?;
     operate(&ctx, Operation::Transfer { group, node: body.node.0 }).await
@@ -387,7 +389,8 @@ pub async fn transfer(ctx: Arc<RequestContext>) -> HandlerResult {
 /// `POST /cluster/shards/{shard}/recover`: recovers a shard that has permanently lost most of its replicas.
 pub async fn recover(ctx: Arc<RequestContext>) -> HandlerResult {
     let shard = ctx.param("shard").parse().map(ShardId);
-    let shard = shard.map_err(|_| Problem::invalid("/path/shard", "must be a shard's number"))?;
+    let shard = shard
+        .map_err(|_| Problem::invalid("/path/shard", "must be a shard number, as listed by GET /cluster/shards"))?;
     let Recover { accept_loss } = ctx.options()?;
     operation_response(ctx.handle().recover(shard, accept_loss, caller(&ctx), ctx.deadline).await?)
 }

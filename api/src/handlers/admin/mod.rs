@@ -41,7 +41,7 @@ pub(crate) fn probe_routes(routes: Routes) -> Routes {
         )
 }
 
-/// Adds the routes for API keys, the audit trail, the caller's identity and console addresses.
+/// Adds the routes for API keys, the audit trail, the caller's identity and Studio addresses.
 pub(crate) fn tenant_routes(routes: Routes) -> Routes {
     routes
         .tag(tags::ACCESS)
@@ -108,8 +108,8 @@ pub(crate) fn tenant_routes(routes: Routes) -> Routes {
         )
         .on(
             route("GET", "/api/v1/consoles", STAFF)
-                .summary("List consoles")
-                .description("Returns the console address of each reachable node that serves one.")
+                .summary("List Studio addresses")
+                .description("Returns the Studio's address on each reachable node that serves it.")
                 .response::<session::Consoles>(),
             session::consoles,
         )

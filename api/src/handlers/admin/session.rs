@@ -1,4 +1,4 @@
-//! `GET /whoami` and `GET /consoles`: the caller's identity, and the addresses of the nodes' consoles.
+//! `GET /whoami` and `GET /consoles`: the caller's identity, and the Studio's address on each node.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub async fn whoami(ctx: Arc<RequestContext>) -> HandlerResult {
 pub(super) struct Consoles {
     /// The node that produced this response.
     node: NodeName,
-    /// The nodes that can be reached and serve a console.
+    /// The nodes that can be reached and serve the Studio.
     items: Vec<Console>,
 }
 
@@ -42,7 +42,7 @@ struct Console {
     url: String,
 }
 
-/// `GET /api/v1/consoles`: lists the console address of each reachable node.
+/// `GET /api/v1/consoles`: lists the Studio's address on each reachable node.
 pub async fn consoles(ctx: Arc<RequestContext>) -> HandlerResult {
     let answers = ctx.handle().consoles(ctx.deadline).await.answers.into_iter();
     let items = answers.filter_map(|(node, url)| Some(Console { node: NodeName(node), url: url? })).collect();

@@ -97,9 +97,9 @@ record! {
         pub id: Option<String> => "id" = None,
         /// Name of the entity.
         pub name: String => "name",
-        /// The old values of the members that change. Null for a new entity.
+        /// The old values of the fields that change. Null for a new entity.
         pub before: Value => "before" = Value::Null,
-        /// The new values of the members that change. Null for a deleted entity.
+        /// The new values of the fields that change. Null for a deleted entity.
         pub after: Value => "after" = Value::Null,
         /// For an existing offer, the keys of the caps that start counting at 0.
         pub new_caps: Vec<String> => "newCaps",
@@ -412,7 +412,10 @@ async fn publish(ctx: Arc<RequestContext>) -> HandlerResult {
     let set = find(&ctx)?;
     // The shards are asked about the content that this node has, so only that content may be published.
     if hash.is_some_and(|hash| hash != set.hash) {
-        let message = "the change set has another hash, so it was edited: read it again".to_owned();
+        let message =
+            "the hash does not match the change set's current content; review the change set again, and send its \
+             current hash"
+                .to_owned();
         return Err(Problem::Conflict { message, faults: Vec::new() });
     }
     let when = at.map_or(When::Now, |at| When::At(ctx.view.snapshot.calendar().resolve(&at)));
@@ -427,7 +430,11 @@ async fn revert(ctx: Arc<RequestContext>) -> HandlerResult {
     let set = find(&ctx)?;
     // On a node that has not applied the publication yet, the new entities would seem to have no history.
     if set.publication.is_none() {
-        return Err(Problem::Conflict { message: "the change set is not published".to_owned(), faults: Vec::new() });
+        return Err(Problem::Conflict {
+            message: "the change set cannot be reverted because it is not published; edit or discard it instead"
+                .to_owned(),
+            faults: Vec::new(),
+        });
     }
     act(&ctx, ctx.handle().reversal(&ctx.view, set, new_set_id(&ctx), ctx.deadline).await).await
 }
@@ -442,7 +449,9 @@ fn check_is_own(ctx: &RequestContext) -> Result<(), Problem> {
     if allows(WRITE, &ctx.identity.roles) || find(ctx)?.has_author(&ctx.actor()) {
         return Ok(());
     }
-    Err(Problem::Forbidden("a drafter may change only change sets of which it is an author".to_owned()))
+    Err(Problem::Forbidden(
+        "a drafter can change only their own change sets; create a new change set, or ask an editor".to_owned(),
+    ))
 }
 
 fn new_set_id(ctx: &RequestContext) -> String {

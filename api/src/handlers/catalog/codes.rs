@@ -46,12 +46,16 @@ async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
     if pool.body.kind != PoolKind::Imported {
         return Err(Problem::invalid(
             "/id",
-            format!("is a {} pool: only an imported pool takes codes", pool.body.kind.as_str()),
+            format!(
+                "is a {} pool, but codes can be added only to a pool of the kind \"imported\"",
+                pool.body.kind.as_str()
+            ),
         ));
     }
     let stored = ctx.view.catalog.imported_count(pool.key);
     let (added, pieces) = run_with_pauses(&ctx, move |ctx, pause| {
-        let text = std::str::from_utf8(&ctx.body).map_err(|_| Problem::invalid("", "must be UTF-8 text"))?;
+        let text =
+            std::str::from_utf8(&ctx.body).map_err(|_| Problem::invalid("", "the list of codes must be UTF-8 text"))?;
         let codes = read(text, IMPORTED_CODES_MAX - stored, &ctx.view.catalog, pause)?;
         Ok((codes.len(), CodePiece::all_of(&codes, &ctx.view.catalog)))
     })
@@ -81,13 +85,19 @@ fn read<'t>(text: &'t str, room: u64, catalog: &TenantCatalog, pause: &dyn Fn())
     for (code, line) in lines.filter(|(code, _)| !(code.is_empty() || is_header(code))) {
         pause();
         if codes.len() as u64 == room {
-            return Err(Problem::invalid("", format!("has too many codes: a pool has at most {IMPORTED_CODES_MAX}")));
+            return Err(Problem::invalid(
+                "",
+                format!(
+                    "the pool would exceed its limit of {IMPORTED_CODES_MAX} codes; send at most {room} more, or use \
+                     another pool"
+                ),
+            ));
         }
         codes.push(code);
         match (check_code(code).and(check_spreadsheet_cell(code)), line_of.entry(code.to_ascii_uppercase())) {
             (Err(reason), _) => fault(line, &|| format!("the code on line {line} {reason}")),
             (Ok(()), Entry::Occupied(first)) => {
-                fault(line, &|| format!("line {line} repeats the code on line {}", first.get()))
+                fault(line, &|| format!("line {line} repeats the code on line {}; remove one of them", first.get()))
             }
             (Ok(()), Entry::Vacant(entry)) => drop(entry.insert(line)),
         }
@@ -98,17 +108,19 @@ fn read<'t>(text: &'t str, room: u64, catalog: &TenantCatalog, pause: &dyn Fn())
         && (!has_digit(first) && !others.is_empty() && others.iter().all(has_digit))
         && let Some(&line) = line_of.get(&first.to_ascii_uppercase())
     {
-        fault(line, &|| format!("line {line} looks like a header: remove it, or move it down if it is a code"));
+        fault(line, &|| format!("line {line} looks like a header; remove it, or move it down if it is a code"));
     }
     let shared = catalog.code_pools().iter().filter_map(|pool| Some((pool.key, pool.body.code.as_deref()?)));
     for (pool, code) in shared.chain(catalog.imported_codes()) {
         pause();
         if let Some((line, pool)) = line_of.get(&code.to_ascii_uppercase()).zip(catalog.code_pools().get(pool)) {
-            fault(*line, &|| format!("the code on line {line} is in the pool {:?} already", pool.body.name));
+            fault(*line, &|| {
+                format!("the code on line {line} is already in the pool {:?}; remove the line", pool.body.name)
+            });
         }
     }
     if codes.is_empty() {
-        faults.add("has no code: send one code on each line");
+        faults.add("the request has no codes; send one code on each line");
     }
     Problem::check(faults).map(|()| codes)
 }
@@ -121,7 +133,7 @@ fn check_spreadsheet_cell(code: &str) -> Result<(), String> {
         || code.starts_with("ERR:");
     let is_rounded = code.contains(['.', '+']) && code.parse::<f64>().is_ok();
     if is_error || is_rounded {
-        Err("was damaged by a spreadsheet: format its column as text".to_owned())
+        Err("was damaged by a spreadsheet; format its column as text, and export the codes again".to_owned())
     } else {
         Ok(())
     }

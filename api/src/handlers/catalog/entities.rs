@@ -70,12 +70,12 @@ pub const fn created(route: Route, kind: EntityKind) -> Route {
 pub const fn updated(route: Route, kind: EntityKind) -> Route {
     let route = route.summary("Update {one}").request(Takes::Changes(kind));
     if matches!(kind, EntityKind::Offer) {
-        let description = "Changes the members that you send. `null` resets a member to its default. \
-                           Returns 202 if you lowered a limit below the amount that is already in use.";
+        let description = "Changes the fields that you send. `null` resets a field to its default. Returns 202 if you \
+                           lowered a limit below the amount that is already in use.";
         return route.description(description).answers(&[200, 202], Content::Entity(kind));
     }
     route
-        .description("Changes the members that you send. `null` resets a member to its default.")
+        .description("Changes the fields that you send. `null` resets a field to its default.")
         .answers(&[200], Content::Entity(kind))
 }
 
@@ -166,7 +166,7 @@ pub fn page(ctx: &RequestContext, kind: EntityKind, category: Option<&str>) -> H
     let status = match ctx.query.get("status") {
         None => None,
         Some(word) => Some(Status::parse(word).ok_or_else(|| {
-            let words = Status::ALL.iter().map(|status| status.as_str()).collect::<Vec<_>>().join(" ");
+            let words = Status::ALL.iter().map(|status| status.as_str()).collect::<Vec<_>>().join(", ");
             Problem::invalid("/query/status", format!("must be one of {words}"))
         })?),
     };
@@ -251,10 +251,10 @@ pub fn entity_response(status: StatusCode, entity: &Value) -> Response {
 pub fn id_of_write(path: &str, body: &Value) -> Result<String, Problem> {
     let member = body.as_map().and_then(|members| members.get("id"));
     match (path, member) {
-        ("", None) => Err(Problem::invalid("/id", "is required, here or in the path")),
+        ("", None) => Err(Problem::invalid("/id", "is required, either in the body or in the URL path")),
         (path, None) => Ok(path.to_owned()),
         (path, Some(Value::Text(id))) if path.is_empty() || path == &**id => Ok(id.to_string()),
-        (_, Some(Value::Text(_))) => Err(Problem::invalid("/id", "differs from the path's")),
+        (_, Some(Value::Text(_))) => Err(Problem::invalid("/id", "must match the id in the URL path, or be left out")),
         (_, Some(other)) => Err(Problem::invalid("/id", format!("must be a string, not {}", other.kind()))),
     }
 }
@@ -267,7 +267,9 @@ pub fn if_match(headers: &HeaderMap) -> Result<Option<Revision>, Problem> {
         return Ok(None);
     }
     let revision = text.trim_matches('"').parse().map(Revision);
-    revision.map(Some).map_err(|_| Problem::invalid("/headers/If-Match", "must be the revision that ETag gave"))
+    revision.map(Some).map_err(|_| {
+        Problem::invalid("/headers/If-Match", "must be a revision number, as in the ETag header of an earlier response")
+    })
 }
 
 #[cfg(test)]

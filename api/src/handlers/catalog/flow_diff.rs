@@ -43,7 +43,9 @@ pub async fn diff(ctx: Arc<RequestContext>) -> HandlerResult {
         let pointer = format!("/query/{name}");
         let which = ctx.query.get(name).ok_or_else(|| Problem::invalid(&pointer, "is required"))?;
         let found = config(catalog, flow, which);
-        let why = || Problem::invalid(&pointer, format!("is neither a version of the flow nor draft: {which:?}"));
+        let why = || {
+            Problem::invalid(&pointer, format!("must be a version number of the flow or \"draft\", but is {which:?}"))
+        };
         found.map(|found| (which, found)).ok_or_else(why)
     };
     let (from, before) = side("from")?;
@@ -77,7 +79,7 @@ fn compare<'a>(at: &str, before: Option<&'a Value>, after: Option<&'a Value>, ch
     }
 }
 
-/// Returns an object's members by name, or a list's items by id. Returns `None` for a list without unique ids.
+/// Returns an object's fields by name, or a list's items by id. Returns `None` for a list without unique ids.
 fn parts(value: &Value) -> Option<BTreeMap<&str, &Value>> {
     match value {
         Value::Map(members) => Some(members.iter().map(|(name, value)| (&**name, value)).collect_by_insert()),

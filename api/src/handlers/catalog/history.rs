@@ -38,9 +38,9 @@ record! {
         pub id: String => "id",
         /// The entity's current name, or its last one.
         pub name: String => "name",
-        /// The previous values of the changed members. Null for a new entity.
+        /// The previous values of the changed fields. Null for a new entity.
         pub before: Value => "before" = Value::Null,
-        /// The new values of the changed members. Null for a deleted entity.
+        /// The new values of the changed fields. Null for a deleted entity.
         pub after: Value => "after" = Value::Null,
         /// The id of the change set that made the change, while that set is kept.
         pub change_set_id: Option<String> => "changeSetId" = None,
@@ -104,7 +104,7 @@ fn name_in(members: &Value) -> Option<String> {
     Some(members.as_map()?.get("name")?.as_text()?.to_owned())
 }
 
-/// Returns true if the members of a creative, rule or policy refer to the offer with this id.
+/// Returns true if the fields of a creative, rule or policy refer to the offer with this id.
 fn names_offer(members: &Value, offer: &str) -> bool {
     let member = |name: &str| members.as_map()?.get(name);
     let mut scopes = member("scopes").and_then(Value::as_list).into_iter().flatten();

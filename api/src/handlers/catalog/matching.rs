@@ -9,7 +9,10 @@ use proffer_engine::model::Ref;
 /// Otherwise `wine` would create a second category beside `Wine`, to which existing opt-outs would not apply.
 pub fn check_spelling(catalog: &TenantCatalog, kind: EntityKind, member: &str, name: &str) -> Option<Fault> {
     let known = catalog.other_spelling(kind, name).filter(|_| catalog.find(kind, name).is_none())?;
-    let message = format!("{name:?} would make a second {}: write {known:?}, or choose another name", kind.noun());
+    let message = format!(
+        "{name:?} differs from an existing {} only in case or spacing; write {known:?}, or choose another name",
+        kind.noun()
+    );
     Some(Fault { pointer: format!("/{member}"), message })
 }
 
@@ -30,7 +33,9 @@ pub fn existing(
     match catalog.resolve(kind, &Ref(name.to_owned())) {
         Resolved::Found(found) => Ok(Some(found.to_owned())),
         // A new id makes a new entity even where the name is not unique.
-        Resolved::Ambiguous if id.is_none() => Err(format!("several things are named {name:?}: give the id")),
+        Resolved::Ambiguous if id.is_none() => {
+            Err(format!("several entities of this kind are named {name:?}; add the id of the one to update"))
+        }
         Resolved::Ambiguous | Resolved::Unknown => Ok(None),
     }
 }

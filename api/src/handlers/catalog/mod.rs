@@ -173,7 +173,8 @@ pub(crate) fn import_routes(routes: Routes) -> Routes {
                 .summary("Import a catalog")
                 .description(
                     "Creates or updates entities, profiles and rows from one object of lists by kind, which may refer \
-                     to each other. The member `settings` is an object. All lines are validated before the first write.",
+                     to each other. The field `settings` is an object. All lines are validated before the first \
+                     write.",
                 )
                 .query(&["dryRun", "replace", "publish"])
                 .request(Takes::Catalog)

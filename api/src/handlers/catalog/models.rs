@@ -116,7 +116,7 @@ impl ModelFile {
 
 async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let hash = ctx.param("hash");
-    let forest = ctx.view.catalog.forest(hash).ok_or_else(|| Problem::not_found("the model file"))?;
+    let forest = ctx.view.catalog.forest(hash).ok_or_else(|| Problem::not_found(format!("model file {hash:?}")))?;
     Ok(json_ok(&ModelFile::new(hash, forest)))
 }
 
@@ -128,11 +128,12 @@ async fn read_form(ctx: &RequestContext) -> Result<[Option<Bytes>; 3], Problem> 
     let body = futures_util::stream::iter([Ok::<_, std::convert::Infallible>(ctx.body.clone())]);
     let mut form = multer::Multipart::new(body, boundary);
     let mut fields = [None, None, None];
-    let malformed = |_| Problem::invalid("", "is not valid multipart/form-data");
+    let malformed = |_| Problem::invalid("", "the body is not valid multipart/form-data");
     while let Some(field) = form.next_field().await.map_err(malformed)? {
         let known = FIELDS.iter().position(|name| field.name() == Some(name)).filter(|index| fields[*index].is_none());
-        let index =
-            known.ok_or_else(|| Problem::invalid("", "may have only the fields file, check and options, each once"))?;
+        let index = known.ok_or_else(|| {
+            Problem::invalid("", "the form may have only the fields file, check and options, each once")
+        })?;
         fields[index] = Some(field.bytes().await.map_err(malformed)?);
     }
     Ok(fields)
@@ -168,7 +169,8 @@ async fn upload(ctx: Arc<RequestContext>) -> HandlerResult {
             }
         }
         if check.is_none() {
-            warnings.push("The scores were not compared with the trainer's. Check rows reveal settings that the file lacks.".to_owned());
+            warnings.push("The scores were not compared with the training library's. Upload check rows with the file \
+                           to detect training settings that the file does not record.".to_owned());
         }
         if matches!(forest.head.link, Link::Identity | Link::SignedSquare) {
             warnings.push("The model's value can be negative, which a score formula counts as 0. To rank by it, use exp(model.KEY).".to_owned());
@@ -185,7 +187,7 @@ async fn upload(ctx: Arc<RequestContext>) -> HandlerResult {
     }
     // A node with a stale view may have skipped the trees of a file that was removed since.
     if ctx.renewed()?.view.catalog.forest(&uploaded.stored.file).is_none() {
-        let message = "the upload of the model file was interrupted".to_owned();
+        let message = "the upload of the model file was interrupted; upload the file again".to_owned();
         return Err(Problem::Unavailable { message, retry_after_ms: LOST_RETRY_AFTER_MS, outcome: Outcome::Unknown });
     }
     Ok(at_revision(json_ok(&uploaded), revision))
@@ -242,7 +244,10 @@ async fn score(ctx: Arc<RequestContext>) -> HandlerResult {
                 for feature in features {
                     match check::input(&forest.head, *feature, value) {
                         Ok(input) if inputs[*feature].replace(input).is_none() => {}
-                        Ok(_) => faults.add_at(name, "is given twice, under two names"),
+                        Ok(_) => faults.add_at(
+                            name,
+                            "sets a feature that the row already has under another name; remove one of the two",
+                        ),
                         Err(reason) => faults.add_at(name, reason),
                     }
                 }

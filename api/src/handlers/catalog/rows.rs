@@ -79,7 +79,10 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let after = ctx.query.get("cursor");
     let schema = find(catalog, ctx.param("id"))?;
     if schema.body.entity_type != SchemaEntity::Reference {
-        return Err(Problem::invalid("/path/id", "is a customer schema: GET /profiles lists its rows"));
+        return Err(Problem::invalid(
+            "/path/id",
+            "is a customer schema, not a reference schema; list its rows with GET /api/v1/profiles",
+        ));
     }
     let fields = &schema.body.fields;
     let key = fields.iter().position(|field| field.is_unique).unwrap_or_default();
@@ -108,7 +111,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = &ctx.view.catalog;
     let schema = find(catalog, id)?;
     let row = catalog.reference_rows(schema.key).and_then(|rows| rows.get(name));
-    let row = row.ok_or_else(|| Problem::not_found(format!("row {name:?} of a reference schema {id:?}")))?;
+    let row = row.ok_or_else(|| Problem::not_found(format!("row {name:?} of the reference schema {id:?}")))?;
     let columns = schema.body.fields.iter().map(|field| &field.name).zip(row.iter().cloned());
     Ok(json_ok(&Json(&Value::map(columns))))
 }
@@ -147,7 +150,9 @@ pub fn schema(
     if schema.body.entity_type != SchemaEntity::Reference {
         check_imports_customers(&ctx.identity.roles)?;
     } else if !allows(WRITE, &ctx.identity.roles) {
-        return Err(Problem::Forbidden("rows that all customers share need the role editor or admin".to_owned()));
+        return Err(Problem::Forbidden(
+            "writing the rows of a reference schema needs the role editor or admin".to_owned(),
+        ));
     }
     Ok(schema)
 }

@@ -80,7 +80,12 @@ fn below(parent: &str, body: Value) -> Result<Value, Problem> {
     match members.get("categoryId") {
         None | Some(Value::Null) => {}
         Some(given) if given.as_text() == Some(parent) => {}
-        Some(_) => return Err(Problem::invalid("/categoryId", "differs from the path's category")),
+        Some(_) => {
+            return Err(Problem::invalid(
+                "/categoryId",
+                "must match the category's id in the URL path, or be left out",
+            ));
+        }
     }
     let mut members = members.clone();
     members.insert("categoryId".into(), Value::text(parent));

@@ -141,11 +141,14 @@ fn resolve(catalog: &TenantCatalog, preference: &Preference, faults: &mut Faults
         (OptOutScope::Category, Some(id)) => find(catalog.categories(), "id", noun, id, faults).map(OptOut::Category),
         (OptOutScope::Offer, Some(id)) => find(catalog.offers(), "id", noun, id, faults).map(OptOut::Offer),
         (OptOutScope::All, Some(_)) => {
-            faults.add_at("id", "is not for scope all: set scope to channel, category or offer");
+            faults.add_at(
+                "id",
+                "cannot be used with the scope \"all\"; leave it out, or set scope to channel, category or offer",
+            );
             None
         }
         (_, None) => {
-            faults.add_at("id", format!("is required: give the id or name of the {noun}"));
+            faults.add_at("id", format!("is required; give the id or name of the {noun}"));
             None
         }
     }
@@ -167,7 +170,7 @@ pub fn read_line(catalog: &TenantCatalog, line: &Value, faults: &mut Faults) -> 
 /// Returns the warnings about the lines of an import of opt-outs.
 pub fn warnings_of(lines: &[Line]) -> BTreeSet<String> {
     let lifts = lines.iter().any(|line| line.members().get("optedOut") == Some(&Value::Bool(false)));
-    let warning =
-        "lines with optedOut false change nothing: lift an opt-out with PATCH /profiles/{customerId}/preferences";
+    let warning = "lines with optedOut false change nothing; to remove an opt-out, use PATCH \
+                   /api/v1/profiles/{customerId}/preferences";
     BTreeSet::from_iter(lifts.then(|| warning.to_owned()))
 }

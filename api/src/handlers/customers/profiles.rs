@@ -55,7 +55,7 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     let value = ctx.json()?;
     let body: PutProfile = typed(&value)?;
     if body.customer_id.as_ref().is_some_and(|given| *given.0 != *ctx.param("customerId")) {
-        return Err(Problem::invalid("/customerId", "differs from the path's"));
+        return Err(Problem::invalid("/customerId", "must match the customer id in the URL path, or be left out"));
     }
     let mut write = profile_write(&ctx, customer, &value, body)?;
     write.customer = ctx.handle().put_profile(&write, ctx.deadline).await?;
@@ -102,7 +102,7 @@ impl<'a> Given<'a> {
     }
 }
 
-/// Converts a body to a profile write. A null member empties its part, and an absent member leaves it unchanged.
+/// Converts a body to a profile write. A null field empties its part, and an absent field leaves it unchanged.
 fn profile_write(
     ctx: &RequestContext,
     customer: CustomerId,
@@ -134,7 +134,8 @@ fn check_parts(ctx: &RequestContext, attributes: &Members, segments: &[String], 
         && let Some(zone) = attributes.get(&*name).filter(|zone| !zone.is_missing())
         && zone.as_text().and_then(|zone| ctx.view.snapshot.calendar().in_zone(zone)).is_none()
     {
-        let message = "must be an IANA time zone such as Europe/Berlin: settings.customerTimeZoneAttribute names it";
+        let message = "must be an IANA time zone such as Europe/Berlin, because the setting customerTimeZoneAttribute \
+                       names this attribute";
         faults.within("attributes", |faults| faults.add_at(&name, message));
     }
     packed
@@ -146,7 +147,7 @@ pub async fn patch(ctx: Arc<RequestContext>) -> HandlerResult {
     let mut faults = Faults::new();
     let (named, patch) = read_patch(&ctx, &ctx.json()?, Replaces::Segments, &mut faults).unwrap_or_default();
     if named.is_some_and(|named| *named.0 != *ctx.param("customerId")) {
-        faults.add_at("customerId", "differs from the path's");
+        faults.add_at("customerId", "must match the customer id in the URL path, or be left out");
     }
     Problem::check(faults)?;
     Ok(describe(&ctx, patch_and_read(&ctx, &customer, patch).await?))
@@ -177,7 +178,9 @@ pub(super) async fn patch_and_read(
 ) -> Result<Found, Problem> {
     patch_once(ctx, customer, patch, || ctx.json()).await?;
     ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline).await.map_err(|error| Problem::Unavailable {
-        message: format!("the change is written, and the profile cannot be read now: {error}"),
+        message: format!(
+            "the change was saved and need not be sent again, but the profile cannot be read back now: {error}"
+        ),
         retry_after_ms: LOST_RETRY_AFTER_MS,
         outcome: Outcome::Applied,
     })
@@ -221,7 +224,7 @@ pub fn read_patch(
 }
 
 /// The error message for attributes, segments or a row that a shard would reject as too large.
-pub const TOO_LARGE: &str = "is larger than 64 KiB as stored";
+pub const TOO_LARGE: &str = "is larger than the limit of 64 KiB when stored; send fewer or shorter values";
 const _: () = assert!(ATTRIBUTE_BYTES == 64 * 1024, "the sentence above says so");
 
 /// Returns a customer's profile.

@@ -83,7 +83,9 @@ fn slots(catalog: &TenantCatalog, body: &AdobeRequest, faults: &mut Faults) -> V
     }
     let total: u32 = body.proposition_requests.iter().map(|slot| slot.item_count.0).sum();
     if total > PROPOSITIONS_MAX {
-        faults.add(format!("ask for {total} propositions, at most {PROPOSITIONS_MAX} fit an answer"));
+        faults.add(format!(
+            "must ask for at most {PROPOSITIONS_MAX} propositions in total, but asks for {total}; lower xdm:itemCount"
+        ));
     }
     let mut slots = Vec::with_capacity(body.proposition_requests.len());
     for (index, wanted) in body.proposition_requests.iter().enumerate() {

@@ -69,7 +69,10 @@ impl BatchSpec {
             let message = format!("must be an object, not {}", request.kind());
             return Err(Problem::invalid(pointer, message));
         };
-        for (member, why) in [("customerId", "is given for each of them"), ("supersedes", "is one customer's")] {
+        for (member, why) in [
+            ("customerId", "must be left out, because it is set for each selected customer"),
+            ("supersedes", "must be left out, because it refers to a single customer's decision"),
+        ] {
             if request.contains_key(member) {
                 return Err(Problem::invalid(&format!("{pointer}/{member}"), why));
             }
@@ -83,7 +86,8 @@ impl BatchSpec {
             && !access::allows(route.access, &ctx.identity.roles)
         {
             let roles = roles.iter().map(|role| role.as_str()).collect::<Vec<_>>().join(", ");
-            let message = format!("this calls {} for each customer, which needs one of the roles: {roles}", route.path);
+            let message =
+                format!("this request calls {} for each customer, which needs one of the roles: {roles}", route.path);
             return Err(Problem::Forbidden(message));
         }
         let copies = dry_run || request.get("explain") == Some(&Value::Bool(true));

@@ -48,7 +48,11 @@ pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
     let mut warnings =
         Vec::from_iter(warnings::of_event(&ctx.view.catalog, &request.event_type).filter(|_| !is_refund));
     if !is_refund && request.order.is_some() && request.event_type.to_lowercase().contains("refund") {
-        warnings.push("this event has refunded nothing: a refund has a negative value".to_owned());
+        warnings.push(
+            "this event has refunded nothing, although its type suggests a refund; to refund the order, send a \
+             negative value"
+                .to_owned(),
+        );
     }
     let Responded { duplicate, repeat, exceeds_order, .. } = ctx.handle().event(request, call).await?;
     Ok(json_ok(&EventAnswer { recorded: true, duplicate, repeat, exceeds_order, warnings }))

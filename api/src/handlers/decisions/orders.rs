@@ -1,4 +1,4 @@
-//! The members that outcomes and events share: a value with its currency, an order, and a refund (docs/adr/0052).
+//! The fields that outcomes and events share: a value with its currency, an order, and a refund (docs/adr/0052).
 
 use proffer_engine::expr::readable;
 use proffer_engine::fields::fault::Faults;
@@ -14,12 +14,12 @@ use crate::wire::field::Name;
 
 /// The amount, currency, order id and refund id in the body of an outcome or event.
 pub(crate) struct Reported<'a> {
-    /// The JSON member name of the amount, the amount, and its maximum absolute value.
+    /// The JSON field name of the amount, the amount, and its maximum absolute value.
     pub(crate) value: (&'static str, Option<f64>, f64),
     pub(crate) currency: Option<Currency>,
     pub(crate) order_id: Option<&'a Name>,
     pub(crate) refund_id: Option<&'a Name>,
-    /// The name and members of the body's free-form object, which may also hold `orderId`, `refundId` and `currency`.
+    /// The name and fields of the body's free-form object, which may also hold `orderId`, `refundId` and `currency`.
     pub(crate) details: (&'static str, Option<&'a Members>),
     /// True if a negative value is a refund even without an order or a currency.
     pub(crate) is_money: bool,
@@ -99,7 +99,7 @@ fn rate_of(currency: Currency, settings: &Settings, faults: &mut Faults) -> Opti
             Some(own) => format!("add the value of 1 {currency} in {own} to exchangeRates"),
             None => "set reportingCurrency".to_owned(),
         };
-        faults.add_at("currency", format!("{currency} has no exchange rate: {remedy} with PUT /api/v1/settings"));
+        faults.add_at("currency", format!("{currency} has no exchange rate; {remedy} with PUT /api/v1/settings"));
     }
     rate
 }

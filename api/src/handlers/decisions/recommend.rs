@@ -113,7 +113,7 @@ pub(super) async fn answer(ctx: Arc<RequestContext>, slots: Slots, dry_run: bool
     Ok(answer)
 }
 
-/// Parses a decision request. An error lists all faults, including unknown names in the members that did parse.
+/// Parses a decision request. An error lists all faults, including unknown names in the fields that did parse.
 pub(super) fn read(value: &Value, slots: Slots, ctx: &RequestContext) -> Result<Recommend, Problem> {
     let mut faults = match (typed(value), value.as_map()) {
         (Err(Problem::Invalid(faults)), Some(_)) => faults,

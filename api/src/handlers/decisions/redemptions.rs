@@ -31,7 +31,7 @@ const STEPS: [(&str, MakeStep, &str, &str); 5] = [
         "/api/v1/redemptions/check",
         |_| Some(CodeStep::Check),
         "Check a code",
-        "Says whether the customer could use the code now, and returns its terms. Takes nothing.",
+        "Says whether the customer could use the code now, and returns its terms. Reserves nothing.",
     ),
     (
         "/api/v1/redemptions/hold",

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use proffer_cluster::requests::{Call, RespondRequest};
-use proffer_cluster::types::error::Error;
 use proffer_cluster::types::limits::REVISION_WAIT;
 use proffer_engine::catalog::outcomes::{IMPRESSION, OPT_OUT, REDEMPTION};
 use proffer_engine::catalog::tables::table::TableKey;
@@ -187,9 +186,8 @@ pub(super) async fn open(
             if let Ok(token) = &result
                 && ctx.handle().was_erased_after(ctx.tenant(), id, token.at, ctx.deadline).await
             {
-                return Err(
-                    Error::NotFound("the customer of this decision, who was erased after it,".to_owned()).into()
-                );
+                let message = "the customer was erased after this decision; request a new decision";
+                return Err(Problem::NotFound(message.to_owned()));
             }
             opened = result;
         }
@@ -211,12 +209,15 @@ struct Named {
     creative: Option<CreativeKey>,
 }
 
-/// Resolves the id or name in a member of the body. Adds a fault unless it names exactly one entity.
+/// Resolves the id or name in a field of the body. Adds a fault unless it names exactly one entity.
 fn find<K: TableKey, T>(table: &Table<K, T>, member: &str, name: Option<&Name>, faults: &mut Faults) -> Option<K> {
     let name = &name?.0;
     let found = key_named(table, name);
     if found.is_none() {
-        faults.add_at(member, format!("{name:?} does not exist"));
+        faults.add_at(
+            member,
+            format!("{name:?} does not exist or is not a unique name; check the spelling, or use the id"),
+        );
     }
     found
 }
@@ -230,14 +231,20 @@ fn proposed(token: &Token, rank: Option<u16>, named: Named, faults: &mut Faults)
     let found = match rank {
         Some(rank) => {
             let Some(found) = at(rank) else {
-                faults.add_at("rank", format!("the answer had {} propositions", token.propositions.len()));
+                faults.add_at(
+                    "rank",
+                    format!(
+                        "must be the rank of a proposition in the decision, which had {}",
+                        token.propositions.len()
+                    ),
+                );
                 return None;
             };
             Some(found).filter(|(_, found)| fits(found.offer, found.creative))
         }
         None if named.offer.is_none() && named.creative.is_none() => {
             if faults.is_empty() {
-                faults.add_at("rank", "is required, or offerId or creativeId");
+                faults.add_at("rank", "is required, unless you send offerId or creativeId");
             }
             return None;
         }
@@ -268,27 +275,30 @@ fn proposed(token: &Token, rank: Option<u16>, named: Named, faults: &mut Faults)
         });
     }
     let member = if named.offer.is_some() { "offerId" } else { "creativeId" };
-    faults.add_at(member, "is not what was proposed");
+    faults.add_at(
+        member,
+        "does not match what the decision proposed; send the rank and ids of one proposition from its response",
+    );
     None
 }
 
 /// Looks up an outcome's offer and creative in the catalog, for outcomes without a `recommendationId`.
 fn unproposed(catalog: &TenantCatalog, body: &Respond, named: Named, faults: &mut Faults) -> Option<Shown> {
     if body.rank.is_some() {
-        faults.add_at("rank", "needs a recommendationId");
+        faults.add_at("rank", "can be used only together with a recommendationId");
     }
     let creative = named.creative.and_then(|key| catalog.creatives().get(key));
     let owner = creative.and_then(|creative| catalog.offers().key_of(&creative.body.offer_id.0));
     let offer = match (named.offer, owner) {
         (Some(offer), Some(owner)) if offer != owner => {
-            faults.add_at("creativeId", "belongs to another offer");
+            faults.add_at("creativeId", "must be a creative of the offer in offerId, but belongs to another offer");
             return None;
         }
         (offer, owner) => offer.or(owner),
     };
     let Some(offer) = offer else {
         if body.offer_id.is_none() && body.creative_id.is_none() {
-            faults.add_at("offerId", "is required, or creativeId, or recommendationId and rank");
+            faults.add_at("offerId", "is required, unless you send creativeId, or recommendationId and rank");
         }
         return None;
     };
@@ -313,19 +323,19 @@ pub(super) fn timestamp(
     faults: &mut Faults,
 ) -> Option<Timestamp> {
     let Ok(at) = text?.parse::<jiff::Timestamp>() else {
-        faults.add_at("timestamp", "must be an ISO 8601 date-time with an offset");
+        faults.add_at("timestamp", "must be an ISO 8601 date-time with an offset, such as 2026-06-01T09:00:00Z");
         return None;
     };
     let at = Timestamp(at.as_millisecond());
     if at < Timestamp(0) {
-        faults.add_at("timestamp", "lies before 1970");
+        faults.add_at("timestamp", "must not be before 1970");
     }
     if at.since_ms(now) > TIMESTAMP_AHEAD_MS_MAX {
-        faults.add_at("timestamp", "lies more than 5 minutes ahead");
+        faults.add_at("timestamp", "must not be more than 5 minutes in the future; check the sender's clock");
     }
     // A client that kept whole seconds only has not answered before it was asked.
     if decided_at.is_some_and(|decided| decided.since_ms(at) >= 1_000) {
-        faults.add_at("timestamp", "lies before the decision");
+        faults.add_at("timestamp", "must not be before the time of the decision; check the sender's clock");
     }
     Some(at)
 }
@@ -350,13 +360,18 @@ fn opt_out(catalog: &TenantCatalog, body: &Respond, shown: &Shown, faults: &mut 
         Some("offer") => Some(OptOut::Offer(shown.offer)),
         Some("all") => Some(OptOut::All),
         Some("channel") if shown.channel != ChannelKey::NONE => Some(OptOut::Channel(shown.channel)),
-        Some("channel") => fault(faults, "is channel, but the outcome names no channel"),
+        Some("channel") => fault(
+            faults,
+            "is \"channel\", but the outcome has no channel; send the creativeId that was shown, or use another scope",
+        ),
         Some("category") => {
             let offer = catalog.offers().get(shown.offer);
             let category = offer.and_then(|offer| catalog.categories().key_of(&offer.body.category_id.as_ref()?.0));
-            category.map(OptOut::Category).or_else(|| fault(faults, "is category, but the offer has none"))
+            category
+                .map(OptOut::Category)
+                .or_else(|| fault(faults, "is \"category\", but the offer has no category; use another scope"))
         }
-        Some(_) | None => fault(faults, "must be one of offer category channel all"),
+        Some(_) | None => fault(faults, "must be one of offer, category, channel, all"),
     }
 }
 
@@ -371,7 +386,10 @@ pub async fn release(ctx: Arc<RequestContext>) -> HandlerResult {
     faults.within("ranks", |faults| {
         for (index, rank) in body.ranks.iter().enumerate() {
             if !(1..=most).contains(&usize::from(*rank)) {
-                faults.add_at(&index.to_string(), format!("the answer had {most} propositions"));
+                faults.add_at(
+                    &index.to_string(),
+                    format!("must be the rank of a proposition in the decision, which had {most}"),
+                );
             }
         }
     });

@@ -23,6 +23,10 @@ use crate::tokens::traces;
 use crate::wire::answer::{Words, empty_reason};
 use crate::wire::node::NodeName;
 
+/// The error message for a trace whose signature is invalid, or that belongs to another tenant.
+pub(super) const INVALID_TRACE: &str =
+    "is not a trace that this cluster signed for your tenant; send a decision's meta.trace.record unchanged";
+
 record! {
     /// A request to replay a traced decision.
     pub struct Replay {
@@ -68,14 +72,16 @@ pub struct Difference {
 /// `POST /api/v1/replay`: repeats a traced decision under the catalog revision that it used.
 pub async fn replay(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: Replay = typed(&ctx.json()?)?;
-    let foreign = || Problem::invalid("/trace", "is no trace that this cluster made");
+    let foreign = || Problem::invalid("/trace", INVALID_TRACE);
     let trace = traces::open(&ctx.app.config.token_keys, &body.trace).ok_or_else(foreign)?;
     if trace.recorded.request.tenant != *ctx.tenant() {
         return Err(foreign());
     }
     let revision = trace.recorded.revision;
     let gone = || Problem::Conflict {
-        message: format!("the catalog of revision {revision} is no longer kept: too much has changed since"),
+        message: format!(
+            "the decision used catalog revision {revision}, which is no longer kept; replay a more recent decision"
+        ),
         faults: Vec::new(),
     };
     let then = match ctx.handle().catalog_at(ctx.tenant(), revision) {

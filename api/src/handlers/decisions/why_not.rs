@@ -89,7 +89,8 @@ async fn answer(ctx: &RequestContext, request: Result<(Request, Recommend), Prob
         && decided.comparisons.get(&offer).is_some_and(|compared| !compared.is_empty())
         && ctx.handle().find_profile(ctx.tenant(), &customer, ctx.deadline).await?.profile.is_none()
     {
-        warnings.push("a rule stops a customer who has no profile: check the spelling of the customer's id".to_owned());
+        warnings
+            .push("a rule excludes a customer who has no profile; check the spelling of the customer's id".to_owned());
     }
     Ok(write(&decided, &body, offer, warnings))
 }
@@ -114,7 +115,7 @@ fn offer(ctx: &RequestContext) -> Result<OfferKey, Problem> {
         Some(Resolved::Found(offer)) => Ok(offer),
         Some(Resolved::Unknown) => Err(Problem::invalid("/query/offerId", "no offer has this id or name")),
         Some(Resolved::Ambiguous) => {
-            Err(Problem::invalid("/query/offerId", "several offers are named so: give the id"))
+            Err(Problem::invalid("/query/offerId", "several offers have this name; use the offer's id"))
         }
         None => Err(Problem::invalid("/query/offerId", "is required")),
     }
@@ -173,21 +174,24 @@ fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<Str
 
 /// Returns the stage name and reason for an offer that was not proposed although no stage removed it.
 fn otherwise(decision: &Decision, body: Option<&Offer>, offer: OfferKey) -> (&'static str, &'static str) {
-    let Some(body) = body else { return ("status", "the offer is gone") };
+    let Some(body) = body else { return ("status", "the offer was deleted") };
     let inactive = Some(EmptyReason::Inactive);
     match body.kind {
         OfferKind::Fallback if body.emergency_excluded => ("emergency_exclusion", "excluded in an emergency"),
         OfferKind::Fallback if body.status != Status::Active => ("status", "the offer is not active"),
-        OfferKind::Fallback => ("fallback", "a fallback offer competes for nothing: it fills slots of its activities"),
+        OfferKind::Fallback => (
+            "fallback",
+            "a fallback offer is not ranked, and only fills its activities' slots when no other offer qualifies",
+        ),
         OfferKind::General if decision.ghosts.iter().any(|ghost| ghost.offer == offer) => {
-            ("holdout", "the customer is held out: it would have been proposed")
+            ("holdout", "the offer would have been proposed, but the customer is in a holdout")
         }
         OfferKind::General
             if decision.empty == inactive || decision.slots.iter().any(|slot| slot.empty == inactive) =>
         {
             ("inactive", "the flow, activity, placement or channel is not active")
         }
-        OfferKind::General => ("none", "nothing keeps it away"),
+        OfferKind::General => ("none", "no rule, policy or cap excludes the offer"),
     }
 }
 
@@ -221,7 +225,7 @@ fn because(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReason, detail
     let cap = |cap| cap_of(cap).map(describe_cap);
     Some(match reason {
         RemovalReason::Status if offer.status == Status::Active => {
-            "Its category or sub-category is not active.".to_owned()
+            "The offer's category or sub-category is not active.".to_owned()
         }
         RemovalReason::Status => format!("Its status is {}. Only active offers are shown.", offer.status.as_str()),
         RemovalReason::Schedule => format!("It runs only {}.", describe_schedule(&offer.schedule)),
@@ -236,7 +240,10 @@ fn because(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReason, detail
             format!("The customer has reached its cap of {}. Offers that are reserved count too.", cap(key)?)
         }
         RemovalReason::Paced(key) => {
-            format!("Its budget of {} is scarce, and is kept for those who score higher or come later.", cap(key)?)
+            format!(
+                "The offer's budget of {} is paced, and is kept for customers who score higher or come later.",
+                cap(key)?
+            )
         }
         RemovalReason::GlobalCap(key) if cap_of(key)?.origin == CapOrigin::Codes => {
             "The customer has no personal code, and none is left in the pool or on this customer's shard.".to_owned()

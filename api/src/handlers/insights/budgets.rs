@@ -264,7 +264,7 @@ fn entries<'a>(view: &'a TenantView, accounts: &[Spending], now: Timestamp) -> V
                     0.0,
                     match cap.origin == CapOrigin::Codes {
                         true => "No code is left. Import more codes into the offer's pool.".to_owned(),
-                        false => "It is used up. It is not paced, so it went to whoever came first.".to_owned(),
+                        false => "The budget is used up. It is not paced, so it went to whoever came first.".to_owned(),
                     },
                 ),
                 None => continue,
@@ -305,10 +305,11 @@ fn summary(calendar: &Calendar, cap: &CapDefinition, pacer: &Pacer, now: Timesta
         let left_over = amount(cap, outlook.left_over).0;
         let verb = if now < pacer.timetable().open.until { "will be" } else { "are" };
         return format!(
-            "About {left_over} {verb} left over. Too few customers want it, or another limit stops it, so a higher budget brings nothing."
+            "About {left_over} {verb} left over. Too few customers get the offer, or another limit stops it, so a \
+             higher budget would not help."
         );
     };
-    let lasts = format!("It {} until {}.", if until <= now { "lasted" } else { "lasts" }, when(until));
+    let lasts = format!("The budget {} until {}.", if until <= now { "lasted" } else { "lasts" }, when(until));
     match outlook.worth.score() {
         0.0 => lasts,
         worth => format!("{lasts} One more unit would bring about {} of score.", about(worth)),
@@ -335,7 +336,7 @@ fn certify(view: &TenantView, day: &Day, accounts: &[Spending]) -> Option<Certif
     let at_least = found.is_loose || is_first_day;
     let caveat = match (is_first_day, found.is_loose) {
         (true, _) => " A budget had its first day, so the true share is probably much higher.",
-        (false, true) => " The measure ignores other limits, which did bind, so the true share is higher.",
+        (false, true) => "Other limits also restricted the decisions, so the true share is higher.",
         (false, false) => "",
     };
     let summary = format!(

@@ -170,9 +170,13 @@ pub(super) fn reasons(catalog: &TenantCatalog, counts: &[((OfferKey, Fate), Coun
     let describe = |&((offer, fate), count): &((OfferKey, Fate), Count)| {
         let entry = match fate {
             Fate::Proposed => None,
-            Fate::Withheld => words.with_reason(offer, "holdout", "the customer is held out".into()),
+            Fate::Withheld => words.with_reason(offer, "holdout", "the customer is in a holdout".into()),
             Fate::Removed(reason) => words.removed_entry(&Removed { offer, reason, pacing: None }),
-            Fate::Other => words.with_reason(offer, "other", "there was no room to count this reason".into()),
+            Fate::Other => words.with_reason(
+                offer,
+                "other",
+                "other rules, caps or policies, which were too many to count separately".into(),
+            ),
         }?;
         Some(DeliveryReason {
             stage: entry.stage.to_owned(),

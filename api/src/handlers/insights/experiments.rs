@@ -28,23 +28,26 @@ use crate::response::json_ok;
 use crate::wire::value::Number;
 
 /// The note that explains the fixed-sample p-value.
-const FIXED_SAMPLE: &str = "p holds for one look at a sample whose size was fixed before; who looks again and again, and stops when it is small, \
-                            is misled more often than p says. Then read sequential";
+const FIXED_SAMPLE: &str = "p is valid only if you check it once, at a sample size that you fixed in advance; if you \
+                            check the results repeatedly, use sequential.p instead";
 /// The note that explains the sequential p-value.
-const ANY_TIME: &str =
-    "valid however often you look: without a real difference, p ever falls to 0.05 in at most 5 % of experiments";
+const ANY_TIME: &str = "p is valid however often you check it: without a real difference, it reaches 0.05 in at most \
+                        5 % of experiments";
 /// The note for results in which the control arm is shown nothing and every positive outcome counts.
-const SHOWN: &str = "no_offers shows nothing to control, and whoever is shown nothing cannot click, share or save, which all counts: ask for an \
-                     outcome that both arms can have, such as ?outcome=conversion";
+const SHOWN: &str = "no_offers shows nothing to the control group, so only treated customers can click, share or \
+                     save, which inflates the lift; ask for an outcome that both arms can have, such as \
+                     ?outcome=conversion";
 /// The note for results that include outcomes of offers first proposed after enrollment.
-const LATER: &str = "outcomes of offers that were first proposed later count too, and what is proposed later follows from the treatment: the \
-                     difference may be biased. offerId compares only customers who began with that offer, by what came of it";
+const LATER: &str = "the difference may be biased, because it includes outcomes of offers that were first proposed \
+                     after enrollment, and those offers depend on the treatment; use ?offerId to compare only \
+                     customers who began with one offer";
 
 /// The note for a comparison of two models.
 const BY_MODEL: &str = "only treated customers are compared, and only those whom this champion or challenger scored when they were enrolled. To \
                         include customers who were enrolled earlier, start again with another experiment.key";
 /// The note for a comparison of two models that is limited to one offer.
-const BY_MODEL_AND_OFFER: &str = "the models propose different offers: who began with this one are others with each";
+const BY_MODEL_AND_OFFER: &str = "the models propose different offers, so the customers who began with this offer are \
+                                  not comparable between the arms; leave out offerId";
 /// Maximum number of phases that the note on a changed holdout share names.
 const PHASES_NAMED: usize = 5;
 /// Maximum number of phases that a response lists. The statistics use all phases.
@@ -232,7 +235,9 @@ fn missing(is_known: bool, key: &str, report: &ExperimentReport) -> Option<Probl
     }
     // A flow that is gone may have run it, and enrolled somebody where nobody could be asked.
     Some(Problem::Unavailable {
-        message: "no flow has this experiment, and not every shard can say whether one had".to_owned(),
+        message: "no flow has this experiment, and some shards cannot be reached to look for earlier results; check \
+                  the experiment's key, or retry later"
+            .to_owned(),
         retry_after_ms: LOST_RETRY_AFTER_MS,
         outcome: Outcome::NotApplied,
     })
@@ -240,14 +245,18 @@ fn missing(is_known: bool, key: &str, report: &ExperimentReport) -> Option<Probl
 
 fn source_of(catalog: &TenantCatalog, name: &str) -> Result<Source, Problem> {
     let source = if name == "known" { Some(Source::Known) } else { key_named(catalog.sites(), name).map(Source::Site) };
-    source.ok_or_else(|| Problem::invalid("/query/source", "must be known, or the id or name of a site"))
+    source.ok_or_else(|| {
+        Problem::invalid("/query/source", "must be \"known\" for known customers, or the id or name of a site")
+    })
 }
 
 fn outcome_of(catalog: &TenantCatalog, word: &str) -> Result<OutcomeKey, Problem> {
     match catalog.outcomes().get(word).map(|outcome| outcome.key) {
-        Some(IMPRESSION) => {
-            Err(Problem::invalid("/query/outcome", "impressions do not count: only treated customers have them"))
-        }
+        Some(IMPRESSION) => Err(Problem::invalid(
+            "/query/outcome",
+            "must not be impression, because only treated customers have impressions; use an outcome such as \
+             conversion",
+        )),
         Some(outcome) => Ok(outcome),
         None => Err(Problem::invalid("/query/outcome", catalog.outcomes().unknown(word))),
     }
@@ -255,14 +264,19 @@ fn outcome_of(catalog: &TenantCatalog, word: &str) -> Result<OutcomeKey, Problem
 
 /// Resolves the `champion_challenger` model with this key to its champion and its challenger.
 fn split_by<'a>(catalog: &'a TenantCatalog, key: &str) -> Result<(Contest, Split<'a>), Problem> {
-    let invalid = |why: &str| Problem::invalid("/query/model", format!("{key:?} {why}"));
+    let invalid = |why: &str| Problem::invalid("/query/model", format!("the model {key:?} {why}"));
     let row = catalog.model_by_key(key).ok_or_else(|| invalid("does not exist"))?;
     let Some(ModelConfig::ChampionChallenger(config)) = row.body.typed() else {
-        return Err(invalid("is no champion_challenger: only such a model leaves customers to two others"));
+        return Err(invalid("must have the type champion_challenger, which splits customers between two models"));
     };
     let ChampionChallenger { champion, challenger, percent } = config;
     let key = row.body.key.as_deref().unwrap_or_default();
-    let member = |key| catalog.model_by_key(key).map(|row| row.key).ok_or_else(|| invalid("names a missing model"));
+    let member = |key| {
+        catalog
+            .model_by_key(key)
+            .map(|row| row.key)
+            .ok_or_else(|| invalid("names a champion or challenger that does not exist; correct its config"))
+    };
     let contest = Contest { model: row.key, champion: member(&champion)?, challenger: member(&challenger)? };
     Ok((contest, Split { key, challenger, champion, percent: Number(percent) }))
 }
@@ -383,18 +397,20 @@ fn gaps(found: &ExperimentResult, report: &ExperimentReport, arms: [&str; 2]) ->
     let mut notes = Vec::new();
     if !report.unreachable.is_empty() {
         notes.push(format!(
-            "{} shards cannot be reached: their customers are missing in both arms",
+            "{} shards cannot be reached, so their customers are missing from both arms; retry later",
             report.unreachable.len()
         ));
     }
     for (arm, of) in arms.into_iter().zip([&found.treatment, &found.control]) {
         if of.tally.customers == 0 {
-            notes.push(format!("nobody is enrolled in {arm}: there is nothing to compare"));
+            notes.push(format!("no customer is enrolled in the {arm} arm yet, so there is nothing to compare"));
         }
     }
     if found.treatment.tally.moved + found.control.tally.moved > 0 {
         notes.push(
-            "some customers were found in the other arm later: they count where they began, so a real effect is understated".to_owned(),
+            "some customers moved to the other arm after enrollment; they count in their first arm, so a real effect \
+             is understated"
+                .to_owned(),
         );
     }
     notes
@@ -425,12 +441,17 @@ fn notes(
     }
     if by_offer && runs(ControlGroupAction::PriorityOnly) {
         notes.push(
-            "priority_only proposes other offers to control: who began with this one are others in each arm".to_owned(),
+            "priority_only proposes other offers to the control group, so the customers who began with this offer are \
+             not comparable between the arms; leave out offerId"
+                .to_owned(),
         );
     }
     let differ = |of: fn(&Flow<'_>) -> f64| flows.windows(2).any(|pair| of(&pair[0]) != of(&pair[1]));
     if differ(|flow| flow.holdout_percent.0) || differ(|flow| f64::from(flow.window_days)) {
-        notes.push("flows that share this experiment differ in holdoutPercent or windowDays".to_owned());
+        notes.push(
+            "flows that share this experiment differ in holdoutPercent or windowDays; give them the same values"
+                .to_owned(),
+        );
     }
     notes
 }
@@ -560,6 +581,9 @@ mod tests {
             (&json!(10), &json!(2.5))
         );
         assert_eq!((&arms["control"]["rate"], &arms["control"]["rateInterval"]), (&Value::Null, &Value::Null));
-        assert_eq!(told["notes"], json!(["nobody is enrolled in control: there is nothing to compare"]));
+        assert_eq!(
+            told["notes"],
+            json!(["no customer is enrolled in the control arm yet, so there is nothing to compare"])
+        );
     }
 }

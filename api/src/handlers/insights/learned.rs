@@ -78,7 +78,10 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let version = row.body.calibrated_version();
     let learner = if let Some(ModelConfig::OnlineLearner(model)) = row.body.typed() { Some(model) } else { None };
     if learner.is_none() && version.is_none() {
-        return Err(Problem::not_found(format!("an online_learner or a calibrated model with the id {:?}", row.id)));
+        return Err(Problem::NotFound(format!(
+            "the model {:?} has no learned values; only an online_learner or a calibrated model has them",
+            row.id
+        )));
     }
     let learned = ctx.handle().learned(ctx.tenant());
     let mut mine = learned.tallies().receptions_of(row.key).to_vec();

@@ -93,11 +93,14 @@ async fn an_import_makes_no_twin_and_moves_nothing_silently() {
     let shop = Shop::open().await;
     shop.post("import/offers", json!({"name": "Red", "category": "Wine"})).await;
     for line in [json!({"name": "red", "status": "paused"}), json!({"name": "Red", "category": "wine"})] {
-        assert!(shop.refused("POST", "import/offers", line).await.contains("would make a second"));
+        assert!(shop.refused("POST", "import/offers", line).await.contains("differs from an existing"));
     }
     for (offer, moves) in [("Red", false), ("A", true)] {
         let rule = json!({"name": "Adults", "ruleType": "expression", "scope": "offer", "scopeId": offer, "config": {"expression": "true"}});
-        assert_eq!(shop.post("import/qualification-rules", rule).await.to_string().contains("MOVES"), moves);
+        assert_eq!(
+            shop.post("import/qualification-rules", rule).await.to_string().contains("the import changes its"),
+            moves
+        );
     }
 }
 

@@ -96,7 +96,7 @@ async fn every_author_is_warned_of_a_type_but_only_a_customer_reader_of_data() {
     for (body, part, reveals_data) in [
         (rule("zip", "eq", json!(10115)), r#""zip" is stored as text"#, false),
         (rule("age", "in", json!(["40"])), r#""age" is stored as number"#, false),
-        (rule("tier", "in", json!(["gold", 1])), "with its number value", false),
+        (rule("tier", "in", json!(["gold", 1])), "with a value of type number", false),
         (rule("joined", "gt", json!(2025)), r#""joined" is stored as date"#, false),
         (rule("tags", "contains", json!(1)), r#""tags" is stored as list of text"#, false),
         // The segment of this name must not show through.
@@ -148,7 +148,7 @@ async fn names_that_differ_only_in_case_or_white_space_are_pointed_out() {
     assert_eq!(warnings(&shop.post("offers", offer("Gold bonus")).await), NOTHING);
     let expected = r#"differs from the offer "Gold bonus" only in case or white space"#;
     for name in ["gold bonus", "Gold bonus ", "Gold\u{a0} bonus"] {
-        assert!(shop.refused("POST", "import/offers", offer(name)).await.contains("would make a second"));
+        assert!(shop.refused("POST", "import/offers", offer(name)).await.contains("differs from an existing"));
         assert_warns(&shop.post("offers", offer(name)).await, expected);
     }
     assert_warns(&shop.post("import/offers", json!({"id": "a", "name": "GOLD BONUS"})).await, "only in case");

@@ -172,10 +172,10 @@ impl<'a> Planner<'a> {
         let owner = shown.and_then(|shown| catalog.offers().key_of(&shown.offer_id.0));
         let offer = self.offers.find(catalog.offers(), ("offerId", "offer"), line.offer_id.as_ref(), faults);
         if offer.zip(owner).is_some_and(|(offer, owner)| offer != owner) {
-            faults.add_at("creativeId", "belongs to another offer");
+            faults.add_at("creativeId", "must be a creative of the offer in offerId, but belongs to another offer");
         }
         if line.outcome.is_some() && line.offer_id.is_none() && line.creative_id.is_none() {
-            faults.add_at("offerId", "is required for an outcome, or creativeId");
+            faults.add_at("offerId", "is required for an outcome, unless the line has a creativeId");
         }
         let placement = line
             .placement_id
@@ -193,11 +193,16 @@ impl<'a> Planner<'a> {
         let value = reported.amount(catalog.settings(), faults);
         // A refund's result depends on the order of the lines, which a file does not promise.
         if line.order_id.is_some() && line.value.is_some_and(|value| value < 0.0) {
-            faults
-                .add_at("value", "is negative: give the order one line, with the total that is left after its refunds");
+            faults.add_at(
+                "value",
+                "must not be negative; import each order as one line, with the total that is left after its refunds",
+            );
         }
         if line.exported_by.as_ref().is_some_and(|exporter| *exporter.0 == self.exporter) {
-            faults.add_at("exportedBy", "is this tenant, which has counted the record already");
+            faults.add_at(
+                "exportedBy",
+                "shows that the record was exported from this tenant, which has already counted it; remove the line",
+            );
         }
 
         let (at, day) = at?;
@@ -239,9 +244,9 @@ impl<'a> Planner<'a> {
         // A customer's date can be a day ahead of the tenant's.
         let has_own_zone = is_day && self.catalog.settings().zone_attribute().is_some();
         if at < Timestamp(0) {
-            faults.add_at("timestamp", "lies before 1970");
+            faults.add_at("timestamp", "must not be before 1970");
         } else if at.since_ms(self.now.now) > if has_own_zone { DAY_MS } else { TIMESTAMP_AHEAD_MS_MAX } {
-            faults.add_at("timestamp", "lies in the future");
+            faults.add_at("timestamp", "must not be in the future");
         }
         Some((at, is_day.then(|| self.calendar.day_at(at))))
     }
@@ -253,12 +258,15 @@ impl<'a> Planner<'a> {
             (Some(name), None) => match outcomes.get(&name.0) {
                 None => outcomes.unknown(&name.0),
                 Some(outcome) if outcome.key == OPT_OUT => {
-                    "is an opt-out: import the current ones as opt-outs".to_owned()
+                    "must not be an opt-out; import current opt-outs separately, with the kind opt-outs".to_owned()
                 }
                 Some(_) => return Some(EventKind::Outcome(&name.0)),
             },
-            (None, None) => "is required, or type for an event".to_owned(),
-            (Some(_), Some(_)) => "comes with type: a line is an outcome or an event".to_owned(),
+            (None, None) => "is required, unless the line is an event and has the field \"type\"".to_owned(),
+            (Some(_), Some(_)) => {
+                "cannot be combined with the field \"type\"; use \"outcome\" for an outcome, or \"type\" for an event"
+                    .to_owned()
+            }
         };
         faults.add_at("outcome", fault);
         None

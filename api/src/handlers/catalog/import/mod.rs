@@ -132,10 +132,10 @@ pub struct Change {
     line: usize,
     /// Id of the entity.
     pub id: String,
-    /// The current values of the members that would change. Null if the entity does not exist yet.
+    /// The current values of the fields that would change. Null if the entity does not exist yet.
     #[serde(deserialize_with = "crate::wire::value::read_opaque")]
     pub before: serde_json::Value,
-    /// The new values of the members that would change.
+    /// The new values of the fields that would change.
     #[serde(deserialize_with = "crate::wire::value::read_opaque")]
     pub after: serde_json::Value,
 }
@@ -153,7 +153,7 @@ pub struct ImportedCatalog {
 pub async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
     let dry_run = ctx.query.flag("dryRun")?;
     let name = ctx.param("kind").to_owned();
-    let kind = Kind::parse(&name).ok_or_else(|| Problem::not_found(format!("kind {name:?}")))?;
+    let kind = Kind::parse(&name).ok_or_else(|| Problem::not_found(format!("import kind {name:?}")))?;
     check_role(&ctx, std::slice::from_ref(&kind))?;
     let plan = run_with_pauses(&ctx, move |ctx, pace| {
         let mut bad = BadLines::default();
@@ -192,7 +192,9 @@ pub async fn import_catalog(ctx: Arc<RequestContext>) -> HandlerResult {
 fn check_role<'a>(ctx: &RequestContext, kinds: impl IntoIterator<Item = &'a Kind>) -> Result<(), Problem> {
     for kind in kinds {
         if matches!(kind, Kind::Entity(_) | Kind::Settings) && !allows(WRITE, &ctx.identity.roles) {
-            return Err(Problem::Forbidden("importing what is authored needs the role editor or admin".to_owned()));
+            return Err(Problem::Forbidden(
+                "importing catalog entities or settings needs the role editor or admin".to_owned(),
+            ));
         }
         if matches!(kind, Kind::Profiles | Kind::History) {
             check_imports_customers(&ctx.identity.roles)?;
@@ -205,7 +207,13 @@ fn check_role<'a>(ctx: &RequestContext, kinds: impl IntoIterator<Item = &'a Kind
 pub(crate) fn read_catalog(body: &[u8], bad: &mut BadLines) -> Result<Vec<Batch>, Problem> {
     let body = value::read_nested(body, CATALOG_DEPTH_MAX)?;
     let Value::Map(members) = &body else {
-        return Err(Problem::invalid("", format!("must be an object of lists by kind, not {}", body.kind())));
+        return Err(Problem::invalid(
+            "",
+            format!(
+                "the body must be an object with one list for each kind of data, such as \"offers\", not {}",
+                body.kind()
+            ),
+        ));
     };
     let mut faults = Faults::new();
     let mut batches = Vec::with_capacity(members.len());
@@ -231,7 +239,8 @@ pub(crate) fn read_catalog(body: &[u8], bad: &mut BadLines) -> Result<Vec<Batch>
                 faults.add_at(
                     name,
                     format!(
-                        "unknown kind; the kinds are profiles, opt-outs, history, rows:SCHEMA, {}",
+                        "is not a kind of data that can be imported; use one of profiles, opt-outs, history, \
+                         rows:SCHEMA, {}",
                         kinds.join(", ")
                     ),
                 );
@@ -239,7 +248,7 @@ pub(crate) fn read_catalog(body: &[u8], bad: &mut BadLines) -> Result<Vec<Batch>
         }
     }
     if batches.iter().map(|batch| batch.lines.len()).sum::<usize>() > BULK_LINES_MAX {
-        faults.add(format!("must have at most {BULK_LINES_MAX} lines"));
+        faults.add(format!("an import must have at most {BULK_LINES_MAX} lines; split it into several requests"));
     }
     batches.sort_dyn_by_key(|batch| batch.kind.place());
     Problem::check(faults).map(|()| batches)
@@ -397,7 +406,7 @@ impl Plan {
     }
 }
 
-/// Builds a fault that concerns a whole line instead of one member.
+/// Builds a fault that concerns a whole line instead of one field.
 pub fn whole(message: &str) -> Fault {
     Fault { pointer: String::new(), message: message.to_owned() }
 }
@@ -455,7 +464,10 @@ impl<'a> DryRun<'a> {
                 Writes::Profiles(paced.filter_map(|line| read_profile(self.ctx, line, self.replace, bad)).collect())
             }),
             Kind::OptOuts if self.replace => {
-                return Err(Problem::invalid("/query/replace", "is not for opt-outs: an import never lifts one"));
+                return Err(Problem::invalid(
+                    "/query/replace",
+                    "cannot be used for opt-outs, because an import never removes an opt-out; leave it out",
+                ));
             }
             Kind::OptOuts => {
                 plan_opt_outs(self.tenant(), &batch.lines, bad, self.pace);
@@ -463,7 +475,10 @@ impl<'a> DryRun<'a> {
                 Writes::OptOuts
             }
             Kind::History if self.replace => {
-                return Err(Problem::invalid("/query/replace", "is not for history: an import only adds records"));
+                return Err(Problem::invalid(
+                    "/query/replace",
+                    "cannot be used for history, because an import only adds records; leave it out",
+                ));
             }
             Kind::History => {
                 let mut planned = if let Some(Writes::History(planned)) = batch.planned.take() {
@@ -524,7 +539,9 @@ impl<'a> DryRun<'a> {
         if let Some(identity) = id.or(name)
             && !seen.insert((id.is_some(), identity.to_owned()))
         {
-            return Err(vec![whole(&format!("{identity:?} appears twice"))]);
+            return Err(vec![whole(&format!(
+                "{identity:?} appears twice in the import; remove or rename one of the lines"
+            ))]);
         }
         let existing = existing(self.tenant(), kind, id, name).map_err(|message| vec![whole(&message)])?;
         let new_name = text("name").filter(|_| id.is_none() && existing.is_none() && kind != EntityKind::Flow);

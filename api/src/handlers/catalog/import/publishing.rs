@@ -12,10 +12,10 @@ use crate::limits::IMPORT_CHANGES_MAX;
 use crate::problem::Problem;
 use crate::wire::lines::{BadLines, Line};
 
-/// The member of a flow's line that holds the config to publish, if that config is not the draft.
+/// The field of a flow's line that holds the config to publish, if that config is not the draft.
 pub const PUBLISHED_CONFIG: &str = "publishedConfig";
 
-/// Returns a line with only the members that its entity stores.
+/// Returns a line with only the fields that its entity stores.
 pub(super) fn without_published_config(kind: EntityKind, line: &Line) -> Line {
     let mut line = line.clone();
     if kind == EntityKind::Flow {

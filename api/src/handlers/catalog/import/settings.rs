@@ -1,4 +1,4 @@
-//! The member `settings` of `POST /import`.
+//! The field `settings` of `POST /import`.
 //!
 //! Entities and settings refer to each other: a site names a custom outcome, and a route names a flow. So the settings are written in parts.
 
@@ -13,7 +13,7 @@ use crate::problem::Problem;
 use crate::wire::lines::{BadLines, Line};
 use crate::wire::value::Json;
 
-/// The name of the member that holds the settings.
+/// The name of the field that holds the settings.
 pub const SETTINGS: &str = "settings";
 /// The setting after which the catalog refuses direct writes.
 const APPROVAL: &str = "requireApproval";
@@ -63,7 +63,9 @@ impl SettingsImport {
         let is_off = |value: &Value| matches!(value, Value::Bool(false) | Value::Null);
         if ctx.view.catalog.settings().require_approval && approval.get(APPROVAL).is_some_and(is_off) {
             approval.clear();
-            tried.warnings.push(format!("{APPROVAL} was not changed: only PUT /settings turns it off"));
+            tried.warnings.push(format!(
+                "{APPROVAL} was not changed, because an import cannot turn it off; use PUT /api/v1/settings"
+            ));
         }
         let rest = self.rehearse(rest, scratch, bad);
         let approval = self.rehearse(approval, scratch, bad);
@@ -72,7 +74,8 @@ impl SettingsImport {
         (tried.kind, tried.updated, tried.unchanged) = (SETTINGS.to_owned(), 1, usize::from(before == after));
         if before != after {
             if !allows(ADMIN, &ctx.identity.roles) {
-                let message = "changing the settings needs the role admin: use such a key, or leave `settings` out";
+                let message = "changing the settings needs the role admin; use an admin key, or leave `settings` out \
+                               of the import";
                 return Err(Problem::Forbidden(message.to_owned()));
             }
             let checked = ctx.view.catalog.check_needs_no_approval(&update(after.clone()));
@@ -130,7 +133,7 @@ fn update(patch: Value) -> Op {
     Op::UpdateSettings { patch, expected: None }
 }
 
-/// Returns the members of `one` that have another value in `other`.
+/// Returns the fields of `one` that have another value in `other`.
 fn differing(one: &Value, other: &Value) -> serde_json::Value {
     let members = one.as_map().into_iter().flatten();
     let changed = members.filter(|(name, value)| other.as_map().and_then(|other| other.get(*name)) != Some(*value));

@@ -51,7 +51,7 @@ pub(in crate::handlers::customers) struct Export<'a> {
     pub(super) traces: Vec<TraceEntry>,
 }
 
-/// Ids of the offer, creative, channel, placement and category of an exported entry. Unused members are omitted.
+/// Ids of the offer, creative, channel, placement and category of an exported entry. Unused fields are omitted.
 #[derive(Default, schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "ExportedThing")]
 #[serde(rename_all = "camelCase")]

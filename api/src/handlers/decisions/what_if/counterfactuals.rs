@@ -86,8 +86,12 @@ pub async fn answer(ctx: Arc<RequestContext>) -> HandlerResult {
     let flow = body.decision_flow_key.map(|key| find_flow(catalog, &key.0)).transpose()?;
     let ids = body.trace_ids.iter().map(|id| decision_id(id)).collect::<Option<BTreeSet<_>>>();
     let ids = ids.filter(|ids| ids.len() <= WHAT_IF_TRACES_MAX);
-    let ids = ids
-        .ok_or_else(|| Problem::invalid("/traceIds", format!("must be at most {WHAT_IF_TRACES_MAX} ids of traces")))?;
+    let ids = ids.ok_or_else(|| {
+        Problem::invalid(
+            "/traceIds",
+            format!("must be a list of at most {WHAT_IF_TRACES_MAX} traceId values from the decision log"),
+        )
+    })?;
     let time = |pointer: &str, text: Option<&str>, default: Timestamp| {
         let time = text.map_or(Some(default), |text| ctx.view.snapshot.calendar().parse_relative(text, ctx.now()));
         time.ok_or_else(|| Problem::invalid(pointer, "must be a time, such as 2026-06-01T09:00:00Z"))

@@ -19,6 +19,7 @@ use proffer_engine::record;
 use self::sample::Sample;
 use self::variant::Variant;
 use crate::context::request::{HandlerResult, RequestContext, typed};
+use crate::handlers::decisions::traces::INVALID_TRACE;
 use crate::handlers::pausing::offloaded;
 use crate::limits::{WHAT_IF_PROFILES_MAX, WHAT_IF_TRACES_MAX};
 use crate::problem::Problem;
@@ -50,7 +51,7 @@ pub async fn what_if(ctx: Arc<RequestContext>) -> HandlerResult {
     let flow = body.decision_flow_key.map(|key| key.0);
     if let Some(profiles) = &body.profiles {
         if !body.traces.is_empty() {
-            return Err(Problem::invalid("/profiles", "give traces or profiles, not both"));
+            return Err(Problem::invalid("/profiles", "cannot be combined with traces; send only one of the two"));
         }
         let spec = profiles.spec(&ctx, WHAT_IF_PROFILES_MAX)?;
         let trying = Arc::clone(&ctx);
@@ -83,7 +84,7 @@ async fn read_traces(ctx: &RequestContext, texts: &[String]) -> Result<Vec<Trace
         match traces::open(keys, text).filter(|trace| trace.recorded.request.tenant == *ctx.tenant()) {
             Some(trace) => read.push(trace),
             None => faults.within("traces", |faults| {
-                faults.add_at(&index.to_string(), "is no trace that this cluster made");
+                faults.add_at(&index.to_string(), INVALID_TRACE);
             }),
         }
     }

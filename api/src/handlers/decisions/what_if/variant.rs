@@ -65,7 +65,10 @@ pub(super) fn find_flow(catalog: &TenantCatalog, key: &str) -> Result<FlowKey, P
     let fault = |message: String| Problem::invalid("/decisionFlowKey", message);
     let flow = catalog.flow_by_key(key).ok_or_else(|| fault(format!("decision flow {key:?} does not exist")))?;
     if catalog.current_version(flow.key).is_none() {
-        return Err(fault(format!("decision flow {key:?} was never published: add a change of it with publish")));
+        return Err(fault(format!(
+            "decision flow {key:?} was never published; publish it first or, in a what-if request, add a change to \
+             the flow with \"publish\": true"
+        )));
     }
     Ok(flow.key)
 }

@@ -1,4 +1,4 @@
-//! The records of the decision log as JSON. Each type of record always has the same members.
+//! The records of the decision log as JSON. Each type of record always has the same fields.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ pub enum ColumnType {
     Json,
 }
 
-/// The members of all types of record except `day`, as the columns of one table.
+/// The fields of all types of record except `day`, as the columns of one table.
 pub const COLUMNS: &[(ColumnType, &[&str])] = &[
     (ColumnType::Text, &["id"]),
     (ColumnType::Label, &["type"]),
@@ -352,7 +352,7 @@ fn offer_name(view: &TenantView, offer: OfferKey) -> Option<&str> {
     Some(&view.catalog.offers().get(offer)?.body.name)
 }
 
-/// Appends the members of an object to `json`, each after a comma.
+/// Appends the fields of an object to `json`, each after a comma.
 fn push_members(object: &impl Serialize, json: &mut Vec<u8>) {
     let start = json.len();
     serde_json::to_writer(&mut *json, object).expect("records can be written");

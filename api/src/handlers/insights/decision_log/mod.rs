@@ -60,7 +60,11 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let since = since(&ctx)?;
     let cursor = match ctx.query.get("cursor").filter(|text| !text.is_empty()) {
         Some(text) => open_cursor(&ctx, text, scope).ok_or_else(|| {
-            Problem::invalid("/query/cursor", "is not a cursor that this cluster issued for this tenant and customerId")
+            Problem::invalid(
+                "/query/cursor",
+                "is not a cursor that this cluster issued for this tenant and customerId; use the nextCursor of the \
+                 same query, or leave it out",
+            )
         })?,
         None => LogCursor::starting_at(since),
     };

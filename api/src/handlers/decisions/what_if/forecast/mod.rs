@@ -97,7 +97,7 @@ pub async fn forecast(ctx: Arc<RequestContext>) -> HandlerResult {
         _ => {
             return Err(Problem::invalid(
                 "/decisionsPerDay",
-                "is required: yesterday had no decisions, or not every node has counted them since its midnight",
+                "is required, because yesterday had no decisions, or not every node has a count for the whole day",
             ));
         }
     };
@@ -132,7 +132,9 @@ async fn read_sample(
     body: &ForecastRequest,
 ) -> Result<(Option<Box<BatchRun>>, Vec<Trace>), Problem> {
     match &body.profiles {
-        Some(_) if !body.traces.is_empty() => Err(Problem::invalid("/profiles", "give traces or profiles, not both")),
+        Some(_) if !body.traces.is_empty() => {
+            Err(Problem::invalid("/profiles", "cannot be combined with traces; send only one of the two"))
+        }
         Some(profiles) => {
             let spec = profiles.spec(ctx, WHAT_IF_PROFILES)?;
             Ok((Some(Box::new(BatchRun::new(spec, WHAT_IF_PROFILES_PROGRESS))), Vec::new()))
@@ -140,7 +142,8 @@ async fn read_sample(
         None => match read_traces(ctx, &body.traces).await? {
             traces if traces.is_empty() => Err(Problem::invalid(
                 "/traces",
-                "this node keeps no traces: set the setting tracePercent above 0 and wait for decisions, or give profiles",
+                "is required, because this node keeps no traces; send profiles instead, or set the setting \
+                 tracePercent above 0 and wait for decisions",
             )),
             traces => Ok((None, traces)),
         },
@@ -268,7 +271,8 @@ fn compute(app: &App, pause: &dyn Fn(), setting: &Setting, stage: Stage) -> Resu
         Stage::Sampling(_, traces) if traces.is_empty() => {
             return Err(Problem::invalid(
                 "/profiles",
-                "no decision could be made for any of these customers, or there are none",
+                "selects no customer for whom a decision could be made; check the segment, and try the request with \
+                 POST /api/v1/simulate",
             ));
         }
         Stage::Sampling(_, traces) => {
