@@ -41,7 +41,7 @@ pub mod models {
 
 /// The answer of `/reports`.
 pub mod reports {
-    pub use crate::handlers::insights::reports::{Answer, NotCounted, Row};
+    pub use crate::handlers::insights::reports::{NotCounted, OfferReport, Row};
 }
 
 /// The answer of `/cluster/doctor`.

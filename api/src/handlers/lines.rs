@@ -56,6 +56,7 @@ async fn drive(mut lines: impl Lines, sender: mpsc::Sender<Bytes>) {
             Ok(None) => return,
             Err(problem) => line_with("brokenOff", None, "problem", &body_of(problem.into_response()).await),
         };
+
         // A large line waits until the queue is empty, so the queue holds at most one.
         let room = if line.len() > SMALL_ANSWER_BYTES { BATCH_LINES_WAITING } else { 1 };
         let Ok(Ok(mut permits)) = timeout(BATCH_STALLED, sender.reserve_many(room)).await else { return };
@@ -66,8 +67,8 @@ async fn drive(mut lines: impl Lines, sender: mpsc::Sender<Bytes>) {
 }
 
 /// Serializes a value as one NDJSON line.
-pub(super) fn line(word: &impl Serialize) -> Bytes {
-    let mut bytes = serde_json::to_vec(word).expect("words can be written");
+pub(super) fn line(value: &impl Serialize) -> Bytes {
+    let mut bytes = serde_json::to_vec(value).expect("lines can be written");
     bytes.push(b'\n');
     bytes.into()
 }

@@ -29,12 +29,11 @@ pub fn limit(ctx: &RequestContext) -> Result<usize, Problem> {
     Ok(number_in_query(ctx, "limit", 1, PAGE_MAX as u64)?.map_or(PAGE_DEFAULT, |limit| limit as usize))
 }
 
-/// Returns a query parameter that must be a whole number from `least` to `most`, or `None` if it is absent.
-pub(super) fn number_in_query(ctx: &RequestContext, name: &str, least: u64, most: u64) -> Result<Option<u64>, Problem> {
+/// Returns a query parameter that must be a whole number from `min` to `max`, or `None` if it is absent.
+pub(super) fn number_in_query(ctx: &RequestContext, name: &str, min: u64, max: u64) -> Result<Option<u64>, Problem> {
     let Some(text) = ctx.query.get(name) else { return Ok(None) };
-    let fault =
-        || Problem::invalid(&format!("/query/{name}"), format!("must be a whole number from {least} to {most}"));
-    text.parse().ok().filter(|number| (least..=most).contains(number)).map(Some).ok_or_else(fault)
+    let fault = || Problem::invalid(&format!("/query/{name}"), format!("must be a whole number from {min} to {max}"));
+    text.parse().ok().filter(|number| (min..=max).contains(number)).map(Some).ok_or_else(fault)
 }
 
 /// The page of offers that a request asks for.

@@ -56,8 +56,8 @@ pub(super) async fn run_for<T: Send + 'static>(
     let own = Arc::clone(app);
     let view = Arc::clone(view);
     let job = move || {
-        let slice_begun = Cell::new(None);
-        work(&|| pause(&own, &view, &slice_begun))
+        let slice_start = Cell::new(None);
+        work(&|| pause(&own, &view, &slice_start))
     };
     offloaded(app, job).await?
 }
@@ -75,17 +75,18 @@ pub(super) async fn offloaded<T: Send + 'static>(
 }
 
 /// Pauses the thread after each slice of processor time, but only while other tenants are active.
-fn pause(app: &App, view: &TenantView, slice_begun: &Cell<Option<Duration>>) {
+fn pause(app: &App, view: &TenantView, slice_start: &Cell<Option<Duration>>) {
     if !app.handle.activity().is_contended(view.number) {
-        return slice_begun.set(None);
+        return slice_start.set(None);
     }
+
     let config = &app.config;
     let now = config.clock.thread_time();
-    let used = slice_begun.get().map(|begun| now.saturating_sub(begun));
+    let used = slice_start.get().map(|start| now.saturating_sub(start));
     if used.is_some_and(|used| used < COMPUTATION_SLICE) {
         return;
     }
-    slice_begun.set(Some(now));
+    slice_start.set(Some(now));
     if let Some((used, throttle)) = used.zip(app.handle.throttle_in_force(&view.tenant)) {
         config.offload.pause(throttle.computation_pause(used));
     }

@@ -30,8 +30,8 @@ pub async fn of_names(ctx: &RequestContext, mut names: BTreeSet<String>) -> Vec<
         return Vec::new();
     }
     let deadline = deadline(ctx);
-    let asking = Box::pin(ctx.handle().unknown_attributes(ctx.tenant(), names, deadline));
-    let Ok(Ok(unknown)) = timeout_at(deadline, asking).await else { return Vec::new() };
+    let lookup = Box::pin(ctx.handle().unknown_attributes(ctx.tenant(), names, deadline));
+    let Ok(Ok(unknown)) = timeout_at(deadline, lookup).await else { return Vec::new() };
     unknown.iter().map(|name| of_unknown(name)).collect()
 }
 
@@ -63,10 +63,12 @@ fn of_survey(catalog: &TenantCatalog, reads: &CustomerReads, probes: &[Probe], s
         let schemas = catalog.schemas().iter().filter(|schema| schema.body.entity_type == of);
         schemas.flat_map(|schema| &schema.body.fields).any(|column| column.name == name)
     };
+
     let mut warnings = BTreeSet::new();
     // Attributes that profiles have with a suitable type. Their probes come before those of their values.
     let mut comparable = BTreeSet::new();
     let mut unseen = BTreeMap::<_, BTreeSet<String>>::new();
+
     for (probe, result) in probes.iter().zip(&survey.results) {
         match probe {
             // A flow may load it from a reference row, which no profile holds.
@@ -94,6 +96,7 @@ fn of_survey(catalog: &TenantCatalog, reads: &CustomerReads, probes: &[Probe], s
             Probe::Segment(_) | Probe::Value { .. } => {}
         }
     }
+
     for ((attribute, is_absent), values) in unseen {
         let more = if values.len() > VALUES_LISTED { " and other values" } else { "" };
         let values = values.into_iter().take(VALUES_LISTED).collect::<Vec<_>>().join(" or ");
@@ -101,6 +104,7 @@ fn of_survey(catalog: &TenantCatalog, reads: &CustomerReads, probes: &[Probe], s
             if is_absent { "no profile".to_owned() } else { format!("none of {} sampled profiles", survey.profiles) };
         warnings.insert(format!("{nobody} has {values}{more} in the attribute {attribute:?}; check spelling and case"));
     }
+
     warnings.into_iter().collect()
 }
 
@@ -181,7 +185,8 @@ pub async fn of_work(ctx: &RequestContext, kind: EntityKind, ids: &[String]) -> 
     if spenders.is_empty() {
         return Vec::new();
     }
-    let trying = offload::call(&*ctx.app.config.offload, Pool::Background, move || {
+
+    let task = offload::call(&*ctx.app.config.offload, Pool::Background, move || {
         let costly = spenders.into_iter().filter(|spender| view.snapshot.can_exceed_budget(*spender));
         let steps = view.catalog.quotas().decision_steps;
         let warning = |subject| {
@@ -192,7 +197,8 @@ pub async fn of_work(ctx: &RequestContext, kind: EntityKind, ids: &[String]) -> 
         };
         costly.map(|spender| view.catalog.describe_spender(spender).1).map(warning).collect()
     });
+
     // The write is done. Its answer must not time out for a warning.
-    let patience = ctx.deadline.saturating_duration_since(Instant::now()) / 2;
-    timeout(patience, trying).await.ok().and_then(Result::ok).unwrap_or_default()
+    let time_limit = ctx.deadline.saturating_duration_since(Instant::now()) / 2;
+    timeout(time_limit, task).await.ok().and_then(Result::ok).unwrap_or_default()
 }

@@ -82,24 +82,24 @@ async fn an_answer_names_activity_placement_and_options_and_can_be_responded_to(
     let metadata = json!({"xdm:activity": ["name"], "xdm:option": ["name", "characteristics"], "xdm:placement": ["name", "channel"]});
     let asked =
         body(&[("top", "hero"), ("edge", "side")], json!({"xdm:responseFormat": {"xdm:includeMetadata": metadata}}));
-    let said = answer(&node, &asked).await;
-    assert_eq!(said["ode:createDate"], json!(NOON.0));
-    let [top, edge] = &said["xdm:propositions"].as_array().unwrap()[..] else { panic!("{said}") };
+    let response = answer(&node, &asked).await;
+    assert_eq!(response["ode:createDate"], json!(NOON.0));
+    let [top, edge] = &response["xdm:propositions"].as_array().unwrap()[..] else { panic!("{response}") };
     let etag = |value: &Value| value["repo:etag"].as_u64().is_some_and(|etag| etag > 0);
-    assert!(etag(&top["xdm:activity"]) && etag(&top["xdm:placement"]), "{said}");
+    assert!(etag(&top["xdm:activity"]) && etag(&top["xdm:placement"]), "{response}");
     assert_eq!((&top["xdm:activity"]["xdm:name"], &edge["xdm:activity"]["xdm:name"]), (&json!("Top"), &json!("Edge")));
     assert_eq!(
         (&top["xdm:placement"]["xdm:name"], &top["xdm:placement"]["xdm:channel"]),
         (&json!("Hero"), &json!("web"))
     );
-    let [option] = &top["xdm:options"].as_array().unwrap()[..] else { panic!("{said}") };
-    assert!(etag(option) && option["xdm:id"].is_string() && top.get("xdm:fallback").is_none(), "{said}");
+    let [option] = &top["xdm:options"].as_array().unwrap()[..] else { panic!("{response}") };
+    assert!(etag(option) && option["xdm:id"].is_string() && top.get("xdm:fallback").is_none(), "{response}");
     assert_eq!((&option["@type"], &option["xdm:content"]), (&json!("text/html"), &json!("<b>A</b>")));
     assert_eq!((&option["xdm:score"], &option["xdm:name"]), (&json!(0.8), &json!("A")));
     assert_eq!((&option["proffer:rank"], &edge["xdm:options"][0]["proffer:rank"]), (&json!(1), &json!(2)));
     assert_eq!(option["xdm:characteristics"], json!({"color": "red"}));
-    assert_eq!(contents(&said), [["A"], ["B"]], "an offer stands once");
-    let respond = json!({"customerId": "ann@example.org", "recommendationId": said["xdm:propositionId"], "rank": 2,
+    assert_eq!(contents(&response), [["A"], ["B"]], "an offer stands once");
+    let respond = json!({"customerId": "ann@example.org", "recommendationId": response["xdm:propositionId"], "rank": 2,
         "outcome": "click", "idempotencyKey": "k"});
     let recorded = node.ok("POST", "/api/v1/respond", &respond.to_string()).await;
     assert_eq!(recorded["recorded"], json!(true));
@@ -126,16 +126,16 @@ async fn the_flags_for_duplicates_are_separate() {
 #[tokio::test(start_paused = true)]
 async fn a_slot_that_nobody_qualifies_for_has_its_fallback_and_no_options() {
     let node = shop().await;
-    let said = answer(&node, &body(&[("top", "hero"), ("next", "hero"), ("edge", "side")], json!({}))).await;
-    let last = &said["xdm:propositions"][2];
-    assert_eq!(last["xdm:fallback"]["xdm:content"], json!("<b>F</b>"), "{said}");
-    assert!(last.get("xdm:options").is_none() && last["xdm:fallback"].get("xdm:score").is_none(), "{said}");
+    let response = answer(&node, &body(&[("top", "hero"), ("next", "hero"), ("edge", "side")], json!({}))).await;
+    let last = &response["xdm:propositions"][2];
+    assert_eq!(last["xdm:fallback"]["xdm:content"], json!("<b>F</b>"), "{response}");
+    assert!(last.get("xdm:options").is_none() && last["xdm:fallback"].get("xdm:score").is_none(), "{response}");
     // Not even that may be shown: one of both it is.
     let fallback = last["xdm:fallback"]["xdm:id"].as_str().unwrap();
     node.ok("PUT", "/api/v1/offers", &json!({"id": fallback, "emergencyExcluded": true}).to_string()).await;
-    let said = answer(&node, &body(&[("top", "hero"), ("next", "hero"), ("edge", "side")], json!({}))).await;
-    let last = &said["xdm:propositions"][2];
-    assert_eq!((&last["xdm:options"], last.get("xdm:fallback")), (&json!([]), None), "{said}");
+    let response = answer(&node, &body(&[("top", "hero"), ("next", "hero"), ("edge", "side")], json!({}))).await;
+    let last = &response["xdm:propositions"][2];
+    assert_eq!((&last["xdm:options"], last.get("xdm:fallback")), (&json!([]), None), "{response}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -149,8 +149,8 @@ async fn the_decision_request_id_is_an_idempotency_key_and_a_dry_run_takes_nothi
     node.create("creatives", &creative.to_string()).await;
     let dry = body(&[("top", "hero")], json!({"xdm:dryRun": true}));
     for _ in 0..2 {
-        let said = answer(&node, &dry).await;
-        assert_eq!((&said["xdm:propositionId"], contents(&said)), (&Value::Null, vec![vec!["C".to_owned()]]));
+        let response = answer(&node, &dry).await;
+        assert_eq!((&response["xdm:propositionId"], contents(&response)), (&Value::Null, vec![vec!["C".to_owned()]]));
     }
     let mut keyed = body(&[("top", "hero")], json!({}));
     keyed["xdm:profiles"][0]["xdm:decisionRequestId"] = json!("r-1");

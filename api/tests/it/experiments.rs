@@ -92,7 +92,7 @@ async fn a_result_says_what_came_of_both_arms_and_how_sure_that_is() {
             sum[1] += 1;
             sum[2] += 20;
         }
-        // What was not proposed counts for nothing, bad news for no conversion, and what an impression is said to have brought for nothing.
+        // What was not proposed counts for nothing, bad news for no conversion, and an impression's reported value for nothing.
         respond(&node, &customer, "3", json!({"offerId": "B", "outcome": "conversion", "conversionValue": 999})).await;
         respond(&node, &customer, "4", json!({"offerId": "A", "outcome": "dismiss"})).await;
     }
@@ -285,7 +285,7 @@ async fn who_may_read_gets_the_result_and_what_does_not_exist_is_told() {
     let unknown = node.call("GET", "/api/v1/experiments/nothing/results", "").await;
     assert_eq!(unknown.status, StatusCode::NOT_FOUND);
     let why = r#"experiment "nothing" does not exist: no flow was published with it"#;
-    assert_eq!(unknown.json()["detail"], json!(why), "said once");
+    assert_eq!(unknown.json()["detail"], json!(why), "stated once");
     for (query, pointer) in [
         ("outcome=bought", "/query/outcome"),
         ("outcome=impression", "/query/outcome"),

@@ -143,9 +143,9 @@ proptest! {
     fn no_question_moves_a_counter((method, path, body) in questions()) {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let reply = RUNTIME.block_on(SHOP.node.call(method, &path, &body));
-        let said = String::from_utf8_lossy(&reply.bytes);
-        prop_assert!(reply.status.is_success(), "{path}: {said}");
-        prop_assert!(!said.contains(r#"{"type":"problem""#) && !said.contains(r#"{"type":"brokenOff""#), "{said}");
+        let text = String::from_utf8_lossy(&reply.bytes);
+        prop_assert!(reply.status.is_success(), "{path}: {text}");
+        prop_assert!(!text.contains(r#"{"type":"problem""#) && !text.contains(r#"{"type":"brokenOff""#), "{text}");
         // A write in the background would count too.
         RUNTIME.block_on(async { tokio::time::sleep(Duration::from_millis(50)).await });
         prop_assert_eq!(&RUNTIME.block_on(SHOP.node.counted()), &SHOP.counted);

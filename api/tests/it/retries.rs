@@ -121,16 +121,16 @@ async fn a_repeated_answer_has_the_bytes_of_the_first() {
         node.clock.advance(std::time::Duration::from_secs(60));
         let again = ask(&node, path, "k", &body).await;
         // A repeated answer was not decided: of what a decision read there is no record.
-        let mut again_said = again.json();
-        let mut first_said = first.json();
-        if let Some(record) = first_said.pointer_mut("/meta/trace/record") {
+        let mut again_body = again.json();
+        let mut first_body = first.json();
+        if let Some(record) = first_body.pointer_mut("/meta/trace/record") {
             assert!(record.is_string(), "{body}");
-            *record = again_said["meta"]["trace"]["record"].take();
+            *record = again_body["meta"]["trace"]["record"].take();
             assert!(record.is_null(), "{body}");
         } else {
             assert_eq!(again.bytes, first.bytes, "{body}");
         }
-        assert_eq!(again_said, first_said);
+        assert_eq!(again_body, first_body);
         assert_eq!(again.header("idempotent-replayed"), "true");
     }
 }

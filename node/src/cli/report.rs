@@ -5,7 +5,7 @@ use std::io::Write;
 use anyhow::Context;
 use comfy_table::{CellAlignment, ContentArrangement};
 use proffer_api::answers::Number;
-use proffer_api::answers::reports::{Answer, NotCounted, Row};
+use proffer_api::answers::reports::{NotCounted, OfferReport, Row};
 use serde_json::json;
 
 use super::table::{cell, new_table};
@@ -68,7 +68,7 @@ pub async fn run(args: ReportArgs) -> anyhow::Result<()> {
     Ok(std::io::stdout().lock().write_all(&body)?)
 }
 
-fn describe(report: &Answer<Vec<Row<'_>>>, group_by: &[String]) -> String {
+fn describe(report: &OfferReport<Vec<Row<'_>>>, group_by: &[String]) -> String {
     let is_grouped = GROUPS.map(|group| group_by.iter().any(|own| own == group));
     let groups: Vec<_> =
         GROUPS.into_iter().zip(is_grouped).filter_map(|(group, is_shown)| is_shown.then_some(group)).collect();

@@ -69,8 +69,8 @@ impl<'a> From<&'a ApiKey> for Listed<'a> {
             roles: key.roles.iter().map(|role| role.as_str()).collect(),
             created_at: iso(key.created_at),
             rotated_at: iso(key.secret.created_at),
-            expires_at: end(key.secret.until),
-            earlier_until: key.earlier.iter().map(|secret| secret.until).max().and_then(end),
+            expires_at: expiry_text(key.secret.until),
+            earlier_until: key.earlier.iter().map(|secret| secret.until).max().and_then(expiry_text),
         }
     }
 }
@@ -92,7 +92,7 @@ pub struct IssuedKey<'a> {
     pub key: &'a str,
 }
 
-fn end(until: Timestamp) -> Option<String> {
+fn expiry_text(until: Timestamp) -> Option<String> {
     (until != Timestamp::FOREVER).then(|| iso(until))
 }
 
@@ -105,7 +105,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
 /// `GET /api/v1/api-keys/{id}`: returns one API key, without its secret.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = authored(&ctx, ctx.tenant())?;
-    Ok(json_ok(&Listed::from(known(&ctx, &catalog)?)))
+    Ok(json_ok(&Listed::from(key_in_path(&ctx, &catalog)?)))
 }
 
 /// `POST /api/v1/api-keys`: creates an API key in the caller's tenant.
@@ -133,6 +133,7 @@ pub async fn create_for(ctx: &RequestContext, tenant: &TenantId, allowed: &[Role
         );
         return Err(Problem::Forbidden(message));
     }
+
     let key = KeyText::draw(ctx.now(), &*ctx.app.config.entropy);
     let op = Op::CreateApiKey(NewApiKey {
         id: key.id().to_owned(),
@@ -142,8 +143,9 @@ pub async fn create_for(ctx: &RequestContext, tenant: &TenantId, allowed: &[Role
         expires_at: body.expires_at.map_or(Timestamp::FOREVER, |moment| instant(ctx, &moment)),
         is_from_file: false,
     });
+
     let changed = ctx.handle().change(ctx.command_for(tenant, op), ctx.deadline).await?;
-    Ok(tell(StatusCode::CREATED, &key, changed.revision))
+    Ok(issued_key_response(StatusCode::CREATED, &key, changed.revision))
 }
 
 /// `POST /api/v1/api-keys/{id}/rotate`: issues a new secret, and sets an expiry time for the earlier secrets.
@@ -152,7 +154,8 @@ pub async fn rotate(ctx: Arc<RequestContext>) -> HandlerResult {
     if body.overlap_seconds > OVERLAP_SECONDS_MAX {
         return Err(Problem::invalid("/overlapSeconds", format!("must be at most {OVERLAP_SECONDS_MAX}")));
     }
-    let id = changeable(&ctx)?;
+
+    let id = changeable_key_id(&ctx)?;
     let key = KeyText::draw_for(&id, &*ctx.app.config.entropy);
     let op = Op::RotateApiKey {
         id,
@@ -160,13 +163,14 @@ pub async fn rotate(ctx: Arc<RequestContext>) -> HandlerResult {
         expires_at: body.expires_at.map(|moment| instant(&ctx, &moment)),
         earlier_until: ctx.handle().time()?.plus_ms(i64::from(body.overlap_seconds) * SECOND_MS),
     };
+
     let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
-    Ok(tell(StatusCode::OK, &key, changed.revision))
+    Ok(issued_key_response(StatusCode::OK, &key, changed.revision))
 }
 
 /// `DELETE /api/v1/api-keys/{id}`: revokes an API key, and responds once no node accepts the key.
 pub async fn revoke(ctx: Arc<RequestContext>) -> HandlerResult {
-    let op = Op::RevokeApiKey { id: changeable(&ctx)? };
+    let op = Op::RevokeApiKey { id: changeable_key_id(&ctx)? };
     let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
     Ok(at_revision(no_content(), changed.revision))
 }
@@ -178,15 +182,15 @@ pub(super) fn authored(ctx: &RequestContext, tenant: &TenantId) -> Result<Arc<Te
 }
 
 /// Returns the API key that the path names.
-fn known<'a>(ctx: &RequestContext, catalog: &'a TenantCatalog) -> Result<&'a ApiKey, Problem> {
+fn key_in_path<'a>(ctx: &RequestContext, catalog: &'a TenantCatalog) -> Result<&'a ApiKey, Problem> {
     let id = ctx.param("id");
     catalog.api_key(id).ok_or_else(|| Problem::not_found(format!("API key {id:?}")))
 }
 
 /// Returns the id of the API key in the path. Fails if the caller may not change the key.
-fn changeable(ctx: &RequestContext) -> Result<String, Problem> {
+fn changeable_key_id(ctx: &RequestContext) -> Result<String, Problem> {
     let catalog = authored(ctx, ctx.tenant())?;
-    let key = known(ctx, &catalog)?;
+    let key = key_in_path(ctx, &catalog)?;
     check_rights(ctx, &key.roles)?;
     Ok(key.id.clone())
 }
@@ -206,7 +210,7 @@ fn instant(ctx: &RequestContext, moment: &Moment) -> Timestamp {
     Calendar::of(ctx.view.catalog.settings()).resolve_end(moment)
 }
 
-fn tell(status: StatusCode, key: &KeyText, revision: Revision) -> Response {
+fn issued_key_response(status: StatusCode, key: &KeyText, revision: Revision) -> Response {
     let response = json(status, &IssuedKey { id: key.id(), key: key.as_str() });
 
     at_revision(response, revision)

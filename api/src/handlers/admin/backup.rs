@@ -16,10 +16,10 @@ use crate::wire::erasures::Erasures;
 
 /// `GET /cluster/backup`: streams the backup. `proffer backup verify` checks that the file is complete.
 pub async fn take(ctx: Arc<RequestContext>) -> HandlerResult {
-    let place = ctx.app.fairness.admit_backup()?;
+    let permit = ctx.app.fairness.admit_backup()?;
     let backup = ctx.handle().back_up().await?;
     tracing::warn!(by = caller(&ctx), "a backup of the whole cluster was started");
-    Ok(stream_as("application/octet-stream", File { backup, ctx }, place))
+    Ok(stream_as("application/octet-stream", File { backup, ctx }, permit))
 }
 
 struct File {

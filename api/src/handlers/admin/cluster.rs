@@ -214,11 +214,13 @@ fn pending(report: &ClusterReport, progress: &BTreeMap<Group, Progress>) -> Vec<
             (!node.can_write, "has a full disk"),
             (node.standing == NodeStanding::Removing, "is being removed"),
         ];
-        let states = states.into_iter().filter(|(holds, _)| *holds);
+        let states = states.into_iter().filter(|(applies, _)| *applies);
         reasons.extend(states.map(|(_, state)| format!("{} {state}", NodeName(node.node))));
     }
+
     let slots = progress.get(&Group::Meta).map_or(0, |meta| meta.slots_to_move);
     reasons.extend((slots > 0).then(|| format!("scaling: {slots} hash slots have yet to move")));
+
     let moving = progress.get(&Group::Meta).map_or(&[][..], |meta| &meta.moving);
     for group in
         std::iter::once(Group::Meta).chain(report.groups.iter().filter_map(|group| group.shard).map(Group::Shard))
@@ -234,6 +236,7 @@ fn pending(report: &ClusterReport, progress: &BTreeMap<Group, Progress>) -> Vec<
             None => format!("{name}: the replica on {} does not respond", NodeName(*node)),
         }));
     }
+
     reasons
 }
 
@@ -315,6 +318,7 @@ record! {
 pub async fn status(ctx: Arc<RequestContext>) -> HandlerResult {
     let report = ctx.handle().report();
     let health = ctx.handle().status();
+
     let answer = Status {
         cluster: format!("{:032x}", report.cluster),
         node: NodeName(report.node),

@@ -58,7 +58,7 @@ pub async fn live(_: Arc<App>, _: QueryParams) -> Result<Response, Problem> {
 /// `GET /readyz`: 503 for a fault of this node, else 200. `?verbose` lists all faults, including the cluster's.
 pub async fn ready(app: Arc<App>, query: QueryParams) -> Result<Response, Problem> {
     let status = app.handle.status();
-    let (code, word) = match status.takes_traffic {
+    let (code, label) = match status.takes_traffic {
         true => (StatusCode::OK, "ready"),
         false => (StatusCode::SERVICE_UNAVAILABLE, "notReady"),
     };
@@ -69,5 +69,5 @@ pub async fn ready(app: Arc<App>, query: QueryParams) -> Result<Response, Proble
         shards: status.shards,
         panics: app.meters.panics.get(),
     });
-    Ok(health(code, word, details))
+    Ok(health(code, label, details))
 }

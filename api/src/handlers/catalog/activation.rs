@@ -26,14 +26,12 @@ impl<'a> Activation<'a> {
     pub fn new(ctx: &'a RequestContext, after: &'a TenantCatalog) -> Self {
         let mut rescoped = BTreeSet::new();
         for (one, other) in [(&*ctx.view.catalog, after), (after, &*ctx.view.catalog)] {
-            let rules = one
-                .rules()
-                .iter()
-                .filter(|rule| other.rules().get(rule.key).is_none_or(|its| its.revision != rule.revision));
-            let policies = one
-                .policies()
-                .iter()
-                .filter(|policy| other.policies().get(policy.key).is_none_or(|its| its.revision != policy.revision));
+            let rules = one.rules().iter().filter(|rule| {
+                other.rules().get(rule.key).is_none_or(|counterpart| counterpart.revision != rule.revision)
+            });
+            let policies = one.policies().iter().filter(|policy| {
+                other.policies().get(policy.key).is_none_or(|counterpart| counterpart.revision != policy.revision)
+            });
             let scopes = rules
                 .flat_map(|rule| rule.body.all_scopes())
                 .chain(policies.flat_map(|policy| policy.body.all_scopes()));
@@ -59,6 +57,7 @@ impl<'a> Activation<'a> {
         let active = Status::Active.as_str();
         let status_in =
             |catalog: &TenantCatalog| Some(catalog.get(kind, id)?.as_map()?.get("status")?.as_text()?.to_owned());
+
         // No rule binds a fallback offer, and an activity needs it and its creatives to be active.
         let competing = |id: &str| self.after.offers().by_id(id).filter(|offer| offer.body.kind == OfferKind::General);
         let is_rebound = if kind == EntityKind::Offer {
@@ -74,6 +73,7 @@ impl<'a> Activation<'a> {
         } else {
             return None;
         };
+
         status_in(self.after).filter(|status| status == active)?;
         let offer = competing(id).filter(|_| kind == EntityKind::Offer);
         match status_in(before) {

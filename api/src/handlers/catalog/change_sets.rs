@@ -210,6 +210,7 @@ impl StoredChangeSet {
                 Err(_busy) => {}
             }
         }
+
         let effect = |Write { subject, name, before, after, new_caps, .. }: &Write| {
             let (kind, id) = subject.kind_and_id();
             let kind = kind.to_owned();
@@ -223,6 +224,7 @@ impl StoredChangeSet {
                 new_caps: new_caps.clone(),
             }
         };
+
         let changes = Some(set.changes.clone());
         let effects = Some(set.writes.iter().map(effect).collect());
         StoredChangeSet { changes, effects, warnings: Some(found), ..summary }.write()
@@ -247,6 +249,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     let one = "/api/v1/change-sets/{id}";
     let set = Content::Read(StoredChangeSet::shape);
     let action = |path, access| write("POST", path, access).answers(&[200], set);
+
     routes
         .tag(tags::CHANGE_SETS)
         .on(
@@ -330,8 +333,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
-    let word = ctx.query.get("status").map_or(Value::Null, Value::text);
-    let status: Option<ChangeSetStatus> = typed(&word).map_err(|problem| {
+    let status_value = ctx.query.get("status").map_or(Value::Null, Value::text);
+    let status: Option<ChangeSetStatus> = typed(&status_value).map_err(|problem| {
         Problem::invalid(
             "/query/status",
             problem.into_faults().into_iter().map(|fault| fault.message).collect::<String>(),
@@ -339,11 +342,13 @@ async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     })?;
     let limit = limit(&ctx)?;
     let before = ctx.query.get("cursor");
+
     let mut sets = ctx.view.catalog.change_sets().rev().filter(|set| {
         before.is_none_or(|before| *set.id < *before) && status.is_none_or(|status| set.status() == status)
     });
     let items: Vec<_> = sets.by_ref().take(limit).map(|set| StoredChangeSet::summary(set)).collect();
     let next_cursor = sets.next().and(items.last()).map(|last| last.id.clone());
+
     Ok(json_ok(&Json(&ChangeSetPage { items, next_cursor }.write())))
 }
 
@@ -380,6 +385,7 @@ async fn edit(ctx: Arc<RequestContext>) -> HandlerResult {
     if let Value::Map(members) = &mut body {
         read_only.for_each(|name| _ = Arc::make_mut(members).remove(*name));
     }
+
     let ChangeSetEdit { name, changes } = typed(&body)?;
     let changes = changes.map(|changes| with_ids(&ctx, changes));
     act(&ctx, SetAction::Edit { name, changes, expected: if_match(&ctx.headers)? }).await
@@ -418,6 +424,7 @@ async fn publish(ctx: Arc<RequestContext>) -> HandlerResult {
                 .to_owned();
         return Err(Problem::Conflict { message, faults: Vec::new() });
     }
+
     let when = at.map_or(When::Now, |at| When::At(ctx.view.snapshot.calendar().resolve(&at)));
     act(&ctx, ctx.handle().publication(&ctx.view, set, when, ctx.deadline).await?).await
 }
@@ -471,6 +478,7 @@ async fn act(ctx: &RequestContext, action: SetAction) -> HandlerResult {
 /// Applies an action, and responds with the set that it has written.
 async fn act_on(ctx: &RequestContext, id: String, action: SetAction, status: StatusCode) -> HandlerResult {
     let changed = ctx.handle().change(ctx.command(Op::ChangeSet { id, action }), ctx.deadline).await?;
+
     let in_force = ctx.handle().revision_of(ctx.tenant());
     let mut set = None;
     if let Some(view) = ctx.handle().tenant(ctx.tenant())

@@ -52,6 +52,7 @@ async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
             ),
         ));
     }
+
     let stored = ctx.view.catalog.imported_count(pool.key);
     let (added, pieces) = run_with_pauses(&ctx, move |ctx, pause| {
         let text =
@@ -60,12 +61,14 @@ async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
         Ok((codes.len(), CodePiece::all_of(&codes, &ctx.view.catalog)))
     })
     .await?;
+
     let mut revision = ctx.view.revision;
     // One piece at a time, so that an emergency exclusion waits for at most one.
     for piece in pieces {
         revision =
             ctx.handle().change(ctx.command(Op::PutCodes { pool: id.clone(), piece }), ctx.deadline).await?.revision;
     }
+
     Ok(at_revision(json_ok(&ImportedCodes { added, total: stored + added as u64 }), revision))
 }
 
@@ -82,6 +85,7 @@ fn read<'t>(text: &'t str, room: u64, catalog: &TenantCatalog, pause: &dyn Fn())
     let mut fault = |line: usize, message: &dyn Fn() -> String| {
         faults.within("lines", |faults| faults.add_at_with(&line.to_string(), message))
     };
+
     for (code, line) in lines.filter(|(code, _)| !(code.is_empty() || is_header(code))) {
         pause();
         if codes.len() as u64 == room {
@@ -94,6 +98,7 @@ fn read<'t>(text: &'t str, room: u64, catalog: &TenantCatalog, pause: &dyn Fn())
             ));
         }
         codes.push(code);
+
         match (check_code(code).and(check_spreadsheet_cell(code)), line_of.entry(code.to_ascii_uppercase())) {
             (Err(reason), _) => fault(line, &|| format!("the code on line {line} {reason}")),
             (Ok(()), Entry::Occupied(first)) => {
@@ -102,6 +107,7 @@ fn read<'t>(text: &'t str, room: u64, catalog: &TenantCatalog, pause: &dyn Fn())
             (Ok(()), Entry::Vacant(entry)) => drop(entry.insert(line)),
         }
     }
+
     let has_digit = |code: &&str| code.contains(|letter: char| letter.is_ascii_digit());
     // An invalid first code is not in `line_of`, and its line has a fault already.
     if let [first, others @ ..] = &codes[..]
@@ -110,6 +116,7 @@ fn read<'t>(text: &'t str, room: u64, catalog: &TenantCatalog, pause: &dyn Fn())
     {
         fault(line, &|| format!("line {line} looks like a header; remove it, or move it down if it is a code"));
     }
+
     let shared = catalog.code_pools().iter().filter_map(|pool| Some((pool.key, pool.body.code.as_deref()?)));
     for (pool, code) in shared.chain(catalog.imported_codes()) {
         pause();
@@ -119,6 +126,7 @@ fn read<'t>(text: &'t str, room: u64, catalog: &TenantCatalog, pause: &dyn Fn())
             });
         }
     }
+
     if codes.is_empty() {
         faults.add("the request has no codes; send one code on each line");
     }

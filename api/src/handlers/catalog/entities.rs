@@ -141,17 +141,20 @@ pub async fn delete_one(ctx: &RequestContext, kind: EntityKind, id: String) -> H
     let force = ctx.query.flag("force")?;
     let dry_run = ctx.query.flag("dryRun")?;
     let catalog = &ctx.view.catalog;
+
     // Anybody who may delete an offer may force that past its outcomes, but only an admin past its opt-outs.
     let subject = Subject::Entity(kind, id.clone());
     let is_forced_by_admin = force && ctx.actor().admin;
     let has_history =
         !is_forced_by_admin && ctx.handle().has_history_of(&ctx.view, &subject, force, ctx.deadline).await?;
     let op = Op::Delete { kind, id, force, has_history };
+
     if dry_run {
         let mut copy = Catalog::of_tenant(ctx.tenant().clone(), TenantCatalog::clone(catalog));
         copy.rehearse(Revision(ctx.view.revision.0 + 1), &ctx.command(op))?;
         return Ok(at_revision(no_content(), ctx.view.revision));
     }
+
     let command = ctx.command(op);
     let changed = ctx.handle().change(command, ctx.deadline).await?;
     Ok(at_revision(no_content(), changed.revision))
@@ -165,11 +168,12 @@ async fn list(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
 pub fn page(ctx: &RequestContext, kind: EntityKind, category: Option<&str>) -> HandlerResult {
     let status = match ctx.query.get("status") {
         None => None,
-        Some(word) => Some(Status::parse(word).ok_or_else(|| {
-            let words = Status::ALL.iter().map(|status| status.as_str()).collect::<Vec<_>>().join(", ");
-            Problem::invalid("/query/status", format!("must be one of {words}"))
+        Some(name) => Some(Status::parse(name).ok_or_else(|| {
+            let names = Status::ALL.iter().map(|status| status.as_str()).collect::<Vec<_>>().join(", ");
+            Problem::invalid("/query/status", format!("must be one of {names}"))
         })?),
     };
+
     let tags = ctx.query.get("tags").into_iter().flat_map(|tags| tags.split(',')).map(str::trim);
     let filter = Filter {
         status,
@@ -181,6 +185,7 @@ pub fn page(ctx: &RequestContext, kind: EntityKind, category: Option<&str>) -> H
         limit: Some(limit(ctx)?),
         cursor: ctx.query.get("cursor").map(str::to_owned),
     };
+
     let page = ctx.view.catalog.list(kind, &filter);
     let page = page.map_err(|bad| Problem::invalid("/query/cursor", bad.to_string()))?;
     let answer = PageOf { items: page.items.iter().map(Json).collect(), next_cursor: page.next_cursor };
@@ -194,6 +199,7 @@ pub async fn change(ctx: &RequestContext, kind: EntityKind, status: StatusCode, 
     let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
     let in_force = ctx.handle().revision_of(ctx.tenant());
     let view = ctx.handle().tenant(ctx.tenant());
+
     let mut entity = None;
     if let Some(view) = view {
         let mut found = view.catalog.warnings(kind, &changed.id, &sent, ctx.now());
@@ -203,6 +209,7 @@ pub async fn change(ctx: &RequestContext, kind: EntityKind, status: StatusCode, 
         found.extend(warnings::of_work(ctx, kind, std::slice::from_ref(&changed.id)).await);
         entity = view.catalog.get(kind, &changed.id).map(|entity| warnings::attach(entity, found));
     }
+
     Ok(describe_changed(&changed, in_force, entity, status))
 }
 
@@ -218,15 +225,18 @@ pub(super) fn describe_changed(
         let revision = Value::Number(changed.revision.0 as f64);
         Value::map([("id", Value::text(&changed.id)), ("revision", revision)])
     });
+
     // The amount by which shards still exceed a lowered limit.
     if changed.over_by > 0 {
         entity = entity.merge_patch(&Value::map([("overBy", Value::Number(changed.over_by as f64))]));
     }
+
     // The keys of caps that do not count all earlier uses.
     if !changed.change.new_caps.is_empty() {
         let keys = Value::list(changed.change.new_caps.iter().map(Value::text));
         entity = entity.merge_patch(&Value::map([("newCaps", keys)]));
     }
+
     let status = if changed.over_by > 0 { StatusCode::ACCEPTED } else { status };
     at_revision(entity_response(status, &entity), changed.revision)
 }
@@ -302,12 +312,12 @@ mod tests {
     async fn a_change_is_not_answered_with_what_was_before_it() {
         let before =
             Value::map([("id", Value::text("chn_1")), ("name", Value::text("old")), ("revision", Value::Number(5.0))]);
-        let told = async |in_force: u64| {
+        let body_at = async |in_force: u64| {
             let answer = describe_changed(&changed(), Revision(in_force), Some(before.clone()), StatusCode::OK);
             let body = axum::body::to_bytes(answer.into_body(), 1_000).await.unwrap();
             String::from_utf8(body.to_vec()).unwrap()
         };
-        assert!(told(7).await.contains("old"));
-        assert_eq!(told(6).await, r#"{"id":"chn_1","revision":7}"#);
+        assert!(body_at(7).await.contains("old"));
+        assert_eq!(body_at(6).await, r#"{"id":"chn_1","revision":7}"#);
     }
 }

@@ -39,6 +39,7 @@ pub async fn diff(ctx: Arc<RequestContext>) -> HandlerResult {
     let id = ctx.param("id");
     let flow = catalog.find(EntityKind::Flow, id).and_then(|id| catalog.flows().key_of(&id));
     let flow = flow.ok_or_else(|| entities::unknown(EntityKind::Flow, id))?;
+
     let side = |name: &'static str| {
         let pointer = format!("/query/{name}");
         let which = ctx.query.get(name).ok_or_else(|| Problem::invalid(&pointer, "is required"))?;
@@ -50,6 +51,7 @@ pub async fn diff(ctx: Arc<RequestContext>) -> HandlerResult {
     };
     let (from, before) = side("from")?;
     let (to, after) = side("to")?;
+
     let mut changes = Vec::new();
     compare("", Some(before), Some(after), &mut changes);
     Ok(json_ok(&Diff { from, to, changes }))
@@ -73,6 +75,7 @@ fn compare<'a>(at: &str, before: Option<&'a Value>, after: Option<&'a Value>, ch
         changes.push(Change { pointer: at.to_owned(), before: before.map(Json), after: after.map(Json) });
         return;
     };
+
     for name in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
         let pointer = format!("{at}/{}", name.replace('~', "~0").replace('/', "~1"));
         compare(&pointer, old.get(name).copied(), new.get(name).copied(), changes);

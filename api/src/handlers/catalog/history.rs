@@ -69,15 +69,18 @@ fn changes_of(catalog: &TenantCatalog, offer: &str, limit: usize) -> Vec<OfferCh
     let kind_of = |entry: &TrailEntry| EntityKind::parse(&entry.kind);
     let is_relevant = |kind| kind == EntityKind::Offer || PARTS.contains(&kind);
     let entries: Vec<_> = catalog.trail().after(0).filter(|entry| kind_of(entry).is_some_and(is_relevant)).collect();
+
     let mut own: BTreeSet<(EntityKind, String)> =
         catalog.users_of_offer(offer).filter(|(kind, _)| PARTS.contains(kind)).collect();
     own.insert((EntityKind::Offer, offer.to_owned()));
+
     // A part that was deleted or moved has the offer's id among its old values.
     let mut last_names = BTreeMap::new();
     for entry in entries.iter().filter(|entry| names_offer(&entry.before, offer)) {
         own.extend(kind_of(entry).map(|kind| (kind, entry.id.clone())));
         last_names.extend(name_in(&entry.before).map(|name| (&entry.id, name)));
     }
+
     let sets: BTreeMap<_, _> =
         catalog.change_sets().filter_map(|set| Some((set.publication.as_ref()?.1, &set.id))).collect_by_insert();
     let change = |entry: &Arc<TrailEntry>| {
@@ -97,6 +100,7 @@ fn changes_of(catalog: &TenantCatalog, offer: &str, limit: usize) -> Vec<OfferCh
             change_set_id: sets.get(&entry.revision).map(|id| (*id).clone()),
         })
     };
+
     entries.iter().rev().filter_map(change).take(limit).collect()
 }
 

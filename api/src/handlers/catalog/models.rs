@@ -125,6 +125,7 @@ async fn read_form(ctx: &RequestContext) -> Result<[Option<Bytes>; 3], Problem> 
     const FIELDS: [&str; 3] = ["file", "check", "options"];
     let boundary = ctx.headers.get(CONTENT_TYPE).and_then(|given| multer::parse_boundary(given.to_str().ok()?).ok());
     let boundary = boundary.ok_or(Problem::UnsupportedMediaType { accepted: "multipart/form-data" })?;
+
     let body = futures_util::stream::iter([Ok::<_, std::convert::Infallible>(ctx.body.clone())]);
     let mut form = multer::Multipart::new(body, boundary);
     let mut fields = [None, None, None];
@@ -136,6 +137,7 @@ async fn read_form(ctx: &RequestContext) -> Result<[Option<Bytes>; 3], Problem> 
         })?;
         fields[index] = Some(field.bytes().await.map_err(malformed)?);
     }
+
     Ok(fields)
 }
 
@@ -153,31 +155,55 @@ async fn upload(ctx: Arc<RequestContext>) -> HandlerResult {
     if options.len() > BODY_BYTES_MAX {
         return Err(Problem::TooLarge { limit: BODY_BYTES_MAX });
     }
+
     let (uploaded, ops) = run_while_wanted(&ctx, move |ctx, proceed| {
-        let options: FileOptions = value::read(&options).and_then(|json| typed(&json)).map_err(|bad| moved(bad, "", "/options"))?;
+        let options: FileOptions =
+            value::read(&options).and_then(|json| typed(&json)).map_err(|bad| moved(bad, "", "/options"))?;
         let Parsed { forest, expressions, mut warnings } =
             model_file::parse(&file, &options).map_err(|reason| Problem::invalid("/file", reason))?;
         let (hash, pieces) = FilePiece::with_hash(&forest);
         let ops: Vec<Op> = pieces.into_iter().map(|piece| Op::PutModelFile { hash: hash.clone(), piece }).collect();
+
         let check = rows.map(|rows| check::check(&forest, &expressions, &rows, proceed));
-        let check = check.transpose().map_err(|reason| Problem::invalid("/check", [reason].iter().chain(&warnings).cloned().collect::<Vec<_>>().join(". ")))?;
-        let features = rehearse(ctx, &ops, BoostedTrees { file: hash.clone(), features: expressions, calibrate: false })?;
+        let check = check.transpose().map_err(|reason| {
+            Problem::invalid("/check", [reason].iter().chain(&warnings).cloned().collect::<Vec<_>>().join(". "))
+        })?;
+
+        let features =
+            rehearse(ctx, &ops, BoostedTrees { file: hash.clone(), features: expressions, calibrate: false })?;
         for (name, expression) in &features {
             let read = expr::parse(expression).ok();
-            if let Some(Namespace::Other(prefix)) = read.iter().flat_map(Ast::names).map(|name| &name.namespace).find(|own| matches!(own, Namespace::Other(_))) {
-                warnings.push(format!("The feature {name} is always missing, unless the flow loads rows under the prefix {prefix:?}."));
+            if let Some(Namespace::Other(prefix)) = read
+                .iter()
+                .flat_map(Ast::names)
+                .map(|name| &name.namespace)
+                .find(|own| matches!(own, Namespace::Other(_)))
+            {
+                warnings.push(format!(
+                    "The feature {name} is always missing, unless the flow loads rows under the prefix {prefix:?}."
+                ));
             }
         }
+
         if check.is_none() {
-            warnings.push("The scores were not compared with the training library's. Upload check rows with the file \
-                           to detect training settings that the file does not record.".to_owned());
+            warnings.push(
+                "The scores were not compared with the training library's. Upload check rows with the file \
+                 to detect training settings that the file does not record."
+                    .to_owned(),
+            );
         }
         if matches!(forest.head.link, Link::Identity | Link::SignedSquare) {
-            warnings.push("The model's value can be negative, which a score formula counts as 0. To rank by it, use exp(model.KEY).".to_owned());
+            warnings.push(
+                "The model's value can be negative, which a score formula counts as 0. To rank by it, \
+                 use exp(model.KEY)."
+                    .to_owned(),
+            );
         }
+
         Ok((Uploaded { stored: ModelFile::new(&hash, &forest), features, check, warnings }, ops))
     })
     .await?;
+
     // The first piece of a known file renews the hour in which a model must name it.
     let needed = if ctx.view.catalog.forest(&uploaded.stored.file).is_some() { 1 } else { ops.len() };
     let mut revision = ctx.view.revision;
@@ -185,11 +211,13 @@ async fn upload(ctx: Arc<RequestContext>) -> HandlerResult {
     for op in ops.into_iter().take(needed) {
         revision = ctx.handle().change(ctx.command(op), ctx.deadline).await?.revision;
     }
+
     // A node with a stale view may have skipped the trees of a file that was removed since.
     if ctx.renewed()?.view.catalog.forest(&uploaded.stored.file).is_none() {
         let message = "the upload of the model file was interrupted; upload the file again".to_owned();
         return Err(Problem::Unavailable { message, retry_after_ms: LOST_RETRY_AFTER_MS, outcome: Outcome::Unknown });
     }
+
     Ok(at_revision(json_ok(&uploaded), revision))
 }
 
@@ -226,10 +254,12 @@ async fn score(ctx: Arc<RequestContext>) -> HandlerResult {
             return Err(Problem::invalid("/path/id", "must name a model of type boosted_trees"));
         };
         let forest = catalog.forest(&config.file).ok_or(Problem::Internal)?;
+
         let ScoreRequest { rows } = typed(&ctx.json()?)?;
         if rows.len() > SCORED_ROWS_MAX {
             return Err(Problem::invalid("/rows", format!("must have at most {SCORED_ROWS_MAX} items")));
         }
+
         let mut faults = Faults::new();
         let mut scores = Vec::new();
         let mut columns = BTreeMap::new();
@@ -252,9 +282,11 @@ async fn score(ctx: Arc<RequestContext>) -> HandlerResult {
                     }
                 }
             }
+
             let inputs: Vec<f64> = inputs.into_iter().map(|input| input.unwrap_or(f64::NAN)).collect();
             scores.push(Some(forest.value(&inputs)).filter(|score| score.is_finite()));
         });
+
         Problem::check(faults)?;
         if scores.len() < rows.len() { Err(Problem::Timeout) } else { Ok(json_ok(&Scores { scores })) }
     })

@@ -11,14 +11,15 @@ pub(super) fn patch_of(tenant: &TenantCatalog, kind: EntityKind, id: &str, line:
     let offer = tenant.offers().by_id(id).filter(|_| kind == EntityKind::Offer);
     let policy = tenant.policies().by_id(id).filter(|policy| {
         let rule_type = line.members().get("ruleType").and_then(Value::as_text);
-        kind == EntityKind::Policy && rule_type.is_none_or(|word| word == policy.body.rule_type.as_str())
+        kind == EntityKind::Policy && rule_type.is_none_or(|name| name == policy.body.rule_type.as_str())
     });
     let stored = offer.map(|offer| offer.body.write()).or_else(|| policy.map(|policy| policy.body.write()));
     let creative = tenant.creatives().by_id(id).filter(|creative| {
         let content_type = line.members().get("contentType").and_then(Value::as_text);
-        kind == EntityKind::Creative && content_type.is_none_or(|word| word == creative.body.content_type)
+        kind == EntityKind::Creative && content_type.is_none_or(|name| name == creative.body.content_type)
     });
     let stored = stored.or_else(|| creative.map(|creative| creative.body.write()));
+
     let value_of = |name: &str, sent: &Value| {
         let stored = stored.as_ref().and_then(|stored| stored.as_map()?.get(name));
         match (stored, kind.merged_members().contains(&name), replace) {

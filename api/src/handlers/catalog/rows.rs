@@ -63,6 +63,7 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
         bad.into_result().map(|()| (lines, rows))
     })
     .await?;
+
     if !dry_run {
         write(&ctx, rows, None, &lines).await?;
     }
@@ -84,10 +85,12 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
             "is a customer schema, not a reference schema; list its rows with GET /api/v1/profiles",
         ));
     }
+
     let fields = &schema.body.fields;
     let key = fields.iter().position(|field| field.is_unique).unwrap_or_default();
     let rows = catalog.reference_rows(schema.key).into_iter().flat_map(|rows| rows.iter());
     let mut rows = rows.map(|row| (row.get(key).and_then(Value::as_text), row)).skip_while(|(name, _)| *name <= after);
+
     let mut items = Vec::new();
     let mut bytes = 0;
     let mut last = None;
@@ -101,6 +104,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         items.push(item);
         last = name;
     }
+
     Ok(json_ok(&RowPage(PageOf { items, next_cursor: rows.next().and(last).map(str::to_owned) })))
 }
 
@@ -172,6 +176,7 @@ pub fn check(
     let mut rows = Vec::with_capacity(lines.len());
     let is_shared = schema.body.entity_type == SchemaEntity::Reference;
     let mut earlier = BTreeMap::new();
+
     for line in lines {
         pace();
         let value =
@@ -192,6 +197,7 @@ pub fn check(
             Err(faults) => bad.add(line.number, faults),
         }
     }
+
     Ok(match schema.body.entity_type {
         SchemaEntity::Customer => Rows::OfCustomers { schema: schema.key, rows, merge: !replace },
         SchemaEntity::Reference => {
@@ -217,6 +223,7 @@ fn completed<'l>(
         .find(|field| field.is_unique)
         .and_then(|field| line.members().get(field.name.as_str())?.as_text());
     let Some(name) = name else { return line.value.clone() };
+
     let row = earlier.entry(name).or_insert_with(|| {
         let stored = catalog.reference_rows(schema.key).and_then(|rows| rows.get(name)).map_or(&[][..], |row| row);
         Arc::new(fields.iter().map(|field| field.name.as_str().into()).zip(stored.iter().cloned()).collect_by_insert())

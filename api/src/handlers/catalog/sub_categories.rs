@@ -43,7 +43,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
 /// Creates a sub-category in the category that the path names.
 pub async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
     let parent = parent(&ctx)?;
-    let body = below(&parent, ctx.json()?)?;
+    let body = with_parent(&parent, ctx.json()?)?;
     let id = entity_id(KIND.id_prefix(), ctx.now(), &*ctx.app.config.entropy);
     change(&ctx, KIND, StatusCode::CREATED, Op::Create { kind: KIND, id, body }).await
 }
@@ -51,7 +51,7 @@ pub async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
 /// Updates a sub-category. It cannot move to another category.
 pub async fn update(ctx: Arc<RequestContext>) -> HandlerResult {
     let parent = parent(&ctx)?;
-    let patch = below(&parent, ctx.json()?)?;
+    let patch = with_parent(&parent, ctx.json()?)?;
     let named = match ctx.param("subId") {
         "" => String::new(),
         reference => child(&ctx, &parent, reference)?,
@@ -73,7 +73,7 @@ pub async fn delete(ctx: Arc<RequestContext>) -> HandlerResult {
 }
 
 /// Adds the parent category to a body. Refuses a body that names another category.
-fn below(parent: &str, body: Value) -> Result<Value, Problem> {
+fn with_parent(parent: &str, body: Value) -> Result<Value, Problem> {
     let Some(members) = body.as_map() else {
         return Err(Problem::invalid("", format!("must be an object, not {}", body.kind())));
     };

@@ -26,6 +26,7 @@ pub(super) async fn write_entities(
             Err(error) => refused.push((index, error)),
         }
     }
+
     let applied = asked - refused.len();
     // The cause tells the caller to retry if a retry can help any line.
     let cause = refused.iter().find(|(_, error)| error.retryable()).or(refused.first());
@@ -37,6 +38,7 @@ pub(super) async fn write_opt_outs(ctx: &RequestContext, kind: Option<&str>, lin
     let mut bad = BadLines::default();
     let mut patches = plan_opt_outs(&ctx.renewed()?.view.catalog, lines, &mut bad, &|| ());
     bad.into_result()?;
+
     let exported_at = |line: &Line| parse_time(line.members().get("exportedAt")?.as_text()?);
     if let Some(oldest) = lines.iter().filter_map(exported_at).min() {
         let erasures = ctx.handle().erasures_after(oldest, ctx.deadline).await?;
@@ -46,6 +48,7 @@ pub(super) async fn write_opt_outs(ctx: &RequestContext, kind: Option<&str>, lin
             }
         }
     }
+
     let write = |patches| ctx.handle().patch_profiles(ctx.tenant(), patches, ctx.deadline);
     let mut written = write(patches.clone()).await;
     // An opt-out under a merged id is the person's. All lines are written again, to keep their order.
@@ -57,6 +60,7 @@ pub(super) async fn write_opt_outs(ctx: &RequestContext, kind: Option<&str>, lin
         }
         written = write(patches).await;
     }
+
     written.map_err(|error| part_written(error, kind, lines))
 }
 

@@ -53,6 +53,7 @@ pub async fn count(ctx: Arc<RequestContext>) -> HandlerResult {
     if rules.len() > AUDIENCE_RULES_MAX {
         return Err(Problem::invalid("/rules", format!("must have at most {AUDIENCE_RULES_MAX} items")));
     }
+
     let view = Arc::clone(&ctx.view);
     let to_check = rules.clone();
     let audience = offloaded(&ctx.app, move || Audience::new(&view.catalog, &view.snapshot, &to_check)).await?;
@@ -60,6 +61,7 @@ pub async fn count(ctx: Arc<RequestContext>) -> HandlerResult {
         let locate = |fault: Fault| Fault { pointer: format!("/rules/{index}{}", fault.pointer), ..fault };
         Problem::Invalid(Problem::from(refusal).into_faults().into_iter().map(locate).collect())
     })?;
+
     let counted = ctx.handle().count_audience(&ctx.view, rules, include_visitors, ctx.deadline).await?;
     let step = |(count, unjudged): (&u64, Option<Unjudged>)| AudienceStep {
         count: *count,

@@ -79,6 +79,7 @@ fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &
         let offer_id = catalog.offers().id_of(offer)?;
         Some(ListedRecord { timestamp: iso(at), outcome, offer_id, exported_by, ..ListedRecord::default() })
     };
+
     let impressions = profile.exposures.iter().filter_map(|seen| {
         let record = record(seen.at(), IMPRESSION, seen.offer)?;
         let creative = catalog.creatives().get(seen.creative).filter(|row| row.body.offer_id.0 == record.offer_id);
@@ -86,6 +87,7 @@ fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &
         let placement_id = catalog.placements().id_of(seen.placement());
         Some(ListedRecord { creative_id: creative.map(|row| &*row.id), channel, placement_id, ..record })
     });
+
     let outcomes = profile.interactions.iter().flat_map(|history| &history.outcomes);
     let counted = outcomes.filter(|of| !of.repeat && !of.is_refund && ![IMPRESSION, OPT_OUT].contains(&of.outcome));
     let outcomes = counted.filter_map(|of| {
@@ -93,6 +95,7 @@ fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &
         let times = (of.times.saturating_sub(of.refunded) as usize).min(INTERACTIONS_PER_PROFILE);
         Some(std::iter::repeat_n(ListedRecord { value, ..record(of.at, of.outcome, of.offer)? }, times))
     });
+
     impressions.chain(outcomes.flatten()).take(PAST_RECORDS_PER_PROFILE).collect()
 }
 
@@ -132,17 +135,19 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let cursor = ctx.query.get("cursor").map_or(Some((Listing::WHOLE, None)), parse_cursor);
     let (at, last) =
         cursor.ok_or_else(|| Problem::invalid("/query/cursor", "must be the nextCursor of an earlier page"))?;
+
     let read_at = iso(handle.time()?);
     let exporter = exporter_id(&ctx);
     let (customers, next) = handle.customers(tenant, None, true, at, ctx.deadline).await?;
     // If the last id is gone, the slots are read from their start: a repeated profile is better than a lost one.
     let done = last.and_then(|last| customers.iter().position(|customer| hash_of(customer) == last));
-    let mut unread = &customers[done.map_or(0, |index| index + 1)..];
+    let mut remaining = &customers[done.map_or(0, |index| index + 1)..];
+
     let mut found = Vec::new();
     let mut bytes = 0;
     let mut next_cursor = next.map(Listing::cursor);
-    while !unread.is_empty() {
-        let (chunk, rest) = unread.split_at(unread.len().min(PROFILES_READ_AT_ONCE));
+    while !remaining.is_empty() {
+        let (chunk, rest) = remaining.split_at(remaining.len().min(PROFILES_READ_AT_ONCE));
         let reads = chunk.iter().map(|customer| handle.find_profile(tenant, customer, ctx.deadline));
         for mut one in try_join_all(reads).await? {
             if let Some(profile) = one.profile.as_mut().filter(|_| !has_history) {
@@ -151,12 +156,14 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
             bytes += serde_json::to_vec(&ListedProfile::of(&one, &exporter)).map_or(0, |json| json.len());
             found.push(one);
         }
-        unread = rest;
-        if bytes >= LISTED_BYTES_MAX && !unread.is_empty() {
+
+        remaining = rest;
+        if bytes >= LISTED_BYTES_MAX && !remaining.is_empty() {
             next_cursor = chunk.last().map(|last| format!("{}-{:x}", at.cursor(), hash_of(last)));
             break;
         }
     }
+
     let items = found.iter().filter_map(|one| ListedProfile::of(one, &exporter)).collect();
     Ok(json_ok(&ProfilePage { items, next_cursor, read_at }))
 }

@@ -45,13 +45,16 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let tenant = ctx.tenant();
     let at = ctx.query.get("cursor").map_or(Some(Listing::WHOLE), Listing::parse);
     let at = at.ok_or_else(|| Problem::invalid("/query/cursor", "must be the nextCursor of an earlier page"))?;
+
     let ListedOptOuts { opt_outs, exported_at, next } = handle.opt_outs(tenant, at, ctx.deadline).await?;
     let exported_at = iso(exported_at);
+
     // An entity without a name here is deleted, or newer than this node's view. Reading a profile waits for its shard's view.
     let view = match opt_outs.iter().find(|(_, opt_out)| !is_named(&describe_opt_out(*opt_out, &ctx.view.catalog))) {
         Some((customer, _)) => handle.find_profile(tenant, customer, ctx.deadline).await?.view,
         None => Arc::clone(&ctx.view),
     };
+
     let items = opt_outs.iter().filter_map(|(customer, opt_out)| {
         let OptOutEntry { scope, id } = Some(describe_opt_out(*opt_out, &view.catalog)).filter(is_named)?;
         Some(ExportedLine {

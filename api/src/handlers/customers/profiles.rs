@@ -57,20 +57,24 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     if body.customer_id.as_ref().is_some_and(|given| *given.0 != *ctx.param("customerId")) {
         return Err(Problem::invalid("/customerId", "must match the customer id in the URL path, or be left out"));
     }
+
     let mut write = profile_write(&ctx, customer, &value, body)?;
     write.customer = ctx.handle().put_profile(&write, ctx.deadline).await?;
+
     // It is written: that it cannot be read now (a full shard, a deadline) makes that no failure.
     let remaining = ctx.deadline.saturating_duration_since(Instant::now());
-    let patience = Instant::now() + ctx.app.config.read_back_timeout.min(remaining / 2);
-    Ok(match ctx.handle().find_profile(ctx.tenant(), &write.customer, patience).await {
+    let read_deadline = Instant::now() + ctx.app.config.read_back_timeout.min(remaining / 2);
+    Ok(match ctx.handle().find_profile(ctx.tenant(), &write.customer, read_deadline).await {
         // Nothing is stored of a customer of whom nothing is known, or it has been deleted since.
-        Ok(found) => describe(&ctx, Found { profile: found.profile.or_else(|| Some(alone(&write))), ..found }),
-        Err(_) => json_ok(&Given::of(&write)),
+        Ok(found) => {
+            describe(&ctx, Found { profile: found.profile.or_else(|| Some(profile_from_write(&write))), ..found })
+        }
+        Err(_) => json_ok(&WrittenProfile::of(&write)),
     })
 }
 
 /// Builds a profile from only the written data, as a fallback if no stored profile is found after the write.
-fn alone(write: &ProfileWrite) -> ProfileView {
+fn profile_from_write(write: &ProfileWrite) -> ProfileView {
     let attributes = write.attributes.iter().flatten();
     ProfileView {
         attributes: attributes.map(|(name, value)| (Arc::from(name.as_str()), value.clone())).collect(),
@@ -82,7 +86,7 @@ fn alone(write: &ProfileWrite) -> ProfileView {
 /// The response to a profile write if the profile cannot be read afterward. It repeats the request's data.
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Given<'a> {
+struct WrittenProfile<'a> {
     customer_id: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     attributes: Option<BTreeMap<&'a str, Json<'a>>>,
@@ -90,10 +94,10 @@ struct Given<'a> {
     segments: Option<&'a [String]>,
 }
 
-impl<'a> Given<'a> {
+impl<'a> WrittenProfile<'a> {
     fn of(write: &'a ProfileWrite) -> Self {
         let attributes = write.attributes.as_deref();
-        Given {
+        WrittenProfile {
             customer_id: &write.customer.0,
             attributes: attributes
                 .map(|of| of.iter().map(|(name, value)| (name.as_str(), Json(value))).collect_by_insert()),
@@ -116,6 +120,7 @@ fn profile_write(
     let segments: Option<Vec<_>> = given("segments").then(|| segments.iter().map(ToString::to_string).collect());
     check_parts(ctx, &attributes, segments.as_deref().unwrap_or_default(), &mut faults);
     Problem::check(faults)?;
+
     let attributes =
         given("attributes").then(|| attributes.iter().map(|(name, value)| (name.to_string(), value.clone())).collect());
     Ok(ProfileWrite { tenant: ctx.tenant().clone(), customer, attributes, segments })
@@ -130,6 +135,7 @@ fn check_parts(ctx: &RequestContext, attributes: &Members, segments: &[String], 
     if !are_segments_storable(segments) {
         faults.add_at("segments", TOO_LARGE);
     }
+
     if let Some(name) = ctx.view.catalog.settings().zone_attribute()
         && let Some(zone) = attributes.get(&*name).filter(|zone| !zone.is_missing())
         && zone.as_text().and_then(|zone| ctx.view.snapshot.calendar().in_zone(zone)).is_none()
@@ -206,6 +212,7 @@ pub fn read_patch(
 ) -> Option<(Option<CustomerId>, ProfilePatch)> {
     let body = PatchProfile::read(value, faults)?;
     let members = value.as_map()?;
+
     let clears =
         |member: &str, is_replaced: bool| members.get(member).is_some_and(|given| is_replaced || given.is_null());
     let owned = |names: Names| names.0.into_iter().map(|name| name.to_string());
@@ -214,10 +221,12 @@ pub fn read_patch(
         remove: owned(body.remove_segments).collect(),
         add: owned(body.segments.unwrap_or_default()).chain(owned(body.add_segments)).collect(),
     };
+
     let attributes = check_parts(ctx, &body.attributes.unwrap_or_default().0, &segments.add, faults);
     if !are_segments_storable(&segments.remove) {
         faults.add_at("removeSegments", TOO_LARGE);
     }
+
     let clear_attributes = clears("attributes", replaces == Replaces::Both);
     let patch = ProfilePatch { clear_attributes, attributes, segments, ..ProfilePatch::default() };
     Some((body.customer_id.map(|id| CustomerId(id.0)), patch))
@@ -418,7 +427,7 @@ mod tests {
             attributes: Some(vec![("b".to_owned(), Value::Number(1.0)), ("a".to_owned(), Value::Null)]),
             segments: None,
         };
-        let told = serde_json::to_string(&Given::of(&write)).unwrap();
-        assert_eq!(told, r#"{"customerId":"c","attributes":{"a":null,"b":1}}"#);
+        let json = serde_json::to_string(&WrittenProfile::of(&write)).unwrap();
+        assert_eq!(json, r#"{"customerId":"c","attributes":{"a":null,"b":1}}"#);
     }
 }

@@ -26,10 +26,12 @@ pub(super) async fn issue(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = &ctx.view.catalog;
     let site = catalog.sites().by_id(id).or_else(|| catalog.site(id));
     let site = site.ok_or_else(|| Problem::not_found(format!("site {id:?}")))?;
+
     let body: NewCustomerToken = typed(&ctx.json()?)?;
     if !(1..=CUSTOMER_TOKEN_SECONDS_MAX).contains(&body.expires_in_seconds) {
         return Err(Problem::invalid("/expiresInSeconds", format!("must be from 1 to {CUSTOMER_TOKEN_SECONDS_MAX}")));
     }
+
     let expires_at = ctx.now().plus_ms(i64::from(body.expires_in_seconds) * 1_000);
     let content = CustomerToken {
         customer: CustomerId(body.customer_id.0),
@@ -40,6 +42,7 @@ pub(super) async fn issue(ctx: Arc<RequestContext>) -> HandlerResult {
         version: site.body.token_version,
     };
     ctx.note_customer(&content.customer);
+
     let token = ctx.site_cipher(&site.id).seal(&content, &*ctx.app.config.entropy);
     Ok(json_ok(&IssuedCustomerToken { token, expires_at: iso(expires_at) }))
 }

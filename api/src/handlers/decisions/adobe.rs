@@ -34,20 +34,24 @@ pub async fn decisions(ctx: Arc<RequestContext>) -> HandlerResult {
     let body = AdobeRequest::read(&value, &mut faults);
     body.iter().for_each(|body| body.check(&mut faults));
     let body = body.filter(|_| faults.is_empty()).ok_or_else(|| Problem::Invalid(faults.into_vec()))?;
+
     let [profile] = &body.profiles[..] else { unreachable!("one profile was checked for") };
     let customer = profile.customer().expect("an identity was checked for");
     let customer = CustomerId(Arc::clone(&customer.0));
     ctx.note_customer(&customer);
+
     let named = idempotency::header(&ctx.headers)?.or(profile.decision_request_id.as_ref().map(|id| &*id.0));
     let idempotency = named.filter(|_| !body.dry_run).map(|key| {
         // The id names the request, it is not a part of it.
         let unnamed = AdobeProfile { decision_request_id: None, ..profile.clone() };
         idempotency::call_key("adobe", key, &AdobeRequest { profiles: vec![unnamed], ..body.clone() }.write())
     });
+
     let request = request(&ctx, &body, customer.clone())?;
     let call = Call { idempotency, dry_run: body.dry_run, ..Call::until(ctx.deadline) };
     let slots = request.slots.clone();
     let decided = ctx.handle().decide(request, call).await?;
+
     let id = (!body.dry_run).then(|| seal(&ctx, &decided, &customer));
     let answer = AdobeAnswer {
         proposition_id: id.as_deref(),
@@ -77,9 +81,9 @@ fn request(ctx: &RequestContext, body: &AdobeRequest, customer: CustomerId) -> R
 }
 
 fn slots(catalog: &TenantCatalog, body: &AdobeRequest, faults: &mut Faults) -> Vec<SlotRequest> {
-    let most = catalog.settings().max_slots as usize;
-    if body.proposition_requests.len() > most {
-        faults.add(format!("must have at most {most} items"));
+    let max_slots = catalog.settings().max_slots as usize;
+    if body.proposition_requests.len() > max_slots {
+        faults.add(format!("must have at most {max_slots} items"));
     }
     let total: u32 = body.proposition_requests.iter().map(|slot| slot.item_count.0).sum();
     if total > PROPOSITIONS_MAX {
@@ -87,22 +91,25 @@ fn slots(catalog: &TenantCatalog, body: &AdobeRequest, faults: &mut Faults) -> V
             "must ask for at most {PROPOSITIONS_MAX} propositions in total, but asks for {total}; lower xdm:itemCount"
         ));
     }
+
     let mut slots = Vec::with_capacity(body.proposition_requests.len());
     for (index, wanted) in body.proposition_requests.iter().enumerate() {
         faults.within(&index.to_string(), |faults| {
             let Some(activity) = catalog.activity(&wanted.activity_id.0) else {
                 return faults.add_at("xdm:activityId", format!("activity {:?} does not exist", wanted.activity_id.0));
             };
+
             let placement = catalog.placements().by_id(&activity.body.placement_id.0);
-            let is_its = placement.is_some_and(|placement| {
+            let placement_matches = placement.is_some_and(|placement| {
                 *placement.id == *wanted.placement_id.0
                     || *placement.body.name == *wanted.placement_id.0
                     || placement.body.key.as_deref() == Some(&wanted.placement_id.0)
             });
-            if !is_its {
-                let its = &activity.body.placement_id.0;
-                return faults.add_at("xdm:placementId", format!("must be {its:?}, the activity's placement"));
+            if !placement_matches {
+                let expected = &activity.body.placement_id.0;
+                return faults.add_at("xdm:placementId", format!("must be {expected:?}, the activity's placement"));
             }
+
             slots.push(SlotRequest { target: SlotTarget::Activity(activity.key), limit: wanted.item_count.0 });
         });
     }
@@ -118,18 +125,20 @@ fn propositions<'a>(body: &AdobeRequest, decided: &'a Decided, slots: &[SlotRequ
         // Of a repeated answer's activities some may have been deleted since.
         let activity = catalog.activities().get(activity)?;
         let placement = catalog.placements().by_id(&activity.body.placement_id.0)?;
+
         let ranked = decided.decision.propositions.iter().zip(1..);
         let shown = ranked.filter(|(chosen, rank)| chosen.slot == Some(number) && !decided.excluded.contains_key(rank));
         let (fallbacks, options): (Vec<_>, Vec<_>) =
             shown.partition(|(chosen, _)| chosen.kind == PropositionKind::Fallback);
         let fallback = fallbacks.first().and_then(|fallback| chosen(body, catalog, *fallback));
         let options: Vec<_> = options.into_iter().filter_map(|option| chosen(body, catalog, option)).collect();
+
         let channel = catalog.channels().by_id(&placement.body.channel_id.0);
-        let says_channel = wanted.placement.contains(&PlacementDetail::Channel);
+        let includes_channel = wanted.placement.contains(&PlacementDetail::Channel);
         Some(AdobeProposition {
             activity: thing(activity, &activity.body.name, wanted.activity.contains(&ActivityDetail::Name)),
             placement: Thing {
-                channel: channel.filter(|_| says_channel).map(|channel| channel.body.name.as_str()),
+                channel: channel.filter(|_| includes_channel).map(|channel| channel.body.name.as_str()),
                 ..thing(placement, &placement.body.name, wanted.placement.contains(&PlacementDetail::Name))
             },
             options: fallback.is_none().then_some(options),
@@ -139,8 +148,8 @@ fn propositions<'a>(body: &AdobeRequest, decided: &'a Decided, slots: &[SlotRequ
     filled.collect()
 }
 
-fn thing<'a, K, T>(entity: &'a Entity<K, T>, name: &'a str, says_name: bool) -> Thing<'a> {
-    Thing { id: &entity.id, etag: entity.revision.0, name: says_name.then_some(name), channel: None }
+fn thing<'a, K, T>(entity: &'a Entity<K, T>, name: &'a str, includes_name: bool) -> Thing<'a> {
+    Thing { id: &entity.id, etag: entity.revision.0, name: includes_name.then_some(name), channel: None }
 }
 
 /// Renders one proposed offer; `None` if the offer was deleted since the decision.
@@ -158,6 +167,7 @@ fn chosen<'a>(
     let characteristics = || -> BTreeMap<_, _> {
         offer.body.custom_fields.iter().map(|(name, value)| (name.as_str(), Json(value))).collect()
     };
+
     Some(Chosen {
         offer: thing(offer, &offer.body.name, wanted.contains(&OptionDetail::Name)),
         content_type: creative.map(|creative| creative.body.content_type.as_str()),

@@ -8,7 +8,7 @@ use schemars::{Schema, SchemaGenerator};
 use tokio::time::Instant;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
-use crate::handlers::decisions::batch_run::{BatchRun, BatchSpec, Progress, Step, Wanted};
+use crate::handlers::decisions::batch_run::{BatchRun, BatchSpec, Progress, RequestTemplate, Step};
 use crate::handlers::lines::{self, Lines, line, line_with, stream};
 use crate::limits::BATCH_LINES_PROGRESS;
 use crate::problem::Problem;
@@ -18,15 +18,16 @@ use crate::wire::batch::{BatchDecisions, Word};
 /// `POST /api/v1/batch-decisions`: decides for many customers, and streams the results as NDJSON.
 pub async fn decide(ctx: Arc<RequestContext>) -> HandlerResult {
     let value = ctx.json()?;
-    let place = ctx.app.fairness.admit_batch(ctx.tenant())?;
+    let permit = ctx.app.fairness.admit_batch(ctx.tenant())?;
     let body: BatchDecisions = typed(&value)?;
     let id = match idempotency::header(&ctx.headers)? {
         Some(key) => key.to_owned(),
         None => format!("{:016x}{:016x}", ctx.app.config.entropy.u64(), ctx.app.config.entropy.u64()),
     };
-    let wanted = Wanted { request: &body.request, pointer: "/request", dry_run: body.dry_run };
-    let spec = BatchSpec::new(&ctx, id.clone(), body.segment.map(|segment| segment.0), body.include_visitors, &wanted)?;
-    Ok(stream(Batch { id, batch_run: BatchRun::new(spec, BATCH_LINES_PROGRESS), begun: None }, place))
+    let template = RequestTemplate { request: &body.request, pointer: "/request", dry_run: body.dry_run };
+    let spec =
+        BatchSpec::new(&ctx, id.clone(), body.segment.map(|segment| segment.0), body.include_visitors, &template)?;
+    Ok(stream(Batch { id, batch_run: BatchRun::new(spec, BATCH_LINES_PROGRESS), started_at: None }, permit))
 }
 
 /// Returns the schema of the response lines.
@@ -39,13 +40,13 @@ pub(super) fn line_schema(generator: &mut SchemaGenerator) -> Schema {
 struct Batch {
     id: String,
     batch_run: BatchRun,
-    begun: Option<Instant>,
+    started_at: Option<Instant>,
 }
 
 impl Lines for Batch {
     async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
-        let Some(begun) = self.begun else {
-            self.begun = Some(Instant::now());
+        let Some(started_at) = self.started_at else {
+            self.started_at = Some(Instant::now());
             return Ok(Some(line(&Word::Begin { batch_id: &self.id })));
         };
         Ok(self.batch_run.next().await?.map(|step| match step {
@@ -54,7 +55,7 @@ impl Lines for Batch {
             Step::Failed(customer, problem) => line_with("problem", customer.as_ref(), "problem", &problem),
             Step::Done(Progress { decided, failed, .. }) => {
                 let profiles = decided + failed;
-                let seconds = begun.elapsed().as_secs_f64();
+                let seconds = started_at.elapsed().as_secs_f64();
                 let profiles_per_second = if seconds > 0.0 { profiles as f64 / seconds } else { 0.0 };
                 line(&Word::Done { profiles, decided, failed, seconds, profiles_per_second })
             }

@@ -39,11 +39,11 @@ pub(super) struct BatchSpec {
     /// Number of concurrent decisions.
     in_flight: usize,
     /// Maximum number of customers to decide for; `None` means all.
-    most: Option<u64>,
+    sample_size: Option<u64>,
 }
 
 /// The decision request that a batch makes for each customer.
-pub(super) struct Wanted<'a> {
+pub(super) struct RequestTemplate<'a> {
     /// The body of `recommend` or `decisions`, without `customerId`.
     pub(super) request: &'a Value,
     /// The JSON pointer to `request` in the batch's body, for error messages.
@@ -62,9 +62,9 @@ impl BatchSpec {
         id: String,
         segment: Option<Arc<str>>,
         include_visitors: bool,
-        wanted: &Wanted<'_>,
+        template: &RequestTemplate<'_>,
     ) -> Result<Self, Problem> {
-        let Wanted { request, pointer, dry_run } = *wanted;
+        let RequestTemplate { request, pointer, dry_run } = *template;
         let Value::Map(request) = request else {
             let message = format!("must be an object, not {}", request.kind());
             return Err(Problem::invalid(pointer, message));
@@ -77,6 +77,7 @@ impl BatchSpec {
                 return Err(Problem::invalid(&format!("{pointer}/{member}"), why));
             }
         }
+
         let (route, slots) = match (dry_run, request.contains_key("activities")) {
             (true, _) => (&recommend::SIMULATE, Slots::Any),
             (false, true) => (&recommend::DECISIONS, Slots::Activities),
@@ -90,6 +91,7 @@ impl BatchSpec {
                 format!("this request calls {} for each customer, which needs one of the roles: {roles}", route.path);
             return Err(Problem::Forbidden(message));
         }
+
         let copies = dry_run || request.get("explain") == Some(&Value::Bool(true));
         let in_flight = if copies { BATCH_COPIES_IN_FLIGHT } else { BATCH_IN_FLIGHT };
         // The places of the call and its body are not held for as long as this takes.
@@ -103,8 +105,9 @@ impl BatchSpec {
             slots,
             in_flight,
             ctx,
-            most: None,
+            sample_size: None,
         };
+
         let value = spec.body_for(&CustomerId::new("-"));
         let readable = recommend::read(&value, slots, &spec.ctx);
         let resolved = readable.and_then(|body| resolve(&body, slots, &spec.ctx.view));
@@ -112,9 +115,9 @@ impl BatchSpec {
         Ok(spec)
     }
 
-    /// Limits the batch to a deterministic pseudo-random sample of `most` customers, and traces each decision.
-    pub(super) fn sampled(mut self, most: u64) -> Self {
-        self.most = Some(most);
+    /// Limits the batch to a deterministic pseudo-random sample of `sample_size` customers, and traces each decision.
+    pub(super) fn sampled(mut self, sample_size: u64) -> Self {
+        self.sample_size = Some(sample_size);
         self.request.insert(Arc::from("trace"), Value::Bool(true));
         self
     }
@@ -132,6 +135,7 @@ impl BatchSpec {
         let mut headers = self.ctx.headers.clone();
         headers.insert("idempotency-key", key);
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+
         let identity = admit(&self.ctx.app, self.route, &headers)?;
         let body = serde_json::to_vec(&Json(&self.body_for(customer))).expect("values can be written");
         Ok(RequestContext {
@@ -146,33 +150,35 @@ impl BatchSpec {
     }
 
     /// Makes one attempt to decide for a customer.
-    async fn attempt(&self, customer: &CustomerId) -> Fate {
+    async fn attempt(&self, customer: &CustomerId) -> CustomerResult {
         let call = match self.call(customer) {
             Ok(call) => call,
-            Err(problem) => return Fate::Barred(problem),
+            Err(problem) => return CustomerResult::Fatal(problem),
         };
+
         let deadline = call.deadline;
         let answered = recommend::answer(Arc::new(call), self.slots, self.slots == Slots::Any);
         let answered = timeout_at(deadline, answered).await.unwrap_or(Err(Problem::Timeout));
         let response = answered.unwrap_or_else(Problem::into_response);
+
         let status = response.status();
         let body = body_of(response).await;
         match status {
-            StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => Fate::Unavailable(body),
-            _ if status.is_success() => Fate::Decided(body),
-            _ => Fate::Failed(body),
+            StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => CustomerResult::Unavailable(body),
+            _ if status.is_success() => CustomerResult::Decided(body),
+            _ => CustomerResult::Failed(body),
         }
     }
 
     /// Decides for one customer, and retries after temporary failures.
-    async fn decide(self: Arc<Self>, customer: CustomerId) -> (CustomerId, Fate) {
+    async fn decide(self: Arc<Self>, customer: CustomerId) -> (CustomerId, CustomerResult) {
         let _permit = self.ctx.handle().throttle(self.ctx.tenant()).acquire(Work::Batch).await;
-        let is_temporary = |fate: &Fate| match fate {
-            Fate::Barred(problem) => problem.retryable(),
-            _ => matches!(fate, Fate::Unavailable(_)),
+        let is_temporary = |outcome: &CustomerResult| match outcome {
+            CustomerResult::Fatal(problem) => problem.retryable(),
+            _ => matches!(outcome, CustomerResult::Unavailable(_)),
         };
-        let fate = with_retries(|| self.attempt(&customer), is_temporary).await;
-        (customer, fate)
+        let outcome = with_retries(|| self.attempt(&customer), is_temporary).await;
+        (customer, outcome)
     }
 
     /// Returns the next page of customers, and the cursor of the page after it.
@@ -201,13 +207,13 @@ async fn with_retries<T, F: Future<Output = T>>(attempt: impl Fn() -> F, is_temp
 }
 
 /// The result of one customer's decision in a batch, with the response body.
-enum Fate {
+enum CustomerResult {
     Decided(Bytes),
     Failed(Bytes),
     /// The decision failed temporarily, with status 429 or 503.
     Unavailable(Bytes),
     /// A failure that would repeat for every other customer, so the batch must end.
-    Barred(Problem),
+    Fatal(Problem),
 }
 
 /// The progress of a batch run.
@@ -240,8 +246,8 @@ pub(super) struct BatchRun {
     listings: VecDeque<Listing>,
 
     waiting: VecDeque<CustomerId>,
-    deciding: JoinSet<(CustomerId, Fate)>,
-    begun: u64,
+    deciding: JoinSet<(CustomerId, CustomerResult)>,
+    started: u64,
     decided: u64,
     failed: u64,
     /// Number of consecutive customers whose decision failed with status 429 or 503.
@@ -263,7 +269,7 @@ impl BatchRun {
             listings,
             waiting: VecDeque::new(),
             deciding: JoinSet::new(),
-            begun: 0,
+            started: 0,
             decided: 0,
             failed: 0,
             unavailable: 0,
@@ -282,46 +288,52 @@ impl BatchRun {
             self.reported = self.decided + self.failed;
             return Ok(Some(Step::Progress(self.progress())));
         }
-        let most = self.spec.most.unwrap_or(u64::MAX);
+
+        let sample_size = self.spec.sample_size.unwrap_or(u64::MAX);
         while self.waiting.is_empty()
-            && self.begun < most
+            && self.started < sample_size
             && let Some(at) = self.listings.pop_front()
         {
             let (mut customers, next) = self.spec.list(at).await.map_err(|problem| self.break_off(problem))?;
-            if self.spec.most.is_some() {
+            if self.spec.sample_size.is_some() {
                 // Each slot is listed by id: its first ones are the oldest customers, or all of one kind.
                 customers.sort_by_cached_key(|customer| xxh3_64(customer.0.as_bytes()));
             }
             self.waiting.extend(customers);
             self.listings.extend(next);
         }
+
         let ctx = &self.spec.ctx;
         let in_flight = if ctx.handle().activity().is_contended(ctx.view.number) { 1 } else { self.spec.in_flight };
         while self.deciding.len() < in_flight
-            && self.begun < most
+            && self.started < sample_size
             && let Some(customer) = self.waiting.pop_front()
         {
-            self.begun += 1;
+            self.started += 1;
             self.deciding.spawn(Arc::clone(&self.spec).decide(customer));
         }
+
         let Some(joined) = self.deciding.join_next().await else {
             self.is_over = true;
             return Ok(Some(Step::Done(Progress { share: 1.0, ..self.progress() })));
         };
-        let Ok((customer, fate)) = joined else {
+        let Ok((customer, outcome)) = joined else {
             self.spec.ctx.app.meters.panics.add(1);
             self.failed += 1;
             return Ok(Some(Step::Failed(None, body_of(Problem::Internal.into_response()).await)));
         };
-        self.unavailable = if matches!(fate, Fate::Unavailable(_)) { self.unavailable + 1 } else { 0 };
-        match fate {
-            Fate::Decided(answer) => {
+
+        self.unavailable = if matches!(outcome, CustomerResult::Unavailable(_)) { self.unavailable + 1 } else { 0 };
+        match outcome {
+            CustomerResult::Decided(answer) => {
                 self.decided += 1;
                 Ok(Some(Step::Decided(customer, answer)))
             }
-            Fate::Barred(problem) => Err(self.break_off(problem)),
-            Fate::Unavailable(_) if self.unavailable == BATCH_UNAVAILABLE_MAX => Err(self.break_off(Problem::Timeout)),
-            Fate::Failed(problem) | Fate::Unavailable(problem) => {
+            CustomerResult::Fatal(problem) => Err(self.break_off(problem)),
+            CustomerResult::Unavailable(_) if self.unavailable == BATCH_UNAVAILABLE_MAX => {
+                Err(self.break_off(Problem::Timeout))
+            }
+            CustomerResult::Failed(problem) | CustomerResult::Unavailable(problem) => {
                 self.failed += 1;
                 Ok(Some(Step::Failed(Some(customer), problem)))
             }
@@ -337,7 +349,7 @@ impl BatchRun {
     fn progress(&self) -> Progress {
         let BatchRun { decided, failed, .. } = *self;
         let listed = 1.0 - self.listings.iter().map(|at| at.remaining()).sum::<f64>();
-        let sampled = self.spec.most.map_or(0.0, |most| self.begun as f64 / most as f64);
+        let sampled = self.spec.sample_size.map_or(0.0, |sample_size| self.started as f64 / sample_size as f64);
         Progress { decided, failed, share: listed.max(sampled) }
     }
 }

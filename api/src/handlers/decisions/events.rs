@@ -41,8 +41,10 @@ pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
     let request = read(&ctx, body, &key)?;
     refuse_null_refund(&value, "value", request.order.as_ref())?;
     ctx.note_customer(&request.customer);
+
     let key = ctx.table_key_of(&request.customer, idempotency::call_key("events", &key, &value));
     let call = Call { idempotency: Some(key), ..Call::until(ctx.deadline) };
+
     // A refund changes its order, whatever its type.
     let is_refund = request.order.as_ref().is_some_and(|order| order.refund.is_some());
     let mut warnings =
@@ -54,6 +56,7 @@ pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
                 .to_owned(),
         );
     }
+
     let Responded { duplicate, repeat, exceeds_order, .. } = ctx.handle().event(request, call).await?;
     Ok(json_ok(&EventAnswer { recorded: true, duplicate, repeat, exceeds_order, warnings }))
 }
@@ -65,6 +68,7 @@ pub(crate) fn read(ctx: &RequestContext, body: Event, key: &str) -> Result<Event
     let offer = body.offer_id.as_ref();
     let offer = offer.and_then(|name| resolve::find(catalog.offers(), "offerId", "offer", name, &mut faults));
     let channel = resolve::channel(catalog, body.channel.as_ref(), body.channel_id.as_ref(), &mut faults);
+
     let properties = body.properties.0.into_iter().collect();
     let reported = Reported {
         value: ("value", body.value, NUMBER_MAX),
@@ -77,6 +81,7 @@ pub(crate) fn read(ctx: &RequestContext, body: Event, key: &str) -> Result<Event
     let (value, order) = reported.read(catalog.settings(), key, &mut faults);
     let at = timestamp(body.timestamp.as_deref(), None, ctx.now(), &mut faults);
     Problem::check(faults)?;
+
     Ok(EventRequest {
         tenant: ctx.tenant().clone(),
         customer: CustomerId(body.customer_id.0),

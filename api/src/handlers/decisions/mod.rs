@@ -59,7 +59,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                 .reading_customers()
                 .summary("Explain an offer's result")
                 .description("Simulates a decision, and says why the customer does or does not get the offer.")
-                .query(&why_not::ASKED)
+                .query(&why_not::QUERY_PARAMETERS)
                 .needs(&["customerId", "offerId"])
                 .response::<why_not::WhyNot<'_>>(),
             why_not::why_not,

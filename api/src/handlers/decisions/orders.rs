@@ -49,6 +49,7 @@ impl Reported<'_> {
         let id = |given: Option<&Name>, name| given.map(|id| id.0.to_string()).or_else(|| readable(self.detail(name)?));
         let order_id = id(self.order_id, "orderId");
         let refund_id = id(self.refund_id, "refundId");
+
         let is_money = self.is_money || self.currency.is_some() || order_id.is_some();
         let is_refund = refund_id.is_some() || is_money && value.is_some_and(|value| value < 0.0);
         if is_refund && order_id.is_none() {
@@ -57,6 +58,7 @@ impl Reported<'_> {
         if is_refund && value.is_some_and(|value| value >= 0.0) {
             faults.add_at(member, "must be negative in a refund; leave it out to refund the rest of the order");
         }
+
         let amount = self.amount(settings, faults).map(|amount| match amount.currency {
             None if !is_refund => Amount { currency: settings.reporting_currency, ..amount },
             Some(_) | None => amount,
@@ -74,6 +76,7 @@ impl Reported<'_> {
     pub(crate) fn amount(&self, settings: &Settings, faults: &mut Faults) -> Option<Amount> {
         let (member, value, limit) = self.value;
         let value = value?;
+
         // A tenant without a reporting currency converts nothing, so a currency among the details is only a detail.
         let detail = self.detail("currency").filter(|_| settings.reporting_currency.is_some());
         let (currency, rate) = match (self.currency, detail) {
@@ -84,6 +87,7 @@ impl Reported<'_> {
             })?,
             (None, None) => (None, 1.0),
         };
+
         if value.abs().max((value * rate).abs()) > limit {
             faults.add_at(member, format!("must be from {} to {limit}", -limit));
             return None;

@@ -71,6 +71,7 @@ pub(super) async fn answer(ctx: Arc<RequestContext>, slots: Slots, dry_run: bool
     body.explain |= ctx.query.flag("explain")?;
     body.debug |= ctx.query.flag("debug")?;
     body.trace |= ctx.query.flag("trace")?;
+
     let named = CustomerId(body.customer_id.0.clone());
     ctx.note_customer(&named);
     let is_anonymous = ctx.query.flag("anonymous")?;
@@ -78,6 +79,7 @@ pub(super) async fn answer(ctx: Arc<RequestContext>, slots: Slots, dry_run: bool
     if !is_anonymous || body.trace {
         check_reads_customers(&ctx.identity.roles)?;
     }
+
     let customer = if is_anonymous {
         // No call can store a profile under the empty id.
         CustomerId::new("")
@@ -85,19 +87,23 @@ pub(super) async fn answer(ctx: Arc<RequestContext>, slots: Slots, dry_run: bool
         named.clone()
     };
     let request = Request { customer, ..resolve(&body, slots, &ctx.view)? };
+
     let key = idempotency::header(&ctx.headers)?.filter(|_| !dry_run);
     let idempotency = key.map(|key| idempotency::call_key("decide", key, &value));
     let supersedes = match &body.supersedes {
         Some(id) => Some(Box::pin(respond::open(&ctx, "/supersedes", id, (&named, &request.customer))).await?.decision),
         None => None,
     };
+
     let page = body.page_key.as_ref().map(|key| PageKey::of(&key.0));
     let at = if dry_run { instant(&body, &ctx.view, ctx.now()) } else { None };
     let call = Call { idempotency, supersedes, dry_run, trace: body.trace, page, at, ..Call::until(ctx.deadline) };
+
     let funnels = if body.debug { Box::pin(slot_funnels(&ctx, &body, &request, &call)).await? } else { Vec::new() };
     let slots = request.slots.clone();
     let channel = request.channel;
     let decided = ctx.handle().decide_assuming(request, call, body.assumed()).await?;
+
     let id = if dry_run { None } else { Some(seal(&ctx, &decided, &named)) };
     let record = decided.trace.as_ref().map(|record| traces::seal(&ctx.app.config.token_keys, record));
     let mut removed = None;
@@ -106,6 +112,7 @@ pub(super) async fn answer(ctx: Arc<RequestContext>, slots: Slots, dry_run: bool
         let warnings = Box::pin(warnings::of_decision(&ctx, &decided)).await;
         removed = Some(RemovedList { removed: words.removed(&decided), warnings });
     }
+
     let mut answer = write(&decided, &body, channel, &slots, &funnels, (id.as_deref(), record), removed);
     if decided.duplicate {
         answer.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
@@ -119,6 +126,7 @@ pub(super) fn read(value: &Value, slots: Slots, ctx: &RequestContext) -> Result<
         (Err(Problem::Invalid(faults)), Some(_)) => faults,
         (read, _) => return read,
     };
+
     let mut rest = Rest::of(value.as_map().expect("matched above"), &faults, |_| false);
     if rest.lacks("channel") || rest.lacks("channelId") {
         // A placement is looked up in its channel.
@@ -128,6 +136,7 @@ pub(super) fn read(value: &Value, slots: Slots, ctx: &RequestContext) -> Result<
         // How slots go together is not known.
         rest.distrust("activities");
     }
+
     let stand_in = Members::from([(Arc::from("customerId"), Value::text("-"))]);
     if let Some(readable) = rest.read::<Recommend>(&stand_in)
         && let Err(Problem::Invalid(found)) = resolve(&readable, slots, &ctx.view)
@@ -186,6 +195,7 @@ fn write(
     let catalog = &*decided.view.catalog;
     let words = Words { catalog, compact: decision.flow.compact };
     let explanation = decision.explanation.as_deref();
+
     // What has been excluded since a first answer is left out here and only here: ranks and id are those of the first.
     let ranked = decision.propositions.iter().zip(1..).filter(|(_, rank)| !decided.excluded.contains_key(rank));
     let entries = ranked.filter_map(|(chosen, rank)| {
@@ -195,10 +205,12 @@ fn write(
         words.entry(usize::from(rank), chosen, expires, factors)
     });
     let entries: Vec<_> = entries.collect();
+
     let slot_entries = (!slots.is_empty()).then(|| {
         let outcomes = slots.iter().zip(&decision.slots).enumerate();
         outcomes.map(|(index, (slot, outcome))| words.slot(*slot, *outcome, funnels.get(index).copied())).collect()
     });
+
     let meta = Meta {
         funnel: decision.funnel.into(),
         degraded_scoring: decision.remarks.degraded,
@@ -219,6 +231,7 @@ fn write(
             record,
         }),
     };
+
     let flow = decision.flow.key.and_then(|key| catalog.flows().get(key));
     json_ok(&Answer {
         interaction_id: id,

@@ -128,6 +128,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 async fn answer(ctx: Arc<RequestContext>, step: MakeStep) -> HandlerResult {
     let json = ctx.json()?;
     let body: Redemption = typed(&json)?;
+
     let mut faults = Faults::new();
     // JavaScript writes NaN as null, which must not skip the check of the minimum.
     if body.subtotal.is_none() && json.as_map().is_some_and(|members| members.contains_key("subtotal")) {
@@ -137,6 +138,7 @@ async fn answer(ctx: Arc<RequestContext>, step: MakeStep) -> HandlerResult {
     let step =
         step(body.order_id.map(|id| id.0.to_string())).ok_or_else(|| Problem::invalid("/orderId", "is required"))?;
     Problem::check(faults)?;
+
     let request = Request {
         channel,
         attributes: body.attributes.0,
@@ -145,6 +147,7 @@ async fn answer(ctx: Arc<RequestContext>, step: MakeStep) -> HandlerResult {
         ..Request::new(ctx.tenant().clone(), CustomerId(body.customer_id.0))
     };
     ctx.note_customer(&request.customer);
+
     // Whatever a customer types is a wrong code, and never a malformed call.
     let code = body.code.trim().chars().take(CODE_CHARS_MAX + 1).collect();
     let call = CodeCall {
@@ -154,6 +157,7 @@ async fn answer(ctx: Arc<RequestContext>, step: MakeStep) -> HandlerResult {
         subtotal: body.subtotal.map(|money| money.0),
         blocked_until: None,
     };
+
     Ok(json_ok(&match &ctx.handle().use_code(request, call, ctx.deadline).await? {
         Ok(accepted) => RedemptionAnswer {
             valid: true,

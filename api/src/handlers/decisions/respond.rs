@@ -48,9 +48,11 @@ pub async fn respond(ctx: Arc<RequestContext>) -> HandlerResult {
     let key = idempotency::required(&ctx.headers, body.idempotency_key.as_ref())?;
     let request = read(&ctx, &body, &key).await?;
     refuse_null_refund(&value, "conversionValue", request.order.as_ref())?;
+
     let key = ctx.table_key_of(&request.customer, idempotency::call_key("respond", &key, &value));
     let call = Call { idempotency: Some(key), ..Call::until(ctx.deadline) };
     let responded = ctx.handle().respond(request, call).await?;
+
     let answer = RespondAnswer {
         recorded: responded.recorded,
         duplicate: responded.duplicate,
@@ -103,6 +105,7 @@ fn outcome(
     if kind.is_none() {
         faults.add_at("outcome", catalog.outcomes().unknown(&body.outcome.0));
     }
+
     let named = Named {
         offer: find(catalog.offers(), "offerId", body.offer_id.as_ref(), &mut faults),
         creative: find(catalog.creatives(), "creativeId", body.creative_id.as_ref(), &mut faults),
@@ -111,6 +114,7 @@ fn outcome(
         Some(token) => proposed(token, body.rank, named, &mut faults),
         None => unproposed(catalog, body, named, &mut faults),
     };
+
     let decided_at = token.map(|token| token.at);
     let client_time = timestamp(body.timestamp.as_deref(), decided_at, ctx.now(), &mut faults);
     let reported = Reported {
@@ -123,6 +127,7 @@ fn outcome(
         is_money: kind.is_some_and(|kind| kind.sentiment != Sentiment::Negative),
     };
     let (value, order) = reported.read(catalog.settings(), key, &mut faults);
+
     if kind.is_some_and(|kind| kind.key == IMPRESSION) && order.as_ref().is_some_and(|order| order.refund.is_some()) {
         faults.add_at("outcome", "an impression cannot be refunded; name the outcome that reported the order");
     }
@@ -134,10 +139,12 @@ fn outcome(
         (Some(OPT_OUT), Some(shown)) => opt_out(catalog, body, shown, &mut faults),
         _ => None,
     };
+
     check_details(body.outcome_details.as_ref(), &mut faults);
     let (Some(shown), Some(outcome), true) = (shown, outcome, faults.is_empty()) else {
         return Err(Problem::Invalid(faults.into_vec()));
     };
+
     Ok(RespondRequest {
         tenant: ctx.tenant().clone(),
         customer,
@@ -192,6 +199,7 @@ pub(super) async fn open(
             opened = result;
         }
     }
+
     // The offers that it names may be others now.
     let is_lost = |token: &Token| ctx.handle().lost_time().is_some_and(|lost| lost.contains(token.at));
     match opened {
@@ -228,6 +236,7 @@ fn proposed(token: &Token, rank: Option<u16>, named: Named, faults: &mut Faults)
     let fits = |offer: OfferKey, creative: CreativeKey| {
         named.offer.is_none_or(|wanted| wanted == offer) && named.creative.is_none_or(|wanted| wanted == creative)
     };
+
     let found = match rank {
         Some(rank) => {
             let Some(found) = at(rank) else {
@@ -252,6 +261,7 @@ fn proposed(token: &Token, rank: Option<u16>, named: Named, faults: &mut Faults)
             (1..=token.propositions.len() as u16).filter_map(at).find(|(_, found)| fits(found.offer, found.creative))
         }
     };
+
     if let Some((rank, found)) = found {
         return Some(Shown {
             proposition: Some((token.decision, rank)),
@@ -263,6 +273,7 @@ fn proposed(token: &Token, rank: Option<u16>, named: Named, faults: &mut Faults)
             withheld: false,
         });
     }
+
     if let Some(ghost) = token.ghosts.iter().find(|ghost| rank.is_none() && fits(ghost.offer, ghost.creative)) {
         return Some(Shown {
             proposition: None,
@@ -274,6 +285,7 @@ fn proposed(token: &Token, rank: Option<u16>, named: Named, faults: &mut Faults)
             withheld: true,
         });
     }
+
     let member = if named.offer.is_some() { "offerId" } else { "creativeId" };
     faults.add_at(
         member,
@@ -287,6 +299,7 @@ fn unproposed(catalog: &TenantCatalog, body: &Respond, named: Named, faults: &mu
     if body.rank.is_some() {
         faults.add_at("rank", "can be used only together with a recommendationId");
     }
+
     let creative = named.creative.and_then(|key| catalog.creatives().get(key));
     let owner = creative.and_then(|creative| catalog.offers().key_of(&creative.body.offer_id.0));
     let offer = match (named.offer, owner) {
@@ -302,6 +315,7 @@ fn unproposed(catalog: &TenantCatalog, body: &Respond, named: Named, faults: &mu
         }
         return None;
     };
+
     let channel = creative.and_then(|creative| catalog.channels().key_of(&creative.body.channel_id.0));
     let placement = creative.and_then(|creative| catalog.placements().key_of(&creative.body.placement_id.as_ref()?.0));
     Some(Shown {
@@ -326,6 +340,7 @@ pub(super) fn timestamp(
         faults.add_at("timestamp", "must be an ISO 8601 date-time with an offset, such as 2026-06-01T09:00:00Z");
         return None;
     };
+
     let at = Timestamp(at.as_millisecond());
     if at < Timestamp(0) {
         faults.add_at("timestamp", "must not be before 1970");
@@ -356,6 +371,7 @@ fn opt_out(catalog: &TenantCatalog, body: &Respond, shown: &Shown, faults: &mut 
         faults.within("outcomeDetails", |faults| faults.add_at("scope", message));
         None
     };
+
     match scope.as_text() {
         Some("offer") => Some(OptOut::Offer(shown.offer)),
         Some("all") => Some(OptOut::All),
@@ -381,19 +397,21 @@ pub async fn release(ctx: Arc<RequestContext>) -> HandlerResult {
     let customer = CustomerId(body.customer_id.0.clone());
     ctx.note_customer(&customer);
     let token = open(&ctx, "/recommendationId", &body.recommendation_id, (&customer, &customer)).await?;
-    let most = token.propositions.len();
+
+    let proposition_count = token.propositions.len();
     let mut faults = Faults::new();
     faults.within("ranks", |faults| {
         for (index, rank) in body.ranks.iter().enumerate() {
-            if !(1..=most).contains(&usize::from(*rank)) {
+            if !(1..=proposition_count).contains(&usize::from(*rank)) {
                 faults.add_at(
                     &index.to_string(),
-                    format!("must be the rank of a proposition in the decision, which had {most}"),
+                    format!("must be the rank of a proposition in the decision, which had {proposition_count}"),
                 );
             }
         }
     });
     Problem::check(faults)?;
+
     let request =
         ReleaseRequest { tenant: ctx.tenant().clone(), customer, decision: token.decision, ranks: body.ranks };
     ctx.handle().release(request, Call::until(ctx.deadline)).await?;

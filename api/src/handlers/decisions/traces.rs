@@ -77,6 +77,7 @@ pub async fn replay(ctx: Arc<RequestContext>) -> HandlerResult {
     if trace.recorded.request.tenant != *ctx.tenant() {
         return Err(foreign());
     }
+
     let revision = trace.recorded.revision;
     let gone = || Problem::Conflict {
         message: format!(
@@ -84,22 +85,24 @@ pub async fn replay(ctx: Arc<RequestContext>) -> HandlerResult {
         ),
         faults: Vec::new(),
     };
-    let then = match ctx.handle().catalog_at(ctx.tenant(), revision) {
-        Some(then) => then,
+    let past_catalog = match ctx.handle().catalog_at(ctx.tenant(), revision) {
+        Some(past_catalog) => past_catalog,
         None => {
             ctx.handle().wait_for_revision(ctx.tenant(), revision, ctx.deadline).await?;
             ctx.handle().catalog_at(ctx.tenant(), revision).ok_or_else(gone)?
         }
     };
-    let working = offloaded(&ctx.app, move || {
-        let (catalog, snapshot) = then.open()?;
-        let again = trace.replay(&snapshot);
-        let difference = trace.difference(&again);
-        Some((trace, again, difference, catalog))
+
+    let task = offloaded(&ctx.app, move || {
+        let (catalog, snapshot) = past_catalog.open()?;
+        let replayed_decision = trace.replay(&snapshot);
+        let difference = trace.difference(&replayed_decision);
+        Some((trace, replayed_decision, difference, catalog))
     });
-    let (trace, again, difference, catalog) = working.await?.ok_or_else(gone)?;
+    let (trace, replayed_decision, difference, catalog) = task.await?.ok_or_else(gone)?;
+
     let hash = |decision| format!("{:032x}", xxh3_128(&proffer_engine::codec::encode(decision)));
-    let propositions = again.propositions.iter();
+    let propositions = replayed_decision.propositions.iter();
     let offers = propositions.filter_map(|proposed| catalog.offers().id_of(proposed.offer));
     let answer = Replayed {
         same: difference.is_none(),
@@ -109,7 +112,7 @@ pub async fn replay(ctx: Arc<RequestContext>) -> HandlerResult {
         revision: revision.0,
         offers: offers.collect(),
         recorded: hash(&trace.recorded.decision),
-        replayed: hash(&again),
+        replayed: hash(&replayed_decision),
         difference: difference.map(|at| Difference { path: at.path, recorded: at.recorded, replayed: at.replayed }),
     };
     Ok(json_ok(&answer))
@@ -167,6 +170,7 @@ impl<'a> ListedTrace<'a> {
                 }
             }
         }
+
         ListedTrace {
             id: &summary.id,
             customer_id: &summary.customer.0,
@@ -217,6 +221,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let ever = Span { from: Timestamp(0), until: Timestamp::FOREVER };
     let kept = ctx.handle().find_traces(ctx.tenant(), decisions, ever, ctx.deadline).await?.pop();
     let kept = kept.ok_or_else(|| Problem::not_found(format!("trace {id:?}")))?;
+
     let entry = Entry {
         id: &kept.id(),
         customer_id: &kept.customer.0,

@@ -25,7 +25,7 @@ use crate::wire::recommend::Recommend;
 use crate::wire::resolve::{Slots, instant, resolve};
 
 /// The allowed query parameters.
-pub(super) const ASKED: [&str; 10] = [
+pub(super) const QUERY_PARAMETERS: [&str; 10] = [
     "at",
     "channel",
     "channelId",
@@ -80,10 +80,12 @@ async fn answer(ctx: &RequestContext, request: Result<(Request, Recommend), Prob
     let request = Request { explain: Explain::Full { limit: u32::MAX }, ..request };
     let customer = request.customer.clone();
     ctx.note_customer(&customer);
+
     let at = instant(&body, &ctx.view, ctx.now());
     let page = body.page_key.as_ref().map(|key| PageKey::of(&key.0));
     let call = Call { dry_run: true, at, page, focus: Some(offer), ..Call::until(ctx.deadline) };
     let decided = ctx.handle().decide_assuming(request, call, body.assumed()).await?;
+
     let mut warnings = warnings::of_decision(ctx, &decided).await;
     if warnings.is_empty()
         && decided.comparisons.get(&offer).is_some_and(|compared| !compared.is_empty())
@@ -92,14 +94,15 @@ async fn answer(ctx: &RequestContext, request: Result<(Request, Recommend), Prob
         warnings
             .push("a rule excludes a customer who has no profile; check the spelling of the customer's id".to_owned());
     }
+
     Ok(write(&decided, &body, offer, warnings))
 }
 
 /// Builds the decision request that the query parameters describe.
 fn body(ctx: &RequestContext) -> Result<Recommend, Problem> {
     let given = |name: &'static str| Some((name, Value::text(ctx.query.get(name)?)));
-    let like_members = ASKED.into_iter().filter(|name| !["offerId", "activity"].contains(name));
-    let mut members: Vec<(&str, Value)> = like_members.filter_map(given).collect();
+    let body_fields = QUERY_PARAMETERS.into_iter().filter(|name| !["offerId", "activity"].contains(name));
+    let mut members: Vec<(&str, Value)> = body_fields.filter_map(given).collect();
     if let Some(activity) = ctx.query.get("activity") {
         members.push(("activities", Value::list([Value::text(activity)])));
     }
@@ -146,15 +149,18 @@ fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<Str
     let catalog = &*decided.view.catalog;
     let words = Words { catalog, compact: false };
     let explanation = decision.explanation.as_deref();
+
     let ranked = decision.propositions.iter().enumerate().filter(|(_, chosen)| chosen.offer == offer);
     let decisions = ranked.filter_map(|(index, chosen)| {
         words.entry(index + 1, chosen, None, explanation.and_then(|explanation| explanation.factors.get(index)))
     });
     let decisions: Vec<Entry<'_>> = decisions.collect();
+
     let removed = words.removed(decided).pop().or_else(|| {
-        let (stage, detail) = otherwise(decision, catalog.offers().get(offer).map(|row| &row.body), offer);
+        let (stage, detail) = default_reason(decision, catalog.offers().get(offer).map(|row| &row.body), offer);
         words.with_reason(offer, stage, Cow::Borrowed(detail))
     });
+
     let flow = decision.flow.key.and_then(|key| catalog.flows().get(key));
     let answer = WhyNot {
         customer_id: &body.customer_id.0,
@@ -173,7 +179,7 @@ fn write(decided: &Decided, body: &Recommend, offer: OfferKey, warnings: Vec<Str
 }
 
 /// Returns the stage name and reason for an offer that was not proposed although no stage removed it.
-fn otherwise(decision: &Decision, body: Option<&Offer>, offer: OfferKey) -> (&'static str, &'static str) {
+fn default_reason(decision: &Decision, body: Option<&Offer>, offer: OfferKey) -> (&'static str, &'static str) {
     let Some(body) = body else { return ("status", "the offer was deleted") };
     let inactive = Some(EmptyReason::Inactive);
     match body.kind {
@@ -200,29 +206,34 @@ fn summary(decided: &Decided, customer: &str, offer: OfferKey, removed: Option<&
     let decision = &decided.decision;
     let name = |offer| format!("{:?}", catalog.offers().get(offer).map_or("", |row| &row.body.name));
     let chosen: Vec<String> = decision.propositions.iter().map(|chosen| name(chosen.offer)).collect();
+
     if let Some(index) = decision.propositions.iter().position(|chosen| chosen.offer == offer) {
         let place = format!("{customer} would get {}, in place {} of {}.", name(offer), index + 1, chosen.len());
         let paced = decision.explanation.as_ref().and_then(|explanation| explanation.factors.get(index)?.pacing);
         return [place].into_iter().chain(paced.map(|paced| PacingEntry::new(catalog, offer, paced).summary)).collect();
     }
+
     let mut sentences = vec![format!("{customer} would not get {}.", name(offer))];
     if let Some(entry) = removed {
         let reason = decision.explanation.as_ref().and_then(|explanation| explanation.removed.first());
-        let because = reason.and_then(|removed| because(catalog, offer, removed.reason, &entry.detail));
-        sentences.push(because.unwrap_or_else(|| format!("The reason: {}.", entry.detail)));
+        let removal_sentence =
+            reason.and_then(|removed| removal_sentence(catalog, offer, removed.reason, &entry.detail));
+        sentences.push(removal_sentence.unwrap_or_else(|| format!("The reason: {}.", entry.detail)));
         sentences.extend(entry.pacing.iter().map(|pacing| pacing.summary.clone()));
         sentences.extend(entry.compared.iter().map(|compared| compared.detail.clone()));
     }
+
     let instead = if chosen.is_empty() { "nothing".to_owned() } else { chosen.join(", ") };
     sentences.push(format!("{customer} would get {instead}."));
     sentences
 }
 
 /// Returns a sentence that explains why an offer was removed, or `None` if `detail` is explanation enough.
-fn because(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReason, detail: &str) -> Option<String> {
+fn removal_sentence(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReason, detail: &str) -> Option<String> {
     let offer = &catalog.offers().get(key)?.body;
     let cap_of = |cap| catalog.caps(key).iter().find(|known| known.cap == cap);
     let cap = |cap| cap_of(cap).map(describe_cap);
+
     Some(match reason {
         RemovalReason::Status if offer.status == Status::Active => {
             "The offer's category or sub-category is not active.".to_owned()

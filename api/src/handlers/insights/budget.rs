@@ -74,10 +74,12 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     if consistency.is_some_and(|consistency| consistency != LINEARIZABLE) {
         return Err(Problem::invalid("/query/consistency", format!("must be {LINEARIZABLE}, or left out")));
     }
+
     let catalog = &ctx.view.catalog;
     let offer = in_path(&ctx, catalog.offers(), "offer")?;
     let report = ctx.handle().budget(ctx.tenant(), offer.key, consistency.is_some(), ctx.deadline).await?;
     let now = ctx.now();
+
     let global = catalog.caps(offer.key).iter().filter(|cap| cap.scope == CapScope::Global);
     let mut first = None;
     let mut accounts = Vec::new();
@@ -90,6 +92,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
             accounts.push(described);
         }
     }
+
     Ok(json_ok(&Budget { offer_id: &offer.id, first, accounts }))
 }
 
@@ -97,6 +100,7 @@ fn describe<'a>(cap: &'a CapDefinition, account: &AccountReport, now: Timestamp)
     let is_money = cap.origin == CapOrigin::BudgetDaily;
     let amount = |units: f64| Number(if is_money { units.round() / 1e6 } else { units });
     let sum = |part: fn(&ShardReport) -> i128| amount(account.shards.iter().map(part).sum::<i128>() as f64);
+
     let Span { from, until } = account.span;
     let shards = account.shards.iter().map(|shard| Shard {
         shard: shard.shard.0,
@@ -105,6 +109,7 @@ fn describe<'a>(cap: &'a CapDefinition, account: &AccountReport, now: Timestamp)
         spent: amount(shard.spent as f64),
         as_of: iso(shard.as_of),
     });
+
     Account {
         cap_id: cap.cap.0,
         key: &cap.key,

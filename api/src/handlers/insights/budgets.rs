@@ -202,16 +202,19 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let limit = limit(&ctx)?;
     let now = ctx.now();
     let view = &*ctx.view;
+
     let (days, accounts) = tokio::join!(
         biased;
         ctx.handle().days(ctx.tenant(), ctx.deadline),
         ctx.handle().spending(ctx.tenant(), ctx.deadline)
     );
     let accounts = accounts?;
+
     let calendar = view.snapshot.calendar();
     let mut items = entries(view, &accounts, now);
     let total = items.len();
     items.truncate(limit);
+
     let yesterday = calendar.span_at(Period::Day, calendar.span_at(Period::Day, now).from.plus_ms(-1));
     let yesterday = certify(view, &Day::sum(yesterday, &days.answers), &accounts);
     let unreachable_nodes = days.unreachable.into_iter().map(NodeName).collect();
@@ -240,6 +243,7 @@ fn most_spent<'a>(
             budget,
         }));
     }
+
     all.sort_dyn_by(|one, other| other.budget.share_spent().total_cmp(&one.budget.share_spent()));
     all.truncate(limit);
     all
@@ -248,6 +252,7 @@ fn most_spent<'a>(
 fn entries<'a>(view: &'a TenantView, accounts: &[Spending], now: Timestamp) -> Vec<BudgetEntry<'a>> {
     let current = accounts.iter().filter(|account| account.span.contains(now));
     let current: BTreeMap<_, _> = current.map(|account| (account.cap, account)).collect_by_insert();
+
     let mut ranked = Vec::new();
     for offer in view.catalog.offers().iter().filter(|offer| offer.body.status == Status::Active) {
         for cap in view.catalog.caps(offer.key).iter().filter(|cap| cap.scope == CapScope::Global) {
@@ -269,6 +274,7 @@ fn entries<'a>(view: &'a TenantView, accounts: &[Spending], now: Timestamp) -> V
                 ),
                 None => continue,
             };
+
             let entry = BudgetEntry {
                 offer_id: &offer.id,
                 offer_name: &offer.body.name,
@@ -283,6 +289,7 @@ fn entries<'a>(view: &'a TenantView, accounts: &[Spending], now: Timestamp) -> V
             ranked.push((off_plan, entry));
         }
     }
+
     ranked.sort_dyn_by(|(left_off, left), (right_off, right)| {
         left.state.cmp(&right.state).then(right_off.total_cmp(left_off))
     });
@@ -301,6 +308,7 @@ fn summary(calendar: &Calendar, cap: &CapDefinition, pacer: &Pacer, now: Timesta
             _ => format!("{} {}", &text[..10], &text[11..16]),
         }
     };
+
     let Some(until) = outlook.lasts_until else {
         let left_over = amount(cap, outlook.left_over).0;
         let verb = if now < pacer.timetable().open.until { "will be" } else { "are" };
@@ -309,6 +317,7 @@ fn summary(calendar: &Calendar, cap: &CapDefinition, pacer: &Pacer, now: Timesta
              higher budget would not help."
         );
     };
+
     let lasts = format!("The budget {} until {}.", if until <= now { "lasted" } else { "lasts" }, when(until));
     match outlook.worth.score() {
         0.0 => lasts,
@@ -323,6 +332,7 @@ fn certify(view: &TenantView, day: &Day, accounts: &[Spending]) -> Option<Certif
         .iter()
         .flat_map(|(offer, count)| view.catalog.caps(*offer).iter().map(move |cap| (cap.cap, (count, cap.cost))));
     let offered: BTreeMap<_, _> = offered.collect_by_insert();
+
     let left_over = paced().map(|(account, pacer)| {
         // The worth is paid for each proposition. If only some of them are counted, a unit that is left allows several.
         let per_unit = offered
@@ -331,6 +341,7 @@ fn certify(view: &TenantView, day: &Day, accounts: &[Spending]) -> Option<Certif
         pacer.left_over_worth(day.span, account.spent) * per_unit.max(1.0)
     });
     let found = day.earnings.certificate(left_over.sum())?;
+
     let is_first_day = paced().any(|(_, pacer)| pacer.began_in(day.span));
     let share = found.earned / found.at_most;
     let at_least = found.is_loose || is_first_day;
@@ -345,6 +356,7 @@ fn certify(view: &TenantView, day: &Day, accounts: &[Spending]) -> Option<Certif
         100.0 * share,
         100.0 * share * found.plus_minus / found.at_most
     );
+
     let [earned, at_most, plus_minus, share] =
         [found.earned, found.at_most, found.plus_minus, share].map(super::number);
     Some(Certificate {

@@ -84,6 +84,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = &*ctx.view.catalog;
     let now = ctx.now();
     let offer = in_path(&ctx, catalog.offers(), "offer")?;
+
     let query = DeliveryQuery { tenant: ctx.tenant().clone(), now, offer: Some(offer.key) };
     let (gathered, budget) = tokio::join!(
         biased;
@@ -92,11 +93,13 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     );
     let mut accounts: Vec<_> = budget?.accounts.iter().map(spending).collect();
     accounts.sort_dyn_by_key(|account| account.cap);
+
     let reports = || gathered.answers.iter().map(|(_, report)| report);
     let window = |window| {
         let buckets = reports().flat_map(|report| &report.buckets).filter(|bucket| bucket.window == window);
         describe(catalog, offer.key, window, &buckets.collect::<Vec<_>>(), now)
     };
+
     let answer = Delivery {
         offer_id: &offer.id,
         offer_name: &offer.body.name,
@@ -129,6 +132,7 @@ fn describe(
         let proposed = sum(bucket.of(offer), |fate| fate == Fate::Proposed);
         *series.entry(window.bucket_start(bucket.since)).or_default() += proposed.decisions;
     }
+
     let all = Bucket::sum(buckets.iter().copied());
     let counts = all.as_ref().map_or(&[][..], |all| all.of(offer));
     let total = sum(counts, |_| true);
@@ -188,6 +192,7 @@ pub(super) fn reasons(catalog: &TenantCatalog, counts: &[((OfferKey, Fate), Coun
             share: super::number(f64::from(count.decisions) / f64::from(total.decisions)),
         })
     };
+
     let mut reasons: Vec<_> = counts.iter().filter_map(describe).collect();
     reasons.sort_dyn_by_key(|reason| std::cmp::Reverse(reason.decisions));
     reasons

@@ -43,6 +43,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let offer = offer_in_query(&ctx, "offerId")?;
     let mut periods = ctx.handle().evidence(ctx.tenant(), offer, ctx.deadline).await?;
     periods.sort_dyn_by_key(|period| Reverse(period.from));
+
     let items = periods.iter().map(|period| EvidencePeriod {
         from: period.from.date().to_string(),
         to: period.to.date().to_string(),

@@ -185,7 +185,7 @@ struct Difference {
 
 /// The filters that a request applies to an experiment's results.
 #[derive(Default)]
-struct Wanted<'a> {
+struct Filters<'a> {
     offer: Option<&'a str>,
     outcome: Option<&'a str>,
     model: Option<Split<'a>>,
@@ -199,10 +199,11 @@ pub async fn results(ctx: Arc<RequestContext>) -> HandlerResult {
     let key = ctx.param("key");
     let outcome = ctx.query.get("outcome");
     let offer = offer_in_query(&ctx, "offerId")?;
-    let counted = outcome.map(|word| outcome_of(catalog, word)).transpose()?;
+    let counted = outcome.map(|name| outcome_of(catalog, name)).transpose()?;
     let source = ctx.query.get("source").map(|name| source_of(catalog, name)).transpose()?;
     let slice = Slice { offer, outcome: counted, source };
     let (contest, model) = ctx.query.get("model").map(|key| split_by(catalog, key)).transpose()?.unzip();
+
     let (is_known, flows) = flows_of(catalog, key);
     let id = ExperimentId::of(key);
     let report = ctx.handle().experiment(ctx.tenant(), id, slice, contest, ctx.deadline).await?;
@@ -215,14 +216,15 @@ pub async fn results(ctx: Arc<RequestContext>) -> HandlerResult {
     if let Some(problem) = missing(is_known, key, whole) {
         return Err(problem);
     }
+
     let global = catalog.settings().global_holdout.iter().filter(|_| key == GLOBAL_HOLDOUT).map(|of| of.percent);
     let holdouts = flows.iter().filter(|flow| flow.enabled).map(|flow| flow.holdout_percent.0).chain(global);
     let current = match &model {
         Some(split) => [Phase::of(split.percent.0)].into(),
         None => holdouts.map(Phase::of).collect(),
     };
-    let wanted = Wanted { offer: offer.and_then(|offer| catalog.offers().id_of(offer)), outcome, model, current };
-    Ok(json_ok(&answer(key, wanted, flows, &report)))
+    let filters = Filters { offer: offer.and_then(|offer| catalog.offers().id_of(offer)), outcome, model, current };
+    Ok(json_ok(&answer(key, filters, flows, &report)))
 }
 
 /// Returns an error if the experiment is unknown: no flow was published with it, and no customer is enrolled.
@@ -250,15 +252,15 @@ fn source_of(catalog: &TenantCatalog, name: &str) -> Result<Source, Problem> {
     })
 }
 
-fn outcome_of(catalog: &TenantCatalog, word: &str) -> Result<OutcomeKey, Problem> {
-    match catalog.outcomes().get(word).map(|outcome| outcome.key) {
+fn outcome_of(catalog: &TenantCatalog, name: &str) -> Result<OutcomeKey, Problem> {
+    match catalog.outcomes().get(name).map(|outcome| outcome.key) {
         Some(IMPRESSION) => Err(Problem::invalid(
             "/query/outcome",
             "must not be impression, because only treated customers have impressions; use an outcome such as \
              conversion",
         )),
         Some(outcome) => Ok(outcome),
-        None => Err(Problem::invalid("/query/outcome", catalog.outcomes().unknown(word))),
+        None => Err(Problem::invalid("/query/outcome", catalog.outcomes().unknown(name))),
     }
 }
 
@@ -269,6 +271,7 @@ fn split_by<'a>(catalog: &'a TenantCatalog, key: &str) -> Result<(Contest, Split
     let Some(ModelConfig::ChampionChallenger(config)) = row.body.typed() else {
         return Err(invalid("must have the type champion_challenger, which splits customers between two models"));
     };
+
     let ChampionChallenger { champion, challenger, percent } = config;
     let key = row.body.key.as_deref().unwrap_or_default();
     let member = |key| {
@@ -310,12 +313,13 @@ fn flows_of<'a>(catalog: &'a TenantCatalog, key: &str) -> (bool, Vec<Flow<'a>>) 
 
 fn answer<'a>(
     key: &'a str,
-    Wanted { offer, outcome, model, current }: Wanted<'a>,
+    Filters { offer, outcome, model, current }: Filters<'a>,
     flows: Vec<Flow<'a>>,
     report: &ExperimentReport,
 ) -> Results<'a> {
     let found = ExperimentResult::of(&report.tally.arms());
     let mut phases = phases(report, &current, model.is_some());
+
     let test = found.test.map(|test| Test {
         method: "two-proportion z, stratified by phase, two-sided",
         z: number(test.z),
@@ -335,12 +339,14 @@ fn answer<'a>(
         interval: difference.interval.map(|(interval, _)| interval.into()),
         degrees_of_freedom: difference.interval.map(|(_, degrees)| number(degrees)),
     });
+
     let (share, others) = match &model {
         Some(_) => ("the challenger's share", notes_on_models(&found, report, offer.is_some())),
         None => ("the holdout share", notes(key, &flows, &found, report, (offer.is_some(), outcome.is_some()))),
     };
     let notes = note_on_phases(share, &phases).into_iter().chain(others).collect();
     phases.drain(..phases.len().saturating_sub(PHASES_LISTED));
+
     Results {
         experiment_key: key,
         notes,
@@ -365,6 +371,7 @@ fn phases(report: &ExperimentReport, current: &BTreeSet<Phase>, by_model: bool) 
     let total: f64 = known.values().map(|tally| tally.arms.weight()).sum();
     let mut phases: Vec<_> = known.iter().map(|(phase, tally)| (phase, Some(tally))).collect();
     phases.sort_dyn_by_key(|(phase, tally)| (tally.map(|tally| tally.first), current.contains(phase)));
+
     let unused = current.iter().filter(|phase| !known.is_empty() && !known.contains_key(phase));
     let results = phases.into_iter().chain(unused.map(|phase| (phase, None))).map(|(phase, tally)| {
         let arms = tally.map(|tally| tally.arms).unwrap_or_default();
@@ -433,6 +440,7 @@ fn notes(
     let mut notes = gaps(found, report, ["treatment", "control"]);
     let runs = |action: ControlGroupAction| flows.iter().any(|flow| flow.control_group_action == action.as_str());
     let are_compared = found.absolute_lift.is_some();
+
     if are_compared && !by_outcome && (key == GLOBAL_HOLDOUT || runs(ControlGroupAction::NoOffers)) {
         notes.push(SHOWN.to_owned());
     }
@@ -446,6 +454,7 @@ fn notes(
                 .to_owned(),
         );
     }
+
     let differ = |of: fn(&Flow<'_>) -> f64| flows.windows(2).any(|pair| of(&pair[0]) != of(&pair[1]));
     if differ(|flow| flow.holdout_percent.0) || differ(|flow| f64::from(flow.window_days)) {
         notes.push(
@@ -504,18 +513,18 @@ mod tests {
         }
     }
 
-    fn said(report: &ExperimentReport) -> Value {
-        serde_json::to_value(answer("e", Wanted::default(), Vec::new(), report)).unwrap()
+    fn results_json(report: &ExperimentReport) -> Value {
+        serde_json::to_value(answer("e", Filters::default(), Vec::new(), report)).unwrap()
     }
 
     #[test]
     fn shards_that_are_missing_are_named_and_noted() {
-        let whole = said(&report(900, 100, Vec::new()));
+        let whole = results_json(&report(900, 100, Vec::new()));
         assert_eq!(
             (&whole["complete"], &whole["unreachableShards"], &whole["notes"]),
             (&json!(true), &json!([]), &json!([LATER]))
         );
-        let part = said(&report(900, 100, vec![ShardId(3), ShardId(7)]));
+        let part = results_json(&report(900, 100, vec![ShardId(3), ShardId(7)]));
         assert_eq!((&part["complete"], &part["unreachableShards"]), (&json!(false), &json!([3, 7])));
         assert!(part["notes"][0].as_str().unwrap().starts_with("2 shards cannot be reached"), "{part}");
     }
@@ -532,8 +541,8 @@ mod tests {
             window_days: 7,
         };
         let noted = |action, (offer, outcome), held| {
-            let wanted = Wanted { offer, outcome, ..Wanted::default() };
-            answer("e", wanted, vec![flow(action)], &report(900, held, Vec::new())).notes
+            let filters = Filters { offer, outcome, ..Filters::default() };
+            answer("e", filters, vec![flow(action)], &report(900, held, Vec::new())).notes
         };
         let none = ControlGroupAction::NoOffers;
         let by_priority = ControlGroupAction::PriorityOnly;
@@ -551,11 +560,12 @@ mod tests {
         let all = (0..=10_000).map(|share| (Phase(share), PhaseTally { first: Timestamp(-i64::from(share)), ..one }));
         let tally = PhasedTally(all.collect());
         assert!(proffer_engine::codec::decode::<PhasedTally>("phases", &proffer_engine::codec::encode(&tally)).is_ok());
-        let told = answer("e", Wanted::default(), Vec::new(), &ExperimentReport { tally, unreachable: Vec::new() });
-        let note = &told.notes[0];
+        let response =
+            answer("e", Filters::default(), Vec::new(), &ExperimentReport { tally, unreachable: Vec::new() });
+        let note = &response.notes[0];
         assert!(note.starts_with("the holdout share changed from 0.04 % (enrolled between 19"), "{note}");
         assert!(note.contains("after 9996 earlier phases") && note.len() < 700, "{note}");
-        assert_eq!((told.phases.len(), told.phases[99].percent.0), (100, 0.0));
+        assert_eq!((response.phases.len(), response.phases[99].percent.0), (100, 0.0));
     }
 
     #[test]
@@ -574,15 +584,15 @@ mod tests {
         let mut one_sided = report(4, 0, Vec::new());
         let treated = &mut one_sided.tally.0.get_mut(&Phase(1_000)).unwrap().arms.treatment;
         (treated.revenue, treated.squares) = (10_000_000, 50_000_000_000_000);
-        let told = said(&one_sided);
-        let arms = &told["arms"];
+        let response = results_json(&one_sided);
+        let arms = &response["arms"];
         assert_eq!(
             (&arms["treatment"]["revenue"], &arms["treatment"]["revenuePerCustomer"]),
             (&json!(10), &json!(2.5))
         );
         assert_eq!((&arms["control"]["rate"], &arms["control"]["rateInterval"]), (&Value::Null, &Value::Null));
         assert_eq!(
-            told["notes"],
+            response["notes"],
             json!(["no customer is enrolled in the control arm yet, so there is nothing to compare"])
         );
     }

@@ -66,9 +66,11 @@ pub(super) fn forecasts(
 ) -> Vec<Forecast> {
     let calendar = view.snapshot.calendar();
     let schedule = &offer.body.schedule;
+
     let forecast = |cap: &CapDefinition| {
         let of_cap = accounts[accounts.partition_point(|account| account.cap < cap.cap)..].iter();
         let account = of_cap.take_while(|account| account.cap == cap.cap).find(|account| account.span.contains(now))?;
+
         let starts = schedule.start_date.as_ref().map_or(offer.created_at, |start| calendar.resolve(start));
         let ends = schedule.end_date.as_ref().map_or(Timestamp::FOREVER, |end| calendar.resolve_end(end));
         let span =
@@ -84,6 +86,7 @@ pub(super) fn forecasts(
             spent: account.spent,
             cost: cap.cost.max(1),
         };
+
         let is_money = cap.origin == CapOrigin::BudgetDaily;
         let amount = |units| amount(cap, units);
         let (runs_out_at, pace) = match account.pacer.as_ref() {
@@ -99,6 +102,7 @@ pub(super) fn forecasts(
             }
             Some(_) | None => (progress.runs_out_at(now), progress.pace(now)),
         };
+
         Some(Forecast {
             key: cap.key.clone(),
             unit: if is_money { "money" } else { cap.count_on.as_str() }.to_owned(),
@@ -110,6 +114,7 @@ pub(super) fn forecasts(
             pace,
         })
     };
+
     let can_run_out = |cap: &&CapDefinition| (cap.origin, cap.limit) != (CapOrigin::Codes, GENERATED_CODES_MAX);
     view.catalog.caps(offer.key).iter().filter(can_run_out).filter_map(forecast).collect()
 }
@@ -160,6 +165,7 @@ impl Progress {
         let due = self.share_of_time(self.span.from.max(self.changed_at), now);
         let is_late =
             used < ON_PACE * due && due >= EVIDENT && due * (self.limit / self.cost) as f64 >= EVENTS_MIN as f64;
+
         if !self.span.contains(now) {
             Pace::Unknown
         } else if self.is_spent() {

@@ -19,7 +19,7 @@ use crate::wire::value::Number;
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "Learned")]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Answer<'a> {
+pub(super) struct LearnedValues<'a> {
     model_id: &'a str,
     /// Number of further combinations of offer and customer group that the tenant's online learners can track.
     room_left: usize,
@@ -83,11 +83,13 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
             row.id
         )));
     }
+
     let learned = ctx.handle().learned(ctx.tenant());
-    let mut mine = learned.tallies().receptions_of(row.key).to_vec();
-    mine.retain(|(place, _)| place.groups.level().map(|level| level.version) == version);
-    let Tally { shown, positive } = sum(&mine);
-    let (offers, has_more) = page.of(catalog, &mine, |(place, _)| place.offer);
+    let mut model_tallies = learned.tallies().receptions_of(row.key).to_vec();
+    model_tallies.retain(|(place, _)| place.groups.level().map(|level| level.version) == version);
+    let Tally { shown, positive } = sum(&model_tallies);
+
+    let (offers, has_more) = page.of(catalog, &model_tallies, |(place, _)| place.offer);
     let offers = offers.into_iter().filter_map(|(offer, counted)| {
         let category = offer.body.category_id.as_ref().and_then(|category| catalog.categories().key_of(&category.0));
         let whole = learned.propensity(offer.key, category).value;
@@ -98,6 +100,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
                 (Weights { everybody: number(shift), features: Vec::new() }, Vec::new())
             }
         };
+
         let Tally { shown, positive } = sum(counted);
         let propensity = number(whole);
         Some(OfOffer {
@@ -111,7 +114,8 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
         })
     });
     let offers: Vec<OfOffer<'_>> = offers.collect();
-    let answer = Answer {
+
+    let answer = LearnedValues {
         model_id: &row.id,
         room_left: RECEPTIONS_PER_TENANT.saturating_sub(learned.tallies().receptions.len()),
         shown,

@@ -32,7 +32,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                      The period defaults to the last 30 days.",
                 )
                 .query(&["from", "to", "groupBy", "offerId", "format"])
-                .answers(&[200], Content::JsonOrCsv(schema_of::<reports::Answer<Vec<reports::Row<'_>>>>)),
+                .answers(&[200], Content::JsonOrCsv(schema_of::<reports::OfferReport<Vec<reports::Row<'_>>>>)),
             reports::get,
         )
         .on(
@@ -43,7 +43,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                      that the reader is up to date, and its cursor stays valid.",
                 )
                 .query(&["cursor", "limit", "from", "customerId"])
-                .response::<decision_log::Answer<'_>>(),
+                .response::<decision_log::DecisionLogPage<'_>>(),
             decision_log::list,
         )
         .on(
@@ -93,7 +93,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                 .summary("Get a model's uplift estimates")
                 .description("Returns the estimated effect of each offer, overall and by group of customers.")
                 .query(&["offerId", "limit", "cursor"])
-                .response::<uplift::Answer<'_>>(),
+                .response::<uplift::UpliftReport<'_>>(),
             uplift::get,
         )
         .on(
@@ -101,7 +101,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                 .summary("Get a model's learned values")
                 .description("Returns what an online learner or a calibrated model has learned about each offer.")
                 .query(&["offerId", "limit", "cursor"])
-                .response::<learned::Answer<'_>>(),
+                .response::<learned::LearnedValues<'_>>(),
             learned::get,
         )
         .on(

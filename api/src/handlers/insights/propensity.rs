@@ -44,9 +44,11 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let catalog = &ctx.view.catalog;
     let offer = in_path(&ctx, catalog.offers(), "offer")?;
     let category = offer.body.category_id.as_ref().and_then(|category| catalog.categories().key_of(&category.0));
+
     let learned = ctx.handle().learned(ctx.tenant());
     let found = learned.propensity(offer.key, category);
     let Tallies { all, offers, categories, .. } = learned.tallies();
+
     let answer = Estimate {
         offer_id: &offer.id,
         propensity: super::number(found.value),

@@ -29,7 +29,7 @@ use crate::wire::value::Number;
 #[derive(schemars::JsonSchema, Serialize, serde::Deserialize)]
 #[schemars(rename = "OfferReport")]
 #[serde(rename_all = "camelCase")]
-pub struct Answer<Rows> {
+pub struct OfferReport<Rows> {
     /// The rows, sorted by day and then by the order in which the entities were created. Groups without records have no row.
     pub items: Rows,
     /// The first day of the period.
@@ -47,7 +47,7 @@ pub struct Answer<Rows> {
 }
 
 /// A column that a row has only if the report groups by it. Its value is null for records without such an entity.
-type Group<'a> = Option<Option<Cow<'a, str>>>;
+type GroupColumn<'a> = Option<Option<Cow<'a, str>>>;
 
 /// The sums of one group. Only the columns that `groupBy` selects are present.
 #[derive(schemars::JsonSchema, Serialize, serde::Deserialize)]
@@ -58,25 +58,25 @@ pub struct Row<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub day: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub offer_id: Group<'a>,
+    pub offer_id: GroupColumn<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub offer_name: Group<'a>,
+    pub offer_name: GroupColumn<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub category_id: Group<'a>,
+    pub category_id: GroupColumn<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub category_name: Group<'a>,
+    pub category_name: GroupColumn<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub creative_id: Group<'a>,
+    pub creative_id: GroupColumn<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub creative_name: Group<'a>,
+    pub creative_name: GroupColumn<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub channel_id: Group<'a>,
+    pub channel_id: GroupColumn<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub channel: Group<'a>,
+    pub channel: GroupColumn<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub placement_id: Group<'a>,
+    pub placement_id: GroupColumn<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub placement: Group<'a>,
+    pub placement: GroupColumn<'a>,
     /// The number of propositions.
     pub proposed: u64,
     /// The number of counted impressions.
@@ -218,6 +218,7 @@ impl Table {
         let group = |is_grouped: bool, value: Option<&'a str>| is_grouped.then(|| value.map(text));
         let rate = |part: u64, whole: u64| (whole > 0).then(|| Number(part as f64 / whole as f64));
         let [repeat, over_cap, holdout, expired, bot, ignored] = sums.uncounted;
+
         Row {
             day: by.day.then(|| Cow::from(&self.dates[day.since(rows[0].0.0) as usize])),
             offer_id: group(by.offer, place.offer_id),
@@ -255,7 +256,7 @@ impl Table {
     fn json(&self) -> Response {
         let date = |day: &Day| day.date().to_string();
         let Report { complete_from, unreachable, view, .. } = &self.report;
-        let answer = Answer {
+        let answer = OfferReport {
             items: self,
             from: date(self.days.start()),
             to: date(self.days.end()),
@@ -264,6 +265,7 @@ impl Table {
             kept_from: (self.days.start() < complete_from).then(|| date(complete_from)),
             unreachable_nodes: unreachable.iter().copied().map(NodeName).collect(),
         };
+
         let mut json = Vec::with_capacity((self.report.rows.len() + 1) * USUAL_ROW_BYTES);
         serde_json::to_writer(&mut json, &answer).expect("answers can be written");
         with_content_type(json.into(), "application/json")
@@ -279,9 +281,11 @@ impl Table {
             (channel, "channelId,channel,"),
             (placement, "placementId,placement,"),
         ];
+
         let mut header: String = groups.iter().filter(|(is_grouped, _)| *is_grouped).map(|(_, names)| *names).collect();
         header += SUM_COLUMNS;
         header.extend(Uncounted::ALL.iter().flat_map(|reason| [",notCounted.", reason.as_str()]).chain(["\n"]));
+
         let mut writer = csv::WriterBuilder::new().has_headers(false).from_writer(header.into_bytes());
         self.rows(without_formula).for_each(|row| writer.serialize(row).expect("all rows have the same columns"));
         with_content_type(writer.into_inner().expect("memory can be written").into(), "text/csv; charset=utf-8")

@@ -31,11 +31,13 @@ pub async fn offers(ctx: Arc<RequestContext>) -> HandlerResult {
     let only_excluded = ctx.query.flag("excluded")?;
     let text = ctx.query.get("text").unwrap_or_default().trim();
     let lower = text.to_lowercase();
+
     let all = ctx.view.catalog.offers().iter().rev().filter(|offer| offer.body.emergency_excluded || !only_excluded);
     let mut found: Vec<_> =
         all.filter(|offer| offer.id == text || offer.body.name.to_lowercase().contains(&lower)).collect();
     found
         .sort_by_cached_key(|offer| (offer.id != text && offer.body.name != text, offer.body.status != Status::Active));
+
     let items = found.iter().take(limit).map(|offer| FoundOffer {
         id: &offer.id,
         name: &offer.body.name,

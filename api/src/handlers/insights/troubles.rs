@@ -69,6 +69,7 @@ enum TroubleKind {
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let limit = limit(&ctx)?;
     let now = ctx.now();
+
     let query = DeliveryQuery { tenant: ctx.tenant().clone(), now, offer: None };
     let (gathered, accounts) = tokio::join!(
         biased;
@@ -76,6 +77,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         ctx.handle().spending(ctx.tenant(), ctx.deadline)
     );
     let accounts = accounts?;
+
     let last_day = LastDay::of(&gathered, now);
     let active = ctx.view.catalog.offers().iter().filter(|offer| offer.body.status == Status::Active);
     let mut found = Vec::new();
@@ -86,6 +88,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     }
     found.sort_dyn_by_key(|(kind, ..)| *kind);
     let total = found.len();
+
     let items = found.into_iter().take(limit).map(|(kind, offer, budget)| {
         let counts: Vec<_> =
             last_day.counts(offer.key).iter().copied().filter(|((_, fate), _)| is_running(*fate)).collect();
@@ -93,6 +96,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         let reason = reasons(&ctx.view.catalog, &counts).into_iter().next().filter(|_| is_never_proposed);
         Trouble { kind, offer_id: &offer.id, offer_name: &offer.body.name, budget, reason }
     });
+
     let unreachable_nodes = gathered.unreachable.iter().copied().map(NodeName).collect();
     let suspended =
         ctx.view.catalog.change_sets().filter_map(|set| {

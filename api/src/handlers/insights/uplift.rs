@@ -17,7 +17,7 @@ use crate::wire::value::Number;
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "Uplift")]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Answer<'a> {
+pub(super) struct UpliftReport<'a> {
     model_id: &'a str,
     learner: &'static str,
     outcome: &'a str,
@@ -92,14 +92,14 @@ impl Estimate {
             tau: effect.map(|effect| number(effect.tau)),
             interval: effect
                 .map(|Effect { interval, .. }| Ends { lower: number(interval.lower), upper: number(interval.upper) }),
-            bucket: word_of(effect.map_or(Bucket::Uncertain, |effect| effect.bucket(control, mean.unwrap_or(0.0)))),
+            bucket: bucket_name(effect.map_or(Bucket::Uncertain, |effect| effect.bucket(control, mean.unwrap_or(0.0)))),
             treatment: cohorts.treated.into(),
             control: cohorts.control.into(),
         }
     }
 }
 
-fn word_of(bucket: Bucket) -> &'static str {
+fn bucket_name(bucket: Bucket) -> &'static str {
     match bucket {
         Bucket::Persuadable => "persuadable",
         Bucket::SureThing => "sure_thing",
@@ -132,6 +132,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let page = Page::read(&ctx)?;
     let catalog = &*ctx.view.catalog;
     let row = in_path(&ctx, catalog.models(), "algorithm model")?;
+
     // Of a model that says a propensity: what flows learned that name no uplift model.
     let (model, of) = match row.body.typed() {
         Some(ModelConfig::Uplift(model)) => (model, Some(row.key)),
@@ -139,17 +140,20 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
             (UpliftModel { learner: Learner::T, outcome: "conversion".to_owned(), features: Vec::new() }, None)
         }
     };
+
     let learned = ctx.handle().learned(ctx.tenant());
-    let mine = learned.tallies().strata_of(of);
-    let all = sum(mine);
+    let model_strata = learned.tallies().strata_of(of);
+    let all = sum(model_strata);
     let mean = all.control.rate();
     let effect = Surfaces::new([all].iter()).map(|surfaces| surfaces.overall());
-    let (offers, has_more) = page.of(catalog, mine, |(place, _)| place.offer);
+
+    let (offers, has_more) = page.of(catalog, model_strata, |(place, _)| place.offer);
     let offers: Vec<OfOffer<'_>> = offers
         .into_iter()
         .map(|(offer, counted)| OfOffer::new(&offer.id, &offer.body.name, &model, counted, mean))
         .collect();
-    let answer = Answer {
+
+    let answer = UpliftReport {
         model_id: &row.id,
         learner: model.learner.as_str(),
         outcome: &model.outcome,

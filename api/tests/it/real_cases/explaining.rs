@@ -79,7 +79,7 @@ async fn names_work_wherever_ids_do() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_draft_is_said_not_to_be_live() {
+async fn a_draft_is_reported_as_not_live() {
     let shop = Shop::open().await;
     let mut draft = shop.post("offers", json!({"name": "B"})).await;
     assert!(draft["warnings"].to_string().contains("NOT LIVE"));

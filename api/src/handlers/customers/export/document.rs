@@ -55,7 +55,7 @@ pub(in crate::handlers::customers) struct Export<'a> {
 #[derive(Default, schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "ExportedThing")]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Thing<'a> {
+pub(super) struct EntityIds<'a> {
     pub(super) offer_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) creative_id: Option<&'a str>,
@@ -71,7 +71,7 @@ pub(super) struct Thing<'a> {
 pub(super) struct Shown<'a> {
     pub(super) at: String,
     #[serde(flatten)]
-    pub(super) thing: Thing<'a>,
+    pub(super) ids: EntityIds<'a>,
     pub(super) times: u32,
 }
 
@@ -79,19 +79,19 @@ pub(super) struct Shown<'a> {
 pub(super) struct At<'a> {
     pub(super) at: String,
     #[serde(flatten)]
-    pub(super) thing: Thing<'a>,
+    pub(super) ids: EntityIds<'a>,
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 pub(super) struct Count<'a> {
     #[serde(flatten)]
-    pub(super) of: Of<'a>,
+    pub(super) of: CountScope<'a>,
     pub(super) times: u64,
 }
 
 /// The entity whose impressions are counted, such as a channel or a category.
 #[derive(schemars::JsonSchema, serde::Serialize)]
-pub(super) struct Of<'a> {
+pub(super) struct CountScope<'a> {
     pub(super) scope: &'static str,
     pub(super) id: Option<&'a str>,
 }
@@ -113,7 +113,7 @@ pub(super) struct Outcome<'a> {
     pub(super) timestamp: Option<String>,
     pub(super) outcome: Option<&'a str>,
     #[serde(flatten)]
-    pub(super) thing: Thing<'a>,
+    pub(super) ids: EntityIds<'a>,
     /// The outcome's value in the reporting currency. A refund is negative.
     pub(super) conversion_value: Option<Number>,
     /// The reported amount before currency conversion. Absent if its currency is unknown.
@@ -168,7 +168,7 @@ pub(super) struct Held<'a> {
 #[serde(rename_all = "camelCase")]
 pub(super) struct PolicyHeld<'a> {
     #[serde(flatten)]
-    pub(super) of: Of<'a>,
+    pub(super) of: CountScope<'a>,
     pub(super) decision: String,
     pub(super) rank: u16,
     pub(super) expires_at: String,
@@ -188,14 +188,14 @@ pub(super) struct Decision<'a> {
     pub(super) decision: String,
     pub(super) at: String,
     pub(super) answerable_until: String,
-    pub(super) outcomes: Vec<Answer<'a>>,
+    pub(super) outcomes: Vec<DecisionOutcome<'a>>,
     /// Ranks of the propositions whose reserved units were released.
     pub(super) lapsed_ranks: BTreeSet<u16>,
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "ExportedAnswer")]
-pub(super) struct Answer<'a> {
+pub(super) struct DecisionOutcome<'a> {
     pub(super) rank: u16,
     pub(super) outcome: Option<&'a str>,
 }
@@ -217,7 +217,7 @@ pub(super) struct Key<'a> {
 pub(super) struct SeriesEntry<'a> {
     pub(super) metric: Option<&'a str>,
     #[serde(flatten)]
-    pub(super) thing: Thing<'a>,
+    pub(super) ids: EntityIds<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) property: Option<&'a str>,
     pub(super) tallies: Vec<TallyEntry>,

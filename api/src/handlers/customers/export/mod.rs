@@ -26,8 +26,8 @@ use proffer_engine::profile::tallies::experiments::{ExperimentId, Participation}
 use proffer_engine::time::{Span, Timestamp};
 
 use self::document::{
-    Answer, At, Cap, CapName, Count, Decision, Earlier, Experiment, Held, Key, Mandatory, Mark, Merged, Of, Opened,
-    Outcome, Period, PolicyHeld, Reaction, SeriesEntry, Shown, TallyEntry, Thing, TraceEntry,
+    At, Cap, CapName, Count, CountScope, Decision, DecisionOutcome, Earlier, EntityIds, Experiment, Held, Key,
+    Mandatory, Mark, Merged, Opened, Outcome, Period, PolicyHeld, Reaction, SeriesEntry, Shown, TallyEntry, TraceEntry,
 };
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::customers::profiles::{Metrics, Values, customer, describe_opt_out, rows};
@@ -46,6 +46,7 @@ pub async fn export(ctx: Arc<RequestContext>) -> HandlerResult {
         None if traces.is_empty() => return Err(Problem::not_found(format!("profile {:?}", customer.0))),
         None => ProfileView::default(),
     };
+
     let names = Names::of(&view.catalog, &profile);
     let traces = traces.iter().map(|kept| TraceEntry {
         id: kept.id(),
@@ -69,6 +70,7 @@ impl<'a> Names<'a> {
     fn of(catalog: &'a TenantCatalog, profile: &ProfileView) -> Self {
         let mut names = Names { catalog, caps: BTreeMap::new(), experiments: BTreeMap::new() };
         let Some(interactions) = &profile.interactions else { return names };
+
         let used = interactions.cap_uses.iter().map(|of| of.cap);
         let wanted: BTreeSet<CapKey> =
             used.chain(interactions.reservations.iter().map(|held| held.cap)).collect_by_insert();
@@ -79,6 +81,7 @@ impl<'a> Names<'a> {
             });
             names.caps = caps.collect_by_insert();
         }
+
         if !interactions.experiments.participations().is_empty() {
             names.experiments.insert(ExperimentId::of(GLOBAL_HOLDOUT), GLOBAL_HOLDOUT);
             for flow in catalog.flows().iter() {
@@ -89,6 +92,7 @@ impl<'a> Names<'a> {
                 names.experiments.extend(run.map(|key| (ExperimentId::of(key), key)));
             }
         }
+
         names
     }
 
@@ -108,29 +112,29 @@ impl<'a> Names<'a> {
     }
 
     fn exposure(&self, seen: &Exposure, times: u32) -> Shown<'a> {
-        let thing = Thing {
+        let ids = EntityIds {
             offer_id: self.offer(seen.offer),
             creative_id: self.catalog.creatives().id_of(seen.creative),
             channel_id: self.catalog.channels().id_of(seen.channel),
             placement_id: self.catalog.placements().id_of(seen.placement()),
             category_id: seen.category().and_then(|category| self.catalog.categories().id_of(category)),
         };
-        Shown { at: iso(seen.at()), thing, times }
+        Shown { at: iso(seen.at()), ids, times }
     }
 
-    fn counted(&self, counted: Counted) -> Of<'a> {
+    fn counted(&self, counted: Counted) -> CountScope<'a> {
         match counted {
-            Counted::All => Of { scope: "global", id: None },
-            Counted::Offer(key) => Of { scope: "offer", id: self.offer(key) },
-            Counted::Creative(key) => Of { scope: "creative", id: self.catalog.creatives().id_of(key) },
-            Counted::Category(key) => Of { scope: "category", id: self.catalog.categories().id_of(key) },
-            Counted::Channel(key) => Of { scope: "channel", id: self.catalog.channels().id_of(key) },
-            Counted::Placement(key) => Of { scope: "placement", id: self.catalog.placements().id_of(key) },
+            Counted::All => CountScope { scope: "global", id: None },
+            Counted::Offer(key) => CountScope { scope: "offer", id: self.offer(key) },
+            Counted::Creative(key) => CountScope { scope: "creative", id: self.catalog.creatives().id_of(key) },
+            Counted::Category(key) => CountScope { scope: "category", id: self.catalog.categories().id_of(key) },
+            Counted::Channel(key) => CountScope { scope: "channel", id: self.catalog.channels().id_of(key) },
+            Counted::Placement(key) => CountScope { scope: "placement", id: self.catalog.placements().id_of(key) },
         }
     }
 
     fn at(&self, offer: OfferKey, at: Timestamp) -> At<'a> {
-        At { at: iso(at), thing: Thing { offer_id: self.offer(offer), ..Thing::default() } }
+        At { at: iso(at), ids: EntityIds { offer_id: self.offer(offer), ..EntityIds::default() } }
     }
 
     fn cap_use(&self, of: &CapUse) -> Cap<'a> {
@@ -187,11 +191,11 @@ impl<'a> Names<'a> {
         };
         SeriesEntry {
             metric: self.catalog.metrics().get(series.metric).map(|row| row.body.name.as_str()),
-            thing: Thing {
+            ids: EntityIds {
                 offer_id: group.offer.and_then(|key| self.offer(key)),
                 channel_id: group.channel.and_then(|key| self.catalog.channels().id_of(key)),
                 category_id: group.category.and_then(|key| self.catalog.categories().id_of(key)),
-                ..Thing::default()
+                ..EntityIds::default()
             },
             property: group.property.as_deref(),
             tallies,
@@ -204,12 +208,13 @@ impl<'a> Names<'a> {
             at: iso(window.at),
             window_days: window.days,
         };
-        let reaction = |heard: &proffer_engine::profile::tallies::experiments::Reaction| Reaction {
-            offer_id: heard.offer.and_then(|offer| self.offer(offer)),
-            outcome: self.outcome(heard.outcome),
-            times: heard.times,
-            conversion_value: money(heard.value),
+        let reaction = |stored: &proffer_engine::profile::tallies::experiments::Reaction| Reaction {
+            offer_id: stored.offer.and_then(|offer| self.offer(offer)),
+            outcome: self.outcome(stored.outcome),
+            times: stored.times,
+            conversion_value: money(stored.value),
         };
+
         let model = |key| self.catalog.models().id_of(key);
         let side = |side: &proffer_engine::profile::tallies::phases::Side| document::Side {
             model_id: model(side.contest.model),
@@ -219,6 +224,7 @@ impl<'a> Names<'a> {
             moved: side.moved,
             percent: Number(side.phase.percent()),
         };
+
         Experiment {
             experiment_key: self.experiments.get(&part.experiment).copied(),
             arm: if part.control { "control" } else { "treatment" },
@@ -242,9 +248,10 @@ impl<'a> Names<'a> {
             };
             decisions.insert(record.decision, known);
         }
+
         for answer in &interactions.answers {
             if let Some(decision) = decisions.get_mut(&answer.decision) {
-                decision.outcomes.push(Answer { rank: answer.rank, outcome: self.outcome(answer.outcome) });
+                decision.outcomes.push(DecisionOutcome { rank: answer.rank, outcome: self.outcome(answer.outcome) });
             }
         }
         for lapsed in &interactions.lapsed {
@@ -252,6 +259,7 @@ impl<'a> Names<'a> {
                 decision.lapsed_ranks.insert(lapsed.rank);
             }
         }
+
         interactions.decisions.iter().filter_map(|record| decisions.remove(&record.decision)).collect()
     }
 }
@@ -305,6 +313,7 @@ fn contact_counts<'a>(names: &Names<'a>, profile: &ProfileView, now: Timestamp) 
         interactions: profile.interactions.clone(),
         ..Profile::default()
     };
+
     let older =
         profile.interactions.iter().flat_map(|interactions| interactions.older.iter().map(|(counted, _)| *counted));
     let seen = profile.exposures.iter().flat_map(|seen| {
@@ -313,6 +322,7 @@ fn contact_counts<'a>(names: &Names<'a>, profile: &ProfileView, now: Timestamp) 
     });
     let is_wide = |counted: &Counted| matches!(counted, Counted::All | Counted::Channel(_) | Counted::Category(_));
     let counted: BTreeSet<Counted> = older.filter(is_wide).chain(seen).chain([Counted::All]).collect_by_insert();
+
     let count =
         |counted| Count { of: names.counted(counted), times: history.impressions(counted, Window::Lifetime, now) };
     counted.into_iter().map(count).collect()
@@ -336,6 +346,7 @@ fn describe<'a>(
     let interactions = profile.interactions.as_deref().unwrap_or(&NONE);
     let count = |(counted, times): &(Counted, u32)| Count { of: names.counted(*counted), times: u64::from(*times) };
     let mark = |hash: u64, offer_id, until| Mark { hash: format!("{hash:016x}"), offer_id, until: iso(until) };
+
     Export {
         customer_id,
         exported_at: iso(now),
@@ -358,10 +369,10 @@ fn describe<'a>(
                 at: iso(of.at),
                 timestamp: (of.client_lag_ms != 0).then(|| iso(Timestamp(of.at.0.saturating_sub(of.client_lag_ms)))),
                 outcome: names.outcome(of.outcome),
-                thing: Thing {
+                ids: EntityIds {
                     offer_id: names.offer(of.offer),
                     category_id: of.category.and_then(|category| names.catalog.categories().id_of(category)),
-                    ..Thing::default()
+                    ..EntityIds::default()
                 },
                 conversion_value: of.value.map(|amount| money(amount.value)),
                 original: of.value.and_then(original),

@@ -84,6 +84,7 @@ pub async fn answer(ctx: Arc<RequestContext>) -> HandlerResult {
     let model = find_model(catalog, "modelKey", body.model_key.as_ref(), false)?;
     let reward_model = find_model(catalog, "rewardModelKey", body.reward_model_key.as_ref(), true)?;
     let flow = body.decision_flow_key.map(|key| find_flow(catalog, &key.0)).transpose()?;
+
     let ids = body.trace_ids.iter().map(|id| decision_id(id)).collect::<Option<BTreeSet<_>>>();
     let ids = ids.filter(|ids| ids.len() <= WHAT_IF_TRACES_MAX);
     let ids = ids.ok_or_else(|| {
@@ -92,12 +93,14 @@ pub async fn answer(ctx: Arc<RequestContext>) -> HandlerResult {
             format!("must be a list of at most {WHAT_IF_TRACES_MAX} traceId values from the decision log"),
         )
     })?;
+
     let time = |pointer: &str, text: Option<&str>, default: Timestamp| {
         let time = text.map_or(Some(default), |text| ctx.view.snapshot.calendar().parse_relative(text, ctx.now()));
         time.ok_or_else(|| Problem::invalid(pointer, "must be a time, such as 2026-06-01T09:00:00Z"))
     };
     let from = time("/from", body.from.as_deref(), Timestamp(0))?;
     let span = Span { from, until: time("/until", body.until.as_deref(), Timestamp::FOREVER)? };
+
     let traces = ctx.handle().find_traces(ctx.tenant(), ids, span, ctx.deadline).await?;
     run_while_wanted(&ctx, move |ctx, proceed| {
         let snapshot = ctx.view.snapshot.candidate(&ctx.view.catalog, model, reward_model);
@@ -110,6 +113,7 @@ pub async fn answer(ctx: Arc<RequestContext>) -> HandlerResult {
             } else if !proceed() {
                 return Err(Problem::Timeout);
             }
+
             let scored = std::mem::take(&mut scratch.absent_features);
             let absent =
                 scored.iter().flat_map(|one| one.features.iter().map(move |(feature, _)| (one.model, feature)));
@@ -119,6 +123,7 @@ pub async fn answer(ctx: Arc<RequestContext>) -> HandlerResult {
                     .filter(|one| one.model == *model)
                     .all(|one| one.features.iter().any(|(own, _)| own == *feature))
             };
+
             let [predicted_reward, candidate_reward] = found.map_or([0.0; 2], |found| found.predicted);
             items.push(CounterfactualItem {
                 trace_id: kept.id(),
@@ -134,6 +139,7 @@ pub async fn answer(ctx: Arc<RequestContext>) -> HandlerResult {
                 degraded: decision.remarks.degraded,
             });
         }
+
         Ok(json_ok(&Counterfactuals { items }))
     })
     .await

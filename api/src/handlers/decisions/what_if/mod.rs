@@ -49,19 +49,21 @@ pub async fn what_if(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: WhatIf = typed(&ctx.json()?)?;
     let ops = read_changes(&ctx.view.catalog, &body.changes)?;
     let flow = body.decision_flow_key.map(|key| key.0);
+
     if let Some(profiles) = &body.profiles {
         if !body.traces.is_empty() {
             return Err(Problem::invalid("/profiles", "cannot be combined with traces; send only one of the two"));
         }
         let spec = profiles.spec(&ctx, WHAT_IF_PROFILES_MAX)?;
-        let trying = Arc::clone(&ctx);
-        let variant = offloaded(&ctx.app, move || Variant::new(&trying, ops, flow.as_deref())).await??;
+        let task_ctx = Arc::clone(&ctx);
+        let variant = offloaded(&ctx.app, move || Variant::new(&task_ctx, ops, flow.as_deref())).await??;
         return sample::answer(&ctx, spec, variant);
     }
+
     let traces = read_traces(&ctx, &body.traces).await?;
-    let trying = Arc::clone(&ctx);
+    let task_ctx = Arc::clone(&ctx);
     let report = offloaded(&ctx.app, move || {
-        let variant = Variant::new(&trying, ops, flow.as_deref())?;
+        let variant = Variant::new(&task_ctx, ops, flow.as_deref())?;
         let mut found = Comparison::default();
         variant.compare(&traces, &mut found);
         Ok::<_, Problem>(variant.report(&found))
@@ -78,6 +80,7 @@ async fn read_traces(ctx: &RequestContext, texts: &[String]) -> Result<Vec<Trace
     if texts.len() > WHAT_IF_TRACES_MAX {
         return Err(Problem::invalid("/traces", format!("must have at most {WHAT_IF_TRACES_MAX} items")));
     }
+
     let mut faults = Faults::new();
     let mut read = Vec::with_capacity(texts.len());
     for (index, text) in texts.iter().enumerate() {
@@ -97,6 +100,7 @@ fn read_changes(catalog: &TenantCatalog, changes: &[Change]) -> Result<Vec<Op>, 
     if changes.len() > CHANGES_MAX {
         return Err(Problem::invalid("/changes", format!("must have at most {CHANGES_MAX} items")));
     }
+
     faults.within("changes", |faults| {
         for (index, change) in changes.iter().enumerate() {
             let mut change = Change { force: change.delete, ..change.clone() };

@@ -82,6 +82,7 @@ impl Report {
         let keys: BTreeSet<OfferKey> =
             found.before.offers.keys().chain(found.after.offers.keys()).copied().collect_by_insert();
         let times = |totals: &Totals, key: OfferKey| totals.offers.get(&key).copied().unwrap_or(0);
+
         let mut offers = Vec::new();
         let mut caps = Vec::new();
         for key in keys {
@@ -96,10 +97,12 @@ impl Report {
             });
             caps.extend(caps_of(key, &offer.id, [(before, &found.before), (after, &found.after)]));
         }
+
         offers.sort_dyn_by_key(|moved| std::cmp::Reverse(moved.before.abs_diff(moved.after)));
         offers.truncate(WHAT_IF_OFFERS_MAX);
         caps.sort_dyn_by(|one: &CapMoved, other| other.by().total_cmp(&one.by()));
         caps.truncate(WHAT_IF_OFFERS_MAX);
+
         Report {
             decisions: found.decisions,
             changed: found.changed,
@@ -128,6 +131,7 @@ fn caps_of(offer: OfferKey, id: &str, sides: [(&TenantCatalog, &Totals); 2]) -> 
             taken.entry(&cap.key).or_insert((unit, [0.0; 2])).1[side] = amount;
         }
     }
+
     let moved = taken.into_iter().map(|(key, (unit, [before, after]))| CapMoved {
         offer_id: id.to_owned(),
         key: key.to_owned(),

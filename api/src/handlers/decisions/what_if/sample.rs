@@ -15,7 +15,7 @@ use super::report::Report;
 use super::variant::Variant;
 use crate::context::app::App;
 use crate::context::request::RequestContext;
-use crate::handlers::decisions::batch_run::{BatchRun, BatchSpec, Step, Wanted};
+use crate::handlers::decisions::batch_run::{BatchRun, BatchSpec, RequestTemplate, Step};
 use crate::handlers::lines::{self, Lines, line, stream};
 use crate::handlers::pausing::offloaded;
 use crate::limits::{WHAT_IF_PROFILES, WHAT_IF_PROFILES_PROGRESS, WHAT_IF_TRACES_AT_ONCE};
@@ -39,15 +39,15 @@ record! {
 }
 
 impl Sample {
-    /// Validates the sample against the maximum size `most`, and returns the batch of dry runs that draws it.
-    pub(super) fn spec(&self, ctx: &RequestContext, most: u32) -> Result<BatchSpec, Problem> {
-        if !(1..=most).contains(&self.limit) {
-            let message = format!("must be from 1 to {most}");
+    /// Validates the sample against the maximum size `max_size`, and returns the batch of dry runs that draws it.
+    pub(super) fn spec(&self, ctx: &RequestContext, max_size: u32) -> Result<BatchSpec, Problem> {
+        if !(1..=max_size).contains(&self.limit) {
+            let message = format!("must be from 1 to {max_size}");
             return Err(Problem::invalid("/profiles/limit", message));
         }
         let segment = self.segment.as_ref().map(|segment| Arc::clone(&segment.0));
-        let wanted = Wanted { request: &self.request, pointer: "/profiles/request", dry_run: true };
-        let spec = BatchSpec::new(ctx, String::new(), segment, self.include_visitors, &wanted)?;
+        let template = RequestTemplate { request: &self.request, pointer: "/profiles/request", dry_run: true };
+        let spec = BatchSpec::new(ctx, String::new(), segment, self.include_visitors, &template)?;
         Ok(spec.sampled(u64::from(self.limit)))
     }
 }
@@ -57,7 +57,7 @@ impl Sample {
 /// # Errors
 /// Too many batches are running.
 pub(super) fn answer(ctx: &Arc<RequestContext>, spec: BatchSpec, variant: Variant) -> Result<Response, Problem> {
-    let place = ctx.app.fairness.admit_batch(ctx.tenant())?;
+    let permit = ctx.app.fairness.admit_batch(ctx.tenant())?;
     let sampling = Sampling {
         app: Arc::clone(&ctx.app),
         variant: Arc::new(variant),
@@ -65,7 +65,7 @@ pub(super) fn answer(ctx: &Arc<RequestContext>, spec: BatchSpec, variant: Varian
         waiting: Vec::new(),
         found: Comparison::default(),
     };
-    Ok(stream(sampling, place))
+    Ok(stream(sampling, permit))
 }
 
 struct Sampling {
@@ -135,7 +135,7 @@ impl Sampling {
 /// Returns the trace in the response body of a dry run.
 pub(super) fn trace_in(app: &App, answer: &[u8]) -> Option<Trace> {
     #[derive(Deserialize)]
-    struct Answer {
+    struct TracedResponse {
         meta: Meta,
     }
     #[derive(Deserialize)]
@@ -146,5 +146,5 @@ pub(super) fn trace_in(app: &App, answer: &[u8]) -> Option<Trace> {
     struct Record {
         record: Option<String>,
     }
-    traces::open(&app.config.token_keys, &serde_json::from_slice::<Answer>(answer).ok()?.meta.trace.record?)
+    traces::open(&app.config.token_keys, &serde_json::from_slice::<TracedResponse>(answer).ok()?.meta.trace.record?)
 }

@@ -35,6 +35,7 @@ impl Variant {
         for op in ops {
             variant.rehearse(revision, &ctx.command(op))?;
         }
+
         let changed = variant.tenant(ctx.tenant()).ok_or(Problem::Internal)?.clone();
         let flow = flow.map(|key| find_flow(&changed, key)).transpose()?;
         let snapshot = Snapshot::compile(ctx.tenant(), &changed, revision);

@@ -372,18 +372,21 @@ impl<'a> Renderer<'a> {
         let mut date = (Day(0), Day(0).date().to_string());
         let mut head = Vec::new();
         let mut places = HashMap::<Dimensions, Vec<u8>>::new();
+
         for entry @ LogEntry { id, record, items, .. } in entries {
             let Some(content) =
                 record.as_ref().map_or(Some(Content::Watermark), |record| self.content(record, entry.is_committed_gap))
             else {
                 continue;
             };
+
             let day = self.day(entry);
             if date.0 != day {
                 date = (day, day.date().to_string());
             }
             head.clear();
             push_members(&Head { time: &instant(entry.time), day: &date.1, content }, &mut head);
+
             for index in items.clone() {
                 // An id has no character that needs an escape.
                 json.extend_from_slice(b"\n{\"id\":\"");
@@ -394,6 +397,7 @@ impl<'a> Renderer<'a> {
                 }
                 json.push(b'"');
                 json.extend_from_slice(&head);
+
                 if let Some(LogRecord { body: RecordBody::Decision { decision, spend, .. }, .. }) = record {
                     if let Some(chosen) = decision.propositions.get(index as usize) {
                         let place = places.entry(chosen.dimensions).or_default();
@@ -527,6 +531,7 @@ impl<'a> Renderer<'a> {
         let withheld = decision.ghosts.iter().filter_map(|ghost| catalog.offers().id_ever(ghost.offer));
         let model =
             |key| catalog.models().get(key).and_then(|row| row.body.key.as_deref()).or(catalog.models().id_ever(key));
+
         Choice {
             rank,
             kind: match chosen.map(|chosen| chosen.kind) {

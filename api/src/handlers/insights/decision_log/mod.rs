@@ -41,7 +41,7 @@ pub struct Page<Items> {
 }
 
 /// The type from which the route's schema is derived.
-pub(super) type Answer<'a> = Page<Vec<LogItem<'a>>>;
+pub(super) type DecisionLogPage<'a> = Page<Vec<LogItem<'a>>>;
 
 /// `GET /api/v1/decision-log?cursor&limit&from&customerId`: returns the next records.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
@@ -55,6 +55,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         }
         id => id.map(CustomerId::new),
     };
+
     // A cursor skips the records that its filter left out, so it is valid only for the same tenant and customer.
     let scope = ctx.handle().customer_hash(ctx.tenant(), customer.as_ref().unwrap_or(&CustomerId::new("")));
     let since = since(&ctx)?;
@@ -68,12 +69,14 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         })?,
         None => LogCursor::starting_at(since),
     };
+
     let found = match &customer {
         Some(customer) => Some(ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline).await?),
         None => None,
     };
     let LogPage { entries, cursor, is_up_to_date, unreachable, view } =
         ctx.handle().read_log(&ctx.view, (cursor, limit), found.as_ref(), ctx.deadline).await?;
+
     let content = [&[CURSOR_FORMAT], &codec::encode(&(scope, cursor))[..]].concat();
     let next_cursor = URL_SAFE_NO_PAD.encode(ctx.app.config.token_keys.seal_bytes(&content));
     let app = Arc::clone(&ctx.app);
@@ -82,6 +85,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         let page = Page { items: [(); 0], next_cursor, up_to_date: is_up_to_date, unreachable_nodes };
         let empty = serde_json::to_vec(&page).expect("answers can be written");
         let (before, after) = empty.split_at(r#"{"items":["#.len());
+
         let records: usize = entries.iter().map(|entry| entry.items.len()).sum();
         let mut json = Vec::with_capacity(empty.len() + records * USUAL_RECORD_BYTES);
         json.extend_from_slice(before);

@@ -73,13 +73,15 @@ pub async fn forecast(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: ForecastRequest = typed(&ctx.json()?)?;
     let span = read_span(&ctx, &body.until.0)?;
     let ops = read_changes(&ctx.view.catalog, &body.changes)?;
-    let place = ctx.app.fairness.admit_batch(ctx.tenant())?;
+
+    let permit = ctx.app.fairness.admit_batch(ctx.tenant())?;
     let (batch_run, traces) = read_sample(&ctx, &body).await?;
     let (days, accounts) = tokio::join!(
         biased;
         ctx.handle().days(ctx.tenant(), ctx.deadline),
         ctx.handle().spending(ctx.tenant(), ctx.deadline)
     );
+
     let calendar = ctx.view.snapshot.calendar();
     let mut at = span.from;
     let [today, yesterday, before] = std::array::from_fn(|_| {
@@ -89,6 +91,7 @@ pub async fn forecast(ctx: Arc<RequestContext>) -> HandlerResult {
         let is_whole = days.unreachable.is_empty() && days.answers.iter().all(|(_, report)| report.since <= day.from);
         if is_whole { Day::sum(day, &days.answers) } else { Day::empty(day) }
     });
+
     let per_day = match body.decisions_per_day.unwrap_or(yesterday.decisions()) {
         per_day @ 1..=FORECAST_DECISIONS_MAX => per_day,
         _ if body.decisions_per_day.is_some() => {
@@ -101,16 +104,18 @@ pub async fn forecast(ctx: Arc<RequestContext>) -> HandlerResult {
             ));
         }
     };
+
     let has_changes = !ops.is_empty();
-    let trying = Arc::clone(&ctx);
-    let variant = offloaded(&ctx.app, move || Variant::new(&trying, ops, None)).await??;
+    let task_ctx = Arc::clone(&ctx);
+    let variant = offloaded(&ctx.app, move || Variant::new(&task_ctx, ops, None)).await??;
     let returning = body.returning_percent.map(|percent| f64::from(percent.0) / 100.0);
     let setting =
         Setting { variant, has_changes, span, per_day, returning, accounts: accounts?, today, yesterday, before };
+
     let stage = Stage::Sampling(batch_run, traces);
     Ok(stream(
         Forecasting { app: Arc::clone(&ctx.app), view: Arc::clone(&ctx.view), setting: Arc::new(setting), stage },
-        place,
+        permit,
     ))
 }
 
@@ -243,7 +248,7 @@ fn progress(stage: &'static str, done: usize) -> Bytes {
 impl Forecasting {
     /// Collects traces of dry-run decisions until the next progress line is due.
     async fn sample(&self, mut batch_run: Box<BatchRun>, mut sampled: Vec<Trace>) -> Result<(Stage, Bytes), Problem> {
-        let goes_on = loop {
+        let continues = loop {
             match batch_run.next().await? {
                 Some(Step::Decided(_, answer)) => sampled.extend(trace_in(&self.app, &answer)),
                 Some(Step::Failed(..)) => {}
@@ -252,7 +257,7 @@ impl Forecasting {
             }
         };
         let line = progress("sampling", sampled.len());
-        Ok((Stage::Sampling(goes_on.then_some(batch_run), sampled), line))
+        Ok((Stage::Sampling(continues.then_some(batch_run), sampled), line))
     }
 }
 
@@ -261,12 +266,13 @@ impl Forecasting {
 fn compute(app: &App, pause: &dyn Fn(), setting: &Setting, stage: Stage) -> Result<(Stage, Bytes), Problem> {
     let clock = &app.config.clock;
     let catalogs = setting.variant.both();
-    let goes_on = |forecast: &mut Forecast| {
+    let continues = |forecast: &mut Forecast| {
         let until = clock.thread_time() + FORECAST_SLICE;
         let mut visits = (0..FORECAST_SLICE_VISITS).take_while(|_| clock.thread_time() < until).inspect(|_| pause());
         visits.all(|_| forecast.advance(&catalogs))
     };
     let report = |forecast, check| (Stage::Over, line(&ForecastReport::new(setting, forecast, check)));
+
     Ok(match stage {
         Stage::Sampling(_, traces) if traces.is_empty() => {
             return Err(Problem::invalid(
@@ -279,14 +285,14 @@ fn compute(app: &App, pause: &dyn Fn(), setting: &Setting, stage: Stage) -> Resu
             let forecast = setting.begin(traces.into_iter().map(Visitor::new).collect());
             (Stage::Forecasting(Box::new(forecast)), progress("forecasting", 1))
         }
-        Stage::Forecasting(mut forecast) => match (goes_on(&mut forecast), forecast.days().len()) {
+        Stage::Forecasting(mut forecast) => match (continues(&mut forecast), forecast.days().len()) {
             (true, day) => (Stage::Forecasting(forecast), progress("forecasting", day)),
             (false, _) => match setting.begin_check(forecast.demand()) {
                 Some(check) => (Stage::Checking(Box::new([*forecast, check])), progress("checking", 1)),
                 None => report(&forecast, None),
             },
         },
-        Stage::Checking(mut both) => match goes_on(&mut both[1]) {
+        Stage::Checking(mut both) => match continues(&mut both[1]) {
             true => (Stage::Checking(both), progress("checking", 1)),
             false => report(&both[0], Some(&both[1])),
         },

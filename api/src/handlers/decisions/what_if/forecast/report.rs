@@ -113,6 +113,7 @@ impl ForecastReport {
     pub(super) fn new(setting: &Setting, forecast: &Forecast, check: Option<&Forecast>) -> Self {
         let demand = forecast.demand();
         let calendar = setting.variant.both()[1].snapshot.calendar();
+
         let keys: BTreeSet<OfferKey> =
             forecast.in_force().keys().chain(forecast.changed().keys()).copied().collect_by_insert();
         let mut ranked: Vec<OfferKey> = keys.iter().copied().collect();
@@ -121,6 +122,7 @@ impl ForecastReport {
             let after = total(forecast.changed(), *offer);
             Reverse((after.abs_diff(before), after))
         });
+
         let describe = |offer: &OfferKey| OfferForecast::new(setting, forecast, check, *offer);
         let checked: BTreeSet<OfferKey> = check
             .iter()
@@ -128,6 +130,7 @@ impl ForecastReport {
             .chain(setting.yesterday.proposed.keys())
             .copied()
             .collect();
+
         ForecastReport {
             r#type: "report",
             from: iso(setting.span.from),
@@ -153,8 +156,10 @@ impl OfferForecast {
             let row = changed.offers().get(offer).or_else(|| in_force.offers().get(offer))?;
             Some((row.id.to_string(), row.body.name.clone()))
         };
+
         let Outcome { mut by_day, exhausted_at, lost } = forecast.changed().get(&offer).cloned().unwrap_or_default();
         by_day.resize(forecast.days().len(), 0);
+
         let loss = |(reason, explained)| {
             let entry =
                 Words { catalog: changed, compact: false }.removed_entry(&Removed { offer, reason, pacing: None })?;
@@ -167,6 +172,7 @@ impl OfferForecast {
         let taken = |(other, propositions)| {
             name(other).map(|(offer_id, offer_name)| Taken { offer_id, offer_name, propositions })
         };
+
         let (offer_id, offer_name) = name(offer)?;
         Some(OfferForecast {
             offer_id,
