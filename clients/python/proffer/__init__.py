@@ -47,11 +47,11 @@ class Problem(Exception):
     """Why a call was not answered as asked (RFC 9457)."""
 
     def __init__(self, document: types.Problem, retry_after: float = RETRY_AFTER, url: str = "") -> None:
-        super().__init__(f"{document['status']}: {document['title']} {document['detail']} ({url})")
+        super().__init__(f"{document['status']} {document['title']}: {document['detail']} ({url})")
         self.url = url
         """Which of the client's URLs was asked."""
         self.document = document
-        """All that was said of it: `errors` points at the members to blame."""
+        """The full problem document. Its `errors` lists the invalid fields."""
         self.status: int = document["status"]
         """The HTTP status; 0: there was no answer."""
         self.retryable: bool = document["retryable"]
@@ -78,10 +78,10 @@ class _Nodes:
 
     def __init__(self, urls: Sequence[str]) -> None:
         if not urls:
-            raise ValueError("a client needs the URL of a node")
+            raise ValueError("the list of URLs is empty; pass the URL of at least one node")
         for url in urls:
             if not _is_http(url):
-                raise ValueError(f"{url!r} is no URL that starts with http:// or https://")
+                raise ValueError(f"{url!r} is not a valid node URL; it must start with http:// or https://")
         self._urls = [url.rstrip("/") for url in urls]
         self._names: dict[str, str] = {}
         """The node that last answered at each URL."""
@@ -205,9 +205,9 @@ class Client:
                 raise
             existing = None
         if existing and not replace:
-            raise ValueError(f"a model is already named {name!r}: choose another name, or pass replace=True")
+            raise ValueError(f"a model is already named {name!r}; choose another name, or pass replace=True")
         if replace and not existing:
-            raise ValueError(f"no model is named {name!r}: leave out replace")
+            raise ValueError(f"no model is named {name!r}; omit replace=True to create it")
         old = existing["config"] if existing and existing["modelType"] == "boosted_trees" else {}
         kept = {feature: expression for feature, expression in old.get("features", {}).items() if feature in trained.names}
         options = {**trained.options, "features": kept | trained.expressions({} if features is None else features)}
@@ -324,7 +324,7 @@ def _is_http(url: str) -> bool:
 
 
 def _is_problem(document: object) -> bool:
-    """Other servers send problem documents too, but not with all of these members."""
+    """Other servers send problem documents too, but not with all of these fields."""
     return isinstance(document, dict) and document.keys() >= {"title", "detail", "status", "retryable", "outcome"}
 
 
@@ -355,7 +355,7 @@ def _unexplained(status: int, detail: str) -> types.Problem:
     """What is known when no node has answered, or something else has. What redirects or refuses a call has not passed it on."""
     return {
         "type": "about:blank",
-        "title": "The answer is not Proffer's." if status else "The node did not answer.",
+        "title": "Unexpected non-Proffer response" if status else "No response from the node",
         "status": status,
         "detail": detail,
         "retryable": status in (0, 502, 503, 504),

@@ -38,7 +38,7 @@ class Trained:
         if isinstance(given, Mapping):
             return {self._saved(name): expression for name, expression in given.items()}
         if len(given) != len(self.names):
-            raise ValueError(f"features has {len(given)} expressions, and the model has {len(self.names)} features")
+            raise ValueError(f"features has {len(given)} expressions, but the model has {len(self.names)} features; pass one per feature")
         return dict(zip(self.names, given))
 
     def _saved(self, column: object) -> str:
@@ -85,7 +85,7 @@ class Trained:
             if has_names:
                 columns = {self._saved(column): column for column in rows.columns}
                 if absent := [name for name in self.names if name not in columns]:
-                    raise ValueError(f"check lacks the columns {absent}")
+                    raise ValueError(f"check lacks the columns {absent}; add a column for each feature of the model")
                 rows = rows[[columns[name] for name in self.names]]
             rows = rows.iloc[:CHECK_ROWS_MAX]
             rows = rows.astype({column: "float64" for column, dtype in rows.dtypes.items() if dtype.name != "category"})
@@ -94,14 +94,14 @@ class Trained:
             rows = rows.tocsr()[:CHECK_ROWS_MAX].toarray() if hasattr(rows, "tocsr") else rows[:CHECK_ROWS_MAX]
             rows = sys.modules["numpy"].asarray(rows, dtype="float64")
         if rows.shape[1:] != (len(self.names),):
-            raise ValueError(f"check has the shape {rows.shape}, and the model has {len(self.names)} features")
+            raise ValueError(f"check has the shape {rows.shape}, but the model has {len(self.names)} features; pass one column per feature")
         return rows, named
 
 
 def _check_classes(classes: list[Any], positive: object) -> None:
     """A file gives the probability of the second class, and does not say which class that is."""
     if len(classes) != 2:
-        raise ValueError(f"the model has {len(classes)} classes, and only two are supported")
+        raise ValueError(f"the model has {len(classes)} classes, but only two are supported; train a binary classifier")
     if classes[1] != positive:
         raise ValueError(
             f"the model gives the probability of {classes[1]!r}, not of {classes[0]!r}. "

@@ -19,7 +19,7 @@ def plain(value: Any) -> Any:
         return value
     if isinstance(value, float | Decimal):
         if math.isinf(value):
-            raise ValueError("JSON has no infinite number")
+            raise ValueError("an infinite number cannot be sent as JSON; use a finite number or None")
         return None if math.isnan(value) else float(value)
     if isinstance(value, date):
         # pandas.NaT is a datetime whose isoformat() is "NaT".
@@ -49,7 +49,7 @@ def plain(value: Any) -> Any:
             return plain(dict(zip(value.index, value.array)) if is_row else value.array)
     if isinstance(value, Iterable) and not isinstance(value, bytes | bytearray):
         return [plain(item) for item in value]
-    raise TypeError(f"JSON has no form for {type(value).__name__}")
+    raise TypeError(f"a value of type {type(value).__name__} cannot be sent as JSON; convert it to a str, number, list or dict")
 
 
 def parameter(name: str, value: object) -> str:
@@ -60,6 +60,6 @@ def parameter(name: str, value: object) -> str:
     if isinstance(value, float) and value.is_integer():
         # pandas holds the id 7 as 7.0 beside a float or a gap. Beyond 2**53 it has lost digits.
         if abs(value) >= 2**53:
-            raise ValueError(f"the parameter {name} is a float that may have lost digits")
+            raise ValueError(f"the parameter {name} is a float that may have lost digits; pass it as a str or an int")
         value = int(value)
     return str(value).lower() if isinstance(value, bool) else str(value)

@@ -58,7 +58,7 @@ async function post(url, message, timeout, keepalive) {
       const response = await fetch(url, { method: "POST", body, signal, keepalive, credentials: "omit" });
       const text = await response.text();
       const degraded = response.headers.get("Proffer-Degraded");
-      if (degraded) console.warn(`proffer: the answer is degraded: ${degraded}`);
+      if (degraded) console.warn(`proffer: the answer is degraded: ${degraded}; see Proffer-Degraded in the docs`);
       if (response.ok) return text;
       status = response.status;
       throw new Error(`${status} from ${url}: ${text}`);
@@ -94,7 +94,7 @@ function renderContent({ contentType, content }) {
   if (text) add("p", { textContent: text });
   if (url) card.href = url;
   if (!/^https?:$/.test(card.protocol)) card.removeAttribute("href");
-  if (!card.firstChild) console.warn("proffer: the content has no title, text or imageUrl", content);
+  if (!card.firstChild) console.warn("proffer: the creative needs a title, text or imageUrl to be shown", content);
   return card.firstChild && card;
 }
 
@@ -137,7 +137,7 @@ function whenSeen(element, seen) {
  */
 export function connect(options) {
   const url = options.url ?? /^(http.*)\/web\/v1\//.exec(import.meta.url)?.[1];
-  if (url === undefined || !options.site) throw new TypeError("proffer: connect needs a site and a url");
+  if (url === undefined || !options.site) throw new TypeError("proffer: connect() needs the options site and url");
   const base = `${url.replace(/\/$/, "")}/web/v1/${options.site}`;
   const storageKey = `proffer:${options.site}`;
   const storage = options.storage === false || options.visitor ? undefined : attempt(() => localStorage);
@@ -233,7 +233,7 @@ export function connect(options) {
       const message = { slots, visitor, customer, context, requestId };
       const decided = JSON.parse(await post(`${base}/decide`, message, options.timeout ?? 3000)).slots;
       for (const name of names) {
-        if (!decided[name]) console.warn(`proffer: the site has no slot "${name}"`);
+        if (!decided[name]) console.warn(`proffer: the site has no slot "${name}"; add it to the site`);
         answer.slots[name] = visitor === asker ? [...(decided[name] ?? [])] : [];
       }
     } catch (error) {

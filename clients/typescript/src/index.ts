@@ -39,14 +39,14 @@ export class Problem extends Error {
   readonly outcome: Schema<"Problem">["outcome"];
 
   constructor(
-    /** All that was said of it: `errors` points at the members to blame. */
+    /** The full problem document. Its `errors` lists the invalid fields. */
     readonly document: Schema<"Problem">,
     /** Seconds after which it is worth another try. */
     readonly retryAfter = RETRY_AFTER,
     /** Which of the client's URLs was asked. */
     readonly url = "",
   ) {
-    super(`${document.status}: ${document.title} ${document.detail} (${url})`);
+    super(`${document.status} ${document.title}: ${document.detail} (${url})`);
     this.status = document.status;
     this.retryable = document.retryable;
     this.outcome = document.outcome;
@@ -73,9 +73,9 @@ class Nodes {
   #turn: number;
 
   constructor(urls: readonly string[]) {
-    if (urls.length === 0) throw new RangeError("a client needs the URL of a node");
+    if (urls.length === 0) throw new RangeError("the list of URLs is empty; pass the URL of at least one node");
     for (const url of urls) {
-      if (!isHttp(url)) throw new RangeError(`"${url}" is no URL that starts with http:// or https://`);
+      if (!isHttp(url)) throw new RangeError(`"${url}" is not a valid node URL; it must start with http:// or https://`);
     }
     this.#targets = urls.map((url) => ({ url: url.replace(/\/+$/, ""), avoidedUntil: 0 }));
     this.#turn = Math.floor(Math.random() * urls.length);
@@ -246,14 +246,14 @@ function parsed(text: string): unknown {
   }
 }
 
-/** Other servers send problem documents too, but not with all of these members. */
+/** Other servers send problem documents too, but not with all of these fields. */
 function isProblem(document: unknown): document is Schema<"Problem"> {
   return ["title", "detail", "status", "retryable", "outcome"].every((name) => name in Object(document));
 }
 
 /** What is known when no node has answered, or something else has. What redirects or refuses a call has not passed it on. */
 function unexplained(status: number, detail: string): Schema<"Problem"> {
-  const title = status ? "The answer is not Proffer's." : "The node did not answer.";
+  const title = status ? "Unexpected non-Proffer response" : "No response from the node";
   const retryable = [0, 502, 503, 504].includes(status);
   return { type: "about:blank", title, status, detail, retryable, outcome: status >= 300 && status < 500 ? "notApplied" : "unknown" };
 }
