@@ -1,8 +1,8 @@
-//! The answers that the command line reads. These are the types that the handlers serialize, so a renamed member
+//! The answers that the command line reads. These are the types that the handlers serialize, so a renamed field
 //! fails to compile on both sides.
 //!
 //! Most of them borrow their strings. Deserialize them from a `&serde_json::Value`: a parser cannot lend a string
-//! that has escapes. A member is public once a client reads it.
+//! that has escapes. A field is public once a client reads it.
 
 pub use crate::handlers::catalog::import::{Change, Imported, ImportedCatalog, PUBLISHED_CONFIG, SETTINGS};
 pub use crate::handlers::customers::attributes::Attribute;
@@ -26,7 +26,7 @@ pub mod cluster {
     };
 }
 
-/// The answer of `/decision-log`, and the types and members of its records.
+/// The answer of `/decision-log`, and the types and fields of its records.
 pub mod decision_log {
     pub use crate::handlers::insights::decision_log::Page;
     pub use crate::handlers::insights::decision_log::items::{COLUMNS, ColumnType, TYPES};

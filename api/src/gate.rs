@@ -108,7 +108,7 @@ impl Routes {
     where
         F: Future<Output = Result<Response, Problem>> + Send,
     {
-        assert!(route.access == Access::Open, "it asks for a key");
+        assert!(route.access == Access::Open, "an open route must not require a key");
         self.declare(route);
         let open = move |State(app): State<Arc<App>>, request: Request| {
             let handler = handler.clone();
@@ -206,7 +206,7 @@ async fn work(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<R
             return Err(Problem::invalid(
                 "",
                 format!(
-                    "has more values than fit into {} MiB of memory: send it in parts, as `proffer import` does",
+                    "the body needs more than {} MiB of memory to parse; send it in parts, as `proffer import` does",
                     limit >> 20
                 ),
             ));
@@ -240,7 +240,8 @@ async fn answer_until_revoked(ctx: RequestContext, route: &Route, handler: &Hand
     tokio::select! {
         biased;
         () = revoked => Err(Problem::Unavailable {
-            message: "the key or token stopped being valid during the call; a part may be applied".to_owned(),
+            message: "the API key or token was revoked or expired during the call, which may be partly applied; retry \
+                with a valid key or token".to_owned(),
             retry_after_ms: LOST_RETRY_AFTER_MS,
             outcome: Outcome::Unknown,
         }),
@@ -306,20 +307,21 @@ async fn pass(
     if parts.headers.len() > parts.headers.keys_len()
         && let Some(name) = SINGLE_HEADERS.into_iter().find(|name| parts.headers.get_all(*name).iter().nth(1).is_some())
     {
-        return Err(Problem::invalid(&format!("/headers/{name}"), "is given twice"));
+        return Err(Problem::invalid(&format!("/headers/{name}"), "must appear only once"));
     }
     let mut ticket = app.fairness.admit(&caller.tenant, route, &parts.headers)?;
     if !route.conditional && parts.headers.contains_key(header::IF_MATCH) {
-        let message = "is for PUT of entities and settings: without it this would do what it was to prevent";
+        let message = "is supported only for PUT of entities, change sets and settings; remove the header to make \
+            this call without a revision check";
         return Err(Problem::invalid("/headers/If-Match", message));
     }
     let makes = route.writes_catalog && route.method == "POST";
     if makes && parts.headers.contains_key("idempotency-key") {
-        let message =
-            "is honored by calls about customers only: look whether the first call did it before you repeat one";
+        let message = "is not supported for catalog writes; remove the header, and check whether a call took effect \
+            before you retry it";
         return Err(Problem::invalid("/headers/Idempotency-Key", message));
     }
-    let mut path = path.ok_or_else(|| Problem::invalid("/path", "must be UTF-8"))?;
+    let mut path = path.ok_or_else(|| Problem::invalid("/path", "must be valid UTF-8 after percent-decoding"))?;
     let query = QueryParams::read(&parts.uri)?;
     if let Some(revision) = least_revision(&parts.headers)? {
         app.handle.wait_for_revision(&caller.tenant, revision, deadline).await?;
@@ -376,7 +378,7 @@ fn is_everywhere(query: &mut QueryParams) -> Result<bool, Problem> {
     match query.take("wait").as_deref() {
         None => Ok(false),
         Some("all") => Ok(true),
-        Some(_) => Err(Problem::invalid("/query/wait", "must be all")),
+        Some(_) => Err(Problem::invalid("/query/wait", "must be \"all\" or be omitted")),
     }
 }
 
@@ -402,7 +404,10 @@ pub async fn wait_everywhere(
         return Ok(());
     }
     Err(Problem::Unavailable {
-        message: format!("revision {revision} is written, and not yet in force on every node"),
+        message: format!(
+            "the change is saved as revision {revision}, but is not yet in force on every node; the remaining nodes \
+             catch up automatically"
+        ),
         retry_after_ms: LOST_RETRY_AFTER_MS,
         outcome: Outcome::Applied,
     })
@@ -411,7 +416,12 @@ pub async fn wait_everywhere(
 fn least_revision(headers: &HeaderMap) -> Result<Option<Revision>, Problem> {
     let Some(given) = headers.get("x-min-catalog-revision") else { return Ok(None) };
     let revision = given.to_str().ok().and_then(|text| text.parse().ok()).map(Revision);
-    let fault = || Problem::invalid("/headers/X-Min-Catalog-Revision", "must be a catalog revision");
+    let fault = || {
+        Problem::invalid(
+            "/headers/X-Min-Catalog-Revision",
+            "must be a whole number, as in the X-Catalog-Revision header of an earlier response",
+        )
+    };
     revision.map(Some).ok_or_else(fault)
 }
 

@@ -46,7 +46,7 @@ pub enum Problem {
     Conflict {
         /// Description of the conflict.
         message: String,
-        /// The members of the body that cause the conflict, if any.
+        /// The fields of the body that cause the conflict, if any.
         faults: Vec<Fault>,
     },
     /// The tenant has reached a storage quota, and retrying later will not help.
@@ -188,74 +188,93 @@ impl Problem {
     /// Returns the problem's type, as the last segment of its stable URI, and the title of that type.
     fn type_and_title(&self) -> (&'static str, &'static str) {
         match self {
-            Problem::Malformed { .. } => ("malformed-json", "The body's JSON cannot be read."),
-            Problem::Invalid(_) => ("invalid", "The request is invalid."),
-            Problem::InvalidLines { .. } => ("invalid-lines", "Lines of the body are invalid; nothing was stored."),
-            Problem::Unauthenticated(_) => ("unauthenticated", "A valid API key or token is required."),
-            Problem::Forbidden(_) => ("forbidden", "The caller may not do this."),
-            Problem::NotFound(_) => ("not-found", "There is no such thing."),
-            Problem::MethodNotAllowed => ("method-not-allowed", "The route does not take this method."),
-            Problem::Conflict { .. } => ("conflict", "The request clashes with what is stored."),
-            Problem::QuotaExceeded(_) => ("quota-exceeded", "A quota of the tenant is used up."),
-            Problem::OverBudget(_) => {
-                ("work-budget-exceeded", "The request takes more work than it may; nothing was taken.")
-            }
-            Problem::KeyReused => ("idempotency-key-reused", "The idempotency key was used for another request."),
-            Problem::Expired => ("expired", "The recommendation has expired; nothing was recorded."),
-            Problem::RevisionMismatch(_) => ("revision-mismatch", "The entity has another revision."),
-            Problem::TooLarge { .. } => ("too-large", "The body is too large."),
-            Problem::UnsupportedMediaType { .. } => {
-                ("unsupported-media-type", "The body is of a type that is not supported.")
-            }
-            Problem::Busy { .. } => ("busy", "Too much is waiting; try again later."),
-            Problem::Unavailable { .. } => ("unavailable", "The node cannot do this now; try again later."),
-            Problem::Partial { .. } => {
-                ("partially-applied", "Not everything was applied. Repeating the request also tries the rest again.")
-            }
-            Problem::Timeout => ("timeout", "The time for the request ran out."),
-            Problem::AnswerTooLarge => ("answer-too-large", "The answer is too large to come from another node."),
-            Problem::Internal => ("internal", "The server failed; the fault is in its log."),
+            Problem::Malformed { .. } => ("malformed-json", "Malformed JSON"),
+            Problem::Invalid(_) => ("invalid", "Invalid request"),
+            Problem::InvalidLines { .. } => ("invalid-lines", "Invalid lines"),
+            Problem::Unauthenticated(_) => ("unauthenticated", "Unauthorized"),
+            Problem::Forbidden(_) => ("forbidden", "Forbidden"),
+            Problem::NotFound(_) => ("not-found", "Not found"),
+            Problem::MethodNotAllowed => ("method-not-allowed", "Method not allowed"),
+            Problem::Conflict { .. } => ("conflict", "Conflict"),
+            Problem::QuotaExceeded(_) => ("quota-exceeded", "Quota exceeded"),
+            Problem::OverBudget(_) => ("work-budget-exceeded", "Work budget exceeded"),
+            Problem::KeyReused => ("idempotency-key-reused", "Idempotency key reused"),
+            Problem::Expired => ("expired", "Recommendation expired"),
+            Problem::RevisionMismatch(_) => ("revision-mismatch", "Revision mismatch"),
+            Problem::TooLarge { .. } => ("too-large", "Request body too large"),
+            Problem::UnsupportedMediaType { .. } => ("unsupported-media-type", "Unsupported media type"),
+            Problem::Busy { .. } => ("busy", "Too many requests"),
+            Problem::Unavailable { .. } => ("unavailable", "Service unavailable"),
+            Problem::Partial { .. } => ("partially-applied", "Partially applied"),
+            Problem::Timeout => ("timeout", "Timeout"),
+            Problem::AnswerTooLarge => ("answer-too-large", "Response too large"),
+            Problem::Internal => ("internal", "Internal server error"),
         }
     }
 
     /// Returns a sentence that describes this occurrence of the problem.
     pub fn detail(&self) -> String {
         match self {
-            Problem::Malformed { line, column, message } => format!("{message} (line {line}, column {column})"),
+            Problem::Malformed { line, column, message } => {
+                format!("cannot parse the JSON: {message} (line {line}, column {column})")
+            }
             Problem::Invalid(faults) => match faults.as_slice() {
                 [only] => only.to_string(),
-                [first, ..] => format!("{} faults; the first: {first}", faults.len()),
-                [] => "the input is invalid".to_owned(),
+                [first, ..] => format!("{} errors; the first: {first}", faults.len()),
+                [] => "the request is invalid".to_owned(),
             },
             Problem::InvalidLines { lines, count } => {
                 let first = lines.first().and_then(|bad| {
                     let FaultDocument { pointer, detail: message } = bad.errors.first()?.clone();
                     Some(format!("; the first: line {}: {}", bad.line, Fault { pointer, message }))
                 });
-                format!("{count} invalid lines, {} of them listed{}", lines.len(), first.unwrap_or_default())
+                let noun = if *count == 1 { "line" } else { "lines" };
+                format!(
+                    "nothing was stored because of {count} invalid {noun} ({} listed){}",
+                    lines.len(),
+                    first.unwrap_or_default()
+                )
             }
             Problem::Unauthenticated(why) => (*why).to_owned(),
-            Problem::QuotaExceeded(message) | Problem::OverBudget(message) | Problem::Forbidden(message) | Problem::NotFound(message) | Problem::RevisionMismatch(message) => {
-                message.clone()
-            }
-            Problem::MethodNotAllowed => "see the header Allow".to_owned(),
-            Problem::Conflict { message, .. } => message.clone(),
-            Problem::KeyReused => "use a new key for a new request".to_owned(),
-            Problem::Expired => {
-                "the outcome window of this recommendationId has passed, or it was given after the backup that the cluster was restored from"
+            Problem::OverBudget(message) => format!("{message} (nothing was reserved)"),
+            Problem::QuotaExceeded(message)
+            | Problem::Forbidden(message)
+            | Problem::NotFound(message)
+            | Problem::RevisionMismatch(message) => message.clone(),
+            Problem::MethodNotAllowed => {
+                "this route does not support the request's HTTP method; use a method from the Allow header or from \
+                 the route's documentation"
                     .to_owned()
             }
-            Problem::TooLarge { limit } => format!("at most {limit} bytes are taken"),
-            Problem::UnsupportedMediaType { accepted } => format!("the content type must be {accepted}"),
+            Problem::Conflict { message, .. } => message.clone(),
+            Problem::KeyReused => {
+                "the idempotency key was already used for a different request; use a new key for each new request"
+                    .to_owned()
+            }
+            Problem::Expired => "nothing was recorded, because the recommendationId is past its outcome window or is \
+                newer than the backup that the cluster was restored from; do not retry"
+                .to_owned(),
+            Problem::TooLarge { limit } => {
+                format!("the request body exceeds this route's limit of {limit} bytes; send less data per request")
+            }
+            Problem::UnsupportedMediaType { accepted } => {
+                format!("the body's format is not supported; the content type must be {accepted}")
+            }
             Problem::Busy { message, .. } | Problem::Unavailable { message, .. } => message.clone(),
             Problem::Partial { cause, applied, asked, .. } => {
-                format!("{applied} of {asked} applied: {}", cause.detail())
+                format!("{applied} of {asked} applied: {}; repeating the request also retries the rest", cause.detail())
             }
-            Problem::Timeout => "whether it took effect is not known".to_owned(),
+            Problem::Timeout => "the request timed out, and may or may not have taken effect; retry it, with the same \
+                idempotency key if it had one"
+                .to_owned(),
             Problem::AnswerTooLarge => {
-                "it took effect; ask for less, or the node that leads the customer's shard".to_owned()
+                "the request took effect, but its response is too large to forward between nodes; request less data, \
+                 or call the node that leads the customer's shard"
+                    .to_owned()
             }
-            Problem::Internal => "unexpected".to_owned(),
+            Problem::Internal => "the request failed because of a bug in Proffer; report it with the response's \
+                X-Request-Id header and the node's log"
+                .to_owned(),
         }
     }
 
@@ -414,7 +433,7 @@ impl From<Error> for Problem {
             }
             Error::Moved { .. } | Error::Unmergeable(_) => Problem::Conflict { message, faults: Vec::new() },
             Error::Poisonous => {
-                tracing::error!(%message, "a command cannot be applied");
+                tracing::error!(%message, "a write was rejected because applying it caused a panic; report this bug");
                 Problem::Internal
             }
         }

@@ -65,7 +65,7 @@ impl Load {
     /// Counts a call that is refused because of overload, and returns its 429 problem.
     pub fn refuse(&self) -> Problem {
         self.shed.add(1);
-        let message = "this node has more to do than it can".to_owned();
+        let message = "this node is overloaded; retry after a short delay".to_owned();
         Problem::Busy { message, retry_after_ms: BUSY_RETRY_AFTER_MS }
     }
 

@@ -16,10 +16,10 @@ pub fn parse_network(text: &str) -> Result<IpNet, &'static str> {
     let network = text.trim().parse().or_else(|_| text.trim().parse::<IpAddr>().map(IpNet::from));
     match network {
         Ok(network) if network.prefix_len() == 0 => {
-            Err("must not hold every address: each visitor would count as a proxy")
+            Err("must not cover every address, because each visitor would count as a proxy; list only your proxies")
         }
         Ok(network) => Ok(network),
-        Err(_) => Err("must be an address, or a network such as 10.0.0.0/8"),
+        Err(_) => Err("must be an IP address, or a network such as 10.0.0.0/8"),
     }
 }
 
@@ -40,11 +40,14 @@ impl ProxyFault {
         let harm = "so all visitors behind it share the limits of one address";
         match self {
             ProxyFault::Undeclared | ProxyFault::Foreign => format!(
-                "{peer} sends X-Forwarded-For but is not a trusted proxy, {harm}: \
-                 if it is your proxy, start each node with --trusted-proxies {peer}, or with the proxy's network"
+                "{peer} sends X-Forwarded-For but is not a trusted proxy, {harm}; if it is your proxy, start each \
+                 node with --trusted-proxies {peer}, or with the proxy's network"
             ),
             ProxyFault::Silent => {
-                format!("the trusted proxy {peer} names no visitor, {harm}: have it append to X-Forwarded-For")
+                format!(
+                    "the trusted proxy {peer} sends no visitor address, {harm}; configure the proxy to append the \
+                     address to X-Forwarded-For"
+                )
             }
         }
     }

@@ -186,7 +186,9 @@ impl Limit {
             let most = self.most;
             let word = self.by.as_str();
             Problem::Busy {
-                message: format!("too many calls with one {word}: the limit is {most} a second"),
+                message: format!(
+                    "too many calls from one {word}: the limit is {most} per second; retry at a lower rate"
+                ),
                 retry_after_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1),
             }
         })

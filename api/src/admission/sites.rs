@@ -119,6 +119,22 @@ choice! {
     }
 }
 
+impl Degraded {
+    /// Returns the cause and the remedy, for the log.
+    pub(crate) fn advice(self) -> &'static str {
+        match self {
+            Degraded::AddressShare => {
+                "one caller used up its share of a global cap; see the site's capPercentPerAddress"
+            }
+            Degraded::SiteShare => "visitors used up their share of a global cap; see the site's capPercentAnonymous",
+            Degraded::Rate => "a rate limit was exceeded; if the traffic is real, raise the site's limits",
+            Degraded::Room => "a quota or the node's memory is almost full; raise the quota, or add memory",
+            Degraded::Failure => "the cluster could not decide; check /readyz?verbose",
+            Degraded::Bot => "the caller is a bot; no action is needed",
+        }
+    }
+}
+
 choice! {
     /// A sign that a page, a site or a proxy is misconfigured. Any outside caller can also cause each of these faults.
     pub enum Fault {

@@ -61,11 +61,11 @@ pub enum Takes {
     Whole(fn() -> Shape),
     /// The body is an optional JSON object of the given shape.
     Options(fn() -> Shape),
-    /// The body is a partial object of the given shape, with only the members to change.
+    /// The body is a partial object of the given shape, with only the fields to change.
     Members(fn() -> Shape),
-    /// The body is a new entity of the given kind, without the members that the server assigns.
+    /// The body is a new entity of the given kind, without the fields that the server assigns.
     Entity(EntityKind),
-    /// The body is a partial entity of the given kind, with only the members to change.
+    /// The body is a partial entity of the given kind, with only the fields to change.
     Changes(EntityKind),
     /// NDJSON: one JSON object per line.
     Lines,
@@ -294,7 +294,7 @@ pub fn allows(access: Access, roles: &[Role]) -> bool {
 /// Refuses an import of profiles or their rows by a caller who may not read customers. The error of a refused line can
 /// reveal a stored profile's size, or the id that it was merged into.
 pub(crate) fn check_imports_customers(roles: &[Role]) -> Result<(), Problem> {
-    let message = "importing customers' data needs the role customer-reader too";
+    let message = "importing customer data also requires the role customer-reader; use a key or token with that role";
     check_reads_customers(roles).map_err(|_forbidden| Problem::Forbidden(message.to_owned()))
 }
 
@@ -303,7 +303,11 @@ pub(crate) fn check_reads_customers(roles: &[Role]) -> Result<(), Problem> {
     if allows(CUSTOMERS, roles) {
         return Ok(());
     }
-    Err(Problem::Forbidden("the answer tells of a stored customer, so it needs the role customer-reader too; POST /api/v1/simulate?anonymous does not".to_owned()))
+    Err(Problem::Forbidden(
+        "the response reveals customer data, so the caller also needs the role customer-reader; to test without a \
+         profile, use POST /api/v1/simulate?anonymous"
+            .to_owned(),
+    ))
 }
 
 /// Each entity kind with the route patterns of its collection and of one entity. Sub-categories have nested routes.

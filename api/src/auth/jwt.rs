@@ -71,7 +71,9 @@ impl Issuer {
     /// # Errors
     /// A message if the key set cannot verify any token.
     pub fn read(keys: &[u8], name: &str, audience: &str, mapping: ClaimMapping) -> Result<Self, String> {
-        let set: JwkSet = serde_json::from_slice(keys).map_err(|error| format!("no JSON Web Key Set: {error}"))?;
+        let set: JwkSet = serde_json::from_slice(keys).map_err(|error| {
+            format!("no valid JSON Web Key Set: {error}; download the set from your identity provider")
+        })?;
         let mut known = BTreeMap::new();
         for key in set.keys {
             // A provider has other keys too: those that encrypt, and such as came up later.
@@ -82,13 +84,15 @@ impl Issuer {
             validation.set_required_spec_claims(&["iss", "aud"]);
             // `Claims::identity` does that, by the cluster's time.
             validation.validate_exp = false;
-            let read = DecodingKey::from_jwk(&key).map_err(|error| format!("key {id:?}: {error}"))?;
+            let read = DecodingKey::from_jwk(&key).map_err(|error| format!("an invalid key {id:?}: {error}"))?;
             if known.insert(id.clone(), (read, validation)).is_some() {
-                return Err(format!("two keys have the id {id:?}"));
+                return Err(format!("two keys with the id {id:?}; remove one of them"));
             }
         }
         if known.is_empty() {
-            return Err("no key that has an id (kid) and signs with RS256, ES256 or EdDSA".to_owned());
+            return Err("no key that has an id (kid) and signs with RS256, ES256 or EdDSA; add such a key from your \
+                identity provider"
+                .to_owned());
         }
         Ok(Issuer { keys: known, mapping })
     }
@@ -99,11 +103,13 @@ impl Issuer {
     /// # Errors
     /// The reason why the token is not valid.
     pub fn identity(&self, token: &str, now: Timestamp) -> Result<Identity, Problem> {
-        let unreadable = "the token is none that is signed with RS256, ES256 or EdDSA";
+        let unreadable = "the bearer token must be a JWT that is signed with RS256, ES256 or EdDSA";
         let header = decode_header(token).map_err(|_| Problem::Unauthenticated(unreadable))?;
         let key = header.kid.and_then(|id| self.keys.get(&id));
-        let (key, validation) =
-            key.ok_or(Problem::Unauthenticated("the token names no key (kid) that is known here"))?;
+        let (key, validation) = key.ok_or(Problem::Unauthenticated(
+            "the token's key id (kid) is missing or unknown; get a new token, or ask an operator to update the node's \
+             signing keys (--jwks)",
+        ))?;
         match decode::<Claims>(token, key, validation) {
             Ok(read) => read.claims.identity(&self.mapping, now),
             Err(error) => Err(Problem::Unauthenticated(why(error.kind()))),
@@ -126,11 +132,17 @@ fn algorithm(key: &Jwk) -> Option<Algorithm> {
 
 fn why(error: &ErrorKind) -> &'static str {
     match error {
-        ErrorKind::InvalidAlgorithm => "the token is signed with another algorithm than its key is for",
-        ErrorKind::InvalidSignature => "the token was not signed with the key that it names",
-        ErrorKind::InvalidIssuer => "the token is of another issuer (iss)",
-        ErrorKind::InvalidAudience => "the token is for another audience (aud)",
-        _ => "the token must have iss, aud, sub, iat and exp, as RFC 7519 describes them",
+        ErrorKind::InvalidAlgorithm => {
+            "the token's algorithm (alg) does not match its signing key; get a new token from your identity provider"
+        }
+        ErrorKind::InvalidSignature => "the token's signature is invalid; get a new token from your identity provider",
+        ErrorKind::InvalidIssuer => {
+            "the token's issuer (iss) does not match the node's --jwt-issuer; get a token from that issuer"
+        }
+        ErrorKind::InvalidAudience => {
+            "the token's audience (aud) does not match the node's --jwt-audience; get a token for that audience"
+        }
+        _ => "the token is malformed or lacks a claim; it must have iss, aud, sub, iat and exp (RFC 7519)",
     }
 }
 
@@ -140,26 +152,38 @@ impl Claims {
         let now = now.0 as f64 / SECOND_MS as f64;
         let until = self.exp + JWT_LEEWAY_SECONDS;
         if now >= until {
-            return refused("the token has expired");
+            return refused("the token has expired; sign in again, or get a new token");
         }
         if now < self.nbf.unwrap_or(self.iat).max(self.iat) - JWT_LEEWAY_SECONDS {
-            return refused("the token is not valid yet");
+            return refused(
+                "the token is not valid yet: its nbf or iat is in the future; check the clocks of the identity \
+                 provider and the nodes",
+            );
         }
         if self.exp - self.iat > JWT_SECONDS_MAX {
-            return refused("the token lives for more than 24 hours, and could not be taken back for so long");
+            return refused(
+                "the token is valid for more than 24 hours; shorten the token lifetime at your identity provider",
+            );
         }
         if self.sub.is_empty() || self.sub.len() > NAME_BYTES_MAX {
-            return refused("the token names nobody (sub), or somebody by more than 256 bytes");
+            return refused("the token's subject (sub) must be 1 to 256 bytes long");
         }
         if mapping.client.as_ref().zip(self.get("azp")).is_some_and(|(client, party)| party != client) {
-            return refused("the token was issued to another client (azp)");
+            return refused("the token was issued to a different client (azp); get a token for Proffer's client id");
         }
         let tenant = match (mapping.tenant.as_deref(), self.get("proffer_tenant").and_then(Value::as_str)) {
             (Some(fixed), Some(claimed)) if fixed != claimed => {
-                return refused("the token names another tenant than --jwt-tenant");
+                return refused(
+                    "the token's claim proffer_tenant does not match the node's --jwt-tenant; correct or remove the \
+                     claim",
+                );
             }
             (Some(tenant), _) | (None, Some(tenant)) => tenant,
-            (None, None) => return refused("the token names no tenant (proffer_tenant)"),
+            (None, None) => {
+                return refused(
+                    "the token has no tenant; add the claim proffer_tenant, or start the node with --jwt-tenant",
+                );
+            }
         };
         let label = mapping.name_claim.as_ref().and_then(|claim| self.get(claim)?.as_str());
         let name = Actor::name_of_token(&self.sub, label);
@@ -168,7 +192,7 @@ impl Claims {
         Ok(Identity { tenant: TenantId::new(tenant), key: None, name, roles, until })
     }
 
-    /// Returns the claim with this name, or else the member that its dots lead to. Namespaced claims are URLs, with dots.
+    /// Returns the claim with this name, or else the field that its dots lead to. Namespaced claims are URLs, with dots.
     fn get(&self, name: &str) -> Option<&Value> {
         self.others.get(name).or_else(|| {
             let mut parts = name.split('.');
@@ -184,21 +208,29 @@ impl Claims {
             Some(value) => std::slice::from_ref(value),
             // Microsoft Entra ID leaves the groups out beyond 200, and names a place to fetch them instead.
             None if self.others.contains_key("_claim_names") => {
-                return Err("the token has too many groups to list them: map app roles instead");
+                return Err(
+                    "the token omits the user's groups, because there are too many groups; map app roles with \
+                     --jwt-role instead",
+                );
             }
             None => &[],
         };
         let (mut roles, none): (Vec<Role>, _) = if mapping.roles.is_empty() {
             let parsed: Option<_> = values.iter().map(|value| Role::parse(value.as_str()?)).collect();
             (
-                parsed.ok_or("the token names a role (proffer_roles) that is none")?,
-                "the token names no role (proffer_roles)",
+                parsed.ok_or(
+                    "the token has an unknown role in its roles claim (proffer_roles by default); valid roles are \
+                     channel, viewer, editor, admin, operator, monitor, customer-reader, drafter and approver",
+                )?,
+                "the token has no role in its roles claim (proffer_roles by default); assign the user a role at your \
+                 identity provider",
             )
         } else {
             let granted = mapping.roles.iter().filter(|(group, _)| values.iter().any(|value| value == group));
             (
                 granted.map(|(_, role)| *role).collect(),
-                "the token has no group or app role that --jwt-role maps to a role",
+                "the token has no group or app role that --jwt-role maps to a role; ask an administrator to add the \
+                 user to a mapped group",
             )
         };
         roles.sort_by_key(|role| role.as_str());

@@ -191,7 +191,10 @@ impl Meter {
 
 fn busy(shed: &Counter, what: &str) -> Problem {
     shed.add(1);
-    Problem::Busy { message: format!("too many {what} are under way"), retry_after_ms: BULK_RETRY_AFTER_MS }
+    Problem::Busy {
+        message: format!("too many {what} are in progress on this node; retry when one has finished"),
+        retry_after_ms: BULK_RETRY_AFTER_MS,
+    }
 }
 
 impl Fairness {
@@ -242,9 +245,9 @@ impl Fairness {
         let unread = if caller.is_anonymous() { &share.unread_by_pages } else { &share.unread };
         let Some(held) = unread.hold(bytes) else {
             self.tenant_shed.add(1);
-            let message =
-                "the answer was dropped: this tenant's clients leave too many large answers unread (unreadBytes)"
-                    .to_owned();
+            let message = "the response was dropped, because this tenant's clients have left too many large responses \
+                unread (quota unreadBytes); read or close them, then retry"
+                .to_owned();
             return Problem::Unavailable { message, retry_after_ms: BULK_RETRY_AFTER_MS, outcome: Outcome::Unknown }
                 .into_response();
         };
@@ -273,7 +276,7 @@ impl Fairness {
                     share
                         .open
                         .try_take(1 + bytes.min(BODY_BYTES_MAX) / SMALL_BODY_BYTES)
-                        .ok_or_else(|| busy(&self.tenant_shed, "calls of this tenant"))?,
+                        .ok_or_else(|| busy(&self.tenant_shed, "calls from this tenant"))?,
                 )
             }
         };
@@ -357,7 +360,10 @@ impl Fairness {
         }
         share.count_against(rate, ctx.identity.is_anonymous()).map_err(|wait| {
             self.tenant_shed.add(1);
-            let message = format!("the tenant's quota callsPerSecond allows {rate} a second at this node");
+            let message = format!(
+                "the tenant exceeded its quota callsPerSecond, which allows {rate} per second on this node; retry at \
+                 a lower rate, or ask an operator to raise the quota"
+            );
             Problem::Busy { message, retry_after_ms: u64::from(wait.subsec_millis()) + 1_000 * wait.as_secs() + 1 }
         })
     }
@@ -371,8 +377,9 @@ impl Fairness {
     async fn wait<T>(&self, turn: impl Future<Output = T>) -> Result<T, Problem> {
         timeout(TURN_WAIT, turn).await.map_err(|_late| {
             self.tenant_shed.add(1);
-            let message =
-                "other tenants are busy, and the calls of this tenant exceed its share of the node".to_owned();
+            let message = "this tenant's calls exceed its share of the node while other tenants are busy; retry at a \
+                lower rate"
+                .to_owned();
             Problem::Busy { message, retry_after_ms: BULK_RETRY_AFTER_MS }
         })
     }

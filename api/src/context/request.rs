@@ -91,7 +91,7 @@ impl QueryParams {
         let mut query = BTreeMap::new();
         for (name, value) in pairs {
             if query.contains_key(&name) {
-                return Err(Problem::invalid(&format!("/query/{name}"), "is given twice"));
+                return Err(Problem::invalid(&format!("/query/{name}"), "must appear only once"));
             }
             query.insert(name, value);
         }
@@ -141,7 +141,9 @@ impl QueryParams {
 /// # Errors
 /// The tenant does not exist.
 pub fn tenant_view(app: &App, identity: &Identity) -> Result<Arc<TenantView>, Problem> {
-    app.handle.tenant(&identity.tenant).ok_or_else(|| Problem::Forbidden("the tenant is gone".to_owned()))
+    app.handle.tenant(&identity.tenant).ok_or_else(|| {
+        Problem::Forbidden("the caller's tenant no longer exists; use a key or token of an existing tenant".to_owned())
+    })
 }
 
 impl RequestContext {
@@ -259,7 +261,7 @@ pub async fn read_body(headers: &HeaderMap, body: &mut Body, limit: usize) -> Re
     match Limited::new(body, limit).collect().await {
         Ok(body) => Ok(body.to_bytes()),
         Err(error) if error.is::<LengthLimitError>() => Err(Problem::TooLarge { limit }),
-        Err(_) => Err(Problem::invalid("", "the body broke off")),
+        Err(_) => Err(Problem::invalid("", "the request body was not received completely; send the request again")),
     }
 }
 
@@ -313,7 +315,7 @@ pub enum Accepted {
 impl Accepted {
     fn check(self, headers: &HeaderMap) -> Result<(), Problem> {
         if headers.get(header::CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
-            return Err(Problem::UnsupportedMediaType { accepted: "that of a body without Content-Encoding" });
+            return Err(Problem::UnsupportedMediaType { accepted: "uncompressed, with no Content-Encoding header" });
         }
         let Some(given) = headers.get(header::CONTENT_TYPE) else { return Ok(()) };
         let essence = given.to_str().unwrap_or("").split(';').next().unwrap_or("").trim().to_ascii_lowercase();

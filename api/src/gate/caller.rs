@@ -19,7 +19,7 @@ pub(crate) fn admit(app: &App, route: &Route, headers: &HeaderMap) -> Result<Arc
     {
         let roles = roles.iter().map(|role| role.as_str()).collect::<Vec<_>>().join(", ");
         return Err(Problem::Forbidden(format!(
-            "{:?} has no role that allows this; it needs one of: {roles}",
+            "the caller {:?} has no role that allows this request; it needs one of: {roles}",
             identity.name
         )));
     }
@@ -35,15 +35,21 @@ fn authenticate(app: &App, route: &Route, headers: &HeaderMap) -> Result<Arc<Ide
     let identity = match (headers.get("x-api-key"), token) {
         (Some(key), None) => holder(app, route, key.as_bytes())?,
         (None, Some((issuer, token))) => Arc::new(named(app, route, &issuer, token)?),
-        (None, None) => return Err(Problem::Unauthenticated("the header X-API-Key is missing")),
+        (None, None) => {
+            return Err(Problem::Unauthenticated("the header X-API-Key is missing; send your API key in it"));
+        }
         (Some(_), Some(_)) => {
-            return Err(Problem::invalid("/headers/Authorization", "comes with X-API-Key: show a token or a key"));
+            return Err(Problem::invalid(
+                "/headers/Authorization",
+                "must not be sent together with X-API-Key; send either a token or an API key",
+            ));
         }
     };
     match headers.get("x-tenant-id") {
-        Some(tenant) if tenant.as_bytes() != identity.tenant.0.as_bytes() => {
-            Err(Problem::Forbidden("the caller belongs to another tenant than X-Tenant-Id".to_owned()))
-        }
+        Some(tenant) if tenant.as_bytes() != identity.tenant.0.as_bytes() => Err(Problem::Forbidden(
+            "the header X-Tenant-Id does not match the tenant of the API key or token; correct or remove the header"
+                .to_owned(),
+        )),
         _ => Ok(identity),
     }
 }
@@ -51,14 +57,16 @@ fn authenticate(app: &App, route: &Route, headers: &HeaderMap) -> Result<Arc<Ide
 /// Returns the identity of an API key's holder.
 fn holder(app: &App, route: &Route, key: &[u8]) -> Result<Arc<Identity>, Problem> {
     if is_damaged(key) {
-        return Err(Problem::Unauthenticated("the key in X-API-Key is not whole: copy it again"));
+        return Err(Problem::Unauthenticated("the key in X-API-Key is incomplete or mistyped; copy it again"));
     }
     let mac = app.pepper.mac(key);
     let identity = match route.works_without_lease {
         true => app.handle.last_known_api_key(&mac),
         false => app.handle.verify_api_key(&mac)?,
     };
-    identity.ok_or(Problem::Unauthenticated("X-API-Key names no key, or one that was revoked or has expired"))
+    identity.ok_or(Problem::Unauthenticated(
+        "the key in X-API-Key is unknown, revoked or expired; ask an admin for a new API key",
+    ))
 }
 
 /// Verifies a JWT, and returns the identity of its subject.
@@ -66,5 +74,7 @@ fn named(app: &App, route: &Route, issuer: &Issuer, token: &str) -> Result<Ident
     let now = if route.works_without_lease { app.handle.time()? } else { app.handle.leased_time()? };
     let identity = issuer.identity(token, now)?;
     let is_known = app.handle.tenant(&identity.tenant).is_some();
-    is_known.then_some(identity).ok_or(Problem::Unauthenticated("the token names a tenant that does not exist"))
+    is_known.then_some(identity).ok_or(Problem::Unauthenticated(
+        "the token's tenant does not exist; check the claim proffer_tenant or the node's --jwt-tenant",
+    ))
 }

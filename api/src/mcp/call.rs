@@ -56,18 +56,21 @@ fn request_of(
     if route.contract.keyed {
         match arguments.get(IDEMPOTENCY_KEY).and_then(Value::as_str).map(HeaderValue::from_str) {
             Some(Ok(key)) => request = request.header("idempotency-key", key),
-            _ => faults.add_at(IDEMPOTENCY_KEY, "is required: text of visible characters, such as a new UUID"),
+            _ => faults.add_at(
+                IDEMPOTENCY_KEY,
+                "is required, and must be a string of printable characters, such as a new UUID",
+            ),
         }
     }
     for (name, value) in arguments {
         if !tool.arguments.contains(&name.as_str()) {
-            faults.add_at(&name, format!("unknown argument; this tool takes {}", tool.arguments.join(", ")));
+            faults.add_at(&name, format!("unknown argument; this tool accepts {}", tool.arguments.join(", ")));
         } else if value.is_null() || name == IDEMPOTENCY_KEY {
             continue;
         } else if !route.contract.query.contains(&name.as_str()) {
             members.insert(name, value);
         } else if value.is_array() || value.is_object() {
-            faults.add_at(&name, "must not be a list or an object");
+            faults.add_at(&name, "must be a string, a number or a boolean");
         } else {
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             query.push(format!("{name}={}", utf8_percent_encode(&text, NON_ALPHANUMERIC)));
@@ -79,7 +82,7 @@ fn request_of(
     }
     let body = if route.method == "GET" { String::new() } else { Value::Object(members).to_string() };
     let request = request.uri(format!("{}?{}", route.path, query.join("&"))).header(header::CONTENT_LENGTH, body.len());
-    request.body(Body::from(body)).map_err(|_| Problem::invalid("", "an argument is too long"))
+    request.body(Body::from(body)).map_err(|_| Problem::invalid("", "an argument is too long for a URL; shorten it"))
 }
 
 /// Reads a route's response. Of a stream of lines only the last counts, which is the report or the problem.
@@ -88,7 +91,7 @@ async fn result_of(response: Response) -> Result<Value, Problem> {
     let Ok(bytes) = to_bytes(response.into_body(), MCP_RESULT_BYTES_MAX).await else {
         let ending = if is_success { "succeeded" } else { "failed" };
         return Ok(error(format!(
-            "The call {ending}, but its result exceeds {MCP_RESULT_BYTES_MAX} bytes. Ask for less."
+            "The call {ending}, but its result exceeds {MCP_RESULT_BYTES_MAX} bytes. Request less data."
         )));
     };
     let last = bytes.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().unwrap_or_default();

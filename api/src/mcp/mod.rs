@@ -54,7 +54,10 @@ pub(crate) async fn answer(app: &App, api: Api, request: Request, over_rate: Opt
     let expects = waits_to_be_asked(&parts);
     let deadline = Instant::now() + app.config.request_timeout;
     let response = if !parts.headers.get_all(header::ORIGIN).iter().all(|origin| is_loopback(origin.as_bytes())) {
-        Problem::Forbidden("only a web page on localhost may call /mcp".to_owned()).into_response()
+        Problem::Forbidden(
+            "only a web page on localhost may call /mcp; use an MCP client that sends no Origin header".to_owned(),
+        )
+        .into_response()
     } else if parts.method != Method::POST {
         ([(header::ALLOW, "POST")], Problem::MethodNotAllowed).into_response()
     } else {
@@ -95,7 +98,7 @@ async fn receive(
 
 /// Reads a message; `None` if it needs no answer.
 fn read(bytes: &[u8]) -> Result<Option<Message>, Problem> {
-    // `serde_json` alone would round a long number, and keep the last of two members with one name.
+    // `serde_json` alone would round a long number, and keep the last of two fields with one name.
     Message::read(json!(Json(&value::read_nested(bytes, MCP_DEPTH_MAX)?)))
 }
 
@@ -121,7 +124,9 @@ async fn serve(app: &App, api: &Api, caller: &Arc<Identity>, headers: &HeaderMap
         }
         Ok(Action::CallTool { name, arguments }) => match TOOLS.iter().find(|tool| tool.name == name) {
             Some(tool) => Ok(Box::pin(call::run(api, tool, arguments, headers)).await),
-            None => Err(Failure::invalid_params(&format!("no tool is named {name:?}"))),
+            None => Err(Failure::invalid_params(&format!(
+                "no tool is named {name:?}; call tools/list for the available tools"
+            ))),
         },
         Err(failure) => Err(failure),
     };

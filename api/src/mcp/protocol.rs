@@ -63,7 +63,7 @@ impl Message {
     /// The value is no JSON-RPC message.
     pub(super) fn read(mut value: Value) -> Result<Option<Self>, Problem> {
         if value["jsonrpc"] != "2.0" {
-            return Err(Problem::invalid("", "must be one message of JSON-RPC 2.0"));
+            return Err(Problem::invalid("", "the body must be a single JSON-RPC 2.0 message"));
         }
         let is_response = value.get("result").or(value.get("error")).is_some();
         match (value.get("id").cloned(), value["method"].take()) {
@@ -72,7 +72,10 @@ impl Message {
             }
             (None, Value::String(_)) => Ok(None),
             (_, Value::Null) if is_response => Ok(None),
-            _ => Err(Problem::invalid("", "must have a method, and a text or a number as its id")),
+            _ => Err(Problem::invalid(
+                "",
+                "the JSON-RPC message must have a method, and its id must be a string or a number",
+            )),
         }
     }
 
@@ -106,11 +109,19 @@ impl Message {
                     name: name.to_owned(),
                     arguments: arguments.as_object().cloned().unwrap_or_default(),
                 },
-                _ => return Err(Failure::invalid_params("a call needs a name, and an object as its arguments")),
+                _ => {
+                    return Err(Failure::invalid_params(
+                        "tools/call requires a string in params.name and an object in params.arguments",
+                    ));
+                }
             },
             (method, _) => {
                 let status = if is_stateless { StatusCode::NOT_FOUND } else { StatusCode::OK };
-                return Err(Failure::new(status, METHOD_NOT_FOUND, &format!("there is no method {method:?}")));
+                return Err(Failure::new(
+                    status,
+                    METHOD_NOT_FOUND,
+                    &format!("the method {method:?} is not supported; use tools/list and tools/call"),
+                ));
             }
         })
     }
@@ -134,12 +145,16 @@ impl Message {
         // `initialize` negotiates its own version.
         let is_unknown = |given: &&str| !is_stateless && !WITH_HANDSHAKE.contains(given) && self.method != "initialize";
         if let Some(requested) = in_header.as_deref().filter(is_unknown) {
-            let mut failure = Failure::new(bad, UNSUPPORTED_VERSION, "this version of the protocol is not supported");
+            let mut failure = Failure::new(
+                bad,
+                UNSUPPORTED_VERSION,
+                "this MCP protocol version is not supported; use a version from data.supported",
+            );
             failure.1["data"] = json!({"requested": requested, "supported": supported_versions()});
             return Err(failure);
         }
         if is_stateless && (in_meta.is_none() || !meta[META_CAPABILITIES].is_object()) {
-            let message = format!("params._meta needs {META_VERSION} and {META_CAPABILITIES}");
+            let message = format!("params._meta must contain {META_VERSION} and {META_CAPABILITIES}");
             return Err(Failure::new(bad, INVALID_PARAMS, &message));
         }
         check("Mcp-Method", &self.method, is_stateless)?;

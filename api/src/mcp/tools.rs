@@ -15,7 +15,7 @@ pub(super) struct Tool {
     description: &'static str,
     /// The route's method and path. The path has no parameter.
     route: (&'static str, &'static str),
-    /// The query parameters and body members that an agent may give. Any other argument is refused.
+    /// The query parameters and body fields that an agent may give. Any other argument is refused.
     pub(super) arguments: &'static [&'static str],
     effect: Effect,
 }

@@ -101,7 +101,7 @@ fn maintenance(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> 
     let rows = rows.map(|(listener, expiry)| ([("listener", listener)], expiry.load(Ordering::Relaxed)));
     let help = "Unix time at which a certificate in use expires.";
     encoder.gauges("proffer_certificate_expiry_timestamp_seconds", help, rows.filter(|(_, expiry)| *expiry > 0))?;
-    let help = "Unix time at which this node last sent a backup to its end. 0 if it has sent none since it started.";
+    let help = "Unix time at which this node last sent a complete backup. 0 if it has sent none since it started.";
     encoder.gauge("proffer_backup_timestamp_seconds", help, app.meters.backup_time.load(Ordering::Relaxed))
 }
 
@@ -221,7 +221,7 @@ fn sites(encoder: &mut MetricsEncoder<'_>, meters: &SiteMeters) -> Result<(), Er
     let rows = [("none", &meters.decided)].into_iter().chain(degraded);
     let rows = rows.map(|(reason, counter)| ([("degraded", reason)], counter.get()));
     encoder.counters("proffer_site_decisions", "Decisions that the pages of sites asked for.", rows)?;
-    let help = "Decisions that are no evidence, because of evidenceVisitorsPerAddress.";
+    let help = "Decisions that are excluded from learning because of evidenceVisitorsPerAddress.";
     encoder.counter("proffer_site_evidence_skipped", help, meters.excess.get())?;
     let rows = [("recorded", &meters.recorded), ("ignored", &meters.ignored), ("lost", &meters.lost)];
     let rows = rows.into_iter().map(|(result, counter)| ([("result", result)], counter.get()));

@@ -1,5 +1,5 @@
 //! Short JSON Schemas of what a route accepts, for language models. Unlike those of the OpenAPI document, they have no
-//! references, do not mention null, and leave the members of a typed `config` open.
+//! references, do not mention null, and leave the fields of a typed `config` open.
 
 use proffer_engine::fields::shape::{Member, Shape};
 use serde_json::{Map, Value, json};
@@ -8,14 +8,14 @@ use super::shapes::{Shapes, Use, meaning, members_of, restrict};
 use super::{asked_for, query_meaning};
 use crate::auth::access::{Route, Takes};
 
-/// A query parameter, or a member of a request body.
+/// A query parameter, or a field of a request body.
 pub(crate) struct Input {
     pub(crate) name: String,
     pub(crate) schema: Value,
     pub(crate) is_required: bool,
 }
 
-/// Returns the query parameters of a route, and the members of its body.
+/// Returns the query parameters of a route, and the fields of its body.
 pub(crate) fn of(route: &Route) -> Vec<Input> {
     let parameter = |name: &&str| {
         let mut schema = asked_for(route, name);
@@ -26,7 +26,7 @@ pub(crate) fn of(route: &Route) -> Vec<Input> {
     route.contract.query.iter().map(parameter).chain(members.iter().map(member)).collect()
 }
 
-/// Returns the schema of an object that has these members and no others.
+/// Returns the schema of an object that has these fields and no others.
 pub(crate) fn object(members: Vec<Input>) -> Map<String, Value> {
     let required = members.iter().filter(|member| member.is_required).map(|member| member.name.as_str()).collect();
     let properties = members.into_iter().map(|member| (member.name, member.schema)).collect();
@@ -49,7 +49,7 @@ fn member(member: &Member) -> Input {
 /// Returns the schema of a shape that does not contain itself.
 fn schema(shape: &Shape) -> Value {
     match shape {
-        // In a tool's request, a member of any shape holds a document. Without a type, models send it as text.
+        // In a tool's request, a field of any shape holds a document. Without a type, models send it as text.
         Shape::Any | Shape::Map(_) => json!({"type": "object"}),
         Shape::Nullable(value) => schema(value),
         Shape::List(item) => json!({"type": "array", "items": schema(item)}),

@@ -66,7 +66,7 @@ const QUERY: &[(&str, &str)] = &[
     ("text", "An id, or a part of a name. Case is ignored in names."),
     ("to", "The end: the last date of a report; a version number or `draft` in a comparison."),
     ("trace", "Adds a trace, with which the decision can be replayed."),
-    ("verbose", "Adds the faults of the node and the cluster. Needs the role `monitor` or `operator`."),
+    ("verbose", "Adds the problems of the node and the cluster. Needs the role `monitor` or `operator`."),
     ("anonymous", "Decide for a customer without a profile. It needs no right to read customers."),
     ("wait", "`all` delays the response until the write is in force on every node."),
 ];
@@ -183,7 +183,7 @@ fn json_of(schema: Value) -> Value {
     json!({"application/json": {"schema": schema}})
 }
 
-/// Returns a route's OpenAPI operation. `x-order` records the order of declaration, because JSON members are sorted.
+/// Returns a route's OpenAPI operation. `x-order` records the order of declaration, because JSON fields are sorted.
 fn operation(route: &Route, order: usize, answer: Option<Value>, shapes: &mut Shapes) -> Value {
     let Route { method, path, access, contract, .. } = *route;
     let segments: Vec<&str> = path.split('/').filter(|part| !["", "api", "v1"].contains(part)).collect();

@@ -13,11 +13,11 @@ use crate::wire::value::Json;
 /// The context in which a schema is used. One `record!` declaration yields a different schema for each context.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Use {
-    /// A response, in which every member is present.
+    /// A response, in which every field is present.
     Answered,
-    /// A request body, in which a member with a default may be omitted or null.
+    /// A request body, in which a field with a default may be omitted or null.
     Sent,
-    /// An update, in which any member may be omitted, and null restores the default of a member that has one.
+    /// An update, in which any field may be omitted, and null restores the default of a field that has one.
     Changed,
 }
 
@@ -26,7 +26,7 @@ pub struct Shapes {
     schemas: Map<String, Value>,
     /// The schema name of each record, by the record's Rust path and its use.
     names: BTreeMap<(&'static str, Use), String>,
-    /// The schemas of records whose config depends on a type member. Each finally becomes a `oneOf` of its types.
+    /// The schemas of records whose config depends on a type field. Each finally becomes a `oneOf` of its types.
     tagged: Vec<(String, Declaration, Use)>,
 }
 
@@ -84,7 +84,7 @@ impl Shapes {
         }
     }
 
-    /// Returns the schema of an entity in a response: its body and the members that the system adds.
+    /// Returns the schema of an entity in a response: its body and the fields that the system adds.
     pub fn entity(&mut self, kind: EntityKind) -> Value {
         let instant = json!({"type": "string", "format": "date-time"});
         let mut added = json!({
@@ -164,7 +164,7 @@ impl Shapes {
         reference
     }
 
-    /// Returns the response schema of `shape` with the members `added`. They are required unless listed in `rare`.
+    /// Returns the response schema of `shape` with the fields `added`. They are required unless listed in `rare`.
     fn with(&mut self, shape: &Shape, added: Value, rare: &[&str]) -> Value {
         let reference = self.schema(shape, Use::Answered);
         let schema = self.named(&reference);
@@ -188,7 +188,7 @@ impl Shapes {
             Some(name) => name.clone(),
             None => {
                 let name = self.free_name(declaration.path, of);
-                // Reserve the name first, because the members may refer back to this record.
+                // Reserve the name first, because the fields may refer back to this record.
                 self.schemas.insert(name.clone(), Value::Null);
                 self.names.insert((declaration.path, of), name.clone());
                 let schema = self.members(declaration, of);
@@ -214,7 +214,7 @@ impl Shapes {
         }
         let mut schema = json!({"type": "object", "properties": properties, "description": meaning(declaration.docs)});
         if of != Use::Answered {
-            // JSON members are sorted, so a form needs this list to show its fields in the declared order.
+            // JSON fields are sorted, so a form needs this list to show its fields in the declared order.
             schema["x-order"] = (declaration.members)().iter().map(|member| member.name).collect();
         }
         if !required.is_empty() {
@@ -229,9 +229,9 @@ impl Shapes {
         schema
     }
 
-    /// Returns the schema of one member, with its default, title and description.
+    /// Returns the schema of one field, with its default, title and description.
     fn member(&mut self, member: &Member, of: Use) -> Value {
-        // An update sends the whole value of each member that it changes.
+        // An update sends the whole value of each field that it changes.
         let inner = if of == Use::Changed { Use::Sent } else { of };
         let mut schema = self.schema(&described_shape(member, of), inner);
         member.limits.iter().for_each(|limit| restrict(&mut schema, *limit));
@@ -255,7 +255,7 @@ impl Shapes {
 
     /// Replaces the schema `name` by a `oneOf` of one complete object per type, such as `CooldownContactPolicy`.
     ///
-    /// The common members are repeated because the Python generator does not narrow a member that is declared both
+    /// The common fields are repeated because the Python generator does not narrow a field that is declared both
     /// beside a `oneOf` and inside it.
     fn split_by_type(&mut self, name: &str, declaration: &Declaration, of: Use) {
         let common = self.schemas[name].clone();
@@ -315,7 +315,7 @@ fn may_be_empty(shape: &Shape) -> bool {
     members_of(shape).iter().all(|member| member.default.is_some() && !member.limits.contains(&Limit::Alternative))
 }
 
-/// Adds the keywords of `limit` to a member's schema.
+/// Adds the keywords of `limit` to a field's schema.
 pub(super) fn restrict(schema: &mut Value, limit: Limit) {
     if let Some(not_null) = schema.pointer_mut("/anyOf/0") {
         return restrict(not_null, limit);
@@ -343,7 +343,7 @@ fn is_required(member: &Member, of: Use) -> bool {
     }
 }
 
-/// Returns the shape to document for a member: the shape of its typed payload if it has one, else its own.
+/// Returns the shape to document for a field: the shape of its typed payload if it has one, else its own.
 fn described_shape(member: &Member, of: Use) -> Shape {
     let any_object = Shape::Map(Box::new(Shape::Any));
     match &member.payload {
@@ -351,7 +351,7 @@ fn described_shape(member: &Member, of: Use) -> Shape {
         Some(Payload::Tagged { variants, .. }) => {
             Shape::Either(variants.iter().flat_map(|variant| variant.forms.clone()).collect())
         }
-        // A draft is returned as it was written, so a response promises nothing about its members.
+        // A draft is returned as it was written, so a response promises nothing about its fields.
         Some(Payload::Draft(_)) if of == Use::Answered => Shape::Nullable(Box::new(any_object)),
         Some(Payload::Draft(complete)) => Shape::Either(vec![complete.clone(), any_object]),
     }
@@ -365,7 +365,7 @@ fn pascal_case(snake_case: &str) -> String {
     snake_case.split('_').map(capitalized).collect()
 }
 
-/// Returns a form label for the name of a member or of a variant: "Max per day" for `maxPerDay`.
+/// Returns a form label for the name of a field or of a variant: "Max per day" for `maxPerDay`.
 fn title(name: &str) -> String {
     let mut spaced = String::new();
     for letter in name.chars() {
@@ -381,7 +381,7 @@ fn title(name: &str) -> String {
     capitalized(spelled.trim())
 }
 
-/// The words of member names that a title spells differently.
+/// The words of field names that a title spells differently.
 const SPELLINGS: &[(&str, &str)] = &[
     ("id", "ID"),
     ("ids", "IDs"),

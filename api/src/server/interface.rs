@@ -74,14 +74,22 @@ impl Interface {
         });
         let mut response = caught.await.unwrap_or_else(|| {
             self.app.meters.panics.add(1);
-            tracing::error!(request_id = shown(), "a handler panicked");
+            tracing::error!(
+                request_id = shown(),
+                "a handler panicked, so the request failed with status 500; report this bug"
+            );
             Problem::Internal.into_response()
         });
         if response.status().is_server_error() {
             let span = response.extensions_mut().remove().unwrap_or_else(Span::none);
             let route = response.extensions_mut().remove().map(|FailedRoute(route)| route);
             span.in_scope(|| {
-                tracing::warn!(request_id = shown(), route, status = response.status().as_u16(), "failed")
+                tracing::warn!(
+                    request_id = shown(),
+                    route,
+                    status = response.status().as_u16(),
+                    "a request failed with a server error; the response's detail has the cause"
+                )
             });
         }
         add_common_headers(&mut response, id);

@@ -86,7 +86,7 @@ const REASON: &str = "the node is recovering";
 
 fn recovering() -> Problem {
     Problem::Unavailable {
-        message: REASON.to_owned(),
+        message: format!("{REASON} after a start; retry shortly, or call another node"),
         retry_after_ms: STARTING_RETRY_AFTER_MS,
         outcome: Outcome::NotApplied,
     }

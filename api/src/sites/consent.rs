@@ -62,7 +62,7 @@ impl Visit {
     pub(super) async fn set_consent(&self, person: &Person, is_given: bool) -> Result<(), Problem> {
         if person.proof == Proof::Claimed {
             return Err(Problem::Forbidden(
-                "a known customer's consent needs a customer token or an API key".to_owned(),
+                "changing a known customer's consent requires a customer token or an API key".to_owned(),
             ));
         }
         if self.is_bot {
@@ -83,7 +83,13 @@ impl Visit {
             }
             Err(_) => {
                 meters.opt_outs_lost.add(1);
-                self.warn("opt-out", format_args!("an opt-out is not stored: a limit or a quota is reached"));
+                self.warn(
+                    "opt-out",
+                    format_args!(
+                        "an opt-out was not stored, because a rate limit or a quota was reached; check the tenant's \
+                         quotas with GET /api/v1/usage"
+                    ),
+                );
             }
         }
         result
@@ -109,7 +115,8 @@ impl Visit {
                     }
                     Err(error) => {
                         if app.site_rates.take(("opt-out", &tenant.0), Rate::new(1, MINUTE), true).is_some() {
-                            tracing::warn!(%tenant, %error, "opt-outs of a site are lost");
+                            tracing::warn!(%tenant, %error, "opt-outs from a site could not be stored and are lost; \
+                                fix the cause in `error` to prevent further losses");
                         }
                         return app.site_meters.opt_outs_lost.add(1);
                     }

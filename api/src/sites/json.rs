@@ -1,4 +1,4 @@
-//! Lenient reading of JSON. The SDKs send many members that Proffer has no use for, and a refusal would break the page.
+//! Lenient reading of JSON. The SDKs send many fields that Proffer has no use for, and a refusal would break the page.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::wire::field::{is_placeholder, is_short};
 
 /// JSON accessors that treat a value of the wrong type as missing.
 pub(super) trait Lenient {
-    /// Returns the member `name`, or null.
+    /// Returns the field `name`, or null.
     fn at(&self, name: &str) -> &Value;
 
     /// Returns the items of a list. Any other value has no items.
@@ -54,7 +54,7 @@ impl Lenient for Value {
     }
 }
 
-/// Returns `context.*` of a decision. Nested members get names with dots, such as `xdm.web.webPageDetails.URL`.
+/// Returns `context.*` of a decision. Nested fields get names with dots, such as `xdm.web.webPageDetails.URL`.
 ///
 /// Only values that the catalog reads or logs, and that fit the size limits are kept, so no other visitor data is stored.
 pub(super) fn context<'a>(
@@ -89,7 +89,7 @@ fn add_facts<'a>(
     }
 }
 
-/// Returns the members of an object. Any other value has no members.
+/// Returns the fields of an object. Any other value has no fields.
 pub(super) fn members(value: &Value) -> impl Iterator<Item = (&str, &Value)> {
     value.as_map().into_iter().flatten().map(|(name, value)| (&**name, value))
 }

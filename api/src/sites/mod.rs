@@ -260,8 +260,13 @@ async fn enter(
     let mut visit = Visit { ctx, site, address, is_bot, admitted: Ok(()), degraded: OnceLock::new() };
     if let Some(foreign) = foreign {
         let shown = foreign.to_str().ok().filter(|text| text.len() <= NAME_BYTES_MAX).unwrap_or("(unreadable)");
-        visit.warn("origin", format_args!("refused the origin {shown:?}"));
-        return Err(Problem::Forbidden(format!("the origin {foreign:?} is not among the site's allowedOrigins")));
+        visit.warn(
+            "origin",
+            format_args!("refused the origin {shown:?}; if it is yours, add it to the site's allowedOrigins"),
+        );
+        return Err(Problem::Forbidden(format!(
+            "the origin {foreign:?} is not allowed; add it to the site's allowedOrigins"
+        )));
     }
     if let Some((proxy, fault)) = address.zip(proxy_fault.flatten()).filter(|_| !visit.has_key()) {
         let advice = fault.advice(proxy);
@@ -305,7 +310,7 @@ async fn find_site(
 
 /// Checks the `Host` header against the site's hosts. A site that lists none accepts any host that no other tenant has.
 fn check_host(app: &App, view: &TenantView, site: &SiteRow, headers: &HeaderMap) -> Result<(), Problem> {
-    let unknown = || Problem::not_found("a site with this siteKey under this host");
+    let unknown = || Problem::not_found("a site with this siteKey whose hosts include the request's Host header");
     let authority = headers.get(header::HOST).map(|host| Authority::try_from(host.as_bytes()));
     let authority = authority.transpose().map_err(|_| unknown())?;
     let host = authority.as_ref().map_or("", Authority::host).trim_end_matches('.').to_ascii_lowercase();

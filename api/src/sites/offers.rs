@@ -146,7 +146,10 @@ impl Visit {
             _ = self.degraded.set(reason);
         }
         if let Some(reason) = degraded.filter(|reason| !matches!(reason, Degraded::Bot | Degraded::SiteShare)) {
-            self.warn(reason.as_str(), format_args!("a decision is degraded: {}", reason.as_str()));
+            self.warn(
+                reason.as_str(),
+                format_args!("a decision is degraded: {} ({})", reason.as_str(), reason.advice()),
+            );
         }
         offers
     }
@@ -207,7 +210,7 @@ impl Visit {
             }
             Err(Error::QuotaExceeded(_)) => Err(Degraded::Room),
             Err(error) => {
-                self.warn("error", format_args!("a decision failed: {error}"));
+                self.warn("error", format_args!("a decision failed, so the page gets fallback offers: {error}"));
                 Err(Degraded::Failure)
             }
         }

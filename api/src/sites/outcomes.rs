@@ -174,7 +174,8 @@ async fn deliver(app: &App, reports: Vec<Report>, until: Instant) -> bool {
                 app.site_meters.lost.add(1);
                 let tenant = &report.request.tenant;
                 if app.site_rates.take(("lost", &tenant.0), Rate::new(1, Duration::from_secs(60)), true).is_some() {
-                    tracing::warn!(%tenant, %error, "outcomes of a site are lost");
+                    tracing::warn!(%tenant, %error, "outcomes from a site could not be stored and are lost; fix the \
+                        cause in `error` to prevent further losses");
                 }
             }
         }

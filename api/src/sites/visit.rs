@@ -205,7 +205,9 @@ impl Visit {
             .predates_erasure(ctx.tenant(), &person.customer, issued_at, Call::until(ctx.deadline))
             .await?
         {
-            true => Err(Error::NotFound("the customer of this token, who was erased after it was issued,".to_owned())),
+            true => Err(Error::NotFound(
+                "the token's customer was erased after the token was issued, so the profile".to_owned(),
+            )),
             false => Ok(()),
         }
     }
@@ -216,7 +218,10 @@ impl Visit {
             let Some(person) = self.signed(id) else {
                 self.note(
                     Fault::CustomerToken,
-                    format_args!("a customer token is forged, revoked, expired or of another site"),
+                    format_args!(
+                        "a page sent a customer token that is invalid, revoked, expired or for a different site; \
+                         check how your server issues and renews tokens"
+                    ),
                 );
                 return None;
             };
@@ -370,16 +375,26 @@ impl Visit {
     /// Counts and logs a page's request for a slot that the site does not define.
     pub(super) fn note_unknown_slot(&self, name: &str) {
         let shown = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
-        self.note(Fault::UnknownSlot, format_args!("the site has no slot for {shown:?}"));
+        self.note(
+            Fault::UnknownSlot,
+            format_args!("the site has no slot for {shown:?}; add the slot to the site, or correct the page"),
+        );
     }
 }
 
 /// Returns the 403 problem for a bot that tries to change a profile.
 pub(super) fn bot_is_refused() -> Problem {
-    Problem::Forbidden("a bot or a prefetch changes no profile: see the site's filterBots".to_owned())
+    Problem::Forbidden(
+        "the request looks like a bot or a prefetch, so it cannot change a profile; if it came from a person, turn \
+         off the site's filterBots"
+            .to_owned(),
+    )
 }
 
 /// Returns the 429 problem for a rate-limited call that cannot be answered with fallback offers.
 pub(super) fn too_many_calls() -> Problem {
-    Problem::Busy { message: "too many calls from this address, or to this site".to_owned(), retry_after_ms: 1_000 }
+    Problem::Busy {
+        message: "too many calls from this address or to this site; retry at a lower rate".to_owned(),
+        retry_after_ms: 1_000,
+    }
 }

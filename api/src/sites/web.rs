@@ -189,7 +189,7 @@ async fn events(visit: &Visit, body: Events) -> HandlerResult {
     match visit.record(body.events.iter().filter_map(notice).collect()).await {
         true => Ok(no_content()),
         false => Err(Problem::Unavailable {
-            message: "the outcomes are not stored yet: send them again, and each counts once".to_owned(),
+            message: "the outcomes are not stored yet; send them again (duplicates count only once)".to_owned(),
             retry_after_ms: 1_000,
             outcome: proffer_cluster::Outcome::Unknown,
         }),

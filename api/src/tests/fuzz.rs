@@ -103,7 +103,7 @@ fn is_same(ours: &Value, theirs: &serde_json::Value) -> bool {
     }
 }
 
-/// Objects with members that bodies have, and others: a body is read or its faults are named; one that is read reads back as written.
+/// Objects with fields that bodies have, and others: a body is read or its faults are named; one that is read reads back as written.
 fn bodies(bytes: &[u8]) {
     let body = any_body(&mut Choices::new(bytes));
     reads_back::<Recommend>(&body);
@@ -228,7 +228,7 @@ fn damaged_id(bytes: &[u8]) {
     }
 }
 
-/// An object with members of requests and of what is authored.
+/// An object with fields of requests and of what is authored.
 fn any_body(choices: &mut Choices<'_>) -> Value {
     const MEMBERS: [&str; 56] = [
         "customerId",

@@ -10,7 +10,7 @@ use crate::problem::Problem;
 use crate::wire::field::Name;
 use crate::wire::value::Json;
 
-/// The body member that may carry the idempotency key. It is left out of the body's hash.
+/// The body field that may carry the idempotency key. It is left out of the body's hash.
 pub const MEMBER: &str = "idempotencyKey";
 
 /// Returns the key in the `Idempotency-Key` header, if there is one.
@@ -23,7 +23,7 @@ pub fn header(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
         Ok(key) if (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len()) => Ok(Some(key)),
         Ok(_) | Err(_) => Err(Problem::invalid(
             "/headers/Idempotency-Key",
-            format!("must be 1 to {IDEMPOTENCY_KEY_BYTES_MAX} visible characters"),
+            format!("must be 1 to {IDEMPOTENCY_KEY_BYTES_MAX} printable ASCII characters"),
         )),
     }
 }
@@ -35,16 +35,19 @@ pub fn header(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
 pub fn required(headers: &HeaderMap, member: Option<&Name>) -> Result<String, Problem> {
     let pointer = "/idempotencyKey";
     match (header(headers)?, member) {
-        (None, None) => Err(Problem::invalid(pointer, "is required, here or in the header Idempotency-Key")),
-        (Some(header), Some(member)) if *header != *member.0 => {
-            Err(Problem::invalid(pointer, "differs from the header Idempotency-Key"))
+        (None, None) => {
+            Err(Problem::invalid(pointer, "is required, either in the body or as the header Idempotency-Key"))
         }
+        (Some(header), Some(member)) if *header != *member.0 => Err(Problem::invalid(
+            pointer,
+            "differs from the header Idempotency-Key; send the same key in both, or only one of them",
+        )),
         (Some(key), _) => Ok(key.to_owned()),
         (None, Some(key)) => Ok(key.0.to_string()),
     }
 }
 
-/// Returns two hashes: of `route` and the idempotency key, so that routes share no keys, and of `body` with its members
+/// Returns two hashes: of `route` and the idempotency key, so that routes share no keys, and of `body` with its fields
 /// sorted by name.
 pub fn call_key(route: &str, key: &str, body: &Value) -> CallKey {
     let canonical = match body {

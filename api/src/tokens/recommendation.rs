@@ -101,10 +101,10 @@ impl From<&Proposition> for TokenProposition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// The id was altered, or issued by another cluster or for another customer.
-    #[error("is not a recommendationId of this customer")]
+    #[error("is not a recommendationId of this customer; send the id unchanged, with the customerId of its decision")]
     Foreign,
     /// The recommendation id has expired.
-    #[error("has expired")]
+    #[error("has expired; report outcomes within the outcome window")]
     Expired,
 }
 

@@ -161,7 +161,7 @@ impl AllowDuplicates {
 }
 
 impl AdobeRequest {
-    /// Checks the constraints that span the request's members, and adds violations to `faults`.
+    /// Checks the constraints that span the request's fields, and adds violations to `faults`.
     pub fn check(&self, faults: &mut Faults) {
         if !(1..=PROPOSITION_REQUESTS_MAX).contains(&self.proposition_requests.len()) {
             let message = format!("must have 1 to {PROPOSITION_REQUESTS_MAX} items");
@@ -190,12 +190,12 @@ impl AdobeProfile {
     fn check(&self, faults: &mut Faults) {
         let primary = self.identity_map.values().flatten().filter(|identity| identity.primary).count();
         if self.customer().is_none() {
-            faults.add_at("xdm:identityMap", "must name an identity");
+            faults.add_at("xdm:identityMap", "must contain at least one identity");
         } else if primary > 1 {
             faults.add_at("xdm:identityMap", "must have at most one primary identity");
         }
         if self.context().len() < self.context_data.iter().map(|part| part.data.0.len()).sum() {
-            faults.add_at("xdm:contextData", "names a value twice");
+            faults.add_at("xdm:contextData", "must not contain the same field more than once");
         }
     }
 }

@@ -81,7 +81,7 @@ impl<'a> Entry<'a> {
 
 /// A proposed offer with only its ids, score and rank.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
-// A standard entry has all these members too, and must not be read as a compact one.
+// A standard entry has all these fields too, and must not be read as a compact one.
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(!deny_unknown_fields)]
 pub struct CompactEntry<'a> {
@@ -104,7 +104,7 @@ pub struct Promotion<'a> {
     terms: Terms,
 }
 
-/// The discount that a promotion code stands for. Members that the pool does not set are absent.
+/// The discount that a promotion code stands for. Fields that the pool does not set are absent.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[schemars(rename = "DiscountTerms")]
 pub struct Terms {
@@ -542,7 +542,9 @@ impl<'a> Words<'a> {
             RemovalReason::Excluded => ("excluded", None, "excluded by the request or its pageKey".into()),
             RemovalReason::ProfileCap(cap) => ("profile_cap", None, self.cap(removed.offer, cap)),
             RemovalReason::GlobalCap(cap) => ("global_cap", None, self.cap(removed.offer, cap)),
-            RemovalReason::MandatoryPerDay => ("mandatory_per_day", None, "enough mandatory offers today".into()),
+            RemovalReason::MandatoryPerDay => {
+                ("mandatory_per_day", None, "the customer reached the daily limit of mandatory offers".into())
+            }
             RemovalReason::Policy(key) => match self.catalog.policies().get(key) {
                 Some(policy) => ("contact_policy", Some(policy.id.as_str()), policy.body.name.as_str().into()),
                 None => ("contact_policy", None, "a contact policy".into()),
@@ -561,7 +563,9 @@ impl<'a> Words<'a> {
                 Some(guardrail) => ("guardrail", Some(guardrail.id.as_str()), guardrail.body.name.as_str().into()),
                 None => ("guardrail", None, "a guardrail".into()),
             },
-            RemovalReason::Contended => ("contention", None, "others took the last unit first".into()),
+            RemovalReason::Contended => {
+                ("contention", None, "concurrent decisions took the last unit of a cap first".into())
+            }
         };
         let entry = self.with_reason(removed.offer, stage, detail)?;
         let pacing = removed.pacing.map(|paced| PacingEntry::new(self.catalog, removed.offer, paced));

@@ -41,9 +41,9 @@ record! {
         pub id: String => "id",
         /// Other entities that the same change affected, as `kind/id`.
         pub also: Vec<String> => "also" = Vec::new(),
-        /// The previous values of the changed members.
+        /// The previous values of the changed fields.
         pub before: Value => "before" = Value::Null,
-        /// The new values of the changed members.
+        /// The new values of the changed fields.
         pub after: Value => "after" = Value::Null,
         /// The hash of the previous entry; zeros for the first entry.
         pub previous: Hex<32> => "previous",
@@ -119,7 +119,7 @@ impl Field for WrittenTime {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
         let read = value.as_text().and_then(|text| text.parse::<jiff::Timestamp>().ok());
         if read.is_none() {
-            faults.add("must be an ISO 8601 date-time with its offset");
+            faults.add("must be an ISO 8601 date-time with an offset, such as 2027-01-31T09:00:00Z");
         }
         read.map(|at| WrittenTime(Timestamp(at.as_millisecond())))
     }
@@ -197,20 +197,28 @@ pub fn verify<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Result<Option<Verifi
     for (line, number) in lines.zip(1..) {
         let wrong = |why: &str| (number, why.to_owned());
         // An entity is one level deeper here than where it was read.
-        let value = value::read_nested(line, JSON_DEPTH_MAX + 1).map_err(|_| wrong("this is no JSON"))?;
+        let value = value::read_nested(line, JSON_DEPTH_MAX + 1)
+            .map_err(|_| wrong("the line is not valid JSON; export the audit trail again"))?;
         let mut faults = Faults::new();
-        let entry = AuditEntry::read(&value, &mut faults).ok_or_else(|| wrong("this is no entry of an audit trail"))?;
+        let entry = AuditEntry::read(&value, &mut faults)
+            .ok_or_else(|| wrong("the line is not an audit entry; export the audit trail again"))?;
         let hash = entry.hash;
         let previous = entry.previous;
-        let sealed = entry.sealed().ok_or_else(|| wrong("this is no entry of an audit trail"))?;
-        // Also a member that was put in says something that nobody sealed.
+        let sealed =
+            entry.sealed().ok_or_else(|| wrong("the line is not an audit entry; export the audit trail again"))?;
+        // Also a field that was put in says something that nobody sealed.
         if sealed.hash() != hash.0 || AuditEntry::from(&sealed).write() != value {
-            return Err(wrong("the entry is not what was sealed"));
+            return Err(wrong(
+                "the entry does not match its hash, so it was altered; compare the file with a new export",
+            ));
         }
         if let Some(before) = verified
             && (before.last + 1 != sealed.number || before.hash != previous)
         {
-            return Err(wrong("it does not follow the entry before: some were taken out, or put in"));
+            return Err(wrong(
+                "the entry does not follow the previous one, so entries were removed or inserted; compare the file \
+                 with a new export",
+            ));
         }
         verified = Some(Verified { first: verified.map_or(sealed.number, |v| v.first), last: sealed.number, hash });
     }

@@ -71,7 +71,7 @@ const PLACEHOLDER_IDS: [&str; 21] = [
 
 /// The error message for a customer id that is a placeholder, such as `undefined`.
 pub const PLACEHOLDER_ID: &str =
-    "is a placeholder for a missing id, which many people would share: give the customer's own id";
+    "is a placeholder for a missing id, which many people would share; send the customer's real id";
 
 /// Returns true if `id` is a placeholder for a missing value, such as `null`, or an unfilled template like `{{id}}`.
 ///
@@ -154,7 +154,7 @@ pub(crate) fn fits(name: &str) -> bool {
     !name.is_empty() && name.len() <= NAME_BYTES_MAX
 }
 
-/// The members of a JSON object, sorted by name. At most 1,000 are allowed.
+/// The fields of a JSON object, sorted by name. At most 1,000 are allowed.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct NamedValues(pub Arc<Members>);
 
@@ -165,7 +165,7 @@ impl Field for NamedValues {
             return None;
         };
         if members.len() > ATTRIBUTES_MAX {
-            faults.add(format!("must have at most {ATTRIBUTES_MAX} members"));
+            faults.add(format!("must have at most {ATTRIBUTES_MAX} fields"));
             return None;
         }
         let before = faults.count();
@@ -206,7 +206,13 @@ impl Field for Facts {
         let NamedValues(named) = NamedValues::read(value, faults)?;
         let before = faults.count();
         for (name, _) in named.iter().filter(|(_, value)| !is_short(value)) {
-            faults.add_at(name, format!("is too long: a list has at most {LIST_ITEMS_MAX} items, a text at most {REQUEST_TEXT_BYTES_MAX} bytes"));
+            faults.add_at(
+                name,
+                format!(
+                    "is too long; a list may have at most {LIST_ITEMS_MAX} items, and a string at most \
+                     {REQUEST_TEXT_BYTES_MAX} bytes"
+                ),
+            );
         }
         (faults.count() == before)
             .then(|| Facts(named.iter().map(|(name, value)| (Arc::clone(name), value.clone())).collect()))

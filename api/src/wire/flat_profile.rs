@@ -16,7 +16,7 @@ use crate::limits::{ATTRIBUTES_MAX, CUSTOMER_ID_BYTES_MAX, EXCLUDES_MAX};
 use crate::wire::field::{fits, is_placeholder};
 use crate::wire::value::WHOLE_MAX;
 
-/// A line of this size is within the size limits of a profile, because a member's encoding is at most twice as long as its JSON.
+/// A line of this size is within the size limits of a profile, because a field's encoding is at most twice as long as its JSON.
 const LINE_BYTES_MAX: usize = ATTRIBUTE_BYTES / 2;
 
 /// A valid line whose attributes have no lists or objects.
@@ -133,7 +133,11 @@ impl<'de> Visitor<'de> for ScalarVisitor {
 
     fn visit_f64<E: Error>(self, number: f64) -> Result<Scalar<'de>, E> {
         // Adding 0 turns -0 into 0.
-        if number.abs() < WHOLE_MAX { Ok(Scalar::Number(number + 0.0)) } else { Err(E::custom("may have lost digits")) }
+        if number.abs() < WHOLE_MAX {
+            Ok(Scalar::Number(number + 0.0))
+        } else {
+            Err(E::custom("the number may have lost digits; send it as a string"))
+        }
     }
 
     fn visit_borrowed_str<E>(self, text: &'de str) -> Result<Scalar<'de>, E> {

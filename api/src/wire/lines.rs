@@ -18,7 +18,7 @@ pub struct Line {
 }
 
 impl Line {
-    /// Returns the members of the line's object.
+    /// Returns the fields of the line's object.
     pub fn members(&self) -> &Members {
         self.value.as_map().expect("lines are objects")
     }
@@ -91,7 +91,12 @@ pub fn split(body: &[u8], bad: &mut BadLines, pace: &dyn Fn(), mut take: impl Fn
             continue;
         }
         if count >= BULK_LINES_MAX {
-            bad.add(number, vec![whole_line(format!("more than {BULK_LINES_MAX} lines"))]);
+            bad.add(
+                number,
+                vec![whole_line(format!(
+                    "the body has more than {BULK_LINES_MAX} lines; split it into several requests"
+                ))],
+            );
             break;
         }
         pace();

@@ -76,7 +76,7 @@ impl Field for NodeName {
 }
 
 /// The error message for an invalid node name.
-pub(crate) const NO_NODE: &str = "must be a node's id, like n3";
+pub(crate) const NO_NODE: &str = "must be a node id, such as n3";
 
 #[cfg(test)]
 mod tests {

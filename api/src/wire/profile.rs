@@ -93,7 +93,7 @@ record! {
         pub id: Option<Name> => "id" = None,
         /// If false, the line is skipped. An import never removes an opt-out.
         pub opted_out: bool => "optedOut" = true,
-        /// The tenant that the line was exported from. Only a backup restore uses this member.
+        /// The tenant that the line was exported from. Only a backup restore uses this field.
         pub exported_from: Option<Name> => "exportedFrom" = None,
         /// The time at which the line was exported. The line is ignored if the customer was erased after that time.
         pub exported_at: Option<String> => "exportedAt" = None,

@@ -36,10 +36,18 @@ pub fn resolve(body: &Recommend, slots: Slots, view: &TenantView) -> Result<Requ
     let mut faults = Faults::new();
     let request = request(body, slots, view, &mut faults);
     if !body.assume.0.is_empty() && slots != Slots::Any {
-        faults.add_at("assume", "is for simulate and why-not: a real decision reads the stored profile");
+        faults.add_at(
+            "assume",
+            "is supported only by simulate and why-not, because a real decision reads the stored profile; remove the \
+             field",
+        );
     }
     if body.at.is_some() && slots != Slots::Any {
-        faults.add_at("at", "is for simulate and why-not: a real decision is made now");
+        faults.add_at(
+            "at",
+            "is supported only by simulate and why-not, because a real decision uses the current time; remove the \
+             field",
+        );
     } else if body.at.is_some() && instant(body, view, Timestamp(0)).is_none() {
         faults.add_at(
             "at",
@@ -49,7 +57,7 @@ pub fn resolve(body: &Recommend, slots: Slots, view: &TenantView) -> Result<Requ
     if faults.is_empty() { Ok(request) } else { Err(Problem::Invalid(faults.into_vec())) }
 }
 
-/// Returns the time in the request's `at` member; `None` if it is absent or invalid.
+/// Returns the time in the request's `at` field; `None` if it is absent or invalid.
 pub fn instant(body: &Recommend, view: &TenantView, now: Timestamp) -> Option<Timestamp> {
     view.snapshot.calendar().parse_relative(&body.at.as_ref()?.0, now)
 }
@@ -61,7 +69,7 @@ pub fn instant(body: &Recommend, view: &TenantView, now: Timestamp) -> Option<Ti
 pub fn id_of(catalog: &TenantCatalog, kind: EntityKind, reference: &str) -> Result<String, Problem> {
     match catalog.find(kind, reference) {
         None if catalog.has_name(kind, reference) => {
-            Err(Problem::invalid("/id", format!("several things are named {reference:?}: use the id")))
+            Err(Problem::invalid("/id", format!("more than one {} is named {reference:?}; use the id", kind.noun())))
         }
         found => Ok(found.unwrap_or_else(|| reference.to_owned())),
     }
@@ -78,7 +86,7 @@ pub fn channel(
     let by_id = id.and_then(|id| find(catalog.channels(), "channelId", "channel", id, faults));
     match (named, by_id) {
         (Some(named), Some(by_id)) if named != by_id => {
-            faults.add_at("channelId", "names another channel than channel");
+            faults.add_at("channelId", "does not match the field channel; send only one of the two");
             None
         }
         (named, by_id) => named.or(by_id),
@@ -100,7 +108,7 @@ pub fn find<K: TableKey, T>(
             None
         }
         Resolved::Ambiguous => {
-            faults.add_at(member, format!("several things are named {:?}: use the id", name.0));
+            faults.add_at(member, format!("more than one {noun} is named {:?}; use the id", name.0));
             None
         }
     }
@@ -178,22 +186,22 @@ fn check_slot_kinds(body: &Recommend, slots: Slots, faults: &mut Faults) {
     let takes_placements = matches!(slots, Slots::Placements | Slots::Any);
     let takes_activities = matches!(slots, Slots::Activities | Slots::Any);
     if body.placement.is_some() && !body.placements.is_empty() {
-        faults.add_at("placement", "give placement or placements, not both");
+        faults.add_at("placement", "cannot be combined with placements; send only one of the two");
     }
     if !takes_placements && body.placement.is_some() {
-        faults.add_at("placement", "unknown field: this route takes activities");
+        faults.add_at("placement", "is not supported by this route; send activities, or use POST /api/v1/recommend");
     }
     if !takes_placements && !body.placements.is_empty() {
-        faults.add_at("placements", "unknown field: this route takes activities");
+        faults.add_at("placements", "is not supported by this route; send activities, or use POST /api/v1/recommend");
     }
     if !takes_activities && !body.activities.is_empty() {
-        faults.add_at("activities", "unknown field: POST /api/v1/decisions takes activities");
+        faults.add_at("activities", "is not supported by this route; send activities to POST /api/v1/decisions");
     }
     if slots == Slots::Activities && body.activities.is_empty() {
         faults.add_at("activities", "is required");
     }
     if slots == Slots::Any && !body.activities.is_empty() && (body.placement.is_some() || !body.placements.is_empty()) {
-        faults.add_at("activities", "give placements or activities, not both");
+        faults.add_at("activities", "cannot be combined with placement or placements; send only one kind of slot");
     }
 }
 
@@ -209,7 +217,13 @@ fn check_size(catalog: &TenantCatalog, targets: &[SlotRequest], limit: Option<Li
     }
     let asked: u32 = targets.iter().map(|slot| slot.limit).sum();
     if limit.is_none() && asked > PROPOSITIONS_MAX {
-        faults.add_at(member, format!("ask for {asked} propositions, at most {PROPOSITIONS_MAX} fit an answer"));
+        faults.add_at(
+            member,
+            format!(
+                "must request at most {PROPOSITIONS_MAX} propositions in total, not {asked}; lower the limits of the \
+                 slots"
+            ),
+        );
     }
 }
 
@@ -217,7 +231,9 @@ fn check_size(catalog: &TenantCatalog, targets: &[SlotRequest], limit: Option<Li
 fn placement(catalog: &TenantCatalog, name: &str, channel: Option<ChannelKey>) -> Result<PlacementKey, String> {
     let found = match channel.map(|channel| catalog.placement(channel, name)) {
         Some(Some(placement)) => Ok(placement.key),
-        Some(None) if catalog.placements().by_id(name).is_some() => Err("belongs to another channel"),
+        Some(None) if catalog.placements().by_id(name).is_some() => {
+            Err("belongs to a different channel; correct the request's channel")
+        }
         Some(None) => Err("does not exist"),
         None => placement_in_any_channel(catalog, name),
     };
@@ -235,7 +251,7 @@ fn placement_in_any_channel(catalog: &TenantCatalog, reference: &str) -> Result<
         let is_key = placement.body.key.as_deref() == Some(reference);
         if is_key || placement.id == reference || placement.body.name == reference {
             if *channel.get_or_insert(&placement.body.channel_id) != &placement.body.channel_id {
-                return Err("exists in several channels: name the channel");
+                return Err("exists in several channels; add channel to the request");
             }
             keyed = keyed.or(is_key.then_some(placement));
         }

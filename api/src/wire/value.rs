@@ -1,5 +1,5 @@
 //! Converts between JSON and [`Value`]. The reader refuses, with line and column, numbers that an `f64` cannot hold,
-//! duplicate members and too deep nesting. The writer prints whole numbers without a fraction.
+//! duplicate fields and too deep nesting. The writer prints whole numbers without a fraction.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -50,7 +50,7 @@ fn check_digits(json: &[u8]) -> Result<(), Problem> {
             // JavaScript prints the shortest digits that identify the number, padded with zeros. Those read back the same.
             if held.is_some_and(|held| format!("{held:.0}") != digits && held.to_string() != digits) {
                 let column = word.as_ptr().addr() - text.as_ptr().addr() + word.len();
-                let message = format!("the number {word} would lose digits: send it as text");
+                let message = format!("the number {word} would lose digits; send it as a string");
                 return Err(Problem::Malformed { line, column, message });
             }
         }
@@ -63,7 +63,7 @@ pub const ANSWER_DEPTH_MAX: usize = 128;
 
 /// A part of a response that a client passes on as untyped JSON, such as an entity of any kind.
 ///
-/// Unlike `serde_json::Value`, this type also accepts the member names that `serde_json` reserves for itself.
+/// Unlike `serde_json::Value`, this type also accepts the field names that `serde_json` reserves for itself.
 #[derive(Debug, serde::Deserialize)]
 pub struct Opaque(#[serde(deserialize_with = "read_opaque")] pub serde_json::Value);
 
@@ -74,7 +74,7 @@ pub(crate) fn read_opaque<'de, D: Deserializer<'de>>(deserializer: D) -> Result<
     serde_json::to_value(Json(&value)).map_err(D::Error::custom)
 }
 
-/// Estimated size of a parsed object: one B-tree node, which holds up to 11 members.
+/// Estimated size of a parsed object: one B-tree node, which holds up to 11 fields.
 const OBJECT_BYTES: usize = 512;
 
 /// Returns true if `json` takes at most about `limit` bytes of memory once parsed. O(bytes), no allocation.
@@ -124,7 +124,9 @@ impl Nested<'_> {
     fn inner<E: serde::de::Error>(self) -> Result<Self, E> {
         let left = self.left.checked_sub(1);
         let inner = left.map(|left| Nested { left, ..self });
-        inner.ok_or_else(|| E::custom(format!("nested deeper than {} levels", self.most)))
+        inner.ok_or_else(|| {
+            E::custom(format!("objects and lists are nested deeper than the limit of {} levels", self.most))
+        })
     }
 }
 
@@ -185,7 +187,7 @@ impl<'de> Visitor<'de> for Nested<'_> {
             match map.entry(name) {
                 Entry::Vacant(place) => place.insert(members.next_value_seed(inner)?),
                 Entry::Occupied(known) => {
-                    return Err(A::Error::custom(format!("member {:?} appears twice", known.key())));
+                    return Err(A::Error::custom(format!("the field {:?} appears twice in one object", known.key())));
                 }
             };
         }
@@ -193,7 +195,7 @@ impl<'de> Visitor<'de> for Nested<'_> {
     }
 }
 
-/// Reads a member's name without an intermediate `String`.
+/// Reads a field's name without an intermediate `String`.
 struct Name;
 
 impl<'de> DeserializeSeed<'de> for Name {
@@ -369,7 +371,7 @@ mod tests {
     #[test]
     fn a_member_named_twice_is_refused() {
         let (line, _, message) = place("{\"a\": 1,\n \"a\": 2}");
-        assert_eq!((line, message.as_str()), (2, "member \"a\" appears twice"));
+        assert_eq!((line, message.as_str()), (2, "the field \"a\" appears twice in one object"));
     }
 
     #[test]
@@ -383,7 +385,7 @@ mod tests {
     fn nesting_is_limited() {
         let nested = |levels: usize| format!("{}{}", "[".repeat(levels), "]".repeat(levels));
         assert!(read(nested(JSON_DEPTH_MAX).as_bytes()).is_ok());
-        assert!(place(&nested(JSON_DEPTH_MAX + 1)).2.starts_with("nested deeper"));
+        assert!(place(&nested(JSON_DEPTH_MAX + 1)).2.starts_with("objects and lists are nested deeper"));
         place(&"[".repeat(100_000));
     }
 

@@ -139,5 +139,5 @@ async fn what_is_wrong_with_a_key_is_told() {
     let (_, key) = viewer(&node, None).await;
     let cut = node.call_with(&key[..key.len() - 1], "GET", "/api/v1/offers", "").await;
     assert_eq!(cut.status, StatusCode::UNAUTHORIZED);
-    assert!(text(&cut.json()["detail"]).contains("not whole"), "{cut:?}");
+    assert!(text(&cut.json()["detail"]).contains("incomplete or mistyped"), "{cut:?}");
 }

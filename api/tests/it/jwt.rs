@@ -133,32 +133,35 @@ async fn a_token_is_checked_as_its_key_wants_and_refused_in_words() {
     let of_others = Provider::new().token(&json!({}));
     let whole = provider.token(&json!({}));
     for (token, why) in [
-        (unsigned, "none that is signed"),
-        (encode(&header(Algorithm::HS256, "EdDSA"), &good, &public).unwrap(), "another algorithm"),
-        (provider.sign(Algorithm::RS256, &header(Algorithm::PS256, "RS256"), &good), "another algorithm"),
-        (provider.sign(Algorithm::RS256, &header(Algorithm::RS256, "ES256"), &good), "another algorithm"),
-        (provider.sign(Algorithm::EdDSA, &header(Algorithm::EdDSA, "old"), &good), "names no key"),
-        (provider.sign(Algorithm::EdDSA, &Header::new(Algorithm::EdDSA), &good), "names no key"),
-        (of_others, "not signed with the key"),
-        (whole[..whole.len() - 6].to_owned(), "not signed with the key"),
-        ("word".to_owned(), "none that is signed"),
+        (unsigned, "must be a JWT that is signed"),
+        (encode(&header(Algorithm::HS256, "EdDSA"), &good, &public).unwrap(), "(alg) does not match"),
+        (provider.sign(Algorithm::RS256, &header(Algorithm::PS256, "RS256"), &good), "(alg) does not match"),
+        (provider.sign(Algorithm::RS256, &header(Algorithm::RS256, "ES256"), &good), "(alg) does not match"),
+        (provider.sign(Algorithm::EdDSA, &header(Algorithm::EdDSA, "old"), &good), "(kid) is missing or unknown"),
+        (provider.sign(Algorithm::EdDSA, &Header::new(Algorithm::EdDSA), &good), "(kid) is missing or unknown"),
+        (of_others, "signature is invalid"),
+        (whole[..whole.len() - 6].to_owned(), "signature is invalid"),
+        ("word".to_owned(), "must be a JWT that is signed"),
         (provider.token(&json!({"exp": now - 30, "iat": now - HOUR})), "has expired"),
         (provider.token(&json!({"exp": null})), "must have"),
         (provider.token(&json!({"nbf": now + 31})), "not valid yet"),
         (provider.token(&json!({"iat": now + 31})), "not valid yet"),
         (provider.token(&json!({"exp": now + 24 * HOUR + 1})), "more than 24 hours"),
-        (provider.token(&json!({"aud": "shop"})), "another audience"),
+        (provider.token(&json!({"aud": "shop"})), "(aud) does not match"),
         (provider.token(&json!({"aud": null})), "must have"),
-        (provider.token(&json!({"iss": "https://login.example.org"})), "another issuer"),
-        (provider.token(&json!({"sub": ""})), "names nobody"),
-        (provider.token(&json!({"proffer_tenant": null})), "names no tenant"),
-        (provider.token(&json!({"proffer_tenant": "nobodys"})), "a tenant that does not exist"),
-        (provider.token(&json!({"proffer_roles": null})), "names no role"),
-        (provider.token(&json!({"proffer_roles": ["editor", "king"]})), "that is none"),
+        (provider.token(&json!({"iss": "https://login.example.org"})), "(iss) does not match"),
+        (provider.token(&json!({"sub": ""})), "(sub) must be"),
+        (provider.token(&json!({"proffer_tenant": null})), "has no tenant"),
+        (provider.token(&json!({"proffer_tenant": "nobodys"})), "tenant does not exist"),
+        (provider.token(&json!({"proffer_roles": null})), "has no role"),
+        (provider.token(&json!({"proffer_roles": ["editor", "king"]})), "unknown role"),
     ] {
         let (status, told) = asked(&token).await;
         assert!(status == StatusCode::UNAUTHORIZED && told.contains(why), "{why}: {status} {told}");
     }
+
+    let (_, detail) = asked(&provider.token(&json!({"proffer_roles": ["king"]}))).await;
+    assert!(Role::ALL.iter().all(|role| detail.contains(role.as_str())), "every valid role is listed: {detail}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -265,7 +268,7 @@ fn a_set_of_keys_is_taken_for_those_that_sign() {
     assert_eq!(read(json!([others.as_slice(), &[key(2, json!({"use": "sig", "alg": null}))]].concat())), Ok(()));
     assert!(read(json!([key(1, json!({})), key(2, json!({"kid": "ES256"}))])).unwrap_err().contains("two keys"));
     assert!(read(json!([key(0, json!({"n": "?"}))])).unwrap_err().contains("RS256"));
-    assert!(read(json!({})).unwrap_err().contains("no JSON Web Key Set"));
+    assert!(read(json!({})).unwrap_err().contains("no valid JSON Web Key Set"));
 }
 
 #[test]

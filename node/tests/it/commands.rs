@@ -213,7 +213,7 @@ fn a_key_says_which_tenant_is_meant() {
     let key = text(&made.stdout).trim().to_owned();
     assert!(run(&node, &["keys", "list", "--key", &key]).status.success(), "{key}");
     let other = run(&node, &["keys", "list", "--key", &key, "--tenant", "default"]);
-    assert!(!other.status.success() && text(&other.stderr).contains("another tenant"), "{}", text(&other.stderr));
+    assert!(!other.status.success() && text(&other.stderr).contains("X-Tenant-Id"), "{}", text(&other.stderr));
 }
 
 #[tokio::test]

@@ -109,9 +109,11 @@ pub(super) async fn serve(visit: &Visit, action: Action, body: &Value) -> Handle
             .handle
             .push(Handle::Decisions { payload: scopes.propositions(visit, offers), event_index: *event_index });
         let unknown = scopes.unknown.iter();
-        answer
-            .warnings
-            .extend(unknown.map(|scope| Warning { title: format!("the site has no slot for the scope {scope:?}") }));
+        answer.warnings.extend(unknown.map(|scope| Warning {
+            title: format!(
+                "the site has no slot for the scope {scope:?}; add the slot to the site, or correct the scope"
+            ),
+        }));
     }
     answer.handle.extend((!cookies.is_empty()).then_some(Handle::Cookies { payload: cookies }));
     Ok(json(StatusCode::OK, &answer))

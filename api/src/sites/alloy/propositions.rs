@@ -156,7 +156,7 @@ fn is_page(scope: &str) -> bool {
     scope.starts_with("web://") && !scope.contains('#')
 }
 
-/// Returns a member of a decoded scope. Adobe's documentation writes the names with and without `xdm:`.
+/// Returns a field of a decoded scope. Adobe's documentation writes the names with and without `xdm:`.
 fn member<'a>(ids: &'a Value, name: &str) -> &'a Value {
     let mut members = ids.as_map().into_iter().flatten();
     members.find(|(key, _)| key.strip_prefix("xdm:").unwrap_or(key) == name).map_or(ids.at(name), |(_, value)| value)

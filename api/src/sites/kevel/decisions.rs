@@ -114,7 +114,8 @@ fn group(visit: &Visit, body: &Value) -> Result<(Vec<Group>, Vec<Option<Position
         if let Some(channel) = channel.filter(|channel| channel.body.coupling_mode == CouplingMode::Atomic)
             && *atomic.entry(channel.key).or_insert(number) != number
         {
-            let message = "must not change between the placements of an atomic channel";
+            let message = "must not change between the placements of an atomic channel; give them the same \
+                properties, and list them together";
             return Err(Problem::invalid(&format!("/placements/{index}/properties"), message));
         }
     }
@@ -224,8 +225,9 @@ fn explanation(offers: Option<&Offers>, items: &[Item<'_>]) -> serde_json::Value
             result
         })
     });
-    let unmatched = offers
-        .is_none()
-        .then(|| json!({"phase": "placement", "info": "no slot of the site has these numbers, or the answer is full"}));
+    let unmatched = offers.is_none().then(|| {
+        json!({"phase": "placement", "info": "no slot of the site matches this placement's siteId, zoneIds and \
+            adTypes, or the response has reached its limit of ads"})
+    });
     json!({"buckets": [], "results": winners.chain(removed).chain(unmatched).collect::<Vec<_>>()})
 }

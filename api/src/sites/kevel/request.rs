@@ -67,7 +67,7 @@ pub(super) fn check(body: &Value, has_key: bool) -> Result<(), Problem> {
         require(body, object, is_object, "an object", &mut faults);
         // Here `false` can be a refusal, so only null counts as unset.
         for (name, _) in members(body.at(object)).filter(|(name, value)| !value.is_null() && !known.contains(name)) {
-            let message = format!("is not supported: {object} takes only {}", known.join(" and "));
+            let message = format!("is not supported; {object} accepts only {}", known.join(" and "));
             faults.within(object, |faults| faults.add_at(&name[..name.floor_char_boundary(NAME_BYTES_MAX)], message));
         }
     }
@@ -82,7 +82,7 @@ pub(super) fn check(body: &Value, has_key: bool) -> Result<(), Problem> {
                 require(placement, "properties", is_object, "an object", faults);
                 require(placement, "networkId", |id| id.as_id() == network, "the same in all placements", faults);
                 if !names.insert(div_name(index, placement)) {
-                    faults.add_at("divName", "is the name of an earlier placement");
+                    faults.add_at("divName", "must be unique, but an earlier placement has the same name");
                 }
             });
         });
@@ -112,7 +112,7 @@ fn refuse_others(object: &Value, known: &[&[&str]], faults: &mut Faults) {
             let shown = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
             faults.add_at(
                 shown,
-                "is not supported: narrow the choice with the site's slots, or with rules on properties",
+                "is not supported; remove it, and narrow the choice with the site's slots or with rules on properties",
             );
         }
     }

@@ -79,13 +79,17 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
     }
     let is_token = key.starts_with(CustomerToken::PREFIX);
     if is_token && visit.named(key).is_none() {
-        return Err(Problem::Unauthenticated("userKey is a customer token that is not valid, or not any more"));
+        return Err(Problem::Unauthenticated(
+            "the customer token in userKey is invalid, revoked or expired; issue a new token",
+        ));
     }
     // Such a caller means the customer, but would change the site's visitor with this key.
     let is_bearer = |value: &HeaderValue| value.as_bytes().to_ascii_lowercase().starts_with(b"bearer ");
     let has_other_key = ctx.headers.contains_key("x-api-key") || ctx.headers.get(AUTHORIZATION).is_some_and(is_bearer);
     if !is_token && !visit.has_key() && has_other_key {
-        return Err(Problem::Unauthenticated("Kevel's routes take the API key in X-Adzerk-ApiKey"));
+        return Err(Problem::Unauthenticated(
+            "the API key is in the wrong header; Kevel routes expect it in X-Adzerk-ApiKey",
+        ));
     }
     let person = person(visit, key);
     let segment = |name: &str| Value::map([("addSegments", Value::list([Value::text(name)]))]);
@@ -104,9 +108,9 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
         UserCall::OptOut | UserCall::Interest | UserCall::Retarget(_) if visit.is_bot => Ok(image()),
         UserCall::Forget | UserCall::Custom if visit.is_bot => Err(bot_is_refused()),
         UserCall::Interest | UserCall::Retarget(_) if visit.has_gpc() => Ok(image()),
-        UserCall::Read | UserCall::Custom if visit.has_gpc() => {
-            Err(Problem::Forbidden("a call with Sec-GPC uses no profile: see the site's honorGpc".to_owned()))
-        }
+        UserCall::Read | UserCall::Custom if visit.has_gpc() => Err(Problem::Forbidden(
+            "a call with the header Sec-GPC cannot use a profile, because the site has honorGpc enabled".to_owned(),
+        )),
         UserCall::OptOut => set_consent(false).await.map(|()| image()),
         UserCall::Consent => {
             let Value::Bool(is_given) = body.at("consent").at("gdpr") else {
@@ -123,7 +127,7 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
             }
             Ok(no_content())
         }
-        UserCall::Custom if body.as_map().is_none() => Err(Problem::invalid("", "must be an object")),
+        UserCall::Custom if body.as_map().is_none() => Err(Problem::invalid("", "the body must be a JSON object")),
         UserCall::Custom => {
             patch(visit, &person, Value::map([("attributes", body.clone())])).await.map(|()| no_content())
         }
@@ -132,9 +136,10 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
             patch(visit, &person, segment(interest)).await.map(|()| image())
         }
         UserCall::Retarget(name) => patch(visit, &person, segment(&name)).await.map(|()| image()),
-        UserCall::Unsupported => {
-            Err(Problem::invalid("", "Proffer neither locates addresses nor matches users with partners"))
-        }
+        UserCall::Unsupported => Err(Problem::invalid(
+            "",
+            "Proffer does not support IP geolocation or matching users with partners; remove this call",
+        )),
     }
 }
 
@@ -142,12 +147,14 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
 fn admit(visit: &Visit, person: &Person) -> Result<(), Problem> {
     match person.proof {
         Proof::Key | Proof::Signed { has_profile_access: true } => visit.admitted.clone(),
-        Proof::Signed { has_profile_access: false } => {
-            Err(Problem::Forbidden("the customer token was issued without profileAccess".to_owned()))
-        }
-        Proof::Visitor | Proof::Claimed => {
-            Err(Problem::Unauthenticated("a profile needs the SDK's apiKey, or a valid customer token as userKey"))
-        }
+        Proof::Signed { has_profile_access: false } => Err(Problem::Forbidden(
+            "the customer token was issued without profileAccess; issue a token with profileAccess to read or change \
+             the profile"
+                .to_owned(),
+        )),
+        Proof::Visitor | Proof::Claimed => Err(Problem::Unauthenticated(
+            "access to a profile requires the SDK's apiKey, or a valid customer token as userKey",
+        )),
     }
 }
 

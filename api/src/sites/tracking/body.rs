@@ -23,7 +23,7 @@ use crate::wire::value;
 
 /// One call of an SDK, such as `track` or `identify`.
 pub(super) struct Message {
-    /// The members of the message; null if it is not valid JSON.
+    /// The fields of the message; null if it is not valid JSON.
     pub(super) json: Value,
     /// The `messageId`, or a random id if the message has none.
     pub(super) id: Arc<str>,
@@ -48,7 +48,7 @@ struct Ids {
     message_id: Option<String>,
 }
 
-/// Returns the member `writeKey` of a body.
+/// Returns the field `writeKey` of a body.
 pub(super) fn write_key(body: &[u8]) -> Option<String> {
     serde_json::from_slice::<Ids>(body).ok()?.write_key
 }
@@ -66,8 +66,9 @@ pub(super) fn read(ctx: &RequestContext, action: Action, is_page: bool) -> Resul
     if let Action::Single(kind) = action {
         return Ok(vec![Message { kind: kind.into(), ..Message::read(ctx, &text, (None, now), is_page) }]);
     }
-    let Batch { batch, sent_at } =
-        serde_json::from_slice(&text).map_err(|error| Problem::invalid("", format!("is no batch: {error}")))?;
+    let Batch { batch, sent_at } = serde_json::from_slice(&text).map_err(|error| {
+        Problem::invalid("", format!("the body must be a JSON object with a list of messages in batch: {error}"))
+    })?;
     if batch.len() > TRACKING_MESSAGES_MAX {
         return Err(Problem::invalid("/batch", format!("must have at most {TRACKING_MESSAGES_MAX} messages")));
     }
@@ -81,7 +82,12 @@ fn inflate(ctx: &RequestContext, limit: usize) -> Result<Cow<'_, [u8]>, Problem>
     }
     let mut text = Vec::new();
     let read = MultiGzDecoder::new(&ctx.body[..]).take(limit as u64 + 1).read_to_end(&mut text);
-    read.map_err(|_| Problem::invalid("/headers/Content-Encoding", "must be gzip, and match the body"))?;
+    read.map_err(|_| {
+        Problem::invalid(
+            "/headers/Content-Encoding",
+            "must be gzip with a valid gzip body, or be omitted for an uncompressed body",
+        )
+    })?;
     if text.len() > limit { Err(Problem::TooLarge { limit }) } else { Ok(text.into()) }
 }
 
@@ -134,8 +140,12 @@ fn time_of(json: &Value, sent_at: Option<&str>, now: Timestamp) -> Result<Timest
         return Ok(now);
     };
     let given = json.at(name).as_text().and_then(parse).filter(|at| *at >= Timestamp(0));
-    let given =
-        given.ok_or_else(|| Problem::invalid(&format!("/{name}"), "must be an ISO 8601 date-time with an offset"))?;
+    let given = given.ok_or_else(|| {
+        Problem::invalid(
+            &format!("/{name}"),
+            "must be an ISO 8601 date-time with an offset, such as 2027-01-31T09:00:00Z",
+        )
+    })?;
     let at = sent_at.and_then(parse).map_or(given, |sent_at| now.plus_ms(-sent_at.since_ms(given).max(0)));
     Ok(if at.since_ms(now) > TIMESTAMP_AHEAD_MS_MAX { now } else { at })
 }

@@ -67,7 +67,7 @@ fn servers_visitor(id: &str) -> Arc<str> {
     [VISITOR_PREFIX, ":", id].concat().into()
 }
 
-/// Returns the place in a message of a member of the `POST /events` body that the message became.
+/// Returns the place in a message of a field of the `POST /events` body that the message became.
 fn in_message(pointer: &str) -> String {
     match pointer {
         "/value" => "/properties/total",
@@ -129,7 +129,7 @@ impl Sender<'_> {
         Err(Problem::Partial { cause: Box::new(problem), applied, asked: messages.len(), lines: Vec::new() })
     }
 
-    /// Identifies a batch by the members that the SDKs leave unchanged in a retry.
+    /// Identifies a batch by the fields that the SDKs leave unchanged in a retry.
     fn batch_id(self, messages: &[Message]) -> BatchId {
         let mut hasher = Xxh3::new();
         self.page.map(|page| &page.site.id).hash(&mut hasher);
@@ -225,7 +225,9 @@ impl Sender<'_> {
 
     /// Returns the person that `id` names. In a page, only a customer token names a customer.
     fn person(self, member: &str, id: Option<Arc<str>>) -> Result<Person, Problem> {
-        let id = id.ok_or_else(|| Problem::invalid(member, "is missing, or is a placeholder such as undefined"))?;
+        let id = id.ok_or_else(|| {
+            Problem::invalid(member, "is missing, or is a placeholder such as undefined; send the person's real id")
+        })?;
         match self.page {
             None if id.len() > CUSTOMER_ID_BYTES_MAX => {
                 Err(Problem::invalid(member, format!("must be at most {CUSTOMER_ID_BYTES_MAX} bytes long")))
@@ -234,7 +236,10 @@ impl Sender<'_> {
             Some(page) => match page.named(&id) {
                 Some(person) if person.proof == Proof::Claimed => Ok(page.visitor(&id)),
                 Some(person) => Ok(person),
-                None => Err(Problem::invalid(member, "is a customer token that is forged, revoked or expired")),
+                None => Err(Problem::invalid(
+                    member,
+                    "is a customer token that is invalid, revoked or expired; issue a new token",
+                )),
             },
         }
     }
@@ -264,7 +269,10 @@ impl Sender<'_> {
     async fn check_not_erased(self, person: &Person, at: Timestamp) -> Result<(), Problem> {
         let call = self.page.map_or(Call::until(self.ctx.deadline), |page| page.call(person));
         match self.ctx.handle().predates_erasure(self.ctx.tenant(), &person.customer, at, call).await? {
-            true => Err(Problem::NotFound("the customer was erased after this message".to_owned())),
+            true => Err(Problem::NotFound(
+                "the customer was erased after this message was created, so the message is ignored; do not resend it"
+                    .to_owned(),
+            )),
             false => Ok(()),
         }
     }
@@ -363,7 +371,12 @@ impl Sender<'_> {
             return Err(Problem::Forbidden("a refund needs an API key or a customer token".to_owned()));
         }
         let listed = page.site.body.tracked_events.iter().find(|listed| listed.event == event.event_type);
-        let listed = listed.ok_or_else(|| Problem::invalid("/event", "is not among the site's trackedEvents"))?;
+        let listed = listed.ok_or_else(|| {
+            Problem::invalid(
+                "/event",
+                "is not among the site's trackedEvents; add it there, or send the event from a server with an API key",
+            )
+        })?;
         let is_named_refund = shop.is_some_and(ShopEvent::is_refund);
         let value = event.value.filter(|_| !is_named_refund).map(|amount| amount.value.0 as f64 / 1e6);
         let metrics = self.ctx.view.catalog.metrics().iter().filter(|row| row.body.events.contains(&event.event_type));
@@ -371,7 +384,10 @@ impl Sender<'_> {
             metrics.filter_map(|row| event.properties.get(row.body.field.strip_prefix(PROPERTIES)?)?.as_number());
         if is_refund != is_named_refund || summed.chain(value).any(|number| !(0.0..=listed.max_value).contains(&number))
         {
-            return Err(Problem::invalid("/properties", "has a negative value, or one above the event's maxValue"));
+            return Err(Problem::invalid(
+                "/properties",
+                "must have values from 0 to the event's maxValue in the site's trackedEvents",
+            ));
         }
         Ok(())
     }
@@ -417,16 +433,21 @@ impl Sender<'_> {
             }
             Some(_) => {
                 return Err(Problem::Forbidden(
-                    "a page can merge only a visitor, if the site has mergeOnSignIn".to_owned(),
+                    "a page can merge only an anonymous visitor, and only if the site has mergeOnSignIn enabled; send \
+                     other aliases from a server with an API key"
+                        .to_owned(),
                 ));
             }
         };
         match merged {
             // These errors name customers.
-            Some(Error::Moved { .. }) => Err(Problem::invalid("/userId", "was merged into another customer")),
+            Some(Error::Moved { .. }) => {
+                Err(Problem::invalid("/userId", "was merged into another customer; use that customer's id"))
+            }
             Some(Error::Unmergeable(_)) => Err(Problem::invalid(
                 "/previousId",
-                "was merged into another customer, has aliases of its own from the last 30 days, or does not fit into userId",
+                "cannot be merged: it was merged into another customer, has aliases of its own from the last 30 days, \
+                 or would make the profile of userId too large; do not resend the message",
             )),
             Some(error) => Err(error.into()),
             None => Ok(()),

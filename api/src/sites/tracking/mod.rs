@@ -93,9 +93,9 @@ pub(super) async fn pass(
     let key = key.or_else(|| body::write_key(&body)).unwrap_or_default();
     let received = Received { parts, query, body, parsed: None, deadline };
     match admit(app, &ROUTE, &as_api_key(&key)) {
-        Ok(_) if origin.take().is_some() || action.method() == Method::GET => {
-            Err(Problem::Forbidden("an API key must stay on your servers: give a page the site's siteKey".to_owned()))
-        }
+        Ok(_) if origin.take().is_some() || action.method() == Method::GET => Err(Problem::Forbidden(
+            "an API key must stay on your servers; in a page, use the site's siteKey as the write key".to_owned(),
+        )),
         Ok(identity) => {
             let view = tenant_view(app, &identity)?;
             let mut ctx = received.into_context(app, identity, view).0;
@@ -107,7 +107,9 @@ pub(super) async fn pass(
         Err(Problem::Unauthenticated(_)) => {
             let view = app.handle.tenant_of_site(SiteName::Key, &key);
             let found = view.and_then(|view| Some((Arc::clone(view.catalog.site(&key)?), view)));
-            let unknown = Problem::Unauthenticated("the write key is neither an API key nor the siteKey of a site");
+            let unknown = Problem::Unauthenticated(
+                "the write key is unknown; use a valid API key on a server, or the site's siteKey in a page",
+            );
             let (site, view) = found.ok_or(unknown)?;
             enter(app, Endpoint::Tracking(action), (view, site), received, origin).await
         }

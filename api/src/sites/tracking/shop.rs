@@ -54,7 +54,7 @@ impl ShopEvent {
         matches!(self, ShopEvent::Refunded | ShopEvent::Canceled)
     }
 
-    /// Returns the members `value`, `orderId` and `refundId` of the body of `POST /events`, for any event.
+    /// Returns the fields `value`, `orderId` and `refundId` of the body of `POST /events`, for any event.
     ///
     /// # Errors
     /// An amount is no number, or a refund lacks its order or its amount.
@@ -80,7 +80,10 @@ impl ShopEvent {
                 _ => None,
             };
             if value == Some(0.0) {
-                return Err(Problem::invalid("/properties/total", "must not be 0 in a refund"));
+                return Err(Problem::invalid(
+                    "/properties/total",
+                    "must not be 0 in a refund; send the refunded amount",
+                ));
             }
             value = value.map(|amount| -amount.abs());
             let refund_id = properties.at("refund_id").as_id().unwrap_or_else(|| Arc::clone(message_id));
@@ -210,11 +213,16 @@ impl Sender<'_> {
                 let is_active =
                     catalog.offers().get(request.offer).is_some_and(|row| row.body.status == Status::Active);
                 if self.page.is_some() && !is_offered && (request.order.is_some() || !is_active) {
-                    return Err(Problem::Forbidden("the offer was not proposed to this person".into()));
+                    return Err(Problem::Forbidden(
+                        "the offer was not proposed to this person; report the outcome from a server with an API key"
+                            .into(),
+                    ));
                 }
                 if !attribute(&mut request, &profile, ctx.now()) && self.lacks_reservation(&request) {
                     return Err(Problem::Forbidden(
-                        "the offer has a global cap, and was not proposed to this person".into(),
+                        "the offer has a global cap, and was not proposed to this person; request a decision before \
+                         you report an outcome"
+                            .into(),
                     ));
                 }
                 let placement = catalog.placements().get(request.placement);
@@ -229,7 +237,11 @@ impl Sender<'_> {
             let id = day.map_or_else(|| message.id.to_string(), |day| format!("day {}", day.0));
             let (call, key) = self.call(&id, &format!("{} {} {attempt}", request.outcome, request.offer.0), person);
             if self.page.is_some_and(|page| !page.is_within_shares(&request, key, call.trust)) {
-                return Err(Problem::Forbidden("the sender has used up its share of the offer's global cap".into()));
+                return Err(Problem::Forbidden(
+                    "the outcome is not counted, because the sender has used up its share of the offer's global cap; \
+                     see the site's capPercentPerAddress and capPercentAnonymous"
+                        .into(),
+                ));
             }
             let is_excess = self.page.is_some_and(|page| page.is_excess(person));
             let responded = ctx.handle().respond(request, Call { is_excess, ..call }).await?;

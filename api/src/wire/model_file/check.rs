@@ -75,7 +75,7 @@ pub fn check(
         }
         let line = record.position().map_or(0, csv::Position::line);
         if rows == CHECK_ROWS_MAX || !proceed() {
-            return Err(format!("has too many rows: only {rows} could be checked"));
+            return Err(format!("has too many rows: only {rows} could be checked; send a smaller sample"));
         }
         let inputs = columns.iter().enumerate().map(|(feature, column)| {
             let wrong = |reason| {
@@ -101,13 +101,17 @@ pub fn check(
     };
     let (largest_difference, line, theirs, ours) = worst;
     if reader.get_ref().limit() == 0 {
-        return Err(format!("has a line of more than {} KiB", CHECK_LINE_BYTES_MAX >> 10));
+        return Err(format!(
+            "has a line of more than {} KiB; remove the columns that are not features or the score",
+            CHECK_LINE_BYTES_MAX >> 10
+        ));
     } else if rows == 0 {
-        return Err("has no rows".to_owned());
+        return Err("has no rows; add sample rows with their scores below the header".to_owned());
     } else if largest_difference > tolerance * scale {
         return Err(format!(
-            "line {line}: the trainer's score is {theirs:?}, and Proffer's differs: {ours:?}. The model was not stored. \
-             Usual causes are rounded numbers, other scores than predict_proba(X)[:, 1] of a classifier, {causes}"
+            "line {line}: the trainer's score is {theirs:?}, and Proffer's differs: {ours:?}. The model was not \
+             stored. Usual causes are rounded numbers, scores other than predict_proba(X)[:, 1] of a classifier, \
+             {causes}"
         ));
     }
     Ok(Checked { rows, largest_difference, mean_score: sum / rows as f64 })
@@ -126,17 +130,19 @@ fn columns(
         let features = features_named(head, expressions, name);
         others.extend(features.is_empty().then_some((column, name)));
         if let Some(twice) = features.into_iter().find(|feature| columns[*feature].replace(column).is_some()) {
-            return Err(format!("has two columns for the feature {:?}", head.features[twice].name));
+            return Err(format!("has two columns for the feature {:?}; remove one of them", head.features[twice].name));
         }
     }
     let columns = columns.into_iter().zip(&head.features);
-    let columns = columns.map(|(column, feature)| column.ok_or_else(|| format!("has no column {:?}", feature.name)));
+    let columns = columns.map(|(column, feature)| {
+        column.ok_or_else(|| format!("has no column {:?}; add a column for each feature of the model", feature.name))
+    });
     let columns = columns.collect::<Result<_, _>>()?;
     if let Some(wanted) = SCORE_COLUMNS.iter().find(|wanted| others.iter().any(|(_, name)| name == *wanted)) {
         others.retain(|(_, name)| name == wanted);
     }
     let [(score, _)] = others[..] else {
-        return Err("needs the trainer's scores in one column named score".to_owned());
+        return Err("must have the trainer's scores in one column named score".to_owned());
     };
     Ok((columns, score))
 }

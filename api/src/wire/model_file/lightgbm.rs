@@ -49,9 +49,11 @@ impl<'a> Section<'a> {
 
 pub(super) fn read(file: &[u8], options: &FileOptions) -> Result<Read, String> {
     if options.missing.is_some() || options.all_trees {
-        return Err("is a LightGBM model, and the options missing and allTrees are only for XGBoost".to_owned());
+        return Err(
+            "is a LightGBM model, and the options missing and allTrees are only for XGBoost; remove them".to_owned()
+        );
     }
-    let text = str::from_utf8(file).map_err(|_| damaged("it is not UTF-8"))?;
+    let text = str::from_utf8(file).map_err(|_| damaged("the text is not UTF-8"))?;
     let (model, rest) = text.split_once("\nend of trees").ok_or_else(|| damaged("it ends before the last tree"))?;
     let (parameters, rest) =
         rest.split_once("\nend of parameters").ok_or_else(|| damaged("it ends before the last parameter"))?;
@@ -64,7 +66,9 @@ pub(super) fn read(file: &[u8], options: &FileOptions) -> Result<Read, String> {
     let header = Section::new(sections.next().unwrap_or_default())?;
     check_outputs(header.text("num_class")?, "classes")?;
     check_outputs(header.text("num_tree_per_iteration")?, "trees in each iteration")?;
-    let objective = header.text("objective").map_err(|_| "has a custom objective, which is not supported")?;
+    let objective = header.text("objective").map_err(
+        |_| "has a custom objective, which is not supported; train with a built-in objective, such as binary",
+    )?;
     let link = link(objective)?;
     let features = features(header.text("feature_names")?.split(' '))?;
     if header.text("max_feature_idx")?.parse() != Ok(features.len() - 1) {
@@ -117,7 +121,13 @@ fn link(objective: &str) -> Result<Link, String> {
         "regression" | "regression_l1" | "huber" | "fair" | "quantile" | "mape" | "lambdarank" | "rank_xendcg" => {
             Link::Identity
         }
-        _ => return Err(format!("has the objective {:?}, which is not supported", shown(name))),
+        _ => {
+            return Err(format!(
+                "has the objective {:?}, which is not supported; train with an objective such as binary, regression \
+                 or lambdarank",
+                shown(name)
+            ));
+        }
     })
 }
 
@@ -194,7 +204,7 @@ fn check_codes(head: &Head, infos: &str) -> Result<(), String> {
     for (feature, info) in head.features.iter().zip(infos.split(' ')).filter(|(_, info)| !info.starts_with('[')) {
         let highest = info.split(':').filter_map(|code| code.parse::<usize>().ok()).max();
         if feature.categories.as_ref().zip(highest).is_some_and(|(named, highest)| named.codes.len() <= highest) {
-            return Err(format!("has too few category names for {:?}: {NAME_COLUMNS}", feature.name));
+            return Err(format!("has too few category names for {:?}; {NAME_COLUMNS}", feature.name));
         }
     }
     Ok(())
@@ -210,7 +220,10 @@ fn name_categories(head: &mut Head, rest: &str, categorical: &str, options: &Fil
             .ok_or_else(|| damaged("the last line is not pandas_categorical"))?,
     };
     if json.len() > MODEL_PART_BYTES_MAX {
-        return Err(format!("has more than {} MiB of category names", MODEL_PART_BYTES_MAX >> 20));
+        return Err(format!(
+            "has more than {} MiB of category names; train with fewer categories",
+            MODEL_PART_BYTES_MAX >> 20
+        ));
     }
     let lists: Option<Vec<Vec<serde_json::Value>>> =
         serde_json::from_str(json).map_err(|error| damaged(format!("pandas_categorical: {error}")))?;
@@ -223,7 +236,8 @@ fn name_categories(head: &mut Head, rest: &str, categorical: &str, options: &Fil
     columns.dedup();
     if columns.len() != lists.len() || columns.last().is_some_and(|last| *last >= head.features.len()) {
         return Err(format!(
-            "has {} lists of category names for {} categorical features, as happens with an ordered pandas category: {NAME_COLUMNS}",
+            "has {} lists of category names for {} categorical features, as happens with an ordered pandas category; \
+             {NAME_COLUMNS}",
             lists.len(),
             columns.len()
         ));
@@ -239,9 +253,12 @@ fn name_categories(head: &mut Head, rest: &str, categorical: &str, options: &Fil
             _ => None,
         });
         let feature = &mut head.features[column];
-        let names = names
-            .collect::<Option<_>>()
-            .ok_or_else(|| format!("has a category of {:?} that is no text, number or boolean", feature.name))?;
+        let names = names.collect::<Option<_>>().ok_or_else(|| {
+            format!(
+                "has a category of {:?} that is not a string, number or boolean; convert the column, and train again",
+                feature.name
+            )
+        })?;
         feature.categories = Some(categories(&feature.name, names)?);
     }
     Ok(())

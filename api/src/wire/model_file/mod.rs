@@ -71,21 +71,23 @@ enum Node {
 /// The reason why the file is damaged, is not supported, or needs further `options`.
 pub fn parse(file: &[u8], options: &FileOptions) -> Result<Parsed, String> {
     if file.len() > MODEL_FILE_BYTES_MAX {
-        return Err(format!("is larger than {} MiB", MODEL_FILE_BYTES_MAX >> 20));
+        return Err(format!("is larger than {} MiB; train with fewer or smaller trees", MODEL_FILE_BYTES_MAX >> 20));
     }
     let Read { mut head, trees, has_names, warnings } = match file.trim_ascii_start() {
         text if text.starts_with(b"tree\n") || text.starts_with(b"tree\r\n") => lightgbm::read(text, options)?,
         binary if binary.starts_with(b"{L") => xgboost::lower(ubjson::from_slice(binary)?, options)?,
         json if json.starts_with(b"{") => xgboost::lower(xgboost::from_json(json)?, options)?,
         _ => {
-            return Err("is not a LightGBM text file or an XGBoost JSON or UBJSON file: write it with save_model(). \
-                        Pickles, dumps and compressed files are not supported"
+            return Err("is not a LightGBM text file or an XGBoost JSON or UBJSON file; write it with save_model(). \
+                Pickles, dumps and compressed files are not supported"
                 .to_owned());
         }
     };
     for (name, names) in &options.categories {
         let names = names.iter().map(|name| Some((Categories::name_of(name)?, name.as_text().is_none())));
-        let names = names.collect::<Option<_>>().ok_or("categories must be texts, numbers or booleans")?;
+        let names = names
+            .collect::<Option<_>>()
+            .ok_or("cannot use the option categories, whose names must be strings, numbers or booleans")?;
         let feature = find(&head, name)?;
         // A command line cannot tell the number 7 from the text.
         head.features[feature].categories = Some(Categories { is_typed: true, ..categories(name, names)? });
@@ -98,7 +100,7 @@ pub fn parse(file: &[u8], options: &FileOptions) -> Result<Parsed, String> {
         let Feature { name, categories, is_coded } = &head.features[usize::from(test.feature)];
         if matches!(test.left, Inputs::OneOf(_)) && categories.is_none() && !is_coded {
             return Err(format!(
-                "has no names for the categories of {name:?}: give them in the order of their codes with --categories \
+                "has no names for the categories of {name:?}; give them in the order of their codes with --categories \
                  (categories), or say that the values are the codes with --category-codes (categoryCodes)"
             ));
         }
@@ -108,7 +110,8 @@ pub fn parse(file: &[u8], options: &FileOptions) -> Result<Parsed, String> {
         let own = &head.features[find(&head, name)?].name;
         if expressions.insert(own.clone(), expression.clone()).is_some() {
             return Err(format!(
-                "has the feature {own:?}, which two names in the options mean: LightGBM turns spaces into _"
+                "has the feature {own:?}, which matches two names in the options because LightGBM turns spaces into \
+                 _; remove one of them"
             ));
         }
     }
@@ -116,11 +119,15 @@ pub fn parse(file: &[u8], options: &FileOptions) -> Result<Parsed, String> {
         head.features.iter().find(|one| !has_names && !expressions.contains_key(&one.name))
     {
         return Err(format!(
-            "has no feature names: train on a data frame, or give each expression with --feature {name}=EXPRESSION (features)"
+            "has no feature names; train on a data frame, or give each expression with --feature {name}=EXPRESSION \
+             (features)"
         ));
     }
     if decoded_size(&head) > MODEL_PART_BYTES_MAX {
-        return Err(format!("has more than {} MiB of category names", MODEL_PART_BYTES_MAX >> 20));
+        return Err(format!(
+            "has more than {} MiB of category names; train with fewer categories",
+            MODEL_PART_BYTES_MAX >> 20
+        ));
     }
     Ok(Parsed { forest: Forest { head: Arc::new(head), trees }, expressions, warnings })
 }
@@ -132,7 +139,7 @@ fn position(head: &Head, name: &str) -> Option<usize> {
 }
 
 fn find(head: &Head, name: &str) -> Result<usize, String> {
-    position(head, name).ok_or_else(|| format!("has no feature {:?}, which the options name", shown(name)))
+    position(head, name).ok_or_else(|| format!("has no feature {:?}; correct that name in the options", shown(name)))
 }
 
 /// Returns the start of a text from a file, for an error message.
@@ -141,7 +148,7 @@ fn shown(text: &str) -> &str {
 }
 
 fn damaged(reason: impl std::fmt::Display) -> String {
-    format!("is damaged: {reason}")
+    format!("is damaged: {reason}; save the model again with save_model()")
 }
 
 /// Checks the names of a model's features, and returns the features without categories.
@@ -150,11 +157,15 @@ fn features<S: AsRef<str>>(names: impl Iterator<Item = S>) -> Result<Vec<Feature
     for name in names {
         let name = name.as_ref();
         if features.len() == MODEL_FEATURES_MAX {
-            return Err(format!("has more than {MODEL_FEATURES_MAX} features"));
+            return Err(format!("has more than {MODEL_FEATURES_MAX} features; train with fewer features"));
         } else if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
-            return Err(format!("has the feature {:?}: a name must have 1 to {NAME_BYTES_MAX} bytes", shown(name)));
+            return Err(format!(
+                "has the feature {:?}, whose name must be 1 to {NAME_BYTES_MAX} bytes long; rename the column, and \
+                 train again",
+                shown(name)
+            ));
         } else if features.iter().any(|feature| feature.name == name) {
-            return Err(format!("has two features named {name:?}: rename a column, and train again"));
+            return Err(format!("has two features named {name:?}; rename a column, and train again"));
         }
         features.push(Feature { name: name.to_owned(), categories: None, is_coded: false });
     }
@@ -167,7 +178,11 @@ fn categories(feature: &str, names: Vec<(String, bool)>) -> Result<Categories, S
     let mut codes: Vec<(String, u32)> = names.into_iter().map(|(name, _)| name).zip(0..).collect();
     codes.sort_unstable();
     match codes.windows(2).find(|pair| pair[0].0 == pair[1].0) {
-        Some(pair) => Err(format!("has two categories of {:?} that are named {:?}", shown(feature), shown(&pair[0].0))),
+        Some(pair) => Err(format!(
+            "has two categories of {:?} that are named {:?}; give each category a unique name",
+            shown(feature),
+            shown(&pair[0].0)
+        )),
         None => Ok(Categories { codes, is_typed }),
     }
 }
@@ -176,7 +191,7 @@ fn categories(feature: &str, names: Vec<(String, bool)>) -> Result<Categories, S
 fn check_outputs(count: &str, what: &str) -> Result<(), String> {
     match count {
         "0" | "1" => Ok(()),
-        _ => Err(format!("has {} {what}, and only one output is supported: train one model for each", shown(count))),
+        _ => Err(format!("has {} {what}, and only one output is supported; train one model for each", shown(count))),
     }
 }
 
@@ -192,7 +207,7 @@ impl Trees {
     fn add(&mut self, root: i64, features: usize, node: impl Fn(i64) -> Result<Node, String>) -> Result<(), String> {
         let number = self.all.len();
         if number == TREES_MAX {
-            return Err(format!("has more than {TREES_MAX} trees"));
+            return Err(format!("has more than {TREES_MAX} trees; train with fewer boosting rounds"));
         }
         let mut builder = Builder { tree: Tree::default(), node: &node, visited: BTreeSet::new(), codes: 0 };
         builder.add(root).map_err(|reason| format!("{reason} (tree {number})"))?;
@@ -209,11 +224,15 @@ impl Trees {
     }
 
     fn finish(self) -> Result<Vec<Arc<Tree>>, String> {
-        if self.all.is_empty() { Err("has no trees".to_owned()) } else { Ok(self.all) }
+        if self.all.is_empty() {
+            Err("has no trees; train the model before you save it".to_owned())
+        } else {
+            Ok(self.all)
+        }
     }
 }
 
-const TOO_MANY_CATEGORIES: &str = "has splits with too many categories: lower max_cat_threshold";
+const TOO_MANY_CATEGORIES: &str = "has splits with too many categories; lower max_cat_threshold";
 
 /// Lays out one tree in preorder.
 struct Builder<'a> {
@@ -234,14 +253,16 @@ impl Builder<'_> {
             Node::Leaf(value, weight, linear) => {
                 let terms = linear.iter().flat_map(|leaf| leaf.terms.iter().map(|term| term.1).chain([leaf.constant]));
                 if !terms.chain([value]).all(f64::is_finite) {
-                    return Err("has a leaf that is not a finite number".to_owned());
+                    return Err("has a leaf that is not a finite number; check the training data for NaN or infinite \
+                        labels, and train again"
+                        .to_owned());
                 }
                 self.tree.leaves.push(value);
                 self.tree.linear.extend(linear);
                 Ok((value, if weight.is_normal() { weight.abs() } else { f64::EPSILON }))
             }
             Node::Split(..) if self.tree.splits.len() + 1 == TREE_LEAVES_MAX => Err(format!(
-                "has a tree with more than {TREE_LEAVES_MAX} leaves: lower num_leaves, max_leaves or max_depth"
+                "has a tree with more than {TREE_LEAVES_MAX} leaves; lower num_leaves, max_leaves or max_depth"
             )),
             Node::Split(test, [left, right]) => {
                 match &test.left {

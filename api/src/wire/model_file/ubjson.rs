@@ -12,7 +12,7 @@ const LEVELS_MAX: usize = 32;
 pub(super) fn from_slice<T: DeserializeOwned>(file: &[u8]) -> Result<T, String> {
     let mut reader = Reader { rest: file, marker: None, levels: 0 };
     let document = T::deserialize(&mut reader).map_err(unreadable)?;
-    if reader.rest.is_empty() { Ok(document) } else { Err(unreadable("bytes follow the document")) }
+    if reader.rest.is_empty() { Ok(document) } else { Err(unreadable("the file has extra bytes after the model")) }
 }
 
 struct Reader<'de> {
@@ -71,7 +71,7 @@ impl<'de> Reader<'de> {
             b'I' => i16::from_be_bytes(self.take()?).into(),
             b'l' => i32::from_be_bytes(self.take()?).into(),
             b'L' => i64::from_be_bytes(self.take()?),
-            _ => return Err(Error::custom(format!("the marker {:?} is unknown", char::from(marker)))),
+            _ => return Err(Error::custom(format!("the UBJSON marker {:?} is unknown", char::from(marker)))),
         })
     }
 
@@ -90,7 +90,7 @@ impl<'de> Reader<'de> {
         let marker = if self.skips(b'$') { Some(self.take::<1>()?[0]) } else { None };
         let count = if self.skips(b'#') { Some(self.length()?) } else { None };
         if marker.is_some_and(|marker| count.is_none() || !b"iUIlLdD".contains(&marker)) {
-            return Err(Error::custom("a typed list must have a count, and hold numbers"));
+            return Err(Error::custom("a typed UBJSON list must have a count and contain numbers"));
         }
         Ok(Items { reader: self, marker, count })
     }
@@ -112,7 +112,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
             b'd' => visitor.visit_f32(f32::from_be_bytes(self.take()?)),
             b'D' => visitor.visit_f64(f64::from_be_bytes(self.take()?)),
             b'S' => visitor.visit_borrowed_str(self.text()?),
-            b'[' | b'{' if self.levels == LEVELS_MAX => Err(Error::custom("it is nested too deeply")),
+            b'[' | b'{' if self.levels == LEVELS_MAX => Err(Error::custom("the file is nested too deeply")),
             marker @ (b'[' | b'{') => {
                 self.levels += 1;
                 let value = if marker == b'[' { self.list(visitor) } else { visitor.visit_map(&mut *self) };

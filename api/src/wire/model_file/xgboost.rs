@@ -25,7 +25,7 @@ const PROBABILITY_MARGIN: f32 = 1e-6;
 #[derive(Deserialize)]
 pub(super) struct Document {
     learner: Option<Learner>,
-    /// Only LightGBM's `dump_model` has this member.
+    /// Only LightGBM's `dump_model` has this field.
     tree_info: Option<IgnoredAny>,
     #[serde(default)]
     version: Limited<u32, 3>,
@@ -161,7 +161,7 @@ impl<'de, T: Deserialize<'de>, const N: usize> Deserialize<'de> for Limited<T, N
                     .collect::<Result<Vec<_>, _>>()?;
                 let what = if N == MODEL_FEATURES_MAX { "features" } else { "items in a list" };
                 if all.len() > N {
-                    Err(Error::custom(format!("it has more than {N} {what}")))
+                    Err(Error::custom(format!("the model has more than {N} {what}")))
                 } else {
                     Ok(Limited(all))
                 }
@@ -174,7 +174,11 @@ impl<'de, T: Deserialize<'de>, const N: usize> Deserialize<'de> for Limited<T, N
 /// Describes an error of either format. The message of a wrong type quotes the value, which can be long.
 pub(super) fn unreadable(error: impl ToString) -> String {
     let message = error.to_string();
-    format!("is not a supported XGBoost model: {}", &message[..message.floor_char_boundary(200)])
+    format!(
+        "is not a supported XGBoost model: {}; upload an unmodified file from save_model() that is within the limits \
+         for tree models",
+        &message[..message.floor_char_boundary(200)]
+    )
 }
 
 /// Reads XGBoost's JSON, which may have the words `NaN` and `Infinity` for numbers.
@@ -201,18 +205,22 @@ pub(super) fn lower(document: Document, options: &FileOptions) -> Result<Read, S
     let Some(Learner { attributes, feature_names, gradient_booster, learner_model_param: parameters, objective }) =
         document.learner
     else {
-        let what = if document.tree_info.is_some() { "LightGBM's JSON dump" } else { "no XGBoost model" };
-        return Err(format!("is {what}: write the file with save_model()"));
+        let what = if document.tree_info.is_some() { "LightGBM's JSON dump" } else { "not an XGBoost model" };
+        return Err(format!("is {what}; write the file with save_model()"));
     };
     if options.category_columns.is_some() {
-        return Err("is an XGBoost model, and the option categoryColumns is only for LightGBM".to_owned());
+        return Err(
+            "is an XGBoost model, and the option categoryColumns is only for LightGBM; remove the option".to_owned()
+        );
     }
     check_outputs(&parameters.num_class, "classes")?;
     check_outputs(parameters.num_target.as_deref().unwrap_or("1"), "targets")?;
     let link = link(&objective.name)?;
     let Booster { name, model, gbtree, weight_drop } = gradient_booster;
     let model = model.or(gbtree.and_then(|inner| inner.model)).filter(|_| name == "gbtree" || name == "dart");
-    let model = model.ok_or_else(|| format!("has the booster {:?}, and only trees are supported", shown(&name)))?;
+    let model = model.ok_or_else(|| {
+        format!("has the booster {:?}, and only trees are supported; train with gbtree or dart", shown(&name))
+    })?;
     let count: usize = parameters.num_feature.parse().map_err(|_| damaged("num_feature is not a number"))?;
     let mut features = match feature_names.len() {
         0 => features((0..count).map(|number| format!("f{number}")))?,
@@ -285,7 +293,13 @@ fn link(objective: &str) -> Result<Link, String> {
         | "rank:ndcg"
         | "rank:pairwise"
         | "rank:map" => Link::Identity,
-        _ => return Err(format!("has the objective {:?}, which is not supported", shown(objective))),
+        _ => {
+            return Err(format!(
+                "has the objective {:?}, which is not supported; train with an objective such as binary:logistic or \
+                 reg:squarederror",
+                shown(objective)
+            ));
+        }
     })
 }
 
@@ -324,8 +338,8 @@ impl Encoding {
                 let bytes: Vec<u8> = self.values.iter().map(|byte| *byte as u8).collect();
                 if !has_byte_offsets && !bytes.is_ascii() {
                     return Err(format!(
-                        "has category names of {feature:?} outside ASCII, which XGBoost saves wrongly before version 3.4: \
-                         train with a newer version, or give the names with --categories (categories)"
+                        "has category names of {feature:?} outside ASCII, which XGBoost saves wrongly before version \
+                         3.4; train with a newer version, or give the names with --categories (categories)"
                     ));
                 }
                 let name =

@@ -73,7 +73,7 @@ async fn names_work_wherever_ids_do() {
     assert_eq!(shop.post("recommend", json!({"customerId": "ann", "placement": "Top"})).await["count"], 1);
     shop.post("what-if", json!({"changes": [{"kind": "offers", "id": "Free delivery", "set": {"priority": 9}}]})).await;
     shop.put("creatives/banner", json!({"name": "F"})).await;
-    assert!(shop.refused("DELETE", "creatives/F", Value::Null).await.contains("several things"));
+    assert!(shop.refused("DELETE", "creatives/F", Value::Null).await.contains("more than one creative"));
     let bought = json!({"customerId": "ann", "offerId": "a", "outcome": "purchase", "idempotencyKey": "k"});
     assert!(shop.refused("POST", "respond", bought).await.contains("impression, click, conversion"));
 }

@@ -212,6 +212,6 @@ async fn a_channel_without_a_type_has_none() {
 async fn the_detail_of_several_faults_names_the_first_field() {
     let shop = Shop::open().await;
     let body = json!({"name": "B", "color": "red", "size": 1});
-    assert!(shop.refused("POST", "offers", body.clone()).await.contains("2 faults; the first: /color: unknown field"));
+    assert!(shop.refused("POST", "offers", body.clone()).await.contains("2 errors; the first: /color: unknown field"));
     assert!(shop.refused("POST", "import/offers", body).await.contains("the first: line 1: /color: unknown field"));
 }

@@ -51,7 +51,7 @@ async fn large_bodies_fill_only_their_tenants_share_and_their_key_can_be_revoked
     let other = shop.neighbor().await;
     let ann = json!({"customerId": "ann"});
     let slow = stall(&shop, "recommend", 64, 1024 * 1024 - 1);
-    assert_refused(&shop.attempt(ADMIN, "POST", "recommend", ann.clone()).await, 429, "of this tenant");
+    assert_refused(&shop.attempt(ADMIN, "POST", "recommend", ann.clone()).await, 429, "from this tenant");
     assert_eq!(shop.attempt(&other, "POST", "recommend", ann.clone()).await.status, 200);
     shop.call("DELETE", "api-keys/key_channel", Value::Null).await;
     drop(slow);

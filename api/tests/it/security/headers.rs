@@ -32,7 +32,7 @@ async fn the_page_runs_only_its_own_script_and_cannot_be_framed() {
 #[tokio::test(start_paused = true)]
 async fn two_keys_are_refused() {
     let reply = get(&Shop::open().await, "/api/v1/offers", &[("X-API-Key", ADMIN), ("X-API-Key", "viewer-key")]).await;
-    assert_refused(&reply, 400, "given twice");
+    assert_refused(&reply, 400, "must appear only once");
 }
 
 #[tokio::test(start_paused = true)]
