@@ -155,14 +155,16 @@ impl Gated {
     pub(crate) async fn answer(self: &Arc<Self>, app: &Arc<App>, path: PathParams, request: Request) -> Response {
         let route = &self.route;
         let (parts, mut body) = request.into_parts();
-        let begun = Instant::now();
-        let deadline = begun + time_limit(app, route);
-        let expects = waits_to_be_asked(&parts);
+        let started_at = Instant::now();
+        let deadline = started_at + time_limit(app, route);
+        let has_expect_continue = expects_continue(&parts);
         let mut caller = None;
+
         let answering = async {
             let mut ctx = pass(app, route, deadline, path, parts, &mut body).await?;
             let everywhere = route.writes_catalog && is_everywhere(&mut ctx.query)?;
             ctx.query.only(route.contract.query)?;
+
             let identity = &*caller.insert(Arc::clone(&ctx.identity));
             let is_background = ctx.ticket.as_ref().is_some_and(|ticket| ticket.is_background);
             let mut answer = match app.config.background.as_ref().filter(|_| is_background) {
@@ -173,11 +175,13 @@ impl Gated {
                 }
                 None => work(ctx, route, &*self.handler).await?,
             };
+
             // A refusal has no revision, because it may go to a stranger.
             if answer.status().is_success() {
                 let in_force = || app.handle.revision_of(&identity.tenant).0.into();
                 answer.headers_mut().entry(CATALOG_REVISION).or_insert_with(in_force);
             }
+
             if everywhere && let Some(revision) = revision_of(&answer) {
                 // Operators write to other tenants.
                 let tenant = Some(&identity.tenant).filter(|_| !is_for_operators(route));
@@ -185,15 +189,18 @@ impl Gated {
             }
             Ok(answer)
         };
+
         let answered = timeout_at(deadline, answering).await.unwrap_or(Err(Problem::Timeout));
-        discard(app, expects, &mut body).await;
+        discard(app, has_expect_continue, &mut body).await;
         let mut response = finish(route, answered);
+
         // A stream has no exact size, and bounds itself.
         let is_large = response.size_hint().exact().is_some_and(|bytes| bytes > SMALL_ANSWER_BYTES as u64);
         if let Some(caller) = caller.filter(|_| is_large && route.is_of_tenant()) {
             response = Box::pin(app.fairness.count_unread(&caller, response)).await;
         }
-        app.meters.requests.note(self.index, response.status(), begun.elapsed());
+
+        app.meters.requests.note(self.index, response.status(), started_at.elapsed());
         response
     }
 }
@@ -213,6 +220,7 @@ async fn work(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<R
         }
         return Box::pin(answer_until_revoked(ctx, route, handler)).await;
     }
+
     let meter = ctx.ticket.as_ref().and_then(|ticket| ticket.meter(&ctx.app));
     let ctx = Arc::new(ctx);
     let answer = handler(Arc::clone(&ctx));
@@ -220,6 +228,7 @@ async fn work(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<R
         Some(meter) => meter.charge(answer).await?,
         None => answer.await?,
     };
+
     ctx.name_leader(response.headers_mut());
     Ok(response)
 }
@@ -267,12 +276,12 @@ fn finish(route: &Route, answered: Result<Response, Problem>) -> Response {
 /// Discards the body of a request that is refused before any route handles it, and returns `problem`.
 pub async fn unwanted(app: &App, request: Request, problem: Problem) -> Problem {
     let (parts, mut body) = request.into_parts();
-    discard(app, waits_to_be_asked(&parts), &mut body).await;
+    discard(app, expects_continue(&parts), &mut body).await;
     problem
 }
 
 /// Returns true if the client waits for `100 Continue` before it sends its body.
-pub(crate) fn waits_to_be_asked(parts: &Parts) -> bool {
+pub(crate) fn expects_continue(parts: &Parts) -> bool {
     parts.headers.contains_key(header::EXPECT)
 }
 
@@ -301,28 +310,34 @@ async fn pass(
     if !route.works_without_lease {
         app.handle.leased(deadline).await?;
     }
+
     let checked_at = Instant::now();
     let checked_under = app.handle.revision();
     let caller = admit(app, route, &parts.headers)?;
+
     if parts.headers.len() > parts.headers.keys_len()
         && let Some(name) = SINGLE_HEADERS.into_iter().find(|name| parts.headers.get_all(*name).iter().nth(1).is_some())
     {
         return Err(Problem::invalid(&format!("/headers/{name}"), "must appear only once"));
     }
+
     let mut ticket = app.fairness.admit(&caller.tenant, route, &parts.headers)?;
     if !route.conditional && parts.headers.contains_key(header::IF_MATCH) {
         let message = "is supported only for PUT of entities, change sets and settings; remove the header to make \
             this call without a revision check";
         return Err(Problem::invalid("/headers/If-Match", message));
     }
-    let makes = route.writes_catalog && route.method == "POST";
-    if makes && parts.headers.contains_key("idempotency-key") {
+
+    let is_catalog_post = route.writes_catalog && route.method == "POST";
+    if is_catalog_post && parts.headers.contains_key("idempotency-key") {
         let message = "is not supported for catalog writes; remove the header, and check whether a call took effect \
             before you retry it";
         return Err(Problem::invalid("/headers/Idempotency-Key", message));
     }
+
     let mut path = path.ok_or_else(|| Problem::invalid("/path", "must be valid UTF-8 after percent-decoding"))?;
     let query = QueryParams::read(&parts.uri)?;
+
     if let Some(revision) = least_revision(&parts.headers)? {
         app.handle.wait_for_revision(&caller.tenant, revision, deadline).await?;
     }
@@ -330,6 +345,7 @@ async fn pass(
     if !route.works_without_lease && !route.writes_catalog && !is_for_operators(route) {
         app.handle.leased_for(&caller.tenant, deadline).await?;
     }
+
     let body = match route.weight {
         Weight::Ordinary => read_body(&parts.headers, body, BODY_BYTES_MAX).await?,
         Weight::Bulk => {
@@ -343,15 +359,18 @@ async fn pass(
                 .map_err(|_late| Problem::Timeout)??
         }
     };
+
     // The key may have been revoked or have expired while the body arrived.
     let is_fresh = app.handle.revision() == checked_under && checked_at.elapsed() < KEY_CHECK_FRESH;
     let identity = if is_fresh { caller } else { admit(app, route, &parts.headers)? };
     let view = tenant_view(app, &identity)?;
+
     if let Some((_, reference)) = path.iter_mut().find(|(name, _)| name == "id")
         && let Some(kind) = access::kind_at(route.path)
     {
         *reference = resolve::id_of(&view.catalog, kind, reference)?;
     }
+
     let mut ctx = RequestContext {
         app: Arc::clone(app),
         identity,
@@ -364,6 +383,7 @@ async fn pass(
         ticket: None,
         customer: OnceLock::new(),
     };
+
     ctx.app.fairness.schedule(&mut ticket, route, &ctx).await?;
     if ticket.may_have_waited() {
         // Its key and its catalog have to be those of now.

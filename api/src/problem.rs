@@ -325,6 +325,7 @@ impl Problem {
             column: None,
             applied: None,
         };
+
         match self {
             Problem::Malformed { line, column, .. } => {
                 document.line = Some(*line);
@@ -378,11 +379,13 @@ impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let body = serde_json::to_vec(&self.document()).expect("a document of strings and numbers can be written");
         let mut response = (self.status(), Body::from(body)).into_response();
+
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         if let Some(ms) = self.retry_after_ms() {
             headers.insert(header::RETRY_AFTER, HeaderValue::from(ms.div_ceil(1_000).max(1)));
         }
+
         if matches!(self, Problem::Unauthenticated(_)) {
             headers.insert(
                 header::WWW_AUTHENTICATE,
@@ -410,6 +413,7 @@ impl From<Error> for Problem {
         let message = error.to_string();
         let retry = error.retry_after_ms().unwrap_or(1_000);
         let outcome = error.outcome();
+
         match error {
             Error::Refused(refusal) => refusal.into(),
             Error::UnknownTenant(_) => Problem::Forbidden(message),

@@ -16,7 +16,7 @@ use crate::limits::CONNECTIONS_OF_ONE;
 /// most connections, and some remain for others (Choudhury and Hahne, "Dynamic queue length thresholds", 1998).
 #[derive(Debug, Default)]
 pub struct Connections {
-    most: usize,
+    limit: usize,
     open: Mutex<Open>,
     /// Number of connections refused because the node or the client was at its connection limit.
     pub refused: Counter,
@@ -36,16 +36,16 @@ pub struct Connected {
 }
 
 impl Connections {
-    /// Creates a tracker that allows `most` connections at a time.
-    pub fn new(most: usize) -> Self {
-        Connections { most, ..Connections::default() }
+    /// Creates a tracker that allows `limit` connections at a time.
+    pub fn new(limit: usize) -> Self {
+        Connections { limit, ..Connections::default() }
     }
 
     /// Admits a connection from `address`. Returns `None` if that client or the node is at its limit. O(1).
     pub fn take(self: &Arc<Self>, address: IpAddr) -> Option<Connected> {
         let network = network(address, MACHINE_BITS);
         let mut open = self.open();
-        let free = self.most.saturating_sub(open.all);
+        let free = self.limit.saturating_sub(open.all);
         let of_one = open.by_network.get(&network).copied().unwrap_or_default();
         if of_one >= free.saturating_mul(CONNECTIONS_OF_ONE) {
             self.refused.add(1);
@@ -58,7 +58,7 @@ impl Connections {
 
     /// Returns the maximum number of open connections.
     pub fn limit(&self) -> usize {
-        self.most
+        self.limit
     }
 
     /// Returns the number of open connections.

@@ -27,22 +27,25 @@ struct Admitted {
 }
 
 impl EvidenceQuota {
-    /// Returns true if `visitor` is among the tenant's first `most` visitors from `address` on `day`. 0 means no limit.
+    /// Returns true if `visitor` is among the tenant's first `max_visitors` visitors from `address` on `day`. 0 means no limit.
     ///
     /// Once a tenant's table is full, no new visitor is admitted until the next day. O(1).
-    pub fn admits(&self, tenant: u32, address: impl Hash, visitor: &str, most: u32, day: Day) -> bool {
-        if most == 0 {
+    pub fn admits(&self, tenant: u32, address: impl Hash, visitor: &str, max_visitors: u32, day: Day) -> bool {
+        if max_visitors == 0 {
             return true;
         }
+
         let address = self.hasher.hash_one(address);
         let visitor = self.hasher.hash_one((address, visitor));
+
         let mut today = self.today.lock().unwrap_or_else(PoisonError::into_inner);
         if today.0 < day {
             *today = (day, HashMap::new());
         }
+
         let Admitted { visitors, addresses } = today.1.entry(tenant).or_default();
         let has_room =
-            visitors.len() < EVIDENCE_VISITORS_MAX && addresses.get(&address).is_none_or(|count| *count < most);
+            visitors.len() < EVIDENCE_VISITORS_MAX && addresses.get(&address).is_none_or(|count| *count < max_visitors);
         if has_room && visitors.insert(visitor) {
             *addresses.entry(address).or_default() += 1;
         }

@@ -54,12 +54,12 @@ impl Load {
             self.more.store(ANY, Ordering::Relaxed);
             task::spawn(watch(Arc::downgrade(self)));
         }
-        if open < self.most() { Ok(place) } else { Err(self.refuse()) }
+        if open < self.max_open() { Ok(place) } else { Err(self.refuse()) }
     }
 
     /// Returns true if the node is at its concurrency limit, so that a new call would be refused.
     pub fn is_full(&self) -> bool {
-        self.is_watched.load(Ordering::Relaxed) && self.open.load(Ordering::Relaxed) >= self.most()
+        self.is_watched.load(Ordering::Relaxed) && self.open.load(Ordering::Relaxed) >= self.max_open()
     }
 
     /// Counts a call that is refused because of overload, and returns its 429 problem.
@@ -69,7 +69,7 @@ impl Load {
         Problem::Busy { message, retry_after_ms: BUSY_RETRY_AFTER_MS }
     }
 
-    fn most(&self) -> usize {
+    fn max_open(&self) -> usize {
         CALLS_AT_ONCE + self.more.load(Ordering::Relaxed)
     }
 
@@ -79,6 +79,7 @@ impl Load {
         let more = self.more.load(Ordering::Relaxed);
         let mut lowered_at = self.lowered_at.lock().unwrap_or_else(PoisonError::into_inner);
         let was_overloaded = lowered_at.is_some_and(|at| at.elapsed() < OVERLOAD_MEMORY);
+
         let more = match late > LATE {
             // A burst or a stall of the machine ends by itself.
             true if late_for < LATE_FOR && !was_overloaded => more,
@@ -88,6 +89,7 @@ impl Load {
             }
             false => (more + more / 16 + 1).min(ANY),
         };
+
         self.more.store(more, Ordering::Relaxed);
         open >= CALLS_AT_ONCE / 2 || late > LATE
     }
@@ -162,9 +164,9 @@ pub(crate) mod tests {
         let _places = overwhelm(&load);
         for (pause, is_lowered) in [(OVERLOAD_MEMORY / 2, true), (OVERLOAD_MEMORY, false)] {
             tokio::time::sleep(pause).await;
-            let before = load.most();
+            let before = load.max_open();
             load.adapt(2 * LATE, Duration::ZERO);
-            assert_eq!(load.most() < before, is_lowered);
+            assert_eq!(load.max_open() < before, is_lowered);
         }
     }
 

@@ -71,7 +71,7 @@ choice! {
 
 struct Limit {
     by: By,
-    most: NonZeroU32,
+    per_second: NonZeroU32,
     clients: RateLimiter<u64, DashMapStateStore<u64>, Boottime, StateInformationMiddleware>,
     clock: Boottime,
     asked: AtomicUsize,
@@ -103,11 +103,11 @@ pub(crate) fn network(address: IpAddr, bits: u32) -> u128 {
 impl Throttle {
     /// Creates a throttle that enforces the given rates.
     pub fn new(rates: Rates, clock: &Arc<dyn Clock>, issuer: Option<Arc<ArcSwap<Issuer>>>) -> Self {
-        let limit = |(by, most): (By, Option<NonZeroU32>)| {
-            let most = most?;
+        let limit = |(by, per_second): (By, Option<NonZeroU32>)| {
+            let per_second = per_second?;
             let clock = Boottime(Arc::clone(clock));
-            let clients = RateLimiter::new(Quota::per_second(most), DashMapStateStore::default(), clock.clone());
-            Some(Limit { by, most, clients, clock, asked: AtomicUsize::new(0), refused: Counter::default() })
+            let clients = RateLimiter::new(Quota::per_second(per_second), DashMapStateStore::default(), clock.clone());
+            Some(Limit { by, per_second, clients, clock, asked: AtomicUsize::new(0), refused: Counter::default() })
         };
         let limits = [(By::Address, rates.by_address), (By::Key, rates.by_key)].into_iter().filter_map(limit).collect();
         Throttle { limits, hasher: RandomState::new(), issuer }
@@ -140,6 +140,7 @@ impl Throttle {
         if ["/livez", "/readyz"].contains(&request.uri().path()) {
             return Counted::default();
         }
+
         let mut left = Vec::new();
         let mut policy = Vec::new();
         let mut refused = None;
@@ -149,14 +150,16 @@ impl Throttle {
                 refused = Some(problem);
                 0
             });
-            let word = limit.by.as_str();
-            left.push(format!("\"{word}\";r={remaining}"));
-            policy.push(format!("\"{word}\";q={};w=1", limit.most));
+
+            let client_kind = limit.by.as_str();
+            left.push(format!("\"{client_kind}\";r={remaining}"));
+            policy.push(format!("\"{client_kind}\";q={};w=1", limit.per_second));
             if refused.is_some() {
                 // It takes nothing of what others leave.
                 break;
             }
         }
+
         let header =
             |items: &[String]| HeaderValue::from_str(&items.join(", ")).expect("words and numbers are visible");
         let headers = match left.is_empty() {
@@ -183,11 +186,11 @@ impl Limit {
         taken.map(|state| state.remaining_burst_capacity()).map_err(|until| {
             self.refused.add(1);
             let wait = until.wait_time_from(clock::Clock::now(&self.clock));
-            let most = self.most;
-            let word = self.by.as_str();
+            let per_second = self.per_second;
+            let client_kind = self.by.as_str();
             Problem::Busy {
                 message: format!(
-                    "too many calls from one {word}: the limit is {most} per second; retry at a lower rate"
+                    "too many calls from one {client_kind}: the limit is {per_second} per second; retry at a lower rate"
                 ),
                 retry_after_ms: u64::try_from(wait.as_millis()).unwrap_or(u64::MAX).max(1),
             }

@@ -117,6 +117,7 @@ impl Share {
     pub fn claim(self, view: &TenantView, now: Timestamp) -> Claim {
         let mut table = lock(&self.table);
         let holder = table.holder(&self, now);
+
         let is_used_up = |(offer, cap): &(OfferKey, &CapPlan)| {
             let rivals = holder.in_flight - holder.sparing.get(&cap.cap).unwrap_or(&0);
             Bound::all_of(cap).any(|bound| {
@@ -124,6 +125,7 @@ impl Share {
                 holder.used(*offer, cap, bound, now) + pending >= self.units(cap, bound)
             })
         };
+
         let mut spared: Vec<_> = if holder.in_flight < SHARE_UNITS_MIN {
             let plan = |&(offer, cap, _): &(OfferKey, CapKey, Bound)| {
                 Some((offer, view.snapshot.caps(offer).iter().find(|plan| plan.cap == cap)?))
@@ -134,6 +136,7 @@ impl Share {
         };
         spared.sort_unstable();
         spared.dedup();
+
         holder.in_flight += 1;
         spared.iter().for_each(|cap| *holder.sparing.entry(*cap).or_default() += 1);
         drop(table);
@@ -179,9 +182,11 @@ impl Share {
     ) -> bool {
         let Some(mut table) = shares.first().map(|share| lock(&share.table)) else { return true };
         let Some(first_report) = recent.take(key, Rate::new(1, REPEAT_WINDOW), false) else { return true };
+
         let bounds = caps.iter().flat_map(|cap| Bound::all_of(cap).map(move |bound| (*cap, bound)));
         let bounds: Vec<_> = bounds.filter(|(_, bound)| *bound != Bound::Reserved).collect();
         let all = || shares.iter().flat_map(|share| bounds.iter().map(move |&(cap, bound)| (share, cap, bound)));
+
         let is_used_up = |(share, cap, bound): (&Share, &CapPlan, Bound)| {
             table
                 .holders
@@ -192,6 +197,7 @@ impl Share {
             recent.give_back(first_report);
             return false;
         }
+
         for (share, cap, bound) in all() {
             table.add(share, (offer, cap.cap, bound), share.expiry(view, offer, cap, bound, now), now);
         }

@@ -35,13 +35,13 @@ impl Rate {
 /// The rate limiter of sites and their callers. It uses the generic cell rate algorithm (GCRA).
 #[derive(Debug)]
 pub struct SiteRates {
-    parts: [Mutex<Part>; PARTS],
+    parts: [Mutex<Partition>; PARTS],
     /// Hashes callers into table keys. Its random seed keeps callers from forcing collisions with other entries.
     hasher: RandomState,
 }
 
 #[derive(Debug, Default)]
-struct Part {
+struct Partition {
     /// For each caller, the time at which its rate limit is fully replenished. A past time equals no entry.
     fits_at: HashMap<u64, Instant>,
     swept_at: Option<Instant>,
@@ -68,19 +68,23 @@ impl SiteRates {
         if rate.count == 0 {
             return Some(Use { entry: 0, cost: Duration::ZERO });
         }
+
         let entry = self.hasher.hash_one(user);
         let cost = rate.period / rate.count;
         let now = Instant::now();
+
         let mut part = self.part(entry);
         if part.swept_at.is_none_or(|swept_at| now > swept_at + SWEEP_PAUSE) {
             part.fits_at.retain(|_, fits_at| *fits_at > now);
             part.swept_at = Some(now);
         }
+
         let known = part.fits_at.get(&entry).copied();
         let next = known.map_or(now, |fits_at| fits_at.max(now)) + cost;
         if next > now + rate.period {
             return None;
         }
+
         if is_kept || known.is_some() || part.fits_at.len() < SITE_RATES_MAX / PARTS {
             part.fits_at.insert(entry, next);
         }
@@ -96,7 +100,7 @@ impl SiteRates {
         }
     }
 
-    fn part(&self, entry: u64) -> MutexGuard<'_, Part> {
+    fn part(&self, entry: u64) -> MutexGuard<'_, Partition> {
         self.parts[entry as usize % PARTS].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -112,7 +112,7 @@ impl Issuer {
         ))?;
         match decode::<Claims>(token, key, validation) {
             Ok(read) => read.claims.identity(&self.mapping, now),
-            Err(error) => Err(Problem::Unauthenticated(why(error.kind()))),
+            Err(error) => Err(Problem::Unauthenticated(rejection_reason(error.kind()))),
         }
     }
 }
@@ -126,11 +126,11 @@ fn algorithm(key: &Jwk) -> Option<Algorithm> {
         _ => return None,
     };
     let signs = key.common.public_key_use.as_ref().is_none_or(|what| *what == PublicKeyUse::Signature);
-    let is_so = key.common.key_algorithm.is_none_or(|named| named == algorithm.into());
-    (signs && is_so).then_some(algorithm)
+    let algorithm_matches = key.common.key_algorithm.is_none_or(|named| named == algorithm.into());
+    (signs && algorithm_matches).then_some(algorithm)
 }
 
-fn why(error: &ErrorKind) -> &'static str {
+fn rejection_reason(error: &ErrorKind) -> &'static str {
     match error {
         ErrorKind::InvalidAlgorithm => {
             "the token's algorithm (alg) does not match its signing key; get a new token from your identity provider"
@@ -149,6 +149,7 @@ fn why(error: &ErrorKind) -> &'static str {
 impl Claims {
     fn identity(&self, mapping: &ClaimMapping, now: Timestamp) -> Result<Identity, Problem> {
         let refused = |why| Err(Problem::Unauthenticated(why));
+
         let now = now.0 as f64 / SECOND_MS as f64;
         let until = self.exp + JWT_LEEWAY_SECONDS;
         if now >= until {
@@ -165,12 +166,14 @@ impl Claims {
                 "the token is valid for more than 24 hours; shorten the token lifetime at your identity provider",
             );
         }
+
         if self.sub.is_empty() || self.sub.len() > NAME_BYTES_MAX {
             return refused("the token's subject (sub) must be 1 to 256 bytes long");
         }
         if mapping.client.as_ref().zip(self.get("azp")).is_some_and(|(client, party)| party != client) {
             return refused("the token was issued to a different client (azp); get a token for Proffer's client id");
         }
+
         let tenant = match (mapping.tenant.as_deref(), self.get("proffer_tenant").and_then(Value::as_str)) {
             (Some(fixed), Some(claimed)) if fixed != claimed => {
                 return refused(
@@ -185,6 +188,7 @@ impl Claims {
                 );
             }
         };
+
         let label = mapping.name_claim.as_ref().and_then(|claim| self.get(claim)?.as_str());
         let name = Actor::name_of_token(&self.sub, label);
         let roles = self.roles(mapping).map_err(Problem::Unauthenticated)?;
@@ -215,7 +219,8 @@ impl Claims {
             }
             None => &[],
         };
-        let (mut roles, none): (Vec<Role>, _) = if mapping.roles.is_empty() {
+
+        let (mut roles, empty_message): (Vec<Role>, _) = if mapping.roles.is_empty() {
             let parsed: Option<_> = values.iter().map(|value| Role::parse(value.as_str()?)).collect();
             (
                 parsed.ok_or(
@@ -233,9 +238,10 @@ impl Claims {
                  user to a mapped group",
             )
         };
+
         roles.sort_by_key(|role| role.as_str());
         roles.dedup();
-        if roles.is_empty() { Err(none) } else { Ok(roles) }
+        if roles.is_empty() { Err(empty_message) } else { Ok(roles) }
     }
 }
 

@@ -51,6 +51,7 @@ impl App {
         let meters = Meters { requests: Requests::new(routes), panics, accepted_events, rejected_events, backup_time };
         let throttle = Throttle::new(config.rates, &config.clock, config.issuer.clone());
         let (load, site_rates, shares, evidence_quota, site_meters, unfinished_batches) = Default::default();
+
         App {
             handle,
             config,

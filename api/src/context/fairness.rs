@@ -181,9 +181,9 @@ impl Meter {
     /// Runs `work`, and charges the processor time of each poll to the tenant.
     pub fn charge<F: Future + Unpin>(self, mut work: F) -> impl Future<Output = F::Output> {
         poll_fn(move |context| {
-            let begun = self.clock.thread_time();
+            let started_at = self.clock.thread_time();
             let polled = Pin::new(&mut work).poll(context);
-            self.throttle.charge(self.clock.thread_time().saturating_sub(begun));
+            self.throttle.charge(self.clock.thread_time().saturating_sub(started_at));
             polled
         })
     }
@@ -300,9 +300,11 @@ impl Fairness {
         if !route.is_of_tenant() {
             return Ok(());
         }
+
         let throttle = share.throttle.get_or_init(|| ctx.handle().throttle(ctx.tenant()));
         let quotas = ctx.view.catalog.quotas();
         throttle.switch(quotas.throttled);
+
         if route.weight == Weight::Bulk {
             ticket.is_background = true;
             ticket.places.push(share.bulk.take().await);
@@ -314,17 +316,20 @@ impl Fairness {
             ticket.places.push(self.bulk.take().await);
             return Ok(());
         }
+
         ticket.is_background = ctx.body.len() > SMALL_BODY_BYTES || !is_of_customer && !route.writes_catalog;
         if is_of_customer {
             self.count_call(share, ctx)?;
             throttle.count_call();
         }
+
         let is_contended =
             if is_of_customer { activity.note(ctx.view.number) } else { activity.is_contended(ctx.view.number) };
         if is_contended && is_of_customer && !ticket.is_background {
             ticket.is_metered = true;
             ticket.turn = Box::pin(self.wait(throttle.admit_call(Caller::Client))).await?;
         }
+
         if is_contended {
             if !route.writes_catalog && ticket.is_background {
                 ticket._permit = Some(Box::pin(self.wait(Arc::clone(throttle).acquire(Work::Large))).await?);
@@ -343,6 +348,7 @@ impl Fairness {
                 ticket.places.push(Box::pin(self.wait(share.overflow.take())).await?);
             }
         }
+
         // Operators and authors get in above all when too much is asked.
         ticket._load = is_of_customer.then(|| ctx.app.load.take()).transpose()?;
         Ok(())

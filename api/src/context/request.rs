@@ -267,13 +267,13 @@ pub async fn read_body(headers: &HeaderMap, body: &mut Body, limit: usize) -> Re
 
 /// Reads and drops the rest of an unwanted body, within limits. A client that is still writing when its connection
 /// closes would lose the response. A client that waits for `100 Continue` is not asked for its body.
-pub async fn discard(app: &App, waits_to_be_asked: bool, body: &mut Body) {
-    if waits_to_be_asked || body.is_end_stream() {
+pub async fn discard(app: &App, expects_continue: bool, body: &mut Body) {
+    if expects_continue || body.is_end_stream() {
         return;
     }
     let mut read = 0;
-    let begun = Instant::now();
-    let mut deadline = begun + DISCARD_TIMEOUT;
+    let started_at = Instant::now();
+    let mut deadline = started_at + DISCARD_TIMEOUT;
     // A client that is too slow, or sends still more, may not get to read the answer.
     while let Ok(Some(Ok(frame))) = timeout_at(deadline, body.frame()).await {
         let mib_before = read >> 20;
@@ -283,7 +283,7 @@ pub async fn discard(app: &App, waits_to_be_asked: bool, body: &mut Body) {
         }
         if read >> 20 > mib_before.max(1) && app.handle.activity().is_active() {
             let paused = Instant::now();
-            if Box::pin(timeout_at(begun + PACED_DISCARD_TIMEOUT, app.fairness.pace_discard())).await.is_err() {
+            if Box::pin(timeout_at(started_at + PACED_DISCARD_TIMEOUT, app.fairness.pace_discard())).await.is_err() {
                 break;
             }
             deadline += paused.elapsed();

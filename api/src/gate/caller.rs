@@ -33,8 +33,8 @@ fn authenticate(app: &App, route: &Route, headers: &HeaderMap) -> Result<Arc<Ide
     // A node that takes no tokens does not read the header: clients may send it for what is before the node.
     let token = app.config.issuer.as_ref().and_then(|issuer| Some((issuer.load(), jwt::shown(headers)?)));
     let identity = match (headers.get("x-api-key"), token) {
-        (Some(key), None) => holder(app, route, key.as_bytes())?,
-        (None, Some((issuer, token))) => Arc::new(named(app, route, &issuer, token)?),
+        (Some(key), None) => key_identity(app, route, key.as_bytes())?,
+        (None, Some((issuer, token))) => Arc::new(token_identity(app, route, &issuer, token)?),
         (None, None) => {
             return Err(Problem::Unauthenticated("the header X-API-Key is missing; send your API key in it"));
         }
@@ -55,7 +55,7 @@ fn authenticate(app: &App, route: &Route, headers: &HeaderMap) -> Result<Arc<Ide
 }
 
 /// Returns the identity of an API key's holder.
-fn holder(app: &App, route: &Route, key: &[u8]) -> Result<Arc<Identity>, Problem> {
+fn key_identity(app: &App, route: &Route, key: &[u8]) -> Result<Arc<Identity>, Problem> {
     if is_damaged(key) {
         return Err(Problem::Unauthenticated("the key in X-API-Key is incomplete or mistyped; copy it again"));
     }
@@ -70,7 +70,7 @@ fn holder(app: &App, route: &Route, key: &[u8]) -> Result<Arc<Identity>, Problem
 }
 
 /// Verifies a JWT, and returns the identity of its subject.
-fn named(app: &App, route: &Route, issuer: &Issuer, token: &str) -> Result<Identity, Problem> {
+fn token_identity(app: &App, route: &Route, issuer: &Issuer, token: &str) -> Result<Identity, Problem> {
     let now = if route.works_without_lease { app.handle.time()? } else { app.handle.leased_time()? };
     let identity = issuer.identity(token, now)?;
     let is_known = app.handle.tenant(&identity.tenant).is_some();

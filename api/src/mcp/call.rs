@@ -53,6 +53,7 @@ fn request_of(
     let mut query = Vec::new();
     let mut members = Map::new();
     let mut faults = Faults::new();
+
     if route.contract.keyed {
         match arguments.get(IDEMPOTENCY_KEY).and_then(Value::as_str).map(HeaderValue::from_str) {
             Some(Ok(key)) => request = request.header("idempotency-key", key),
@@ -62,6 +63,7 @@ fn request_of(
             ),
         }
     }
+
     for (name, value) in arguments {
         if !tool.arguments.contains(&name.as_str()) {
             faults.add_at(&name, format!("unknown argument; this tool accepts {}", tool.arguments.join(", ")));
@@ -77,6 +79,7 @@ fn request_of(
         }
     }
     Problem::check(faults)?;
+
     for name in FORWARDED {
         request = headers.get_all(name).iter().fold(request, |request, value| request.header(name, value));
     }
@@ -94,13 +97,16 @@ async fn result_of(response: Response) -> Result<Value, Problem> {
             "The call {ending}, but its result exceeds {MCP_RESULT_BYTES_MAX} bytes. Request less data."
         )));
     };
+
     let last = bytes.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
     let Opaque(mut answer) = serde_json::from_slice(last).map_err(|_| Problem::Internal)?;
+
     // The routes of codes refuse with status 200.
     if answer["valid"] == false {
         let [reason, message] = ["reason", "message"].map(|name| answer[name].as_str().unwrap_or_default());
         return Ok(error(format!("The code is refused: {reason}\n{message}")));
     }
+
     let problem = match (is_success, answer["type"] == "brokenOff") {
         (true, false) => return Ok(success(&answer)),
         (true, true) => answer["problem"].take(),

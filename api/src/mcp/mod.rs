@@ -25,7 +25,7 @@ use self::tools::TOOLS;
 use crate::auth::access::{ANY_ROLE, Route, route};
 use crate::context::app::App;
 use crate::context::request::{discard, read_body};
-use crate::gate::{admit, knows_no_keys, waits_to_be_asked};
+use crate::gate::{admit, expects_continue, knows_no_keys};
 use crate::limits::{
     BUSY_PAUSE, DISCARD_TIMEOUT, MCP_BODY_BYTES_MAX, MCP_DEPTH_MAX, SMALL_ANSWER_BYTES, SMALL_BODY_BYTES,
 };
@@ -51,7 +51,7 @@ pub(crate) struct Api {
 /// Answers a request to [`PATH`]. `over_rate` is the refusal of the client's rate limit, if there is one.
 pub(crate) async fn answer(app: &App, api: Api, request: Request, over_rate: Option<Problem>) -> Response {
     let (parts, mut body) = request.into_parts();
-    let expects = waits_to_be_asked(&parts);
+    let has_expect_continue = expects_continue(&parts);
     let deadline = Instant::now() + app.config.request_timeout;
     let response = if !parts.headers.get_all(header::ORIGIN).iter().all(|origin| is_loopback(origin.as_bytes())) {
         Problem::Forbidden(
@@ -72,7 +72,7 @@ pub(crate) async fn answer(app: &App, api: Api, request: Request, over_rate: Opt
             Err(problem) => problem.into_response(),
         }
     };
-    discard(app, expects, &mut body).await;
+    discard(app, has_expect_continue, &mut body).await;
     response
 }
 

@@ -88,6 +88,7 @@ impl Message {
         let is_stateless = self.is_stateless(headers)?;
         let server = json!({"name": "proffer", "version": env!("CARGO_PKG_VERSION")});
         let mut about = json!({"capabilities": {"tools": {}}, "instructions": INSTRUCTIONS});
+
         Ok(match (&*self.method, is_stateless) {
             ("initialize", false) => {
                 let asked = WITH_HANDSHAKE.iter().find(|version| self.params["protocolVersion"] == **version);
@@ -131,6 +132,7 @@ impl Message {
     fn is_stateless(&self, headers: &HeaderMap) -> Result<bool, Failure> {
         let meta = &self.params["_meta"];
         let bad = StatusCode::BAD_REQUEST;
+
         let check = |header: &str, expected: &str, is_required: bool| {
             let is_missing = is_required && !headers.contains_key(header);
             match is_missing || headers.get_all(header).iter().any(|given| given != expected) {
@@ -138,10 +140,12 @@ impl Message {
                 false => Ok(()),
             }
         };
+
         let in_header = headers.get(VERSION_HEADER).map(|given| String::from_utf8_lossy(given.as_bytes()));
         let in_meta = meta[META_VERSION].as_str();
         in_meta.map_or(Ok(()), |version| check(VERSION_HEADER, version, true))?;
         let is_stateless = in_header.as_deref() == Some(STATELESS);
+
         // `initialize` negotiates its own version.
         let is_unknown = |given: &&str| !is_stateless && !WITH_HANDSHAKE.contains(given) && self.method != "initialize";
         if let Some(requested) = in_header.as_deref().filter(is_unknown) {
@@ -153,10 +157,12 @@ impl Message {
             failure.1["data"] = json!({"requested": requested, "supported": supported_versions()});
             return Err(failure);
         }
+
         if is_stateless && (in_meta.is_none() || !meta[META_CAPABILITIES].is_object()) {
             let message = format!("params._meta must contain {META_VERSION} and {META_CAPABILITIES}");
             return Err(Failure::new(bad, INVALID_PARAMS, &message));
         }
+
         check("Mcp-Method", &self.method, is_stateless)?;
         let tool = self.params["name"].as_str().filter(|_| self.is_tool_call());
         tool.map_or(Ok(()), |name| check("Mcp-Name", name, is_stateless))?;

@@ -40,8 +40,10 @@ pub fn write(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Re
 fn models(encoder: &mut MetricsEncoder<'_>, app: &App) -> Result<(), Error> {
     let mut models = Default::default();
     app.handle.meters().for_each(|meter| meter.add_model_counts(&mut models));
+
     let rows = models.iter().map(|((tenant, model), count)| ([("tenant", &*tenant.0), ("model", model)], count.scored));
     encoder.counters("proffer_model_propositions", "Propositions that a tree model has scored.", rows)?;
+
     for (absence, name, help) in [
         (Absence::Missing, "proffer_model_missing_features", "Scored propositions in which a feature had no value."),
         (
@@ -69,25 +71,32 @@ fn node(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Result<
     let report = app.handle.report();
     let version = [([("version", env!("CARGO_PKG_VERSION"))], 1)];
     encoder.gauges("proffer_build_info", "Always 1; the label says which release runs.", version)?;
+
     let is_ready = u64::from(gauges.status.ready);
     encoder.gauge("proffer_ready", "1 if the node is ready to serve all decisions.", is_ready)?;
     let is_leased = u64::from(gauges.is_leased);
     encoder.gauge("proffer_catalog_lease", "1 while the node holds a catalog lease.", is_leased)?;
+
     let revision = gauges.status.revision.0;
     encoder.gauge("proffer_catalog_revision", "Newest catalog revision in force on the node.", revision)?;
     let help = "Tenants whose newest catalog does not compile; an older revision stays in force.";
     encoder.gauge("proffer_catalog_broken_tenants", help, gauges.broken as u64)?;
+
     let rows = Invariant::ALL.map(|of| ([("invariant", of.name())], app.handle.violations().count(of)));
     encoder.counters("proffer_invariant_violations", "Violations of invariants that the node has found.", rows)?;
+
     let help = "Raft groups without a leader, as far as the node knows.";
     encoder.gauge("proffer_groups_leaderless", help, gauges.unled as u64)?;
     let help = "Hash slots that have yet to move to new shards.";
     encoder.gauge("proffer_scaling_slots_left", help, u64::from(gauges.slots_to_move))?;
+
     let help = "Number of arbitrary nodes that the cluster can lose now and stay available.";
     encoder.gauge("proffer_spare_nodes", help, spare_nodes(&report) as u64)?;
     encoder.gauge("proffer_members", "Nodes in the cluster, up or down.", report.nodes.len() as u64)?;
+
     let help = "Processor time of the process, in user and kernel mode.";
     encoder.seconds("process_cpu_seconds", help, app.config.clock.process_time())?;
+
     encoder.counter("proffer_peer_frames_received", "Frames received from other nodes.", gauges.frames_received)?;
     let others = report.nodes.iter().filter(|node| node.node != report.node);
     let rows = others.map(|node| ([("node", NodeName(node.node).to_string())], u64::from(node.is_up)));
@@ -113,12 +122,14 @@ fn requests(encoder: &mut MetricsEncoder<'_>, meters: &Meters) -> Result<(), Err
         "Time from a client's request headers to the response headers.",
         rows,
     )?;
+
     let answered = meters.requests.answered();
     let rows = answered.map(|(route, code, count)| {
         let labels = [("method", route.method), ("route", route.path), ("code", code)];
         (labels, count)
     });
     encoder.counters("proffer_http_responses", "Responses to clients by status.", rows)?;
+
     encoder.counter("proffer_http_panics", "Requests that caused a panic.", meters.panics.get())
 }
 
@@ -136,6 +147,7 @@ fn decisions(encoder: &mut MetricsEncoder<'_>, shards: &[&ShardMeter]) -> Result
         ([("kind", "dry_run")], sum(|shard| &shard.tried)),
     ];
     encoder.counters("proffer_decisions", "Decisions answered.", rows)?;
+
     let rows = [
         ([("step", "candidates")], sum(|shard| &shard.candidates)),
         ([("step", "qualified")], sum(|shard| &shard.qualified)),
@@ -143,6 +155,7 @@ fn decisions(encoder: &mut MetricsEncoder<'_>, shards: &[&ShardMeter]) -> Result
         ([("step", "contactable")], sum(|shard| &shard.contactable)),
     ];
     encoder.counters("proffer_funnel_offers", "Offers that remained after each stage of decisions.", rows)?;
+
     let rows = [
         ([("kind", "regular")], sum(|shard| &shard.regular)),
         ([("kind", "mandatory")], sum(|shard| &shard.mandatory)),
@@ -150,17 +163,20 @@ fn decisions(encoder: &mut MetricsEncoder<'_>, shards: &[&ShardMeter]) -> Result
         ([("kind", "withheld")], sum(|shard| &shard.withheld)),
     ];
     encoder.counters("proffer_propositions", "Offers proposed, or withheld from held-out customers.", rows)?;
+
     let rows = EMPTY_REASONS.iter().enumerate().map(|(place, reason)| {
         let count = shards.iter().map(|shard| shard.empty[place].get()).sum();
         ([("reason", empty_reason(*reason))], count)
     });
     encoder.counters("proffer_slots_empty", "Slots for which there was no offer.", rows)?;
+
     let rows = [
         ([("reason", "no_unit")], sum(|shard| &shard.without_unit)),
         ([("reason", "cap_outrun")], sum(|shard| &shard.outrun_for_cap)),
         ([("reason", "policy_outrun")], sum(|shard| &shard.outrun_for_policy)),
     ];
     encoder.counters("proffer_caps_refused", "Decisions that were refused the units of a cap.", rows)?;
+
     let rows = [
         ([("result", "counted")], sum(|shard| &shard.outcomes)),
         ([("result", "duplicate")], sum(|shard| &shard.outcomes_duplicate)),
@@ -189,6 +205,7 @@ fn queues(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Resul
         ([("queue", "batches")], batches as u64),
     ];
     encoder.gauges("proffer_open_calls", "Calls in progress that count against a concurrency limit.", rows)?;
+
     let shards = app.handle.meters().map(|shard| shard.shed.get()).sum();
     let rows = [
         ([("queue", "shards")], shards),
@@ -199,6 +216,7 @@ fn queues(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Resul
         ([("queue", "tenants")], app.fairness.tenant_shed.get()),
     ];
     encoder.counters("proffer_shed", "Calls refused because a queue was full.", rows)?;
+
     let connections = &app.config.connections;
     encoder.gauge("proffer_http_connections", "Open client connections.", connections.count() as u64)?;
     encoder.gauge(
@@ -208,8 +226,10 @@ fn queues(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Resul
     )?;
     let refused = connections.refused.get();
     encoder.counter("proffer_http_connections_refused", "Connections refused at the connection limit.", refused)?;
+
     let rows = app.throttle.refused().map(|(by, count)| ([("by", by)], count));
     encoder.counters("proffer_http_throttled", "Calls refused by a client's rate limit.", rows)?;
+
     let rows = [("accepted", &app.meters.accepted_events), ("rejected", &app.meters.rejected_events)];
     let rows = rows.into_iter().map(|(result, counter)| ([("result", result)], counter.get()));
     encoder.counters("proffer_tracking_events", "Messages from Segment's and RudderStack's SDKs.", rows)?;
@@ -221,15 +241,19 @@ fn sites(encoder: &mut MetricsEncoder<'_>, meters: &SiteMeters) -> Result<(), Er
     let rows = [("none", &meters.decided)].into_iter().chain(degraded);
     let rows = rows.map(|(reason, counter)| ([("degraded", reason)], counter.get()));
     encoder.counters("proffer_site_decisions", "Decisions that the pages of sites asked for.", rows)?;
+
     let help = "Decisions that are excluded from learning because of evidenceVisitorsPerAddress.";
     encoder.counter("proffer_site_evidence_skipped", help, meters.excess.get())?;
+
     let rows = [("recorded", &meters.recorded), ("ignored", &meters.ignored), ("lost", &meters.lost)];
     let rows = rows.into_iter().map(|(result, counter)| ([("result", result)], counter.get()));
     encoder.counters("proffer_site_outcomes", "Outcomes that the pages of sites reported.", rows)?;
+
     let rows =
         [("stored", &meters.opt_outs_stored), ("retried", &meters.opt_outs_retried), ("lost", &meters.opt_outs_lost)];
     let rows = rows.into_iter().map(|(result, counter)| ([("result", result)], counter.get()));
     encoder.counters("proffer_site_opt_outs", "Opt-outs that the pages of sites sent.", rows)?;
+
     let rows = Fault::ALL.iter().map(|&fault| ([("kind", fault.as_str())], meters.faults[fault as usize].get()));
     encoder.counters("proffer_site_faults", "Signs that a page, a site or a proxy is set up wrongly.", rows)
 }
@@ -242,8 +266,10 @@ fn tables(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Resul
     };
     encoder.gauges("proffer_table_used", "Entries or bytes that a tenant has in a table.", rows(|table| table.used))?;
     encoder.gauges("proffer_table_limit", "A tenant's limit in a table.", rows(|table| table.limit))?;
+
     let evicted = app.handle.meters().map(|shard| shard.evicted.get()).sum();
     encoder.counter("proffer_visitors_evicted", "Visitors who were evicted to make room for others.", evicted)?;
+
     let rows =
         gauges.over_budget.iter().map(|(tenant, rule, count)| ([("tenant", &*tenant.0), ("rule", &**rule)], *count));
     encoder.counters(
@@ -251,6 +277,7 @@ fn tables(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Resul
         "Calls that exceeded the work budget, by the rule that spent most.",
         rows,
     )?;
+
     let (used, limit) = app.handle.memory().get();
     encoder.gauge("proffer_memory_bytes", "Resident memory of the process.", used)?;
     encoder.gauge(
@@ -264,12 +291,14 @@ fn replicas(encoder: &mut MetricsEncoder<'_>, replicas: &[ReplicaGauges]) -> Res
     let by_group = |of: fn(&ReplicaGauges) -> u64| {
         replicas.iter().map(move |replica| ([("shard", group_name(replica.group))], of(replica)))
     };
+
     encoder.gauges(
         "proffer_raft_leads",
         "1 if this node's replica is the leader.",
         by_group(|replica| u64::from(replica.leads)),
     )?;
     encoder.gauges("proffer_raft_term", "Current Raft term of the replica.", by_group(|replica| replica.term))?;
+
     let rows = by_group(|replica| replica.last);
     encoder.gauges("proffer_raft_last_index", "Index of the last entry in the replica's log.", rows)?;
     let rows = by_group(|replica| replica.applied);
@@ -304,9 +333,11 @@ fn log(encoder: &mut MetricsEncoder<'_>, gauges: &Gauges) -> Result<(), Error> {
         Some(free) => encoder.gauge(name, help, free)?,
         None => encoder.gauges::<[(&str, &str); 0]>(name, help, [])?,
     }
+
     encoder.gauge("proffer_decision_log_bytes", "Size of the decision log on this node.", gauges.decision_log_bytes)?;
     let help = "Records that this node dropped from the decision log because its disk was too slow or failing.";
     encoder.counter("proffer_decision_log_dropped", help, gauges.decision_log_dropped)?;
+
     let Some(log) = &gauges.log else { return Ok(()) };
     encoder.duration("proffer_log_sync_seconds", "Time to write and sync a batch of the log.", log.syncs)?;
     encoder.counter("proffer_log_written_bytes", "Bytes written to the log.", log.written_bytes)?;
@@ -324,6 +355,7 @@ fn escrow(encoder: &mut MetricsEncoder<'_>, holdings: Option<&Holdings>) -> Resu
         "Accounts of global caps and budgets, reported by the meta leader.",
         rows,
     )?;
+
     let rows = holdings.into_iter().flat_map(|of| {
         [
             ([("state", "on_plan")], of.on_plan),
@@ -332,6 +364,7 @@ fn escrow(encoder: &mut MetricsEncoder<'_>, holdings: Option<&Holdings>) -> Resu
         ]
     });
     encoder.gauges("proffer_paced_budgets", "Paced budgets of running offers, reported by the meta leader.", rows)?;
+
     let rows = holdings.into_iter().flat_map(|of| {
         [
             ([("place", "pool")], of.pool),

@@ -95,13 +95,16 @@ pub(crate) fn describe(routes: &[Route]) -> Value {
     let problem = generator.subschema_for::<Document>().to_value();
     let derived: Vec<_> = routes.iter().map(|route| derived_answer(route, &mut generator)).collect();
     let mut shapes = Shapes::beside(generator.take_definitions(true));
+
     let answers: Vec<Option<Value>> =
         routes.iter().zip(derived).map(|(route, derived)| answer(route, derived, &mut shapes)).collect();
+
     let mut paths: Map<String, Value> = Map::new();
     for (order, (route, answer)) in routes.iter().zip(answers).enumerate() {
         let item = paths.entry(route.path).or_insert_with(|| json!({}));
         item[route.method.to_lowercase()] = operation(route, order, answer, &mut shapes);
     }
+
     let tags: Vec<Value> =
         tags::all().map(|tag| json!({"name": tag.name(), "description": tag.description()})).collect();
     json!({
@@ -189,11 +192,13 @@ fn operation(route: &Route, order: usize, answer: Option<Value>, shapes: &mut Sh
     let segments: Vec<&str> = path.split('/').filter(|part| !["", "api", "v1"].contains(part)).collect();
     let words = segments.iter().flat_map(|part| part.split(|c: char| !c.is_ascii_alphanumeric()));
     let name = words.fold(method.to_lowercase(), |name, word| name + &capitalized(word));
+
     let tag = contract.tag.expect("every route is declared under a tag");
     let mut description = tag.fill(contract.description);
     if route.reads_customers {
         description += "\n\nA viewer or editor also needs the role `customer-reader`.";
     }
+
     let mut operation = json!({
         "operationId": name,
         "summary": tag.fill(contract.summary),
@@ -203,6 +208,7 @@ fn operation(route: &Route, order: usize, answer: Option<Value>, shapes: &mut Sh
         "parameters": parameters(route),
         "responses": {"default": {"$ref": "#/components/responses/problem"}},
     });
+
     if let Content::Entities(kind) = contract.answers {
         operation["x-entity"] = json!({"kind": kind.as_str(), "noun": kind.noun(), "merged": kind.merged_members()});
     }
@@ -210,6 +216,7 @@ fn operation(route: &Route, order: usize, answer: Option<Value>, shapes: &mut Sh
         Access::Open => operation["security"] = json!([]),
         Access::Roles(roles) => operation["x-roles"] = roles.iter().map(|role| role.as_str()).collect(),
     }
+
     for status in contract.statuses {
         let reason = StatusCode::from_u16(*status).ok().and_then(|status| status.canonical_reason());
         let mut response = json!({"description": reason.unwrap_or("Done")});
@@ -224,6 +231,7 @@ fn operation(route: &Route, order: usize, answer: Option<Value>, shapes: &mut Sh
         }
         operation["responses"][status.to_string()] = response;
     }
+
     let body = match contract.takes {
         Takes::Nothing => None,
         Takes::Whole(shape) => Some((true, json_of(shapes.schema(&shape(), Use::Sent)))),
@@ -249,6 +257,7 @@ fn operation(route: &Route, order: usize, answer: Option<Value>, shapes: &mut Sh
             Some((true, json_of(json!({"type": "object", "additionalProperties": lists_or_settings}))))
         }
     };
+
     if let Some((is_required, content)) = body {
         operation["requestBody"] = json!({"required": is_required, "content": content});
     }
@@ -259,6 +268,7 @@ fn parameters(route: &Route) -> Vec<Value> {
     let in_path = route.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     let mut parameters: Vec<Value> =
         in_path.map(|name| json!({"name": name, "in": "path", "required": true, "schema": named_by(name)})).collect();
+
     let wait = route.writes_catalog.then_some("wait");
     for name in route.contract.query.iter().copied().chain(wait) {
         let mut parameter =
@@ -268,6 +278,7 @@ fn parameters(route: &Route) -> Vec<Value> {
         }
         parameters.push(parameter);
     }
+
     let mut header = |name: &str, meaning: &str, schema: Value| {
         parameters.push(json!({"name": name, "in": "header", "description": meaning, "schema": schema}));
     };

@@ -94,6 +94,7 @@ impl Shapes {
             "revision": {"type": "integer", "description": "The revision of the last change, as in the `ETag` header."},
             "warnings": warnings(),
         });
+
         match kind {
             EntityKind::Category => {
                 added["subCategories"] = json!({"type": "array", "items": self.entity(EntityKind::SubCategory)});
@@ -118,6 +119,7 @@ impl Shapes {
             }
             _ => {}
         }
+
         self.with(&kind.shape(), added, &["overBy", "newCaps", "warnings"])
     }
 
@@ -212,11 +214,13 @@ impl Shapes {
             }
             properties.insert(member.name.to_owned(), self.member(&member, of));
         }
+
         let mut schema = json!({"type": "object", "properties": properties, "description": meaning(declaration.docs)});
         if of != Use::Answered {
             // JSON fields are sorted, so a form needs this list to show its fields in the declared order.
             schema["x-order"] = (declaration.members)().iter().map(|member| member.name).collect();
         }
+
         if !required.is_empty() {
             schema["required"] = json!(required);
         }
@@ -235,6 +239,7 @@ impl Shapes {
         let inner = if of == Use::Changed { Use::Sent } else { of };
         let mut schema = self.schema(&described_shape(member, of), inner);
         member.limits.iter().for_each(|limit| restrict(&mut schema, *limit));
+
         if of == Use::Sent && member.default.is_none() && schema == json!({}) {
             // Null counts as omitted.
             schema = json!({"not": {"type": "null"}});
@@ -242,9 +247,11 @@ impl Shapes {
         if of != Use::Answered && member.default.is_some() && !member.limits.contains(&Limit::NotNull) {
             schema = nullable(schema);
         }
+
         if let (Use::Sent, Some(default)) = (of, &member.default) {
             schema["default"] = json!(Json(default));
         }
+
         schema["title"] = json!(title(member.name));
         let meaning = meaning(member.docs);
         if !meaning.is_empty() {
@@ -260,12 +267,14 @@ impl Shapes {
     fn split_by_type(&mut self, name: &str, declaration: &Declaration, of: Use) {
         let common = self.schemas[name].clone();
         let mut cases = Vec::new();
+
         for member in (declaration.members)() {
             let Some(Payload::Tagged { tag, variants }) = &member.payload else { continue };
             for variant in variants {
                 let default = member.default.clone().filter(|_| variant.forms.iter().any(may_be_empty));
                 let config =
                     Member { shape: Shape::Either(variant.forms.clone()), payload: None, default, ..member.clone() };
+
                 let mut case = common.clone();
                 if is_required(&config, of)
                     && !is_required(&member, of)
@@ -276,15 +285,18 @@ impl Shapes {
                 if let Some((name, limit)) = variant.narrows {
                     restrict(&mut case["properties"][name], limit);
                 }
+
                 case["title"] = json!(title(variant.word));
                 case["description"] = json!(meaning(variant.docs));
                 case["properties"][*tag]["enum"] = json!([variant.word]);
                 case["properties"][member.name] = self.member(&config, of);
+
                 let case_name = pascal_case(variant.word) + name;
                 cases.push(reference_to(&case_name));
                 self.schemas.insert(case_name, case);
             }
         }
+
         self.schemas[name] = json!({"oneOf": cases, "description": common["description"]});
     }
 

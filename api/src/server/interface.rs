@@ -67,6 +67,7 @@ impl Interface {
     pub async fn answer(&self, request: Request) -> Response {
         let id = request_id(request.headers(), &*self.app.config.entropy);
         let shown = || id.to_str().unwrap_or_default();
+
         let mut answer = pin!(self.route(request));
         let caught = poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| answer.as_mut().poll(context))) {
             Ok(polled) => polled.map(Some),
@@ -80,6 +81,7 @@ impl Interface {
             );
             Problem::Internal.into_response()
         });
+
         if response.status().is_server_error() {
             let span = response.extensions_mut().remove().unwrap_or_else(Span::none);
             let route = response.extensions_mut().remove().map(|FailedRoute(route)| route);
@@ -92,6 +94,7 @@ impl Interface {
                 )
             });
         }
+
         add_common_headers(&mut response, id);
         response
     }
@@ -104,14 +107,17 @@ impl Interface {
         if hot.is_none() && sites::is_public(path) {
             return Box::pin(sites::answer(&self.app, request)).await;
         }
+
         // At tenfold overload the gate would refuse most calls. That is cheaper here.
         if let Some(gated) = hot.filter(|_| self.app.load.is_full()) {
             return Box::pin(self.shed(gated.index, request)).await;
         }
+
         key::take_bearer(request.headers_mut());
         let is_counted = request.extensions().get::<mcp::ToolCall>().is_some();
         let Counted { headers, refused } =
             if is_counted { Counted::default() } else { self.app.throttle.count(&request) };
+
         // The spans of a call begin in the router.
         let mut response = match (refused, hot.filter(|_| self.app.config.spans.is_none())) {
             (refused, None) if request.uri().path() == mcp::PATH => {
@@ -123,16 +129,17 @@ impl Interface {
             // A router is always ready.
             (None, None) => self.router.clone().call(request).await.unwrap_or_else(|never| match never {}),
         };
+
         response.headers_mut().extend(headers);
         response
     }
 
     /// Answers 429 and pauses the connection, so that clients that retry immediately cannot starve other clients.
     async fn shed(&self, route: RouteIndex, request: Request) -> Response {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut response = unwanted(&self.app, request, self.app.load.refuse()).await.into_response();
         response.extensions_mut().insert(Pause(BUSY_PAUSE));
-        self.app.meters.requests.note(route, response.status(), begun.elapsed());
+        self.app.meters.requests.note(route, response.status(), started_at.elapsed());
         response
     }
 }

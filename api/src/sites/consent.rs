@@ -68,12 +68,14 @@ impl Visit {
         if self.is_bot {
             return Err(bot_is_refused());
         }
+
         let mut patch = ProfilePatch::default();
         match is_given {
             true => patch.opt_outs.remove = self.opt_outs(),
             false => (patch.opt_outs.add, patch.idempotency) = (self.opt_outs(), Some(self.retry_key())),
         }
         let result = self.write_consent(person, is_given, &patch).await;
+
         let meters = &self.ctx.app.site_meters;
         match &result {
             _ if is_given => {}
@@ -101,8 +103,10 @@ impl Visit {
         let app = Arc::clone(&self.ctx.app);
         let tenant = self.ctx.tenant().clone();
         let person = person.clone();
+
         let held = (app.fairness.admit_opt_out_retries(&tenant)?, app.site_meters.pending_opt_outs.clone());
         self.take(Limited::Consents)?;
+
         let until = Instant::now() + OPT_OUT_PATIENCE;
         task::spawn(async move {
             let _held = held;
@@ -130,12 +134,14 @@ impl Visit {
         let ctx = &self.ctx;
         let Person { customer, proof, .. } = person;
         let found = self.own_profile(person).await?;
+
         let stored =
             found.profile.iter().flat_map(|profile| &profile.interactions).flat_map(|history| &history.opt_outs);
         if self.opt_outs().iter().all(|opt_out| stored.clone().any(|known| known == opt_out) != is_given) {
             self.renew_opt_out(person, &found).await;
             return Ok(());
         }
+
         if is_given {
             self.check_token(person).await?;
         }
@@ -143,6 +149,7 @@ impl Visit {
         if *proof == Proof::Visitor && stored.count() == 0 {
             self.take(Limited::Consents).ok_or_else(too_many_calls)?;
         }
+
         Ok(apply(&ctx.app, ctx.tenant(), customer, patch, self.call(person)).await?)
     }
 }

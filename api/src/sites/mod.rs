@@ -40,7 +40,7 @@ use crate::auth::access::{CHANNEL, Route, customer};
 use crate::context::app::App;
 use crate::context::fairness;
 use crate::context::request::{HandlerResult, QueryParams, RequestContext, discard, read_body};
-use crate::gate::{admit, waits_to_be_asked};
+use crate::gate::{admit, expects_continue};
 use crate::limits::{BUSY_PAUSE, NAME_BYTES_MAX, SITE_BODY_BYTES_MAX, SMALL_ANSWER_BYTES};
 use crate::problem::Problem;
 use crate::response::{Pause, no_content};
@@ -130,15 +130,17 @@ impl Endpoint {
 pub(crate) async fn answer(app: &Arc<App>, request: Request) -> Response {
     let over_rate = app.throttle.count(&request).refused;
     let (parts, mut body) = request.into_parts();
-    let expects = waits_to_be_asked(&parts);
+    let has_expect_continue = expects_continue(&parts);
     let mut origin = parts.headers.get(header::ORIGIN).cloned();
     let refusal = if tracking::has_path(parts.uri.path()) { tracking::refusal } else { Problem::into_response };
+
     let answered = match over_rate {
         _ if parts.method == Method::OPTIONS => Ok(preflight(&parts.headers)),
         Some(problem) => Err(problem),
         None => pass(app, parts, &mut body, &mut origin).await,
     };
-    discard(app, expects, &mut body).await;
+    discard(app, has_expect_continue, &mut body).await;
+
     let mut response =
         answered.inspect_err(|_| app.site_meters.faults[Fault::Error as usize].add(1)).unwrap_or_else(refusal);
     if response.status() == StatusCode::TOO_MANY_REQUESTS {
@@ -179,19 +181,23 @@ async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option
     let path = parts.uri.path();
     let query = QueryParams::read(&parts.uri)?;
     let (endpoint, site_key) = Endpoint::of(path, &query).ok_or_else(|| Problem::not_found(path))?;
+
     let is_head = parts.method == Method::HEAD && endpoint.method() == Method::GET;
     if parts.method != endpoint.method() && !is_head {
         return Err(Problem::MethodNotAllowed);
     }
+
     if let Endpoint::Tracking(action) = endpoint {
         let named = (action, site_key.map(str::to_owned));
         return Box::pin(tracking::pass(app, named, (parts, query), body, origin)).await;
     }
+
     let reading = timeout_at(deadline, read_body(&parts.headers, body, SITE_BODY_BYTES_MAX));
     let body = reading.await.map_err(|_late| Problem::Timeout)??;
     // Kevel's decision request names its site, and says whether to filter bots.
     let parsed = matches!(endpoint, Endpoint::Kevel(kevel::Action::Decide)).then(|| value::read(&body)).transpose()?;
     let asked = parsed.as_ref().unwrap_or(&NULL);
+
     let found = match (site_key, endpoint.kind()) {
         (Some(site_key), kind) => find_site(app, site_key, kind, deadline).await?,
         (None, SiteKind::Kevel) => find_site(app, &kevel::network(asked)?, SiteKind::Kevel, deadline).await?,
@@ -237,15 +243,18 @@ async fn enter(
     let parts = &received.parts;
     let deadline = received.deadline;
     let asked = received.parsed.as_ref().unwrap_or(&NULL);
+
     check_host(app, &view, &site, &parts.headers)?;
     // A pixel needs no origin: its token is the proof, and mail programs fire it from anywhere.
     let is_pixel = matches!(endpoint, Endpoint::Kevel(kevel::Action::Pixel(_)));
     let foreign =
         origin.take_if(|origin| !origin.to_str().is_ok_and(|text| site.body.allows_origin(text))).filter(|_| !is_pixel);
+
     let key = (endpoint.kind() == SiteKind::Kevel).then(|| kevel::api_key(&parts.headers)).flatten();
     let filters_bots = site.body.filter_bots && kevel::bot_filtering(asked).unwrap_or(key.is_none() || is_pixel);
     let is_bot = parts.method == Method::HEAD
         || filters_bots && (bots::is_bot(&parts.headers) || endpoint.is_prefetched(&parts.headers));
+
     let holder = match key {
         // A pixel counts without a key too, so a bad key is no error there.
         Some(key) if is_pixel => Box::pin(key_holder(app, &view, key, deadline)).await.ok(),
@@ -253,11 +262,13 @@ async fn enter(
         None => None,
     };
     let identity = holder.unwrap_or_else(|| Arc::new(Identity::anonymous(view.tenant.clone())));
+
     let peer = parts.extensions.get::<Client>();
     let (address, proxy_fault) =
         peer.map(|peer| visitor_address(&app.config.trusted_proxies, peer.0, &parts.headers)).unzip();
     let (ctx, parsed) = received.into_context(app, identity, view);
     let mut visit = Visit { ctx, site, address, is_bot, admitted: Ok(()), degraded: OnceLock::new() };
+
     if let Some(foreign) = foreign {
         let shown = foreign.to_str().ok().filter(|text| text.len() <= NAME_BYTES_MAX).unwrap_or("(unreadable)");
         visit.warn(
@@ -268,6 +279,7 @@ async fn enter(
             "the origin {foreign:?} is not allowed; add it to the site's allowedOrigins"
         )));
     }
+
     if let Some((proxy, fault)) = address.zip(proxy_fault.flatten()).filter(|_| !visit.has_key()) {
         let advice = fault.advice(proxy);
         visit.note(Fault::Proxy, format_args!("{advice}"));
@@ -276,11 +288,13 @@ async fn enter(
             visit.ctx.handle().post_notice(advice);
         }
     }
+
     // The site's limits come first, so that a robot's refused calls cost its tenant nothing.
     visit.admitted = match visit.take(Limited::Calls) {
         Some(_) => take_share(&mut visit.ctx).await,
         None => Err(too_many_calls()),
     };
+
     let visit = Arc::new(visit);
     let mut response = run(&visit.ctx, endpoint.serve(Arc::clone(&visit), parsed)).await?;
     if let Some(reason) = visit.degraded.get() {

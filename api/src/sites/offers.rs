@@ -124,6 +124,7 @@ impl Visit {
         if question.slots.is_empty() || self.site.body.status != Status::Active {
             return self.no_offers();
         }
+
         if !self.site.body.allow_active_html {
             let view = &self.ctx.view;
             let channels: Vec<_> = question
@@ -133,6 +134,7 @@ impl Visit {
                 .collect();
             question.blocked.extend(view.snapshot.active_html(&channels));
         }
+
         if !question.has_consent || self.has_gpc() {
             return Box::pin(self.fall_back(&question, self.admitted.is_ok())).await;
         }
@@ -140,6 +142,7 @@ impl Visit {
             Ok(answer) => answer,
             Err(reason) => (Box::pin(self.fall_back(&question, reason != Degraded::Rate)).await, Some(reason)),
         };
+
         let meters = &self.ctx.app.site_meters;
         degraded.map_or(&meters.decided, |reason| &meters.degraded[reason as usize]).add(1);
         if let Some(reason) = degraded {
@@ -171,9 +174,11 @@ impl Visit {
         if self.admitted.is_err() || question.place > 0 && !is_within_rates() {
             return Err(Degraded::Rate);
         }
+
         let recipient = self.recipient(question.person, question.browser).await.map_err(|_| Degraded::Failure)?;
         let Some(person @ Person { customer, proof, .. }) = &recipient else { return Ok((self.no_offers(), None)) };
         let is_anonymous = proof.is_anonymous();
+
         let beside = question.beside.iter().filter_map(|offers| offers.decided.as_ref());
         let earlier: Vec<_> = beside.clone().flat_map(choices).collect();
         let withheld = beside.flat_map(|decided| &decided.decision.ghosts).map(|ghost| ghost.offer);
@@ -195,6 +200,7 @@ impl Visit {
             }),
             ..for_activities(&self.ctx.view, customer.clone(), question.slots.iter().map(slot).collect())
         };
+
         let call = Call {
             idempotency: self.call_key(question).filter(|_| !self.is_bot),
             dry_run: self.is_bot,
@@ -204,6 +210,7 @@ impl Visit {
             ends_alias: person.is_visitor(),
             ..Call::until(self.ctx.deadline)
         };
+
         match self.decide_within_shares(request, call).await {
             Ok((decided, reason)) => {
                 Ok((self.offers_of(decided, person, &call), reason.or(self.is_bot.then_some(Degraded::Bot))))
@@ -261,9 +268,11 @@ impl Visit {
         let tenant = self.ctx.tenant();
         let is_leased = handle.leased_for(tenant, Instant::now() + LAST_WORD).await.is_ok();
         let view = handle.tenant(tenant).unwrap_or_else(|| Arc::clone(&self.ctx.view));
+
         let slots = slots.iter().zip(0..).filter(|_| is_leased);
         let fallbacks: Vec<_> =
             slots.filter_map(|((activity, _), slot)| fallback(&view, *activity, slot, blocked)).collect();
+
         // Calls beyond the rate limits must not be able to fill the log.
         if is_within_rates && !self.is_bot {
             let logged = |chosen| LoggedProposition::new(&view.snapshot, chosen, LoggedSelection::CERTAIN);
@@ -274,6 +283,7 @@ impl Visit {
             });
             self.log(|day| RecordBody::Decision { day, decision, spend: Vec::new() });
         }
+
         Offers { view, decided: None, fallbacks, allows_active_html: self.site.body.allow_active_html, decision: None }
     }
 
@@ -312,10 +322,12 @@ fn fallback(view: &TenantView, activity: ActivityKey, slot: u16, blocked: &[Crea
     let placement = catalog.placements().by_id(&body.placement_id.0)?;
     let offer = catalog.offers().by_id(&body.fallback_offer_id.0)?;
     let channel = catalog.channels().by_id(&placement.body.channel_id.0)?;
+
     let statuses = [body.status, placement.body.status, channel.body.status, offer.body.status];
     if statuses != [Status::Active; 4] || view.snapshot.is_excluded(offer.key) {
         return None;
     }
+
     let fits = |creative: &Creative| {
         let types = &placement.body.content_types;
         creative.status == Status::Active
@@ -327,6 +339,7 @@ fn fallback(view: &TenantView, activity: ActivityKey, slot: u16, blocked: &[Crea
         catalog.creatives_of(offer.key).filter(|creative| fits(&creative.body) && !blocked.contains(&creative.key));
     let creative =
         creatives.min_by_key(|creative| (creative.body.placement_id.is_none(), creative.body.split == 0.0))?;
+
     Some(Proposition {
         offer: offer.key,
         creative: creative.key,

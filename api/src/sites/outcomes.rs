@@ -67,13 +67,16 @@ impl Visit {
                 false => ctx.app.site_meters.lost.add(1),
             }
         }
+
         if reports.is_empty() {
             return true;
         }
+
         let app = Arc::clone(&ctx.app);
         let Some(place) = app.fairness.admit_retries(ctx.tenant()) else {
             return Box::pin(deliver(&app, reports, ctx.deadline)).await;
         };
+
         // The task also outlives a page that closes its connection.
         let delivery = tokio::spawn(async move {
             let _place = place;
@@ -90,6 +93,7 @@ impl Visit {
             });
             Vec::new()
         };
+
         let (ctx, Some(decision)) = (&self.ctx, &token.decision) else { return ignore(Uncounted::Ignored) };
         let is_lost = ctx.handle().lost_time().is_some_and(|lost| lost.contains(decision.at));
         let is_allowed = !decision.is_claimed || [IMPRESSION, CLICK].contains(outcome);
@@ -97,6 +101,7 @@ impl Visit {
             ctx.app.site_meters.ignored.add(1);
             return ignore(if ctx.now() >= decision.expires_at { Uncounted::Expired } else { Uncounted::Ignored });
         }
+
         let reports = token.offers.iter().map(|(rank, shown)| {
             let request = RespondRequest {
                 tenant: ctx.tenant().clone(),
@@ -116,6 +121,7 @@ impl Visit {
                 opt_out: None,
                 withheld: false,
             };
+
             // The key leaves out the value: an outcome counts once, with the first value that arrives.
             let key = u128::from(decision.id.0) << 32 | u128::from(*rank) << 16 | u128::from(outcome.0);
             Report {

@@ -24,6 +24,7 @@ impl Visit {
         let shares = &self.ctx.app.shares;
         let address = self.address.map(|address| network(address, HOUSEHOLD_BITS));
         let percent = site.cap_percent_per_address;
+
         let both = match trust {
             Trust::Key => [None, None],
             Trust::Token => [shares.of(tenant, ("customer", &customer.0), percent, false), None],
@@ -48,12 +49,14 @@ impl Visit {
         if shares.is_empty() {
             return Ok((handle.decide(request, call).await?, None));
         }
+
         let claims: Vec<_> = shares.into_iter().map(|share| share.claim(view, self.ctx.now())).collect();
         request.spared_caps = claims.iter().flat_map(|claim| &claim.spared).copied().collect();
         request.spared_caps.sort_unstable();
         let binding = claims.iter().find(|claim| !claim.spared.is_empty());
         let reason =
             binding.map(|claim| if claim.share.is_site { Degraded::SiteShare } else { Degraded::AddressShare });
+
         let handle = handle.clone();
         // The task outlives a caller that closes its connection. Otherwise that caller's units would never be counted.
         let deciding = tokio::spawn(async move {
@@ -74,10 +77,12 @@ impl Visit {
         let event = if is_unproposed { CountEvent::Impression } else { CountEvent::Outcome(request.outcome) };
         let ctx = &self.ctx;
         let event = Some(event);
+
         let caps = ctx.view.snapshot.caps(request.offer).iter();
         let counting = caps
             .filter(|cap| cap.scope == CapScope::Global && cap.count_on == event && cap.counts_in(request.placement));
         let caps: Vec<_> = counting.collect();
+
         let shares = if caps.is_empty() { Vec::new() } else { self.shares(trust, &request.customer) };
         let report = (&ctx.app.site_rates, (ctx.view.number, &request.customer.0, key.key));
         let is_within = Share::count_outcome(&shares, &ctx.view, (request.offer, &caps), report, ctx.now());

@@ -148,10 +148,11 @@ impl Visit {
             return false;
         }
         let ctx = &self.ctx;
-        let most = self.site.body.evidence_visitors_per_address;
+        let max_visitors = self.site.body.evidence_visitors_per_address;
         let address = self.address.map(|address| network(address, HOUSEHOLD_BITS));
         let today = Day::of(ctx.now());
-        let is_excess = !ctx.app.evidence_quota.admits(ctx.view.number, address, &person.customer.0, most, today);
+        let is_excess =
+            !ctx.app.evidence_quota.admits(ctx.view.number, address, &person.customer.0, max_visitors, today);
         ctx.app.site_meters.excess.add(is_excess.into());
         is_excess
     }
@@ -250,16 +251,19 @@ impl Visit {
         if !self.site.body.merge_on_sign_in || person.proof.is_anonymous() || !may_store {
             return None;
         }
+
         let ctx = &self.ctx;
         let from = self.visitor(visitor).customer;
         // A page shows both ids in every call. This node tries a pair once an hour.
         let pair = (ctx.view.number, &from.0, &person.customer.0);
         let attempt = ctx.app.site_rates.take(pair, Rate::new(1, HOUR), false)?;
+
         if let Err(error) = Box::pin(self.check_token(person)).await {
             // The next call can have a new token.
             ctx.app.site_rates.give_back(attempt);
             return Some(error);
         }
+
         if ctx
             .app
             .site_rates
@@ -269,6 +273,7 @@ impl Visit {
             ctx.app.site_rates.give_back(attempt);
             return None;
         }
+
         let merging = ctx.handle().merge_profiles(ctx.tenant(), &person.customer, &from, self.call(person));
         let error = Box::pin(merging).await.err()?;
         if error.retryable() {
@@ -313,12 +318,14 @@ impl Visit {
                 return Ok(None);
             }
         }
+
         if person.proof == Proof::Claimed {
             let found = Box::pin(self.own_profile(person)).await?;
             if found.customer != person.customer {
                 return Ok((!self.is_opted_out(&found)).then(|| self.visitor(&person.customer.0)));
             }
         }
+
         // A decision honors an opt-out only on its own channel, but the site may have got another channel since the opt-out.
         if !self.is_bot && self.opt_outs().len() > 1 {
             let found = Box::pin(self.own_profile(person)).await?;
@@ -327,6 +334,7 @@ impl Visit {
                 return Ok(None);
             }
         }
+
         Ok(Some(person.clone()))
     }
 
@@ -337,6 +345,7 @@ impl Visit {
         if self.has_key() {
             return Some(());
         }
+
         let site = &self.site.body;
         let calls = [site.calls_per_second_per_address, site.calls_per_second];
         let ([of_caller, of_site], period) = match limited {
@@ -344,6 +353,7 @@ impl Visit {
             Limited::Outcomes => (calls.map(|count| count.saturating_mul(OUTCOMES_PER_DECISION)), SECOND),
             Limited::Consents => ([CONSENTS_PER_HOUR_PER_ADDRESS, CONSENTS_PER_HOUR], HOUR),
         };
+
         let rates = &self.ctx.app.site_rates;
         let of_caller = Rate::new(of_caller, period);
         let counted = (self.ctx.view.number, self.site.key.0, limited);
@@ -351,6 +361,7 @@ impl Visit {
             Some(address) => Some(rates.take((counted, network(address, HOUSEHOLD_BITS)), of_caller, false)?),
             None => None,
         };
+
         let shared = rates.take(counted, Rate::new(of_site, period), true);
         own.filter(|_| shared.is_none()).inspect(|own| rates.give_back(*own));
         shared.map(drop)

@@ -111,7 +111,7 @@ choice! {
 }
 
 #[derive(Serialize)]
-struct Answer<'a> {
+struct DecideResponse<'a> {
     visitor: &'a str,
     slots: BTreeMap<&'a str, Vec<Entry<'a>>>,
 }
@@ -137,6 +137,7 @@ async fn decide(visit: &Visit, body: Decide) -> HandlerResult {
     if !body.context.is_null() && body.context.as_map().is_none() {
         return Err(Problem::invalid("/context", format!("must be an object, not {}", body.context.kind())));
     }
+
     // A new visitor's id derives from the request's, so a placeholder there would be shared too.
     let [request_id, known] =
         [&body.request_id, &body.visitor].map(|id| id.as_ref().map(|id| &*id.0).filter(|id| !is_placeholder(id)));
@@ -146,6 +147,7 @@ async fn decide(visit: &Visit, body: Decide) -> HandlerResult {
     if known.is_some() {
         visit.sign_in(&visitor, &person).await;
     }
+
     let mut names = Vec::new();
     let mut slots = Vec::new();
     for AnySlot(Slot { name, limit }) in body.slots.iter().take(PROPOSITIONS_MAX as usize) {
@@ -158,8 +160,10 @@ async fn decide(visit: &Visit, body: Decide) -> HandlerResult {
             None => visit.note_unknown_slot(name),
         }
     }
+
     let context = context(&visit.ctx.view, members(&body.context));
     let offers = visit.decide(Question { browser: known, context, request_id, ..Question::new(&person, slots) }).await;
+
     let entries = |slot| {
         let entries = offers.items(slot).into_iter().map(|item| Entry {
             token: visit.seal(&offers, std::slice::from_ref(&item), None),
@@ -171,7 +175,7 @@ async fn decide(visit: &Visit, body: Decide) -> HandlerResult {
         entries.collect()
     };
     let slots = names.iter().enumerate().map(|(slot, name)| (name.as_str(), entries(slot))).collect();
-    Ok(json(StatusCode::OK, &Answer { visitor: &visitor, slots }))
+    Ok(json(StatusCode::OK, &DecideResponse { visitor: &visitor, slots }))
 }
 
 async fn events(visit: &Visit, body: Events) -> HandlerResult {

@@ -396,11 +396,13 @@ impl<'a> Words<'a> {
         let score = Number(round_score(chosen.score));
         let creative_id = creative.map(|creative| creative.id.as_str());
         let placement_id = placement.map(|placement| placement.id.as_str());
+
         let pool = self.catalog.pool_of(chosen.offer).filter(|pool| pool.body.status == Status::Active);
         let promotion = pool.map(|pool| Promotion {
             code: promotion_code(chosen).and_then(Value::as_text).map(Cow::Borrowed),
             terms: Terms::from(&pool.body.terms),
         });
+
         if self.compact {
             return Some(Entry::Compact(CompactEntry {
                 offer_id: &offer.id,
@@ -411,6 +413,7 @@ impl<'a> Words<'a> {
                 promotion,
             }));
         }
+
         Some(Entry::Standard(Box::new(StandardEntry {
             offer_id: &offer.id,
             offer_name: &offer.body.name,
@@ -567,6 +570,7 @@ impl<'a> Words<'a> {
                 ("contention", None, "concurrent decisions took the last unit of a cap first".into())
             }
         };
+
         let entry = self.with_reason(removed.offer, stage, detail)?;
         let pacing = removed.pacing.map(|paced| PacingEntry::new(self.catalog, removed.offer, paced));
         Some(RemovedEntry { rule_id, pacing, ..entry })

@@ -202,6 +202,7 @@ pub fn verify<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Result<Option<Verifi
         let mut faults = Faults::new();
         let entry = AuditEntry::read(&value, &mut faults)
             .ok_or_else(|| wrong("the line is not an audit entry; export the audit trail again"))?;
+
         let hash = entry.hash;
         let previous = entry.previous;
         let sealed =
@@ -212,6 +213,7 @@ pub fn verify<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Result<Option<Verifi
                 "the entry does not match its hash, so it was altered; compare the file with a new export",
             ));
         }
+
         if let Some(before) = verified
             && (before.last + 1 != sealed.number || before.hash != previous)
         {
@@ -220,6 +222,7 @@ pub fn verify<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Result<Option<Verifi
                  with a new export",
             ));
         }
+
         verified = Some(Verified { first: verified.map_or(sealed.number, |v| v.first), last: sealed.number, hash });
     }
     Ok(verified)

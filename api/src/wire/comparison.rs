@@ -68,6 +68,7 @@ fn sentence(comparison: &Comparison, condition: &str, inputs: &[ComparedInput<'_
         let not = if comparison.result == Some(true) { "" } else { "not " };
         return format!("The customer is {not}in the segment {segment:?}.");
     }
+
     let facts = inputs.iter().map(|ComparedInput { name, of_type, value }| match (value, *of_type) {
         (Some(Json(value)), _) => format!("{name} is {}", to_json(value)),
         (None, "missing") => format!("{name} is missing"),
@@ -76,6 +77,7 @@ fn sentence(comparison: &Comparison, condition: &str, inputs: &[ComparedInput<'_
     let mismatch =
         comparison.mismatch.map(|(left, right)| format!("{} compared with {}", left.as_str(), right.as_str()));
     let reasons: Vec<String> = facts.chain(mismatch).collect();
+
     let verdict = match comparison.result {
         Some(true) => "is true",
         Some(false) => "is false",

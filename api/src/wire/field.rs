@@ -13,13 +13,13 @@ use proffer_engine::value::{Members, Value};
 
 use crate::limits::{ATTRIBUTES_MAX, CUSTOMER_ID_BYTES_MAX, EXCLUDES_MAX, NAME_BYTES_MAX, PROPOSITIONS_LIMIT_MAX};
 
-fn read_text(value: &Value, most: usize, faults: &mut Faults) -> Option<Arc<str>> {
+fn read_text(value: &Value, max_bytes: usize, faults: &mut Faults) -> Option<Arc<str>> {
     let Value::Text(text) = value else {
         faults.add(format!("must be a string, not {}", value.kind()));
         return None;
     };
-    if text.is_empty() || text.len() > most {
-        faults.add(format!("must be 1 to {most} bytes long"));
+    if text.is_empty() || text.len() > max_bytes {
+        faults.add(format!("must be 1 to {max_bytes} bytes long"));
         return None;
     }
     Some(Arc::clone(text))

@@ -120,6 +120,7 @@ fn request(body: &Recommend, slots: Slots, view: &TenantView, faults: &mut Fault
     let targets = targets(catalog, body, channel, faults);
     check_slot_kinds(body, slots, faults);
     check_size(catalog, &targets, body.limit, faults);
+
     let flow = body.decision_flow_key.as_ref().and_then(|key| {
         let found = catalog.flow_by_key(&key.0).or_else(|| catalog.flows().by_name(&key.0)).map(|flow| flow.key);
         if found.is_none() {
@@ -127,6 +128,7 @@ fn request(body: &Recommend, slots: Slots, view: &TenantView, faults: &mut Fault
         }
         found
     });
+
     Request {
         channel,
         slots: targets,
@@ -185,6 +187,7 @@ fn targets(
 fn check_slot_kinds(body: &Recommend, slots: Slots, faults: &mut Faults) {
     let takes_placements = matches!(slots, Slots::Placements | Slots::Any);
     let takes_activities = matches!(slots, Slots::Activities | Slots::Any);
+
     if body.placement.is_some() && !body.placements.is_empty() {
         faults.add_at("placement", "cannot be combined with placements; send only one of the two");
     }
@@ -194,6 +197,7 @@ fn check_slot_kinds(body: &Recommend, slots: Slots, faults: &mut Faults) {
     if !takes_placements && !body.placements.is_empty() {
         faults.add_at("placements", "is not supported by this route; send activities, or use POST /api/v1/recommend");
     }
+
     if !takes_activities && !body.activities.is_empty() {
         faults.add_at("activities", "is not supported by this route; send activities to POST /api/v1/decisions");
     }
@@ -211,9 +215,9 @@ fn check_size(catalog: &TenantCatalog, targets: &[SlotRequest], limit: Option<Li
         Some(SlotTarget::Activity(_)) => "activities",
         Some(SlotTarget::Placement(_)) | None => "placements",
     };
-    let most = catalog.settings().max_slots as usize;
-    if targets.len() > most {
-        faults.add_at(member, format!("must have at most {most} slots"));
+    let max_slots = catalog.settings().max_slots as usize;
+    if targets.len() > max_slots {
+        faults.add_at(member, format!("must have at most {max_slots} slots"));
     }
     let asked: u32 = targets.iter().map(|slot| slot.limit).sum();
     if limit.is_none() && asked > PROPOSITIONS_MAX {

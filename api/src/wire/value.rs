@@ -29,7 +29,7 @@ pub fn read(bytes: &[u8]) -> Result<Value, Problem> {
 pub fn read_nested(bytes: &[u8], levels: usize) -> Result<Value, Problem> {
     let mut reader = serde_json::Deserializer::from_slice(bytes);
     let has_large_number = Cell::new(false);
-    let nested = Nested { left: levels, most: levels, has_large_number: &has_large_number };
+    let nested = Nested { left: levels, max_depth: levels, has_large_number: &has_large_number };
     let read = nested.deserialize(&mut reader).and_then(|value| reader.end().map(|()| value));
     let value = read.map_err(|error| malformed(&error))?;
     if has_large_number.get() { check_digits(bytes).map(|()| value) } else { Ok(value) }
@@ -42,15 +42,16 @@ fn check_digits(json: &[u8]) -> Result<(), Problem> {
         // With the escapes blanked, each quote begins or ends a string.
         let text = text.replace(r"\\", "__").replace(r#"\""#, "__");
         let outside_strings = text.split('"').step_by(2);
-        for word in
+        for literal in
             outside_strings.flat_map(|part| part.split(|of: char| !of.is_ascii_alphanumeric() && !"+-.".contains(of)))
         {
-            let digits = word.split('.').next().unwrap_or(word);
-            let held = word.parse::<f64>().ok().filter(|held| held.abs() >= WHOLE_MAX && !word.contains(['e', 'E']));
+            let digits = literal.split('.').next().unwrap_or(literal);
+            let held =
+                literal.parse::<f64>().ok().filter(|held| held.abs() >= WHOLE_MAX && !literal.contains(['e', 'E']));
             // JavaScript prints the shortest digits that identify the number, padded with zeros. Those read back the same.
             if held.is_some_and(|held| format!("{held:.0}") != digits && held.to_string() != digits) {
-                let column = word.as_ptr().addr() - text.as_ptr().addr() + word.len();
-                let message = format!("the number {word} would lose digits; send it as a string");
+                let column = literal.as_ptr().addr() - text.as_ptr().addr() + literal.len();
+                let message = format!("the number {literal} would lose digits; send it as a string");
                 return Err(Problem::Malformed { line, column, message });
             }
         }
@@ -69,7 +70,7 @@ pub struct Opaque(#[serde(deserialize_with = "read_opaque")] pub serde_json::Val
 
 /// Reads the content of an [`Opaque`].
 pub(crate) fn read_opaque<'de, D: Deserializer<'de>>(deserializer: D) -> Result<serde_json::Value, D::Error> {
-    let nested = Nested { left: ANSWER_DEPTH_MAX, most: ANSWER_DEPTH_MAX, has_large_number: &Cell::new(false) };
+    let nested = Nested { left: ANSWER_DEPTH_MAX, max_depth: ANSWER_DEPTH_MAX, has_large_number: &Cell::new(false) };
     let value = nested.deserialize(deserializer)?;
     serde_json::to_value(Json(&value)).map_err(D::Error::custom)
 }
@@ -115,7 +116,7 @@ fn malformed(error: &serde_json::Error) -> Problem {
 #[derive(Clone, Copy)]
 struct Nested<'a> {
     left: usize,
-    most: usize,
+    max_depth: usize,
     /// Set once a number is read that may have lost whole digits.
     has_large_number: &'a Cell<bool>,
 }
@@ -125,7 +126,7 @@ impl Nested<'_> {
         let left = self.left.checked_sub(1);
         let inner = left.map(|left| Nested { left, ..self });
         inner.ok_or_else(|| {
-            E::custom(format!("objects and lists are nested deeper than the limit of {} levels", self.most))
+            E::custom(format!("objects and lists are nested deeper than the limit of {} levels", self.max_depth))
         })
     }
 }

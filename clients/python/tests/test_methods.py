@@ -60,18 +60,18 @@ def test_a_late_retry_of_a_patch_changes_nothing(proffer: Client) -> None:
 
 
 def test_the_last_unit_of_a_code_goes_from_cart_to_cart(proffer: Client) -> None:
-    def said(verdict: Verdict) -> object:
+    def result(verdict: Verdict) -> object:
         return verdict["terms"]["percent"] if verdict["valid"] else verdict["reason"]
 
     codes = proffer.redemptions
     ann: types.Redemption = {"customerId": "ann", "cartId": "1", "code": "sale"}
     bob: types.Redemption = {"customerId": "bob", "cartId": "2", "code": "sale"}
-    assert said(codes.check({**ann, "code": "wrong"})) == "invalid"
-    assert [said(codes.check(bob)), said(codes.hold(ann)), said(codes.hold(bob))] == [20, 20, "usage_limit_reached"]
-    assert [said(codes.release(ann)), said(codes.redeem(bob, order_id="b")), said(codes.hold(ann))] == [20, 20, "usage_limit_reached"]
+    assert result(codes.check({**ann, "code": "wrong"})) == "invalid"
+    assert [result(codes.check(bob)), result(codes.hold(ann)), result(codes.hold(bob))] == [20, 20, "usage_limit_reached"]
+    assert [result(codes.release(ann)), result(codes.redeem(bob, order_id="b")), result(codes.hold(ann))] == [20, 20, "usage_limit_reached"]
     again = codes.redeem(bob, order_id="b")
     assert again["valid"] and again["repeat"]
-    assert [said(codes.refund(bob, order_id="b")), said(codes.redeem(bob, order_id="b")), said(codes.hold(ann))] == [20, "already_applied", 20]
+    assert [result(codes.refund(bob, order_id="b")), result(codes.redeem(bob, order_id="b")), result(codes.hold(ann))] == [20, "already_applied", 20]
     with pytest.raises(Problem, match="400.*/cartId"):
         codes.check({**ann, "cartId": ""})
 

@@ -59,16 +59,16 @@ test("a late retry of a patch changes nothing", async () => {
 });
 
 test("the last unit of a code goes from cart to cart", async () => {
-  const said = (verdict: Verdict) => (verdict.valid ? verdict.terms.percent : verdict.reason);
+  const result = (verdict: Verdict) => (verdict.valid ? verdict.terms.percent : verdict.reason);
   const codes = proffer.redemptions;
   const ann = { customerId: "ann", cartId: "1", code: "sale" };
   const bob = { customerId: "bob", cartId: "2", code: "sale", orderId: "b" };
-  assert.equal(said(await codes.check({ ...ann, code: "wrong" })), "invalid");
-  assert.deepEqual([await codes.check(bob), await codes.hold(ann), await codes.hold(bob)].map(said), [20, 20, "usage_limit_reached"]);
-  assert.deepEqual([await codes.release(ann), await codes.redeem(bob), await codes.hold(ann)].map(said), [20, 20, "usage_limit_reached"]);
+  assert.equal(result(await codes.check({ ...ann, code: "wrong" })), "invalid");
+  assert.deepEqual([await codes.check(bob), await codes.hold(ann), await codes.hold(bob)].map(result), [20, 20, "usage_limit_reached"]);
+  assert.deepEqual([await codes.release(ann), await codes.redeem(bob), await codes.hold(ann)].map(result), [20, 20, "usage_limit_reached"]);
   const again = await codes.redeem(bob);
   assert(again.valid && again.repeat);
-  assert.deepEqual([await codes.refund(bob), await codes.redeem(bob), await codes.hold(ann)].map(said), [20, "already_applied", 20]);
+  assert.deepEqual([await codes.refund(bob), await codes.redeem(bob), await codes.hold(ann)].map(result), [20, "already_applied", 20]);
   await assert.rejects(codes.check({ ...ann, cartId: "" }), { status: 400 });
 });
 

@@ -22,18 +22,20 @@ pub(super) fn is_out(browser: &Browser<'_>) -> bool {
 pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> Result<Cookie, Problem> {
     let was_out = is_out(browser);
     let vendor = visit.site.body.tcf_vendor_id;
-    let said = body
+    let stated_consent = body
         .at("consent")
         .items()
         .iter()
         .filter_map(|choice| consents(choice, vendor))
         .reduce(|one, other| one && other);
-    let is_given = said.unwrap_or(!was_out);
+    let is_given = stated_consent.unwrap_or(!was_out);
+
     let visitor = visit.visitor(&browser.ecid);
     let person = browser.person(body.at("identityMap"));
     // A new visitor who agrees has nothing to lift, so no shard is asked.
-    let may_change = said.is_some() && (!is_given || browser.is_known || !person.proof.is_anonymous());
+    let may_change = stated_consent.is_some() && (!is_given || browser.is_known || !person.proof.is_anonymous());
     let named = (person != visitor && person.proof != Proof::Claimed).then_some(&person);
+
     let mut failure = None;
     for person in named.into_iter().chain([&visitor]).filter(|_| may_change) {
         match visit.set_consent(person, is_given).await {
@@ -44,6 +46,7 @@ pub(super) async fn set(visit: &Visit, browser: &Browser<'_>, body: &Value) -> R
         }
     }
     failure.map_or(Ok(()), Err)?;
+
     let value = if is_given { IN } else { OUT }.to_owned();
     Ok(Cookie { key: cookie_name(visit, "consent"), value, max_age: CONSENT_SECONDS })
 }

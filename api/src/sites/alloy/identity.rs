@@ -49,6 +49,7 @@ impl<'a> Browser<'a> {
         let stored = cookie(visit, body, "identity")
             .and_then(|cookie| decode_identity(&cookie))
             .filter(|id| !is_placeholder(id));
+
         let in_map = |xdm: &Value| {
             let id = xdm.at("identityMap").at(ECID).items().first()?.at("id").as_person_id();
             id.filter(|id| id.len() <= ECID_BYTES_MAX)
@@ -58,6 +59,7 @@ impl<'a> Browser<'a> {
             .or_else(|| stored.clone())
             .or_else(|| in_map(event.at("xdm")))
             .or_else(|| in_map(body));
+
         let is_known = known.is_some();
         let has_cookie = known.is_some() && known == stored;
         let ecid = known.unwrap_or_else(|| new_ecid(visit.draw_visitor(request_id)).into());

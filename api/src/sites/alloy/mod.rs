@@ -50,7 +50,7 @@ impl Action {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Answer<'a> {
+struct EdgeResponse<'a> {
     request_id: Option<&'a str>,
     handle: Vec<Handle<'a>>,
     /// Warnings, which alloy logs in its debug mode.
@@ -90,6 +90,7 @@ pub(super) async fn serve(visit: &Visit, action: Action, body: &Value) -> Handle
     let request_id = visit.ctx.query.get("requestId").filter(|id| !is_placeholder(id));
     let browser = Browser::of(visit, body, request_id);
     let mut cookies = Vec::from_iter(browser.identity_cookie(action == Action::SetConsent));
+
     let mut decisions = Vec::new();
     match action {
         Action::Interact | Action::Collect => {
@@ -101,9 +102,10 @@ pub(super) async fn serve(visit: &Visit, action: Action, body: &Value) -> Handle
     if action == Action::Collect {
         return Ok(no_content());
     }
+
     let identity = Identity { id: &browser.ecid, namespace: Namespace { code: identity::ECID } };
     let mut answer =
-        Answer { request_id, handle: vec![Handle::Identity { payload: [identity] }], warnings: Vec::new() };
+        EdgeResponse { request_id, handle: vec![Handle::Identity { payload: [identity] }], warnings: Vec::new() };
     for (event_index, scopes, offers) in &decisions {
         answer
             .handle
@@ -115,6 +117,7 @@ pub(super) async fn serve(visit: &Visit, action: Action, body: &Value) -> Handle
             ),
         }));
     }
+
     answer.handle.extend((!cookies.is_empty()).then_some(Handle::Cookies { payload: cookies }));
     Ok(json(StatusCode::OK, &answer))
 }
@@ -136,12 +139,14 @@ async fn handle_events<'a>(
     if events.len() > SITE_EVENTS_MAX {
         return Err(Problem::invalid("/events", format!("must have at most {SITE_EVENTS_MAX} items")));
     }
+
     let mut decisions = Vec::new();
     for (index, event) in events.iter().enumerate() {
         let notices = notifications::read(visit, event.at("xdm"));
         if !notices.is_empty() {
             Box::pin(visit.record(notices)).await;
         }
+
         let identity_map = event.at("xdm").at("identityMap");
         let person = browser.person(identity_map);
         if browser.is_known && !visit.has_gpc() {
@@ -151,12 +156,14 @@ async fn handle_events<'a>(
             }
             visit.sign_in(&browser.ecid, &person).await;
         }
+
         let asked =
             [event, body].map(|of| of.at("query").at("personalization")).into_iter().find(|asked| !asked.is_null());
         let Some(asked) = asked.filter(|_| action == Action::Interact) else { continue };
         let scopes = Scopes::read(visit, asked);
         scopes.unknown.iter().for_each(|scope| visit.note_unknown_slot(scope));
         let slots = if consent::is_out(browser) { Vec::new() } else { scopes.slots() };
+
         let question = Question {
             browser: browser.is_known.then_some(&browser.ecid),
             context: context(&visit.ctx.view, ["xdm", "data"].map(|name| (name, event.at(name)))),

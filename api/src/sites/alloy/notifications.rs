@@ -23,12 +23,14 @@ pub(super) fn read(visit: &Visit, xdm: &Value) -> Vec<Notice> {
     if decisioning.is_null() {
         return Vec::new();
     }
+
     let kinds = decisioning.at("propositionEventType");
     let tokens = tokens(visit, decisioning);
     let happened = OUTCOMES.into_iter().filter(|(_, name, event_type)| match kinds.as_map() {
         Some(_) => kinds.at(name).as_whole().is_some_and(|count| count > 0) || *kinds.at(name) == Value::Bool(true),
         None => xdm.at("eventType").as_text() == Some(event_type),
     });
+
     let notices = |(outcome, ..): (OutcomeKey, &str, &str)| {
         tokens.iter().map(move |token| Notice { token: token.clone(), outcome, value: None })
     };

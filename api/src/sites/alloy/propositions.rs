@@ -106,6 +106,7 @@ impl<'a> Scopes<'a> {
             items.retain(|item| self.accepts(item, asked.shape));
             (asked, items)
         });
+
         let propositions = filled.filter(|(_, items)| !items.is_empty()).map(|(asked, items)| {
             let id = visit.seal(offers, &items, None);
             let is_alone = items.len() == 1;
@@ -116,6 +117,7 @@ impl<'a> Scopes<'a> {
             };
             let mut items: Vec<_> = items.into_iter().map(entry).collect();
             items.extend(items.first().and_then(Entry::click_listener));
+
             let activity = Reference { id: member(&asked.ids, "activityId").as_text().unwrap_or(&asked.activity.id) };
             let placement = member(&asked.ids, "placementId").as_text().unwrap_or(&asked.activity.body.placement_id.0);
             // Alloy reports clicks by itself only for this provider.

@@ -54,11 +54,13 @@ impl Choices {
         let mut core = segments.next()?;
         core.take(6).filter(|version| *version == VERSION)?;
         let updated = core.take(36)?.max(core.take(36)?);
+
         core.position = 152;
         let purposes = core.take(24)?;
         core.position = 213;
         let consented = core.vendors()?;
         let _legitimate_interests = core.vendors()?;
+
         let mut forbidden = Vec::new();
         for _ in 0..core.take(12)? {
             let purpose = core.take(6)?;
@@ -68,6 +70,7 @@ impl Choices {
                 forbidden.extend(ranges);
             }
         }
+
         let mut disclosed = None;
         let mut publisher = None;
         for mut segment in segments {
@@ -80,6 +83,7 @@ impl Choices {
                 _ => {}
             }
         }
+
         Some(Choices { updated, purposes, consented, forbidden: Vendors::new(forbidden), disclosed, publisher })
     }
 }

@@ -39,15 +39,19 @@ type Position = (usize, usize);
 pub(super) async fn decide(visit: &Visit, body: &Value) -> HandlerResult {
     request::check(body, visit.has_key())?;
     let placements = body.at("placements").items();
+
     let key = body.at("user").at("key").as_person_id();
     let key = key.unwrap_or_else(|| format!("{NEW_USER}{:032x}", visit.draw_visitor(None)).into());
     let person = super::users::person(visit, &key);
+
     let explains = visit.has_key() && visit.ctx.headers.contains_key(EXPLAIN);
     let explain =
         if explains { Explain::Full { limit: visit.ctx.view.catalog.settings().explain_limit } } else { Explain::Off };
+
     let blocked = body.at("blockedCreatives").items().iter();
     let blocked: Vec<_> = blocked.filter_map(|id| id.as_whole()?.checked_sub(1)).map(CreativeKey).collect();
     let has_consent = *body.at("consent").at("gdpr") != Value::Bool(false) && *body.at("notrack") != Value::Bool(true);
+
     let (groups, positions) = group(visit, body)?;
     let mut answers = Vec::with_capacity(groups.len());
     for (place, Group { context, slots }) in groups.into_iter().enumerate() {
@@ -72,6 +76,7 @@ pub(super) async fn decide(visit: &Visit, body: &Value) -> HandlerResult {
         let mut ads = items.iter().filter_map(|item| Some(ad(visit, offers?, item, placement, &base)));
         decisions.insert(name, if count(placement).is_some() { ads.collect() } else { ads.next().unwrap_or_default() });
     }
+
     let mut answer = json!({"user": {"key": &*key}, "decisions": decisions});
     if explains {
         answer["explain"] = explanations.into();
@@ -93,9 +98,11 @@ fn group(visit: &Visit, body: &Value) -> Result<(Vec<Group>, Vec<Option<Position
     let slot = |(index, placement)| Some((index, (activity_of(visit, placement)?, count(placement).unwrap_or(1))));
     let (indexes, mut slots): (Vec<_>, Vec<_>) = placements.iter().enumerate().filter_map(slot).unzip();
     visit.fit(&mut slots);
+
     let facts =
         FACTS.into_iter().map(|name| (name, body.at(name))).chain([("user.group", body.at("user").at("group"))]);
     let shared: BTreeMap<_, _> = context(view, facts).into_iter().collect();
+
     let mut groups = Vec::<Group>::new();
     let mut positions = vec![None; placements.len()];
     let mut atomic = BTreeMap::new();
@@ -103,12 +110,14 @@ fn group(visit: &Visit, body: &Value) -> Result<(Vec<Group>, Vec<Option<Position
         let mut facts = shared.clone();
         facts.extend(context(view, members(placements[index].at("properties"))));
         let context = Vec::from_iter(facts);
+
         match groups.last_mut() {
             Some(last) if last.context == context => last.slots.push(slot),
             Some(_) | None => groups.push(Group { context, slots: vec![slot] }),
         }
         let number = groups.len() - 1;
         positions[index] = Some((number, groups[number].slots.len() - 1));
+
         let channel =
             channel_of_activity(&view.catalog, slot.0).and_then(|channel| view.catalog.channels().get(channel));
         if let Some(channel) = channel.filter(|channel| channel.body.coupling_mode == CouplingMode::Atomic)
@@ -153,10 +162,12 @@ fn pixel_base(visit: &Visit) -> String {
 /// pages treat 0 as no ad.
 fn ad(visit: &Visit, offers: &Offers, item: &Item<'_>, placement: &Value, base: &str) -> serde_json::Value {
     let token = visit.seal(offers, std::slice::from_ref(item), click_target(visit, item, placement));
+
     let wanted = placement.at("eventIds").items();
     let events = visit.site.body.events.iter().filter(|event| wanted.iter().any(|id| id.as_whole() == Some(event.id)));
     let events: Vec<_> =
         events.map(|event| json!({"id": event.id, "url": format!("{base}/e.gif?id={}&e={token}", event.id)})).collect();
+
     let content = item.content.value();
     let contents = match (item.html(), content.as_text()) {
         (Some(html), _) => {
@@ -169,6 +180,7 @@ fn ad(visit: &Visit, offers: &Offers, item: &Item<'_>, placement: &Value, base: 
             json!({"type": "raw", "body": without_markup(&json!(Json(content)).to_string()), "data": Json(&data)})
         }
     };
+
     json!({
         "adId": u64::from(item.offer.key.0) + 1,
         "creativeId": u64::from(item.creative.key.0) + 1,

@@ -36,9 +36,11 @@ pub(super) async fn fire(visit: &Visit, pixel: Pixel) -> HandlerResult {
         // The browser discards an error, and asks again at the real click.
         return Ok(StatusCode::FORBIDDEN.into_response());
     }
+
     let query = &visit.ctx.query;
     let token = visit.open(query.get("e").unwrap_or_default());
     let target = token.as_ref().and_then(|token| HeaderValue::from_str(token.target.as_deref()?).ok());
+
     let happened = match pixel {
         Pixel::Impression => Some((IMPRESSION, None)),
         Pixel::Click => Some((CLICK, None)),
@@ -49,6 +51,7 @@ pub(super) async fn fire(visit: &Visit, pixel: Pixel) -> HandlerResult {
             token.zip(happened).map(|(token, (outcome, value))| Notice { token, outcome, value }).into_iter().collect(),
         )
         .await;
+
     Ok(match target {
         _ if pixel != Pixel::Click || query.get("noredirect").is_some() => image(),
         Some(target) => (StatusCode::FOUND, [(header::LOCATION, target)]).into_response(),

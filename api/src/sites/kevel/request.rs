@@ -51,18 +51,22 @@ pub(super) fn check(body: &Value, has_key: bool) -> Result<(), Problem> {
     if !(1..=PROPOSITIONS_MAX as usize).contains(&placements.len()) {
         return Err(Problem::invalid("/placements", format!("must have 1 to {PROPOSITIONS_MAX} items")));
     }
+
     refuse_others(body, &[&OF_REQUEST, &FACTS, &WITHOUT_EFFECT], &mut faults);
     if has_key && body.at("user").at("key").as_text().is_some_and(|key| !key.is_empty() && is_placeholder(key)) {
         faults.within("user", |faults| faults.add_at("key", PLACEHOLDER_ID));
     }
+
     let is_flag = |value: &Value| matches!(value, Value::Bool(_));
     let is_object = |value: &Value| value.as_map().is_some();
     let are_ids = |ids: &Value| {
         ids.as_list().is_some_and(|ids| ids.len() <= EXCLUDES_MAX && ids.iter().all(|id| id.as_whole().is_some()))
     };
+
     require(body, "blockedCreatives", are_ids, &format!("a list of at most {EXCLUDES_MAX} whole numbers"), &mut faults);
     require(body, "notrack", is_flag, "true or false", &mut faults);
     require(body, "enableBotFiltering", is_flag, "true or false", &mut faults);
+
     for (object, known) in [("consent", &["gdpr"][..]), ("user", &["key", "group"])] {
         require(body, object, is_object, "an object", &mut faults);
         // Here `false` can be a refusal, so only null counts as unset.
@@ -72,6 +76,7 @@ pub(super) fn check(body: &Value, has_key: bool) -> Result<(), Problem> {
         }
     }
     faults.within("consent", |faults| require(body.at("consent"), "gdpr", is_flag, "true or false", faults));
+
     let network = super::network(body).ok();
     let mut names = BTreeSet::new();
     for (index, placement) in placements.iter().enumerate() {
@@ -87,6 +92,7 @@ pub(super) fn check(body: &Value, has_key: bool) -> Result<(), Problem> {
             });
         });
     }
+
     if faults.is_empty() { Ok(()) } else { Err(Problem::Invalid(faults.into_vec())) }
 }
 

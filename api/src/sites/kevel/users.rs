@@ -71,18 +71,21 @@ pub(super) fn person(visit: &Visit, key: &str) -> Person {
 pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> HandlerResult {
     let ctx = &visit.ctx;
     let query = &visit.ctx.query;
+
     let in_body = body.at("userKey").as_id().filter(|_| matches!(call, UserCall::Consent));
     let in_query = query.get("userKey").filter(|key| !key.is_empty());
     let key = in_query.or(in_body.as_deref()).ok_or_else(|| Problem::invalid("/query/userKey", "is required"))?;
     if is_placeholder(key) {
         return Err(Problem::invalid(if in_query.is_some() { "/query/userKey" } else { "/userKey" }, PLACEHOLDER_ID));
     }
+
     let is_token = key.starts_with(CustomerToken::PREFIX);
     if is_token && visit.named(key).is_none() {
         return Err(Problem::Unauthenticated(
             "the customer token in userKey is invalid, revoked or expired; issue a new token",
         ));
     }
+
     // Such a caller means the customer, but would change the site's visitor with this key.
     let is_bearer = |value: &HeaderValue| value.as_bytes().to_ascii_lowercase().starts_with(b"bearer ");
     let has_other_key = ctx.headers.contains_key("x-api-key") || ctx.headers.get(AUTHORIZATION).is_some_and(is_bearer);
@@ -91,6 +94,7 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
             "the API key is in the wrong header; Kevel routes expect it in X-Adzerk-ApiKey",
         ));
     }
+
     let person = person(visit, key);
     let segment = |name: &str| Value::map([("addSegments", Value::list([Value::text(name)]))]);
     // Pages without a token keep a visitor's profile under the same key. A server that opts out or erases a user means both.
@@ -103,6 +107,7 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
         }
         result
     };
+
     match call {
         // A link scanner must find the address in order, and must not opt anybody out.
         UserCall::OptOut | UserCall::Interest | UserCall::Retarget(_) if visit.is_bot => Ok(image()),

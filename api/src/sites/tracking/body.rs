@@ -62,10 +62,12 @@ pub(super) fn read(ctx: &RequestContext, action: Action, is_page: bool) -> Resul
     if [&b"NaN"[..], b"Infinity"].iter().any(|word| memchr::memmem::find(&text, word).is_some()) {
         text = without_nan(&text).into();
     }
+
     let now = ctx.now();
     if let Action::Single(kind) = action {
         return Ok(vec![Message { kind: kind.into(), ..Message::read(ctx, &text, (None, now), is_page) }]);
     }
+
     let Batch { batch, sent_at } = serde_json::from_slice(&text).map_err(|error| {
         Problem::invalid("", format!("the body must be a JSON object with a list of messages in batch: {error}"))
     })?;

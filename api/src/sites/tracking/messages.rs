@@ -47,7 +47,7 @@ pub(super) struct Sender<'a> {
 }
 
 #[derive(Serialize)]
-struct Answer {
+struct TrackingResponse {
     success: bool,
     rejected: Vec<Rejected>,
 }
@@ -97,7 +97,7 @@ impl Sender<'_> {
             let logged = some.iter().map(|(index, problem)| self.reject(&messages[*index], problem));
             rejected.extend(join_all(logged).await);
         }
-        Ok(json_ok(&Answer { success: true, rejected }))
+        Ok(json_ok(&TrackingResponse { success: true, rejected }))
     }
 
     /// Applies the messages that no earlier attempt at this node has settled. Returns all rejections of the batch.
@@ -288,6 +288,7 @@ impl Sender<'_> {
         let ctx = self.ctx;
         let json = &message.json;
         let person = self.subject(message)?;
+
         if let (Some(page), Some(browser)) = (self.page, json.at("anonymousId").as_person_id())
             && page.site.body.merge_on_sign_in
             && !person.proof.is_anonymous()
@@ -298,6 +299,7 @@ impl Sender<'_> {
                 return Err(Error::Unknown.into());
             }
         }
+
         let site = self.page.filter(|_| person.proof != Proof::Signed { has_profile_access: true });
         let may_write = |name: &str| site.is_none_or(|page| page.site.body.traits.iter().any(|listed| listed == name));
         // RudderStack's SDKs put the traits into the context.
@@ -306,14 +308,17 @@ impl Sender<'_> {
         if traits.is_empty() {
             return Ok(());
         }
+
         let traits = Value::map(traits.into_iter().map(|(name, of)| (name, of.clone())));
         let mut faults = Faults::new();
         let read = read_patch(ctx, &Value::map([("attributes", traits)]), Replaces::Nothing, &mut faults);
         Problem::check(faults)?;
+
         let mut patch = read.unwrap_or_default().1;
         let (call, CallKey { key, body }) = self.call(&message.id, "identify", &person);
         let until = ctx.now().plus_ms(ctx.view.catalog.quotas().outcome_key_ms());
         (patch.as_of, patch.idempotency) = (Some(at), Some(Idempotency { key, body, until }));
+
         if self.may_store(message, &person, at).await? {
             ctx.handle().patch_profile(ctx.tenant(), &person.customer, patch, call).await?;
         }
@@ -327,11 +332,13 @@ impl Sender<'_> {
         if name.is_empty() {
             return Err(Problem::invalid("/event", "is required"));
         }
+
         let shop = ShopEvent::of(name);
         let is_counted = warnings::of_event(&ctx.view.catalog, name).is_none();
         if shop.is_none() && !is_counted {
             return Ok(());
         }
+
         let person = self.subject(message)?;
         let kept = members(properties).filter(|(name, value)| fits(name) && is_short(value));
         let mut body = ShopEvent::members(shop, properties, &message.id)?;
@@ -341,10 +348,12 @@ impl Sender<'_> {
             ("properties", Value::map(kept.map(|(name, value)| (name, value.clone())))),
         ]);
         let event = EventRequest { at: Some(at), ..events::read(ctx, typed(&Value::map(body))?, &message.id)? };
+
         self.check_listed(&event, shop, &person)?;
         if !self.may_store(message, &person, at).await? {
             return Ok(());
         }
+
         if is_counted || event.order.is_some() {
             let call = self.call(&message.id, "event", &person).0;
             let mut recorded = ctx.handle().event(event.clone(), call).await;
@@ -357,6 +366,7 @@ impl Sender<'_> {
             }
             recorded?;
         }
+
         match shop {
             Some(shop) => self.record_outcomes(shop, message, &event, &person).await,
             None => Ok(()),
@@ -370,6 +380,7 @@ impl Sender<'_> {
         if is_refund && person.proof.is_anonymous() {
             return Err(Problem::Forbidden("a refund needs an API key or a customer token".to_owned()));
         }
+
         let listed = page.site.body.tracked_events.iter().find(|listed| listed.event == event.event_type);
         let listed = listed.ok_or_else(|| {
             Problem::invalid(
@@ -377,6 +388,7 @@ impl Sender<'_> {
                 "is not among the site's trackedEvents; add it there, or send the event from a server with an API key",
             )
         })?;
+
         let is_named_refund = shop.is_some_and(ShopEvent::is_refund);
         let value = event.value.filter(|_| !is_named_refund).map(|amount| amount.value.0 as f64 / 1e6);
         let metrics = self.ctx.view.catalog.metrics().iter().filter(|row| row.body.events.contains(&event.event_type));
@@ -408,17 +420,21 @@ impl Sender<'_> {
         if user.is_some() && user == previous {
             return Ok(());
         }
+
         let ctx = self.ctx;
         let target = self.person("/userId", user)?;
         if target.proof.is_anonymous() {
             return Err(Problem::Forbidden("an alias needs an API key or a customer token".to_owned()));
         }
+
         let source = self.person("/previousId", previous.clone())?;
         if source.customer == target.customer {
             return Ok(());
         }
+
         self.check_not_erased(&target, at).await?;
         self.check_not_erased(&source, at).await?;
+
         let merged = match self.page {
             None => {
                 let source = Person::new(self.previous_profile(message, source.customer).await?, Proof::Key);
@@ -439,6 +455,7 @@ impl Sender<'_> {
                 ));
             }
         };
+
         match merged {
             // These errors name customers.
             Some(Error::Moved { .. }) => {

@@ -84,13 +84,16 @@ pub(super) async fn pass(
 ) -> HandlerResult {
     let deadline = Instant::now() + TRACKING_TIMEOUT;
     app.handle.leased(deadline).await?;
+
     let key = key_in_path.or_else(|| basic_user(&parts.headers)).or_else(|| query.get("writeKey").map(str::to_owned));
     // Only a server that has shown its key may send a large body.
     let is_server = key.as_deref().is_some_and(|key| admit(app, &ROUTE, &as_api_key(key)).is_ok());
     let limit = if is_server { TRACKING_BODY_BYTES_MAX } else { SITE_BODY_BYTES_MAX };
+
     let body =
         timeout_at(deadline, read_body(&parts.headers, body, limit)).await.map_err(|_late| Problem::Timeout)??;
     let key = key.or_else(|| body::write_key(&body)).unwrap_or_default();
+
     let received = Received { parts, query, body, parsed: None, deadline };
     match admit(app, &ROUTE, &as_api_key(&key)) {
         Ok(_) if origin.take().is_some() || action.method() == Method::GET => Err(Problem::Forbidden(

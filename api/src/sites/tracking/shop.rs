@@ -65,15 +65,18 @@ impl ShopEvent {
     ) -> Result<Vec<(&'static str, Value)>, Problem> {
         let order_id = properties.at("order_id").as_id();
         let mut members = Vec::new();
+
         let name = ["total", "revenue", "value"].into_iter().find(|name| !properties.at(name).is_null());
         let mut value = name.and_then(|name| number(properties.at(name)));
         if let Some(name) = name.filter(|_| value.is_none() && event.is_some()) {
             return Err(Problem::invalid(&format!("/properties/{name}"), "must be a number"));
         }
+
         if event.is_some_and(ShopEvent::is_refund) {
             if order_id.is_none() {
                 return Err(Problem::invalid("/properties/order_id", "is required for a refund"));
             }
+
             value = match event {
                 Some(ShopEvent::Refunded) if value.is_none() => refund_without_total(properties)?,
                 Some(ShopEvent::Refunded) => value,
@@ -85,10 +88,12 @@ impl ShopEvent {
                     "must not be 0 in a refund; send the refunded amount",
                 ));
             }
+
             value = value.map(|amount| -amount.abs());
             let refund_id = properties.at("refund_id").as_id().unwrap_or_else(|| Arc::clone(message_id));
             members.push(("refundId", Value::Text(refund_id)));
         }
+
         if matches!(event, Some(ShopEvent::Completed | ShopEvent::Refunded | ShopEvent::Canceled)) {
             // Without an id, each offer of the order would get all of its revenue.
             members.push(("orderId", Value::Text(order_id.unwrap_or_else(|| Arc::clone(message_id)))));
@@ -111,12 +116,14 @@ fn refund_without_total(properties: &Value) -> Result<Option<f64>, Problem> {
         let is_word = value.as_text().is_some_and(|text| !text.contains(|letter: char| letter.is_ascii_digit()));
         !is_word && AMOUNTS.iter().any(|word| name.to_ascii_lowercase().contains(word))
     };
+
     let products = properties.at("products").items();
     if let Some((name, _)) = members(properties).find(is_amount).filter(|_| products.is_empty()) {
         let fault =
             format!("must be a number, because the refund has {name:?}; a full refund has no amounts or products");
         return Err(Problem::invalid("/properties/total", fault));
     }
+
     let price = |product: &Value| Some(number(product.at("price"))? * number(product.at("quantity")).unwrap_or(1.0));
     let sum: Option<f64> = products.iter().map(price).sum();
     let sum =
@@ -145,12 +152,14 @@ impl Sender<'_> {
         let catalog = &self.ctx.view.catalog;
         let properties = message.json.at("properties");
         let is_refund = event.order.as_ref().is_some_and(|order| order.refund.is_some());
+
         let (outcome, mut offers, older_id) = match shop {
             ShopEvent::Viewed => ("impression", BTreeSet::new(), properties.at("id").as_id()),
             ShopEvent::Clicked => ("click", BTreeSet::new(), properties.at("id").as_id()),
             ShopEvent::Completed if !is_refund => ("conversion", offers_of_order(catalog, properties), None),
             ShopEvent::Completed | ShopEvent::Refunded | ShopEvent::Canceled => return Ok(()),
         };
+
         let id = properties.at("promotion_id").as_id().or(older_id);
         // A stranger must not learn the name of an offer before its launch.
         let is_public =
@@ -161,6 +170,7 @@ impl Sender<'_> {
             true => Err(Problem::invalid("/properties/promotion_id", "must be the id or the name of an offer")),
             false => Ok(()),
         };
+
         offers.extend(promoted);
         for offer in offers {
             let offer_id = catalog.offers().id_of(offer).unwrap_or_default();
@@ -169,6 +179,7 @@ impl Sender<'_> {
                 ("outcome", Value::text(outcome)),
                 ("offerId", Value::text(offer_id)),
             ];
+
             if promoted == Some(offer) {
                 let creative = properties.at("creative").as_id().and_then(|id| key_named(catalog.creatives(), &id));
                 let creative = creative.and_then(|key| catalog.creatives().get(key));
@@ -177,6 +188,7 @@ impl Sender<'_> {
                 body.extend(own.map(|creative| ("creativeId", Value::text(&creative.id))));
                 body.extend(token.map(|token| ("recommendationId", Value::Text(token))));
             }
+
             match self.record_outcome((message, event), &Value::map(body), promoted == Some(offer), person).await {
                 Err(problem) if problem.retryable() => return Err(problem),
                 recorded => result = result.and(recorded),
@@ -195,11 +207,13 @@ impl Sender<'_> {
     ) -> Result<(), Problem> {
         let ctx = self.ctx;
         let catalog = &self.ctx.view.catalog;
+
         let mut named = respond::read(ctx, &typed(body)?, &message.id).await?;
         named.client_time = event.at;
         if body.at("outcome").as_text() == Some("conversion") {
             (named.value, named.order) = (event.value, event.order.clone());
         }
+
         // Two impressions that arrive together can choose the same proposition. The second then chooses again.
         for attempt in 0..ATTRIBUTION_TRIES {
             let mut request = named.clone();
@@ -210,6 +224,7 @@ impl Sender<'_> {
                 if !is_promoted && !is_offered {
                     return Ok(());
                 }
+
                 let is_active =
                     catalog.offers().get(request.offer).is_some_and(|row| row.body.status == Status::Active);
                 if self.page.is_some() && !is_offered && (request.order.is_some() || !is_active) {
@@ -225,6 +240,7 @@ impl Sender<'_> {
                             .into(),
                     ));
                 }
+
                 let placement = catalog.placements().get(request.placement);
                 let of_placement = placement.and_then(|row| catalog.channels().key_of(&row.body.channel_id.0));
                 let given = || key_named(catalog.channels(), message.json.at("properties").at("channel").as_text()?);
@@ -232,6 +248,7 @@ impl Sender<'_> {
                     request.channel = of_placement.or_else(given).unwrap_or(ChannelKey::NONE);
                 }
             }
+
             // A page can repeat an outcome at will, so its clicks and conversions count once for each offer and day.
             let day = self.page.filter(|_| request.outcome != IMPRESSION).map(|_| Day::of(ctx.now()));
             let id = day.map_or_else(|| message.id.to_string(), |day| format!("day {}", day.0));
@@ -243,6 +260,7 @@ impl Sender<'_> {
                         .into(),
                 ));
             }
+
             let is_excess = self.page.is_some_and(|page| page.is_excess(person));
             let responded = ctx.handle().respond(request, Call { is_excess, ..call }).await?;
             if !(responded.repeat && named.outcome == IMPRESSION && named.proposition.is_none()) {
@@ -278,6 +296,7 @@ fn attribute(request: &mut RespondRequest, profile: &ProfileView, now: Timestamp
     if request.outcome != IMPRESSION && profile.exposures.iter().any(|seen| seen.offer == request.offer) {
         return true;
     }
+
     let Some(history) = &profile.interactions else { return false };
     let is_waiting = |held: &&Reservation| {
         held.offer == request.offer && held.count_on == CountEvent::Impression && now < held.expires_at
@@ -285,9 +304,11 @@ fn attribute(request: &mut RespondRequest, profile: &ProfileView, now: Timestamp
     let Some(pending) = history.reservations.iter().filter(is_waiting).min_by_key(|held| held.expires_at) else {
         return false;
     };
+
     let Some(decision) = history.decisions.iter().find(|record| record.decision == pending.decision) else {
         return false;
     };
+
     (request.proposition, request.decided_at) = (Some((pending.decision, pending.rank)), Some(decision.at));
     request.placement = pending.placement;
     true

@@ -88,6 +88,7 @@ impl<'a> RankingScores<'a> {
         let number = |factor| Number(round_significant(factor));
         let name = |model| catalog.models().get(model).and_then(|row| row.body.key.as_deref());
         let [propensity, relevance, impact, emphasis, uplift] = factors.weights.map(number);
+
         RankingScores {
             propensity: number(factors.propensity),
             propensity_source: word_of(factors.source),

@@ -61,11 +61,13 @@ pub fn check(
     let mut reader = csv::Reader::from_reader(csv.take(CHECK_LINE_BYTES_MAX));
     let unreadable = |error: csv::Error| format!("is not valid CSV: {error}");
     let (columns, score_column) = columns(head, expressions, reader.headers().map_err(unreadable)?)?;
+
     let mut rows = 0;
     let mut sum = 0.0;
     let mut scale = 1.0_f64;
     let mut worst = (0.0, 0, 0.0, 0.0);
     let mut record = csv::StringRecord::new();
+
     // Without a limit for each line, a line of commas would take 16 times its size in memory.
     while reader.get_ref().limit() > 0 {
         reader.get_mut().set_limit(CHECK_LINE_BYTES_MAX);
@@ -73,10 +75,12 @@ pub fn check(
         if reader.get_ref().limit() == 0 || !read.map_err(unreadable)? {
             break;
         }
+
         let line = record.position().map_or(0, csv::Position::line);
         if rows == CHECK_ROWS_MAX || !proceed() {
             return Err(format!("has too many rows: only {rows} could be checked; send a smaller sample"));
         }
+
         let inputs = columns.iter().enumerate().map(|(feature, column)| {
             let wrong = |reason| {
                 format!("line {line}: {} {reason}, not {:?}", head.features[feature].name, shown(&record[*column]))
@@ -86,12 +90,14 @@ pub fn check(
         let ours = forest.value(&inputs.collect::<Result<Vec<_>, _>>()?);
         let theirs = record[score_column].trim().parse().ok().filter(|score: &f64| score.is_finite());
         let theirs = theirs.ok_or_else(|| format!("line {line}: the score must be a number"))?;
+
         let difference = if ours.is_finite() { (ours - theirs).abs() } else { f64::INFINITY };
         if difference > worst.0 {
             worst = (difference, line, theirs, ours);
         }
         (rows, sum, scale) = (rows + 1, sum + ours, scale.max(theirs.abs()));
     }
+
     let (tolerance, causes) = match head.library {
         Library::LightGbm => (1e-12, "init_score or raw_score"),
         Library::XgBoost => (
@@ -99,6 +105,7 @@ pub fn check(
             "base_margin, a custom objective, a sparse matrix or missing (--missing), or Booster.predict (--all-trees)",
         ),
     };
+
     let (largest_difference, line, theirs, ours) = worst;
     if reader.get_ref().limit() == 0 {
         return Err(format!(
@@ -114,6 +121,7 @@ pub fn check(
              {causes}"
         ));
     }
+
     Ok(Checked { rows, largest_difference, mean_score: sum / rows as f64 })
 }
 
@@ -133,11 +141,13 @@ fn columns(
             return Err(format!("has two columns for the feature {:?}; remove one of them", head.features[twice].name));
         }
     }
+
     let columns = columns.into_iter().zip(&head.features);
     let columns = columns.map(|(column, feature)| {
         column.ok_or_else(|| format!("has no column {:?}; add a column for each feature of the model", feature.name))
     });
     let columns = columns.collect::<Result<_, _>>()?;
+
     if let Some(wanted) = SCORE_COLUMNS.iter().find(|wanted| others.iter().any(|(_, name)| name == *wanted)) {
         others.retain(|(_, name)| name == wanted);
     }

@@ -53,6 +53,7 @@ pub(super) fn read(file: &[u8], options: &FileOptions) -> Result<Read, String> {
             "is a LightGBM model, and the options missing and allTrees are only for XGBoost; remove them".to_owned()
         );
     }
+
     let text = str::from_utf8(file).map_err(|_| damaged("the text is not UTF-8"))?;
     let (model, rest) = text.split_once("\nend of trees").ok_or_else(|| damaged("it ends before the last tree"))?;
     let (parameters, rest) =
@@ -62,6 +63,7 @@ pub(super) fn read(file: &[u8], options: &FileOptions) -> Result<Read, String> {
             .lines()
             .find_map(|line| line.strip_prefix('[')?.strip_prefix(name)?.strip_prefix(": ")?.strip_suffix(']'))
     };
+
     let mut sections = model.split("\nTree=");
     let header = Section::new(sections.next().unwrap_or_default())?;
     check_outputs(header.text("num_class")?, "classes")?;
@@ -70,10 +72,12 @@ pub(super) fn read(file: &[u8], options: &FileOptions) -> Result<Read, String> {
         |_| "has a custom objective, which is not supported; train with a built-in objective, such as binary",
     )?;
     let link = link(objective)?;
+
     let features = features(header.text("feature_names")?.split(' '))?;
     if header.text("max_feature_idx")?.parse() != Ok(features.len() - 1) {
         return Err(damaged("the number of feature names is wrong"));
     }
+
     let mut trees = Trees::default();
     for section in sections {
         add_tree(&Section::new(section)?, features.len(), &mut trees)?;
@@ -82,6 +86,7 @@ pub(super) fn read(file: &[u8], options: &FileOptions) -> Result<Read, String> {
     if header.0.get("tree_sizes").is_some_and(|sizes| sizes.split_ascii_whitespace().count() != trees.len()) {
         return Err(damaged("the number of trees differs from that of tree_sizes"));
     }
+
     let has_names = features.iter().zip(0..).any(|(feature, number)| feature.name != format!("Column_{number}"));
     let mut head = Head {
         library: Library::LightGbm,
@@ -93,8 +98,10 @@ pub(super) fn read(file: &[u8], options: &FileOptions) -> Result<Read, String> {
         features,
         trees: trees.len() as u32,
     };
+
     name_categories(&mut head, rest, parameter("categorical_feature").unwrap_or_default(), options)?;
     check_codes(&head, header.text("feature_infos").unwrap_or_default())?;
+
     let reweighting = [("is_unbalance", "0"), ("scale_pos_weight", "1")];
     let reweighting =
         reweighting.into_iter().filter(|(name, neutral)| parameter(name).is_some_and(|value| value != *neutral));
@@ -142,9 +149,11 @@ fn add_tree(tree: &Section<'_>, features: usize, trees: &mut Trees) -> Result<()
     let bounds = tree.numbers::<usize>("cat_boundaries")?;
     let words = tree.numbers::<u32>("cat_threshold")?;
     let linear = linear_leaves(tree)?;
+
     if tree.text("num_leaves")?.parse() != Ok(values.len()) || read.len() + 1 != values.len() {
         return Err(damaged(format!("tree {} has the wrong number of leaves", trees.all.len())));
     }
+
     let codes = |set: f64| {
         let set = words.get(at(&bounds, set as i64)?..at(&bounds, (set as i64).saturating_add(1))?);
         let set = set.ok_or_else(|| damaged("a set of categories is out of range"))?;
@@ -153,6 +162,7 @@ fn add_tree(tree: &Section<'_>, features: usize, trees: &mut Trees) -> Result<()
             .flat_map(|(word, index)| (0..32).filter(move |bit| word >> bit & 1 == 1).map(move |bit| index * 32 + bit));
         Ok::<_, String>(codes.take(MODEL_PART_BYTES_MAX).collect())
     };
+
     // A negative child `c` is the leaf `!c`.
     trees.add(if values.len() == 1 { -1 } else { 0 }, features, |node| {
         if node < 0 {
@@ -161,6 +171,7 @@ fn add_tree(tree: &Section<'_>, features: usize, trees: &mut Trees) -> Result<()
                 .map(|leaves| leaves.get(!node as usize).cloned().ok_or_else(|| damaged("a linear leaf is missing")));
             return Ok(Node::Leaf(at(&values, !node)?, at(&counts, !node).unwrap_or(1.0), linear.transpose()?));
         }
+
         let kind = at(&kinds, node)?;
         let threshold = at(&thresholds, node)?;
         let feature = at(&read, node)?;
@@ -176,6 +187,7 @@ fn add_tree(tree: &Section<'_>, features: usize, trees: &mut Trees) -> Result<()
             [at(&left, node)?, at(&right, node)?],
         ))
     })?;
+
     let reached = trees.all.last().map_or(0, |tree| tree.leaves.len());
     if reached == values.len() { Ok(()) } else { Err(damaged("a leaf cannot be reached")) }
 }
@@ -225,9 +237,11 @@ fn name_categories(head: &mut Head, rest: &str, categorical: &str, options: &Fil
             MODEL_PART_BYTES_MAX >> 20
         ));
     }
+
     let lists: Option<Vec<Vec<serde_json::Value>>> =
         serde_json::from_str(json).map_err(|error| damaged(format!("pandas_categorical: {error}")))?;
     let Some(lists) = lists.filter(|lists| !lists.is_empty()) else { return Ok(()) };
+
     let mut columns: Vec<usize> = match &options.category_columns {
         Some(names) => names.iter().map(|name| find(head, name)).collect::<Result<_, _>>()?,
         None => categorical.split(',').filter_map(|index| index.parse().ok()).take(MODEL_FEATURES_MAX + 1).collect(),
@@ -242,6 +256,7 @@ fn name_categories(head: &mut Head, rest: &str, categorical: &str, options: &Fil
             columns.len()
         ));
     }
+
     for (column, list) in columns.into_iter().zip(lists) {
         let names = list.into_iter().map(|name| match name {
             serde_json::Value::String(text) => Some((text, false)),

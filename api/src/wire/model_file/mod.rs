@@ -73,6 +73,7 @@ pub fn parse(file: &[u8], options: &FileOptions) -> Result<Parsed, String> {
     if file.len() > MODEL_FILE_BYTES_MAX {
         return Err(format!("is larger than {} MiB; train with fewer or smaller trees", MODEL_FILE_BYTES_MAX >> 20));
     }
+
     let Read { mut head, trees, has_names, warnings } = match file.trim_ascii_start() {
         text if text.starts_with(b"tree\n") || text.starts_with(b"tree\r\n") => lightgbm::read(text, options)?,
         binary if binary.starts_with(b"{L") => xgboost::lower(ubjson::from_slice(binary)?, options)?,
@@ -83,6 +84,7 @@ pub fn parse(file: &[u8], options: &FileOptions) -> Result<Parsed, String> {
                 .to_owned());
         }
     };
+
     for (name, names) in &options.categories {
         let names = names.iter().map(|name| Some((Categories::name_of(name)?, name.as_text().is_none())));
         let names = names
@@ -96,6 +98,7 @@ pub fn parse(file: &[u8], options: &FileOptions) -> Result<Parsed, String> {
         let feature = find(&head, name)?;
         (head.features[feature].categories, head.features[feature].is_coded) = (None, true);
     }
+
     for Split { test, .. } in trees.iter().flat_map(|tree| &tree.splits) {
         let Feature { name, categories, is_coded } = &head.features[usize::from(test.feature)];
         if matches!(test.left, Inputs::OneOf(_)) && categories.is_none() && !is_coded {
@@ -105,6 +108,7 @@ pub fn parse(file: &[u8], options: &FileOptions) -> Result<Parsed, String> {
             ));
         }
     }
+
     let mut expressions = BTreeMap::new();
     for (name, expression) in &options.features {
         let own = &head.features[find(&head, name)?].name;
@@ -115,6 +119,7 @@ pub fn parse(file: &[u8], options: &FileOptions) -> Result<Parsed, String> {
             ));
         }
     }
+
     if let Some(Feature { name, .. }) =
         head.features.iter().find(|one| !has_names && !expressions.contains_key(&one.name))
     {
@@ -123,6 +128,7 @@ pub fn parse(file: &[u8], options: &FileOptions) -> Result<Parsed, String> {
              (features)"
         ));
     }
+
     if decoded_size(&head) > MODEL_PART_BYTES_MAX {
         return Err(format!(
             "has more than {} MiB of category names; train with fewer categories",
@@ -209,9 +215,11 @@ impl Trees {
         if number == TREES_MAX {
             return Err(format!("has more than {TREES_MAX} trees; train with fewer boosting rounds"));
         }
+
         let mut builder = Builder { tree: Tree::default(), node: &node, visited: BTreeSet::new(), codes: 0 };
         builder.add(root).map_err(|reason| format!("{reason} (tree {number})"))?;
         let tree = builder.tree;
+
         let bytes = self.bytes;
         self.bytes += decoded_size(&tree);
         if !tree.is_valid(features) {
@@ -219,6 +227,7 @@ impl Trees {
         } else if self.bytes - bytes > MODEL_PART_BYTES_MAX || self.bytes > 2 * MODEL_FILE_BYTES_MAX {
             return Err(TOO_MANY_CATEGORIES.to_owned());
         }
+
         self.all.push(Arc::new(tree));
         Ok(())
     }
@@ -273,12 +282,14 @@ impl Builder<'_> {
                 if self.codes * size_of::<u32>() > MODEL_PART_BYTES_MAX {
                     return Err(TOO_MANY_CATEGORIES.to_owned());
                 }
+
                 let index = self.tree.splits.len();
                 let first = self.tree.leaves.len();
                 self.tree.splits.push(Split { test, left_leaves: 0, mean: 0.0 });
                 let (left_mean, left_weight) = self.add(left)?;
                 self.tree.splits[index].left_leaves = (self.tree.leaves.len() - first) as u16;
                 let (right_mean, right_weight) = self.add(right)?;
+
                 let weight = left_weight + right_weight;
                 let mean = left_mean * (left_weight / weight) + right_mean * (right_weight / weight);
                 self.tree.splits[index].mean = mean as f32;

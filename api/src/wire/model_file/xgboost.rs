@@ -213,32 +213,38 @@ pub(super) fn lower(document: Document, options: &FileOptions) -> Result<Read, S
             "is an XGBoost model, and the option categoryColumns is only for LightGBM; remove the option".to_owned()
         );
     }
+
     check_outputs(&parameters.num_class, "classes")?;
     check_outputs(parameters.num_target.as_deref().unwrap_or("1"), "targets")?;
     let link = link(&objective.name)?;
+
     let Booster { name, model, gbtree, weight_drop } = gradient_booster;
     let model = model.or(gbtree.and_then(|inner| inner.model)).filter(|_| name == "gbtree" || name == "dart");
     let model = model.ok_or_else(|| {
         format!("has the booster {:?}, and only trees are supported; train with gbtree or dart", shown(&name))
     })?;
+
     let count: usize = parameters.num_feature.parse().map_err(|_| damaged("num_feature is not a number"))?;
     let mut features = match feature_names.len() {
         0 => features((0..count).map(|number| format!("f{number}")))?,
         named if named == count => features(feature_names.iter())?,
         _ => return Err(damaged("the number of feature names is wrong")),
     };
+
     let version: [u32; 2] = document.version.first_chunk().copied().unwrap_or_default();
     for (feature, encoding) in features.iter_mut().zip(model.cats.iter().flat_map(|cats| cats.enc.iter())) {
         if !options.categories.contains_key(&feature.name) && !options.category_codes.contains(&feature.name) {
             feature.categories = encoding.categories(&feature.name, version >= BYTE_OFFSETS)?;
         }
     }
+
     let weights = weight_drop.as_ref().or(model.weight_drop.as_ref()).filter(|weights| !weights.is_empty());
     if model.gbtree_model_param.as_ref().is_none_or(|counts| counts.num_trees.parse() != Ok(model.trees.len()))
         || weights.map_or(name == "dart", |weights| weights.len() != model.trees.len())
     {
         return Err(damaged("the number of trees or of their weights is wrong"));
     }
+
     let mut kept = model.trees.len();
     let mut warnings = Vec::new();
     if let Some(best) = attributes.best_iteration.filter(|_| !options.all_trees) {
@@ -252,11 +258,13 @@ pub(super) fn lower(document: Document, options: &FileOptions) -> Result<Read, S
             model.trees.len()
         ));
     }
+
     let mut trees = Trees::default();
     for (number, tree) in model.trees.iter().enumerate().take(kept) {
         check_outputs(&tree.tree_param.size_leaf_vector, "values in each leaf")?;
         trees.add(0, count, |node| tree.node(node, weights.map_or(1.0, |weights| weights[number])))?;
     }
+
     if objective
         .reg_loss_param
         .and_then(|loss| loss.scale_pos_weight?.parse::<f64>().ok())
@@ -264,6 +272,7 @@ pub(super) fn lower(document: Document, options: &FileOptions) -> Result<Read, S
     {
         warnings.push(reweighted("scale_pos_weight"));
     }
+
     let trees = trees.finish()?;
     let head = Head {
         library: Library::XgBoost,
@@ -365,6 +374,7 @@ impl Tree {
             let cover = at(&self.sum_hessian, node).ok().flatten().unwrap_or(1.0);
             return Ok(Node::Leaf(f64::from(condition * weight), cover.into(), None));
         }
+
         let feature = at(&self.split_indices, node)?;
         let is_missing_left = at(&self.default_left, node)? != 0;
         let test = |left, is_missing_left| Test {
@@ -373,6 +383,7 @@ impl Tree {
             is_missing_left,
             is_zero_missing: false,
         };
+
         match at(&self.split_type, node)? {
             // XGBoost goes left if `x < threshold`, and `x` is a 32-bit float.
             0 => Ok(Node::Split(test(Inputs::AtMost(condition.next_down().into()), is_missing_left), [left, right])),
