@@ -11,7 +11,7 @@ pub use crate::handlers::insights::budgets::{BudgetEntry, BudgetState, Budgets, 
 pub use crate::handlers::pages::PageOf;
 pub use crate::problem::{BadLine, Document, FaultDocument};
 pub use crate::wire::answer::scores::RankingScores;
-pub use crate::wire::answer::{Answer, Entry, RemovedEntry, StandardEntry};
+pub use crate::wire::answer::{Entry, RecommendAnswer, RemovedEntry, StandardEntry};
 pub use crate::wire::value::{Number, Opaque};
 
 /// Answers of `/api-keys`.

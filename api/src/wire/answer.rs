@@ -30,9 +30,8 @@ use crate::wire::value::{Computed, Json, Number, looks_like, round_score};
 
 /// The result of a decision.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
-#[schemars(rename = "RecommendAnswer")]
 #[serde(rename_all = "camelCase")]
-pub struct Answer<'a> {
+pub struct RecommendAnswer<'a> {
     /// The same value as `recommendationId`; null in a simulation.
     pub interaction_id: Option<&'a str>,
     /// The decision's id, for `respond`, `release` and `supersedes`.

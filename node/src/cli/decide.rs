@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use hyper::StatusCode;
-use proffer_api::answers::{Answer, WhyNot};
+use proffer_api::answers::{RecommendAnswer, WhyNot};
 use serde_json::{Map, Value, json};
 
 use crate::cli::import::segment;
@@ -134,7 +134,7 @@ pub async fn run(args: DecideArgs) -> anyhow::Result<()> {
             }
             warnings
         } else {
-            let answer: Answer<'_> = typed(&answer)?;
+            let answer: RecommendAnswer<'_> = typed(&answer)?;
             write!(out, "{}", table::decision(&answer))?;
             answer.explanation.map(|explanation| explanation.warnings).unwrap_or_default()
         };

@@ -3,7 +3,7 @@
 use std::fmt::{Display, Write};
 
 use comfy_table::{ColumnConstraint, ContentArrangement, Table, presets};
-use proffer_api::answers::{Answer, Entry, Number};
+use proffer_api::answers::{Entry, Number, RecommendAnswer};
 
 /// Returns an empty table with this header.
 pub fn new_table(header: &[&str]) -> Table {
@@ -80,7 +80,7 @@ fn row(entry: &Entry<'_>) -> Vec<String> {
 }
 
 /// Renders a decision with its explanation: the funnel, one row per proposition, and why other offers are absent.
-pub fn decision(answer: &Answer<'_>) -> String {
+pub fn decision(answer: &RecommendAnswer<'_>) -> String {
     let mut out = String::new();
     let mut table = new_table(&[
         "#",
@@ -155,7 +155,7 @@ mod tests {
                 "shortDesc": "", "mandatory": false, "fallback": true}]);
         let answer = answer(entries, json!([]));
         let rows: Vec<_> =
-            typed::<Answer<'_>>(&answer).unwrap().decisions.iter().map(|entry| row(entry).join("|")).collect();
+            typed::<RecommendAnswer<'_>>(&answer).unwrap().decisions.iter().map(|entry| row(entry).join("|")).collect();
         assert_eq!(rows, ["1|||1.000|||||||||ranked", "2|\"Tea\"||0.500|||||||||fallback"]);
     }
 

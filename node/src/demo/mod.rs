@@ -2,7 +2,7 @@
 
 use anyhow::Context;
 use hyper::Method;
-use proffer_api::answers::{Answer, Entry, Opaque, PageOf, StandardEntry};
+use proffer_api::answers::{Entry, Opaque, PageOf, RecommendAnswer, StandardEntry};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -68,7 +68,7 @@ async fn publish(client: &Client, flow: &str) -> anyhow::Result<()> {
 }
 
 /// Returns the proposed offers of a decision. Skips compact entries, which no sample flow produces.
-pub(crate) fn propositions<'a>(answer: &'a Answer<'_>) -> Vec<&'a StandardEntry<'a>> {
+pub(crate) fn propositions<'a>(answer: &'a RecommendAnswer<'_>) -> Vec<&'a StandardEntry<'a>> {
     let standard = answer.decisions.iter().filter_map(|entry| match entry {
         Entry::Standard(entry) => Some(&**entry),
         Entry::Compact(_) => None,
@@ -77,7 +77,13 @@ pub(crate) fn propositions<'a>(answer: &'a Answer<'_>) -> Vec<&'a StandardEntry<
 }
 
 /// Records an outcome for one proposition of an answer.
-async fn respond(client: &Client, answer: &Answer<'_>, rank: usize, outcome: &str, key: &str) -> anyhow::Result<Value> {
+async fn respond(
+    client: &Client,
+    answer: &RecommendAnswer<'_>,
+    rank: usize,
+    outcome: &str,
+    key: &str,
+) -> anyhow::Result<Value> {
     let body = json!({
         "customerId": answer.customer_id,
         "recommendationId": answer.recommendation_id,

@@ -22,7 +22,7 @@ use crate::problem::Problem;
 use crate::response::json_ok;
 use crate::tokens::recommendation::{Token, TokenArm, TokenProposition, customer_hash};
 use crate::tokens::{idempotency, traces};
-use crate::wire::answer::{Answer, Meta, RemovedList, Trace, Words, empty_reason};
+use crate::wire::answer::{Meta, RecommendAnswer, RemovedList, Trace, Words, empty_reason};
 use crate::wire::recommend::Recommend;
 use crate::wire::resolve::{Slots, instant, resolve};
 
@@ -46,7 +46,10 @@ pub const SIMULATE: Route = deciding(customer("POST", "/api/v1/simulate", READ))
     .description("Decides like `/recommend` or `/decisions`, but reserves and records nothing.");
 
 const fn deciding(route: Route) -> Route {
-    route.query(&["explain", "debug", "trace"]).request(Takes::Whole(Recommend::shape)).response::<Answer<'static>>()
+    route
+        .query(&["explain", "debug", "trace"])
+        .request(Takes::Whole(Recommend::shape))
+        .response::<RecommendAnswer<'static>>()
 }
 
 /// `POST /api/v1/recommend`: returns the best offers for a customer, and reserves units of their caps.
@@ -233,7 +236,7 @@ fn write(
     };
 
     let flow = decision.flow.key.and_then(|key| catalog.flows().get(key));
-    json_ok(&Answer {
+    json_ok(&RecommendAnswer {
         interaction_id: id,
         recommendation_id: id,
         customer_id: &body.customer_id.0,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Context;
 use hyper::StatusCode;
-use proffer_api::answers::{Answer, Entry, WhyNot};
+use proffer_api::answers::{Entry, RecommendAnswer, WhyNot};
 use proffer_api::limits::{BODY_BYTES_MAX, NAME_BYTES_MAX, PROPOSITIONS_MAX};
 use proffer_api::problem::Problem::Malformed;
 use proffer_api::wire::value::{self, Json};
@@ -117,7 +117,7 @@ impl Comparer {
 
     async fn find_differences(&self, request: &Value, old: &[String]) -> anyhow::Result<Compared> {
         let answer = retry(|| self.client.post("/simulate", request)).await?;
-        let Answer { customer_id, decisions, .. } = typed(&answer)?;
+        let RecommendAnswer { customer_id, decisions, .. } = typed(&answer)?;
         let new: Vec<&str> = decisions.iter().map(Entry::offer_id).collect();
         let mut differences = Vec::new();
         let mut warnings = Vec::new();

@@ -16,7 +16,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use hdrhistogram::Histogram;
 use hyper::Method;
-use proffer_api::answers::Answer;
+use proffer_api::answers::RecommendAnswer;
 use proffer_api::answers::cluster::Location;
 use proffer_launcher::Entrance;
 use serde_json::{Value, json};
@@ -218,7 +218,7 @@ async fn take(caller: &mut Caller, customer: u64) -> anyhow::Result<Option<Value
 }
 
 /// Returns true if an answer proposes the offer of this name.
-fn is_of(answer: &Answer<'_>, offer: &str) -> bool {
+fn is_of(answer: &RecommendAnswer<'_>, offer: &str) -> bool {
     propositions(answer).first().is_some_and(|first| first.offer_name == offer)
 }
 
