@@ -308,12 +308,14 @@ impl Client {
         let late = || format!("{url} has not answered within {ANSWER_MAX:?}");
         let answered = timeout(ANSWER_MAX, self.http.request(request)).await.with_context(late)?;
         let response = answered.map_err(|error| unreached(&url, error))?;
+
         let status = response.status();
         let mut body = response.into_body();
         if !status.is_success() {
             let bytes = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
             return Err(self.refused(status, &bytes));
         }
+
         while let Some(frame) = timeout(ANSWER_MAX, body.frame()).await.with_context(late)? {
             let frame = frame.with_context(|| format!("connection to {url} broke"))?;
             if let Some(bytes) = frame.data_ref() {
@@ -352,12 +354,14 @@ impl Client {
             request = request.header(*name, *value);
         }
         let request = request.body(Full::from(body)).with_context(|| format!("{url} cannot be asked for"))?;
+
         let answering = async {
             let response = self.http.request(request).await.map_err(|error| unreached(&url, error))?;
             let status = response.status();
             let bytes = response.into_body().collect().await.with_context(|| format!("connection to {url} broke"))?;
             anyhow::Ok((status, bytes.to_bytes()))
         };
+
         let patience = if ["/import", "/rows", "/model-files"].iter().any(|slow| path.contains(slow)) {
             IMPORT_ANSWER_MAX
         } else {
@@ -365,6 +369,7 @@ impl Client {
         };
         let answered = timeout(patience, answering).await;
         let (status, bytes) = answered.with_context(|| format!("{url} has not answered within {patience:?}"))??;
+
         if !status.is_success() {
             return Err(self.refused(status, &bytes));
         }

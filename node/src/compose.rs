@@ -237,6 +237,7 @@ impl Node {
             })
         });
         let certificate = certificate.transpose()?;
+
         let scheme = if certificate.is_some() { "https" } else { "http" };
         let connections = Arc::new(Connections::new(room_for_clients()?));
         let role = if composition.admin.is_some() { ListenerRole::Clients } else { ListenerRole::Whole };
@@ -244,29 +245,35 @@ impl Node {
         // Clients who take all of their connections leave these.
         let spare = || Arc::new(Connections::new(OPERATOR_CONNECTIONS_MAX));
         let operators = composition.admin.map(|admin| (admin, "--admin HOST:PORT", ListenerRole::Whole, spare()));
+
         let mut listeners = Vec::new();
         for (listen, option, role, connections) in [clients].into_iter().chain(operators) {
             let listener = TcpListener::bind(listen).await.map_err(|error| bind::explain(&error, listen, option))?;
             listeners.push((listener.local_addr()?, listener, role, connections));
         }
         let addresses: Vec<_> = listeners.iter().map(|(address, ..)| *address).collect();
+
         let serve = |(_, listener, role, connections)| {
             let service = switch.behind(role, folders(&composition, role));
             serve(listener, certificate.clone(), connections, service)
         };
         let servers: Vec<_> = listeners.into_iter().map(serve).collect();
+
         let console = addresses.last().filter(|_| composition.has_console);
         let console_url = console.map(|bound| {
             format!("{scheme}://{}{}", advertised(*bound, composition.advertise.as_deref()), proffer_console::PATH)
         });
+
         let recovered =
             recover(&composition, (addresses[0], console_url.clone()), connections, expiries, &switch).await;
         let abort = |_: &anyhow::Error| servers.iter().for_each(|server| server.ended.abort());
         let (handle, interface) = recovered.inspect_err(abort)?;
         let pending_key = PendingFirstKey::begin(handle.clone(), composition.first_key).await.inspect_err(abort)?;
         switch.open(interface.clone());
+
         let mut tasks = JoinSet::new();
         task::spawn_in(&mut tasks, memory::watch(handle.clone(), composition.memory_limit));
+
         let url_of = |address: &SocketAddr| format!("{scheme}://{address}");
         let url = url_of(&addresses[0]);
         let admin_url = addresses.get(1).map(url_of);
@@ -285,6 +292,7 @@ impl Node {
     /// When the server or the log fails to shut down.
     pub async fn stop(self) -> anyhow::Result<()> {
         self.handle.step_down().await;
+
         let until = Instant::now() + DRAIN_MAX;
         let ending = self.servers.into_iter().map(|Server { drain, ended }| {
             // It may have ended already.
@@ -297,6 +305,7 @@ impl Node {
                 Err(_) => tracing::warn!("calls were still under way after {DRAIN_MAX:?}"),
             }
         }
+
         let [outcomes, opt_outs] = self.interface.finish_site_writes(until).await;
         if outcomes + opt_outs > 0 {
             tracing::error!(
@@ -305,6 +314,7 @@ impl Node {
                 "the node stops before it could store these outcomes and opt-outs of sites"
             );
         }
+
         self.handle.shutdown().await;
         Ok(())
     }
@@ -322,10 +332,12 @@ async fn recover(
     let advertise = composition.advertise.as_deref();
     let issuer =
         composition.jwks.clone().map(|jwks| follow(vec![jwks.file.clone()], move || jwks.read())).transpose()?;
+
     let disk: Arc<dyn Disk> = match &composition.data {
         Some(directory) => Arc::new(FileDisk::open(directory)?),
         None => Arc::new(MemoryDisk::default()),
     };
+
     let unbound = |error| bind::explain(&error, peer, "--peer HOST:PORT");
     let listening = async {
         anyhow::Ok::<(Arc<dyn Network>, SocketAddr)>(match composition.peer_files.clone() {
@@ -349,6 +361,7 @@ async fn recover(
         })
     };
     let (network, peer) = listening.await.context("the port for other nodes does not open")?;
+
     let offload = Arc::new(Threads::start(tokio::runtime::Handle::current())?);
     let slowdown = test_slowdown().unwrap_or(1);
     let mut config = cluster::Config {
@@ -359,12 +372,14 @@ async fn recover(
         console_url,
         ..composition.cluster.clone()
     };
+
     let ports = ports(disk, network, offload.clone(), Arc::clone(&composition.clock));
     if let Some(discovery) = &composition.discovery {
         config.begin = discovery.begin(&config.peer_address, &ports).await?;
     }
     let handle = cluster::launch(config, ports).await?;
     switch.starting.know(handle.clone());
+
     let signing = Sha256::new().chain_update(TOKEN_KEY_CONTEXT).chain_update(handle.secret()).finalize().into();
     let token_keys = TokenKeys::new(TokenKey::new(1, &signing), Vec::new());
     let background = Some(offload.background().clone());
@@ -384,6 +399,7 @@ async fn recover(
         ..defaults
     };
     let interface = api::interface(handle.clone(), config);
+
     let waiting = handle.clone();
     let settled = task::spawn(async move { waiting.wait_until_started().await });
     if timeout(SETTLE_MAX, settled).await.is_err() {

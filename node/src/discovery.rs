@@ -69,10 +69,12 @@ impl Discovery {
         if !matches!(identity, Ok(Ok(identity)) if identity.cluster.is_none()) {
             return Ok(Begin::Neither);
         }
+
         ensure!(
             self.nodes.iter().any(|node| node == own),
             "--nodes does not list this node's peer address, {own}: add it to the list of every node. With the Helm chart, raise `replicas`"
         );
+
         let waiting = Waiting { address: own.to_owned(), nodes: self.nodes.clone(), process: ports.entropy.u64() };
         let answer = serde_json::to_vec(&waiting)?;
         // The answers end with this statement, so no caller hears "empty" from a node that has begun to join.
@@ -89,6 +91,7 @@ impl Discovery {
         let is_first = self.nodes.first().is_some_and(|first| first == own);
         let mut previous = Vec::new();
         let mut remind_at = Instant::now() + DISCOVERY_ANSWER_MAX;
+
         loop {
             let round = join_all(others.iter().map(|node| self.ask(node, own, ports))).await;
             let mut answers: Vec<_> = others.iter().copied().zip(&round).collect();
@@ -96,6 +99,7 @@ impl Discovery {
                 answers.sort_dyn_by_key(|(_, found)| **found != Found::Member);
                 return Begin::Join(answers.into_iter().map(|(node, _)| node.clone()).collect());
             }
+
             let unknown = answers.into_iter().filter_map(|(node, found)| match found {
                 Found::Unknown(reason) => Some(format!("{node}: {reason}")),
                 Found::Member | Found::Empty { .. } => None,
@@ -106,10 +110,12 @@ impl Discovery {
                 tracing::info!("all listed nodes are empty: founding a cluster");
                 return Begin::Bootstrap { shards: self.shards };
             }
+
             if !unknown.is_empty() && Instant::now() >= remind_at {
                 tracing::warn!(?unknown, "this node is empty, and waits for nodes that may have data");
                 remind_at = Instant::now() + DISCOVERY_REMIND;
             }
+
             previous = round;
             sleep(DISCOVERY_PAUSE).await;
         }

@@ -97,10 +97,12 @@ async fn ensure_first_key(handle: &Handle, first: &FirstKey) -> anyhow::Result<(
         let command = Command { tenant: tenant.clone(), actor: Actor::system("start"), at, op };
         handle.change(command, deadline).await
     };
+
     let is_known = |id: &str| handle.authored(&tenant).is_some_and(|catalog| catalog.api_key(id).is_some());
     if !matches!(first, FirstKey::Kept) && handle.authored(&tenant).is_none() {
         accept_known(change(Op::CreateTenant).await)?;
     }
+
     let pepper = Pepper::of_cluster(&handle.secret());
     let new = |id: &str, name: &str, secret: &str| NewApiKey {
         id: id.to_owned(),
@@ -110,18 +112,21 @@ async fn ensure_first_key(handle: &Handle, first: &FirstKey) -> anyhow::Result<(
         expires_at: Timestamp::FOREVER,
         is_from_file: false,
     };
+
     match first {
         FirstKey::Dev => {
             let new = new(WELL_KNOWN_KEY, WELL_KNOWN_KEY, DEV_KEY);
             if handle.verify_api_key(&new.mac)?.is_some() {
                 return Ok(());
             }
+
             let is_closed = handle.authored(&tenant).is_some_and(|catalog| catalog.api_keys().next().is_some());
             if is_closed && !handle.other_nodes().is_empty() {
                 bail!(
                     "this cluster has keys and nodes of its own, and --dev would open all of them: start the node without it"
                 );
             }
+
             // Somebody may have given it another secret.
             let again = Op::RotateApiKey {
                 id: WELL_KNOWN_KEY.to_owned(),
@@ -142,6 +147,7 @@ async fn ensure_first_key(handle: &Handle, first: &FirstKey) -> anyhow::Result<(
                     made => accept_known(made)?,
                 }
             }
+
             if is_known(WELL_KNOWN_KEY) {
                 match change(Op::RevokeApiKey { id: WELL_KNOWN_KEY.to_owned() }).await {
                     Err(Error::Refused(Refusal::Conflict { .. })) => return Err(open_to_everybody()),

@@ -154,15 +154,18 @@ fn serve_within(
         http.timer(TokioTimer::new()).header_read_timeout(patience).max_buf_size(HEAD_BYTES_MAX);
         // Never copy an answer into the connection's buffer: its tenant is charged only while the original lives.
         http.writev(true);
+
         let conversations = GracefulShutdown::new();
         // Who is still shaking hands when the server ends has asked for nothing yet.
         let (serving, _) = watch::channel(());
+
         loop {
             let (stream, client, place) = tokio::select! {
                 biased;
                 _ = &mut drained => break,
                 accepted = clients.next() => accepted,
             };
+
             let acceptor = certificate.as_ref().map(|current| TlsAcceptor::from(current.load_full()));
             let responder = responder.clone();
             let http = http.clone();
@@ -181,6 +184,7 @@ fn serve_within(
                         },
                     },
                 };
+
                 if let Err(error) = ended {
                     // Clients come and go as they please.
                     tracing::debug!(%error, "a connection ended early");
@@ -188,6 +192,7 @@ fn serve_within(
                 drop(place);
             });
         }
+
         drop((clients, serving));
         conversations.shutdown().await;
     });
@@ -209,20 +214,24 @@ where
     let begun = Instant::now();
     let paused = &AtomicU64::new(0);
     let responder = &responder;
+
     let service = service_fn(move |request: hyper::Request<Incoming>| async move {
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(client);
+
         let until = paused.load(Ordering::Relaxed);
         if until > 0 {
             sleep_until(begun + Duration::from_nanos(until)).await;
             paused.store(0, Ordering::Relaxed);
         }
+
         let response = responder.respond(request).await;
         if let Some(Pause(length)) = response.extensions().get() {
             paused.store((begun.elapsed() + *length).as_nanos() as u64, Ordering::Relaxed);
         }
         Ok::<_, Infallible>(response)
     });
+
     let mut stream = TimeoutWriter::new(stream);
     stream.set_timeout(Some(patience));
     let connection = http.serve_connection(TokioIo::new(Box::pin(stream)), service);

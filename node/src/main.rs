@@ -41,6 +41,7 @@ async fn run(cli: Cli, matches: &ArgMatches) -> anyhow::Result<()> {
         exporter.finish().await;
         return served;
     }
+
     log::start(cli.log_format);
     match cli.command {
         Command::Serve(args) => serve::run(&args).await,

@@ -109,10 +109,12 @@ impl PeerFiles {
     pub fn read(&self, host: &ServerName<'_>) -> anyhow::Result<PeerTls> {
         let (chain, key) = self.pair.read()?;
         let roots = Arc::new(authorities(&self.authority)?);
+
         let refused = || format!("other nodes would not accept {}", self.pair.certificate.display());
         check_signed(&chain, &roots, host).with_context(refused)?;
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider()).build()?;
         verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).with_context(refused)?;
+
         let accepts = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
         let accepts = accepts.with_client_cert_verifier(verifier).with_single_cert(chain.clone(), key.clone_key());
         let unfit = || format!("cannot talk to other nodes with {}", self.pair.certificate.display());
@@ -120,6 +122,7 @@ impl PeerFiles {
         let dials = dials.with_root_certificates(roots).with_client_auth_cert(chain, key);
         let mut accepts = accepts.with_context(unfit)?;
         let mut dials = dials.with_context(unfit)?;
+
         // Who resumes a session shows no certificate: one that has expired or lost its authority would go on.
         accepts.send_tls13_tickets = 0;
         dials.resumption = Resumption::disabled();
@@ -191,12 +194,14 @@ fn follow_every<T: Send + Sync + 'static>(
     let mut polls = 0;
     let current = Arc::new(ArcSwap::from_pointee(read()?));
     let followed = Arc::downgrade(&current);
+
     task::spawn(async move {
         loop {
             tokio::time::sleep(pause).await;
             let Some(current) = followed.upgrade() else { return };
             let now = contents(&files);
             polls += 1;
+
             if now == seen {
                 if polls % CERTIFICATES_REMIND == 0 {
                     // Says again what is about to expire.
@@ -204,6 +209,7 @@ fn follow_every<T: Send + Sync + 'static>(
                 }
                 continue;
             }
+
             // Certificate and key are seldom replaced in one moment: what does not fit yet is read again at each look.
             match read() {
                 Ok(fresh) => {

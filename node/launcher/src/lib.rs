@@ -86,6 +86,7 @@ impl Process {
         let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr).spawn();
         let child = child.with_context(|| format!("cannot run {}", command.get_program().display()))?;
         let mut process = Process { child, url: Arc::default(), log: log.map(Path::to_owned) };
+
         let stdout = process.child.stdout.take().context("stdout is piped")?;
         let url = Arc::clone(&process.url);
         std::thread::Builder::new().spawn(move || {
@@ -94,6 +95,7 @@ impl Process {
             // A full pipe would block the node.
             lines.for_each(drop);
         })?;
+
         Ok(process)
     }
 

@@ -79,6 +79,7 @@ impl FileDisk {
         make_durably(&path).map_err(failed)?;
         warn_if_public(&path);
         let directory = File::open(&path).map_err(failed)?;
+
         let lock_file =
             OpenOptions::new().create(true).truncate(false).mode(0o600).write(true).open(path.join(LOCK_NAME));
         let lock = lock_file.map_err(failed)?;
@@ -90,6 +91,7 @@ impl FileDisk {
             ),
             Err(TryLockError::Error(error)) => return Err(failed(error)),
         }
+
         let disk = FileDisk { path, directory, open: Mutex::default(), _lock: lock };
         #[cfg(target_os = "linux")]
         disk.evict_cached_pages()?;

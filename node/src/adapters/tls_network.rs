@@ -84,6 +84,7 @@ async fn accept(listener: TcpListener, certificates: Arc<ArcSwap<PeerTls>>, call
     let mut shaking = JoinSet::new();
     let places = Arc::new(Connections::new(PEER_HANDSHAKES_MAX));
     let refusals = Arc::new(RefusalLog::default());
+
     loop {
         let accepted = tokio::select! {
             biased;
@@ -98,10 +99,12 @@ async fn accept(listener: TcpListener, certificates: Arc<ArcSwap<PeerTls>>, call
                 Err(_) => return,
             },
         };
+
         let Some(place) = places.take(from.ip()) else {
             refusals.note(from, "its address has too many handshakes under way");
             continue;
         };
+
         let refusals = Arc::clone(&refusals);
         let acceptor = TlsAcceptor::from(Arc::clone(&certificates.load().accepts));
         let callers = callers.clone();

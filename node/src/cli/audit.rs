@@ -96,11 +96,13 @@ fn verified(export: &Path, head: Option<&Path>, signer: Option<&str>) -> anyhow:
         Ok(None) => bail!("{} has no entries", export.display()),
         Err((line, why)) => bail!("{}:{line}: {why}", export.display()),
     };
+
     let mut said = format!("entries {} to {} are whole", part.first, part.last);
     if let Some(file) = head {
         let value = value::read(&read(file)?).ok().with_context(|| format!("{} is no JSON", file.display()))?;
         let signed = SignedHead::read(&value, &mut Faults::new());
         let signed = signed.with_context(|| format!("{} is no head of an audit trail", file.display()))?;
+
         ensure!(signed.is_genuine(), "{}: the signature is not of this head", file.display());
         let signed_by = signed.public_key.to_string();
         ensure!(
@@ -108,6 +110,7 @@ fn verified(export: &Path, head: Option<&Path>, signer: Option<&str>) -> anyhow:
             "{}: signed with another key, {signed_by}",
             file.display()
         );
+
         ensure!(
             (part.first..=part.last).contains(&signed.number),
             "the head is entry {}, which the export does not have",
@@ -120,11 +123,13 @@ fn verified(export: &Path, head: Option<&Path>, signer: Option<&str>) -> anyhow:
             "entry {} is another one than the cluster signed",
             signed.number
         );
+
         said += &format!(", up to {} as signed by {signed_by}", signed.number);
         if signer.is_none() {
             said += "; whether that is your cluster's key was not asked (--signer)";
         }
     }
+
     if part.first > 1 {
         said += &format!("; entries before {} are NOT in this file, and were not checked", part.first);
     }

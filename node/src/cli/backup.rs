@@ -219,10 +219,12 @@ async fn restore(
         lines.extend(read_opt_outs(file)?);
     }
     let exported_at = lines.iter().map(|line| line.exported_at).min();
+
     let (contents, replayed) = compose::restore(backup, data, list, lines, shards)
         .await
         .with_context(|| format!("cannot restore into {}", data.display()))?;
     let Replayed { left_out, opt_outs: added, opt_outs_of_erased, opt_outs_of_unknown } = replayed;
+
     let mut consent = match exported_at {
         Some(at) => format!(
             "{added} opt-outs were replayed, and {opt_outs_of_erased} of erased customers were left out. Repeat the opt-outs after {}.",
@@ -234,6 +236,7 @@ async fn restore(
         None => "0 opt-outs were replayed, because the export is empty. Repeat the opt-outs made since the export."
             .to_owned(),
     };
+
     for earlier in opt_outs.iter().flat_map(|file| kept_copies(file)) {
         let earlier = earlier.display();
         write!(
@@ -241,6 +244,7 @@ async fn restore(
             "\nWARNING: an earlier restore left opt-outs in {earlier}. Import that file unless you have, and delete it."
         )?;
     }
+
     if opt_outs_of_unknown > 0 {
         write!(
             consent,
@@ -249,6 +253,7 @@ async fn restore(
             opt_outs.iter().map(|file| keep_copy(file)).collect::<Vec<_>>().join(", ")
         )?;
     }
+
     let erased = match document {
         Some(Erasures { listed_at, .. }) => {
             format!("{left_out} erased profiles were left out. Repeat the erasures after {listed_at}.")
@@ -257,6 +262,7 @@ async fn restore(
             "WARNING: customers who were erased since this backup are back. --erasures FILE leaves them out.".to_owned()
         }
     };
+
     let data = data.display();
     let shards = shards.map_or(String::new(), |shards| format!(" with a shard count of {shards}"));
     Ok(format!(

@@ -44,6 +44,7 @@ fn describe(Budgets { items, total, yesterday, unreachable_nodes, .. }: Budgets<
         };
         table.add_row([item.offer_name, item.key, &used, &planned, state, &item.summary]);
     }
+
     let mut lines = vec![match items.len() {
         0 => "No active offer has a paced or an exhausted budget.".to_owned(),
         _ => fitted(table).to_string(),

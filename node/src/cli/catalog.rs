@@ -79,6 +79,7 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
             for flow in entities.get_mut(EntityKind::Flow.as_str()).into_iter().flatten() {
                 add_published_config(&client, flow).await?;
             }
+
             let mut settings: Map<String, Value> = typed(&client.get("/settings").await?)?;
             settings.retain(|name, _| !["revision", "updatedAt"].contains(&name.as_str()));
             let catalog = CatalogFile { settings: Some(settings), entities };
@@ -91,6 +92,7 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
         CatalogCommand::Apply { file, publish, prune } => {
             let mut catalog = read(&file)?;
             let diff = diff(&client, &file, &catalog, (prune, publish)).await?;
+
             // Rules must be deleted before the offers that they name, so those offers are paused first.
             for (kind, line) in diff.gone.iter().filter_map(|missing| missing.pause.clone()) {
                 catalog.entities.entry(kind.as_str().to_owned()).or_default().push(line);
@@ -98,17 +100,20 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
             // Once approval is required, nothing can be deleted directly.
             let settings = catalog.settings.as_mut().filter(|_| !diff.gone.is_empty());
             let approval = settings.and_then(|settings| settings.remove_entry("requireApproval"));
+
             warn(&import(&client, &file, &catalog, &format!("wait=all&publish={publish}")).await?);
             for (_, Change { id, .. }) in
                 diff.changes().filter(|(kind, _)| !publish && *kind == EntityKind::Flow.as_str())
             {
                 eprintln!("warning: the flow {id} is written and NOT LIVE: `apply --publish` puts it in force");
             }
+
             for Missing { path, name, .. } in &diff.gone {
                 let path = format!("/api/v1{path}?wait=all");
                 let removed = client.call(Method::DELETE, &path, &Value::Null).await;
                 removed.with_context(|| format!("{name} is still there"))?;
             }
+
             if let Some(approval) = approval {
                 let last = CatalogFile { settings: Some(Map::from_iter([approval])), ..CatalogFile::default() };
                 warn(&import(&client, &file, &last, "wait=all").await?);
@@ -147,6 +152,7 @@ async fn authored(client: &Client) -> anyhow::Result<Catalog> {
         let kept = members.filter(is_kept).map(|(name, value)| (name.clone(), value.clone()));
         all.entry(kind.as_str().to_owned()).or_default().push(kept.collect());
     };
+
     for kind in EntityKind::ALL.iter().filter(|kind| **kind != EntityKind::SubCategory) {
         let mut cursor = Some(String::new());
         while let Some(after) = cursor {
@@ -276,6 +282,7 @@ fn missing(here: &Catalog, catalog: &Catalog) -> anyhow::Result<Vec<Missing>> {
             competing.insert(text(offer, "id"));
         }
     }
+
     let mut missing = Vec::new();
     for kind in EntityKind::REFERRED_FIRST.into_iter().rev() {
         let word = kind.as_str();
@@ -285,10 +292,12 @@ fn missing(here: &Catalog, catalog: &Catalog) -> anyhow::Result<Vec<Missing>> {
             ["id", name].iter().filter_map(|member| entity.get(*member)?.as_str().map(str::to_owned)).collect()
         };
         let named: BTreeSet<String> = of_file.flat_map(words).collect();
+
         for entity in here.get(word).into_iter().flatten() {
             if words(entity).iter().any(|word| named.contains(word)) {
                 continue;
             }
+
             let id = text(entity, "id");
             let above = match kind {
                 EntityKind::SubCategory => {
@@ -297,6 +306,7 @@ fn missing(here: &Catalog, catalog: &Catalog) -> anyhow::Result<Vec<Missing>> {
                 _ => String::new(),
             };
             let path = format!("{above}/{word}/{}", segment(id));
+
             let is_live = match kind {
                 EntityKind::Offer => {
                     record::<Offer>(entity.clone())?.status == Status::Active && competing.contains(id)
@@ -307,6 +317,7 @@ fn missing(here: &Catalog, catalog: &Catalog) -> anyhow::Result<Vec<Missing>> {
                 }
                 _ => false,
             };
+
             let line = [("id", id), ("status", "paused")].map(|(name, value)| (name.to_owned(), json!(value)));
             let pause = is_live.then(|| (kind, Map::from_iter(line)));
             let may_have_history = [EntityKind::Offer, EntityKind::Category, EntityKind::Channel].contains(&kind);
@@ -344,18 +355,21 @@ fn say(here: &Catalog, diff: &Diff) -> anyhow::Result<()> {
         // Entities of two kinds may share an id. Such an id is printed as it is.
         names.entry(id).and_modify(|known| *known = None).or_insert(Some(name));
     }
+
     let mut out = std::io::stdout().lock();
     for (kind, Change { id, before, after, .. }) in diff.changes() {
         let (Some(before), Some(after)) = (before.as_object(), after.as_object()) else {
             writeln!(out, "+ {kind} {}", after.get("name").unwrap_or(&Value::Null))?;
             continue;
         };
+
         let entity = here.get(kind).into_iter().flatten().find(|entity| text(entity, "id") == id);
         if kind == SETTINGS {
             writeln!(out, "~ {kind}")?;
         } else {
             writeln!(out, "~ {kind} {}", entity.and_then(|entity| entity.get("name")).unwrap_or(&json!(id)))?;
         }
+
         let members: BTreeSet<_> = before.keys().chain(after.keys()).collect();
         // An offer's `category` repeats its `categoryId`.
         for name in members.into_iter().filter(|name| !["revision", "updatedAt", "category"].contains(&name.as_str())) {
@@ -364,6 +378,7 @@ fn say(here: &Catalog, diff: &Diff) -> anyhow::Result<()> {
             writeln!(out, "    {name}: {before} -> {after}")?;
         }
     }
+
     for Missing { name, .. } in &diff.gone {
         writeln!(out, "- {name}")?;
     }

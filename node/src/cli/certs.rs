@@ -65,6 +65,7 @@ pub fn run(CertsCommand::Init { out, days, nodes }: CertsCommand) -> anyhow::Res
 pub fn make(directory: &Path, nodes: &[String], days: u16) -> anyhow::Result<Vec<PathBuf>> {
     let nodes = nodes.iter().map(|node| named(directory, node)).collect::<anyhow::Result<Vec<_>>>()?;
     std::fs::create_dir_all(directory).with_context(|| format!("cannot make {}", directory.display()))?;
+
     let [certificate, key] = AUTHORITY.map(|name| directory.join(name));
     let mut made = Vec::new();
     let signing = if key.exists() {
@@ -76,9 +77,11 @@ pub fn make(directory: &Path, nodes: &[String], days: u16) -> anyhow::Result<Vec
         write(&certificate, &authority()?.self_signed(&signing)?.pem(), &mut made)?;
         signing
     };
+
     // The same name and key make the same authority: its certificate need not be read.
     let issuer = Issuer::new(authority()?, signing);
     let roots = Arc::new(authorities(&certificate)?);
+
     for (hosts, files) in nodes {
         let names = hosts.iter().map(String::as_str).chain(ITSELF).map(str::to_owned).collect::<Vec<_>>();
         let mut params = CertificateParams::new(names)?;
@@ -87,11 +90,13 @@ pub fn make(directory: &Path, nodes: &[String], days: u16) -> anyhow::Result<Vec
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
+
         let key = KeyPair::generate()?;
         let signed = params.signed_by(&key, &issuer)?;
         // The authority may be another's, who does not go by the name that this command gives.
         let foreign = || format!("{} was not made by this command: sign with what made it", certificate.display());
         check_signed(&[signed.der().clone()], &roots, &ServerName::try_from("localhost")?).with_context(foreign)?;
+
         write(&files[1], &key.serialize_pem(), &mut made)?;
         write(&files[0], &signed.pem(), &mut made)?;
     }

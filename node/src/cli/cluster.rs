@@ -168,6 +168,7 @@ impl ClusterCommand {
         let read = |path: &str| (Method::GET, path.to_owned(), Value::Null);
         let change = |path: String, body: Value| (Method::POST, path, body);
         let none = || json!({});
+
         match self {
             ClusterCommand::Status => read("/cluster/status"),
             ClusterCommand::Shards | ClusterCommand::Wait { .. } | ClusterCommand::Autoscale { max_shards: None } => {
@@ -255,12 +256,14 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
         ClusterCommand::Remove { timeout, .. } => repeat_while_copying(call, timeout).await?,
         _ => call().await.map_err(with_runbooks)?,
     };
+
     let mut out = std::io::stdout().lock();
     match args.output {
         Output::Table => write!(out, "{}", args.command.render(&answer)?),
         Output::Json => writeln!(out, "{:#}", args.command.as_json(&answer)),
     }
     .context("cannot write the answer")?;
+
     anyhow::ensure!(
         !matches!(args.command, ClusterCommand::Doctor) || typed::<Diagnosis>(&answer)?.findings.is_empty(),
         "the doctor found problems, which docs/operations/monitoring.md explains; {RUNBOOKS}"
@@ -274,6 +277,7 @@ async fn wait(client: &Client, path: &str, seconds: u32, nodes: usize) -> anyhow
     let mut reasons = vec!["the node does not answer".to_owned()];
     let is_final =
         |Problem { status, .. }: &Problem| status.is_client_error() && *status != StatusCode::TOO_MANY_REQUESTS;
+
     let settled = timeout(Duration::from_secs(seconds.into()), async {
         loop {
             match client.call(Method::GET, path, &Value::Null).await {
@@ -294,9 +298,11 @@ async fn wait(client: &Client, path: &str, seconds: u32, nodes: usize) -> anyhow
             sleep(WAIT_POLL).await;
         }
     });
+
     if let Ok(settled) = settled.await {
         return settled;
     }
+
     if reasons.len() > REASONS_LISTED_MAX {
         let more = reasons.drain(REASONS_LISTED_MAX..).count();
         reasons.push(format!("and {more} more"));
@@ -332,12 +338,14 @@ pub fn status(status: &Status) -> String {
             node.replicas.to_string(),
         ]);
     }
+
     let Status { cluster, shards, redundancy, catalog_revision, feature_level, .. } = status;
     let leader = status.meta_leader.map_or("no node".to_owned(), |node| node.to_string());
     let mut out = format!(
         "cluster {cluster} · shards: {shards} · redundancy: {redundancy} · feature level: {feature_level}\n\
          catalog: revision {catalog_revision}, led by {leader}\n{nodes}\n"
     );
+
     // Writing to a String cannot fail.
     let highest = status.nodes.iter().map(|node| node.feature_level).max().unwrap_or_default();
     for node in status.nodes.iter().filter(|node| node.feature_level < highest) {
@@ -346,6 +354,7 @@ pub fn status(status: &Status) -> String {
     if status.slots_to_move > 0 {
         let _ = writeln!(out, "scaling: {} hash slots have yet to move", status.slots_to_move);
     }
+
     for reason in &status.reasons {
         let _ = writeln!(out, "{} says: {reason}", status.node);
     }
@@ -379,6 +388,7 @@ fn shards(all @ Shards { shards, pending, .. }: &Shards) -> String {
             cell(becoming),
         ]);
     }
+
     let mut out = format!("{table}\n{}", autoscale(all));
     if !pending.is_empty() {
         out.push_str("the cluster has not settled; `proffer cluster wait` returns when it has\n");

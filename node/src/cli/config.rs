@@ -123,6 +123,7 @@ fn read(file: &Path) -> Result<Table, String> {
     let at = |why: &dyn std::fmt::Display| format!("{}: {why}", file.display());
     let text = std::fs::read_to_string(file).map_err(|error| at(&error))?;
     let table: Table = text.parse().map_err(|error: toml::de::Error| at(&error))?;
+
     let known = arguments();
     let mut options = Table::new();
     for (name, value) in table {
@@ -134,6 +135,7 @@ fn read(file: &Path) -> Result<Table, String> {
             .ok_or_else(|| at(&format!("{name} must be text, a number, true or false, or a list of these")))?;
         options.insert(name, value);
     }
+
     let is_said = |name: &str| options.get(name).is_some_and(|value| *value != Value::Boolean(false));
     match CONTRARY.iter().find(|(one, other)| is_said(one) && is_said(other)) {
         Some((one, other)) => Err(at(&format!("{one} and {other} do not go together"))),

@@ -91,6 +91,7 @@ impl DecideArgs {
         let mut body = Map::new();
         body.insert("customerId".into(), json!(self.customer));
         body.insert("explain".into(), json!(true));
+
         let given = [
             ("at", self.at.as_ref().map(|at| json!(at))),
             ("channel", self.channel.as_ref().map(|name| json!(name))),
@@ -103,6 +104,7 @@ impl DecideArgs {
             ("context", (!self.context.is_empty()).then(|| self.context.iter().cloned().collect())),
         ];
         body.extend(given.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))));
+
         let path = match (!self.is_real(), self.activities.is_empty()) {
             (true, _) => "/simulate",
             (false, true) => "/recommend",
@@ -122,6 +124,7 @@ pub async fn run(args: DecideArgs) -> anyhow::Result<()> {
     let is_unknown = !args.json && lacks_profile(&client, &args.customer).await;
     let answer =
         if args.why.is_some() { client.get(&args.why_not()?).await? } else { client.post(path, &body).await? };
+
     let mut out = std::io::stdout().lock();
     if args.json {
         writeln!(out, "{}", serde_json::to_string_pretty(&answer)?)?;
@@ -138,6 +141,7 @@ pub async fn run(args: DecideArgs) -> anyhow::Result<()> {
             write!(out, "{}", table::decision(&answer))?;
             answer.explanation.map(|explanation| explanation.warnings).unwrap_or_default()
         };
+
         for warning in warnings {
             writeln!(out, "Warning: {warning}.")?;
         }

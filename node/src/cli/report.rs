@@ -77,6 +77,7 @@ fn describe(report: &OfferReport<Vec<Row<'_>>>, group_by: &[String]) -> String {
         let names = names(row).into_iter().zip(is_grouped).filter_map(|(name, is_shown)| is_shown.then_some(name));
         table.add_row(names.chain(sums(row)));
     }
+
     table.set_content_arrangement(ContentArrangement::Disabled);
     for column in table.column_iter_mut() {
         column.set_padding((u16::from(column.index == 0), 1));
@@ -84,6 +85,7 @@ fn describe(report: &OfferReport<Vec<Row<'_>>>, group_by: &[String]) -> String {
             column.set_cell_alignment(CellAlignment::Right);
         }
     }
+
     let mut lines = vec![format!("{} to {} ({})", report.from, report.to, report.time_zone)];
     lines.push(if report.items.is_empty() {
         "Nothing was proposed or reported in this period.".to_owned()

@@ -281,11 +281,13 @@ impl ServeArgs {
         if peer.ip().is_unspecified() && !is_advertised && !(self.join.is_empty() && self.nodes.is_empty()) {
             bail!("the cluster cannot reach a node at {peer}: give --advertise HOST");
         }
+
         let certificate = match (&self.tls_cert, &self.tls_key) {
             (Some(certificate), Some(key)) => Some(Pair { certificate: certificate.clone(), key: key.clone() }),
             (None, None) => None,
             _ => bail!("--tls-cert and --tls-key go together"),
         };
+
         let peer_files = match (&self.peer_cert, &self.peer_key, &self.peer_ca) {
             (Some(certificate), Some(key), Some(authority)) => {
                 let pair = Pair { certificate: certificate.clone(), key: key.clone() };
@@ -372,6 +374,7 @@ pub async fn run(args: &ServeArgs) -> anyhow::Result<()> {
     let _file_too_large = signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))?;
     // In a container the node is process 1, which ignores signals without a handler.
     let mut stopped = pin!(stop_signal());
+
     let mut node = tokio::select! {
         biased;
         node = Node::start(args.composition()?) => node?,
@@ -382,6 +385,7 @@ pub async fn run(args: &ServeArgs) -> anyhow::Result<()> {
             std::process::exit(0)
         }
     };
+
     announce(&node, args.dev)?;
     notify_systemd(NotifyState::Ready);
     if let Some((asked, shards)) = args.shards.zip(node.shards())
@@ -394,11 +398,13 @@ pub async fn run(args: &ServeArgs) -> anyhow::Result<()> {
     if let Some(url) = &node.console_url {
         eprintln!("the console is at {url}");
     }
+
     let refused = tokio::select! {
         biased;
         stopped = stopped => stopped.map(|()| None)?,
         refused = node.refused() => Some(refused),
     };
+
     notify_systemd(NotifyState::Stopping);
     eprintln!("stopping: no new calls, finishing those under way");
     node.stop().await?;

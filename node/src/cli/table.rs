@@ -60,6 +60,7 @@ fn row(entry: &Entry<'_>) -> Vec<String> {
             (entry.rank, entry.offer_name, entry.placement, entry.score, entry.explanation.as_ref(), how)
         }
     };
+
     let factors = explanation.map(|explanation| &explanation.ranking_scores).map(|factors| {
         let worth = factors.pacing.as_ref().and_then(|pacing| pacing.unit_worth);
         [
@@ -73,6 +74,7 @@ fn row(entry: &Entry<'_>) -> Vec<String> {
             cell(worth.map(|Number(worth)| number(Number(-worth)))),
         ]
     });
+
     let mut cells = vec![rank.to_string(), offer.to_owned(), cell(placement), number(score)];
     cells.extend(factors.unwrap_or_default());
     cells.push(how.to_owned());
@@ -98,6 +100,7 @@ pub fn decision(answer: &RecommendAnswer<'_>) -> String {
         "how",
     ]);
     table.add_rows(answer.decisions.iter().map(row));
+
     let funnel = answer.meta.funnel;
     // Writing to a String cannot fail.
     let _ = writeln!(
@@ -114,6 +117,7 @@ pub fn decision(answer: &RecommendAnswer<'_>) -> String {
     );
     let _ = writeln!(out, "{}", fitted(table));
     let _ = writeln!(out, "P propensity · R relevance · I impact (business value) · E emphasis (priority)");
+
     for entry in &answer.decisions {
         let Entry::Standard(entry) = entry else { continue };
         let features = entry.explanation.iter().flat_map(|explanation| &explanation.ranking_scores.features);
@@ -122,6 +126,7 @@ pub fn decision(answer: &RecommendAnswer<'_>) -> String {
             let _ = writeln!(out, "#{} moved most by {}", entry.rank, effects.join(" · "));
         }
     }
+
     if let Some(explanation) = answer.explanation.as_ref().filter(|explanation| !explanation.removed.is_empty()) {
         let mut table = new_table(&["not proposed", "removed at", "why"]);
         for entry in &explanation.removed {

@@ -76,11 +76,13 @@ async fn tell(
         if count > 0 && !matches!(timeout(SPANS_SEND_MAX, exporter.export(batch)).await, Ok(Ok(()))) {
             lost.fetch_add(count, Ordering::Relaxed);
         }
+
         let is_time = is_last || said.is_none_or(|said| said.elapsed() >= SPANS_LOST_REMIND);
         if is_time && lost.load(Ordering::Relaxed) > 0 {
             tracing::warn!(lost = lost.swap(0, Ordering::Relaxed), "spans did not reach the collector");
             said = Some(Instant::now());
         }
+
         if is_last {
             return;
         }

@@ -42,6 +42,7 @@ impl Scrape {
         if now.iter().any(|page| samples(page, PROCESSOR_SECONDS).next().is_none()) {
             return format!("server costs are unknown: /metrics has no {PROCESSOR_SECONDS}");
         }
+
         let total = |pages: &[String], name: &str| pages.iter().flat_map(|page| samples(page, name)).sum::<f64>();
         let growth = |name: &str| total(now, name) - total(then, name);
         let entries = growth("proffer_shard_entries_total");
@@ -51,6 +52,7 @@ impl Scrape {
             false => "no entries".to_owned(),
         };
         let nodes = now.iter().map(|page| 1 + samples(page, "proffer_peer_up").count()).max().unwrap_or(0);
+
         format!(
             "server costs on {} of {nodes} nodes: {:.1} µs of processor a call, {batching}, {:.0} syncs/s, {:.0} frames/s",
             now.len(),

@@ -123,6 +123,7 @@ async fn measure(args: BenchArgs) -> anyhow::Result<()> {
         return bench.run().await;
     }
     let sample = serde_json::from_slice(&body(&args, 0)).context("--body is no JSON once {n} is a number")?;
+
     let own = match args.offers {
         Some(offers) => Some(OwnNode::start(offers).await?),
         None => None,
@@ -130,6 +131,7 @@ async fn measure(args: BenchArgs) -> anyhow::Result<()> {
     let target = own.as_ref().map_or(args.target.clone(), |own| own.target.clone());
     let client = Client::new(target)?;
     let args = BenchArgs { target: client.target().clone(), ..args };
+
     let sample = client.post(&args.path, &sample).await?;
     let answer = serde_json::to_string(&sample)?;
 
@@ -144,16 +146,19 @@ async fn measure(args: BenchArgs) -> anyhow::Result<()> {
     let at = |url: &String| Target { url: url.clone(), ..args.target.clone() };
     let ceiling = Nodes::new(vec![at(&ceiling_url)], args.customers);
     let nodes = Nodes::new([&args.target.url].into_iter().chain(&args.nodes).map(at).collect(), args.customers);
+
     closed_loop(&ceiling, &args, 1).await?;
     closed_loop(&nodes, &args, 1).await?;
     let full_ceiling = closed_loop(&ceiling, &args, args.seconds).await?;
     let before = Scrape::of(&nodes.targets).await;
     let full_node = closed_loop(&nodes, &args, args.seconds).await?;
     let costs = Scrape::of(&nodes.targets).await.costs_since(&before, full_node.latency_us.len());
+
     let rate = args.rate.unwrap_or((full_node.rate / 2.0) as u64).max(1);
     let half_ceiling = open_loop(&ceiling, &args, rate).await?;
     let half_node = open_loop(&nodes, &args, rate).await?;
     ceiling_process.kill().await?;
+
     let runs = Runs {
         full: [full_ceiling.corrected(args.clients), full_node.corrected(args.clients)],
         half: [half_ceiling, half_node],
@@ -169,6 +174,7 @@ async fn measure(args: BenchArgs) -> anyhow::Result<()> {
         answer.len()
     )?;
     writeln!(out, "{runs}full load: {costs}")?;
+
     if let Some(own) = own {
         own.process.kill().await?;
     }
@@ -193,6 +199,7 @@ impl fmt::Display for Runs {
             "{:34} {:>10} {:>8} {:>8} {:>8} {:>8} {:>8}",
             "run", "req/s", "p50", "p99", "p99.9", "max", "errors"
         )?;
+
         for (load, who, run) in [
             ("full load", "ceiling", full_ceiling),
             ("full load", "node", full_node),
@@ -212,6 +219,7 @@ impl fmt::Display for Runs {
                 run.errors
             )?;
         }
+
         let times = |quantile| {
             let of = |run: &Measured| run.latency_us.value_at_quantile(quantile).max(1) as f64;
             of(half_node) / of(half_ceiling)
@@ -253,6 +261,7 @@ pub async fn serve_ceiling(answer: &str) -> anyhow::Result<()> {
             ([("content-type", "application/json")], bytes)
         }
     };
+
     let router = Router::new().route("/api/v1/{*path}", post(handler));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     writeln!(std::io::stdout(), "http://{}", listener.local_addr()?)?;
@@ -299,6 +308,7 @@ async fn run_workers(
     for _ in 0..workers {
         callers.push(Caller::open(nodes, Asking::Leader).await?);
     }
+
     let begin = Instant::now();
     let mut tasks = JoinSet::new();
     for mut caller in callers {
@@ -312,6 +322,7 @@ async fn run_workers(
                 if start > Instant::now() {
                     tokio::time::sleep_until(start).await;
                 }
+
                 let answer =
                     caller.send(number % args.customers, Method::POST, &args.path, body(&args, number)).await?;
                 errors += u64::from(answer.is_none());
@@ -320,6 +331,7 @@ async fn run_workers(
             anyhow::Ok((latency, errors))
         });
     }
+
     collect(tasks, begin).await
 }
 

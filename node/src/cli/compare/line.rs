@@ -119,6 +119,7 @@ impl Comparer {
         let answer = retry(|| self.client.post("/simulate", request)).await?;
         let RecommendAnswer { customer_id, decisions, .. } = typed(&answer)?;
         let new: Vec<&str> = decisions.iter().map(Entry::offer_id).collect();
+
         let mut differences = Vec::new();
         let mut warnings = Vec::new();
         let mut old_names = Vec::new();
@@ -138,6 +139,7 @@ impl Comparer {
                     continue;
                 }
             };
+
             old_names.push(self.name(id).to_owned());
             if let Some(position) = (0..new.len()).find(|index| new[*index] == id && !shared.contains(index)) {
                 shared.push(position);
@@ -148,6 +150,7 @@ impl Comparer {
                 differences.push(self.why_not(request, id, &mut warnings).await?);
             }
         }
+
         // Proffer's own offers first take the places of offers that lost by score, then those of other missing offers.
         let outranked = differences.iter().filter(|missing| missing.reason.reason == "rank").count();
         let vacant = differences.len();
@@ -162,10 +165,12 @@ impl Comparer {
             };
             differences.push(Difference::new(Kind::Added, reason, self.name(entry.offer_id())));
         }
+
         if let Some(&[_, earlier]) = shared.windows(2).find(|pair| pair[0] > pair[1]) {
             let reason = ("order", "Proffer puts the offer before one that the old system put first");
             differences.push(Difference::new(Kind::Order, reason, self.name(new[earlier])));
         }
+
         let proffer = new.iter().map(|id| self.name(id).to_owned()).collect();
         Ok(Compared { customer_id: customer_id.to_owned(), old: old_names, proffer, differences, warnings })
     }
@@ -176,10 +181,12 @@ impl Comparer {
         let answer = retry(|| self.client.post(&path, request)).await?;
         let why: WhyNot<'_> = typed(&answer)?;
         warnings.extend(why.warnings);
+
         let Some(removed) = why.removed else {
             let reason = ("varies", "a second dry run proposed the offer, as with exploration");
             return Ok(Difference::new(Kind::Missing, reason, self.name(id)));
         };
+
         let mut difference = Difference::new(Kind::Missing, (removed.stage, &removed.detail), self.name(id));
         difference.reason.rule_id = removed.rule_id.map(str::to_owned);
         // The first and the last sentence repeat the two answers.
@@ -199,20 +206,24 @@ fn parse(text: &[u8]) -> Result<(Value, Vec<String>), String> {
     if text.len() > BODY_BYTES_MAX {
         return Err(format!("is longer than {BODY_BYTES_MAX} bytes: NDJSON has one object a line"));
     }
+
     // The node's parser refuses a number that would lose digits, and a member that appears twice.
     let line = value::read(text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)).map_err(|problem| match problem {
         Malformed { message, .. } => format!("is not valid JSON: {message}"),
         other => other.detail(),
     })?;
+
     let Value::Object(mut members) = json!(Json(&line)) else { return Err("must be an object".to_owned()) };
     let Some(Value::Object(mut request)) = members.remove("request") else {
         return Err("/request: must be an object, the body of a recommend call".to_owned());
     };
+
     let is_name = |name: &String| (1..=4 * NAME_BYTES_MAX).contains(&name.len());
     let offers = members.remove("offers").and_then(|offers| serde_json::from_value::<Vec<String>>(offers).ok());
     let offers = offers.filter(|offers| offers.len() <= PROPOSITIONS_MAX as usize && offers.iter().all(is_name));
     let offers =
         offers.ok_or_else(|| format!("/offers: must list up to {PROPOSITIONS_MAX} ids or names, as strings"))?;
+
     if let Some(name) = members.keys().next() {
         return Err(format!("/{name}: unknown field; a line has only request and offers"));
     }

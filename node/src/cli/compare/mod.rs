@@ -54,9 +54,11 @@ pub async fn run(args: CompareArgs) -> anyhow::Result<()> {
     if is_gzip {
         reader = Box::new(BufReader::new(flate2::bufread::MultiGzDecoder::new(reader)));
     }
+
     let comparer = Arc::new(Comparer::new(Client::new(args.target)?).await?);
     let lines = std::iter::from_fn(|| read_line(&mut reader).transpose()).zip(1_u64..);
     let lines = lines.filter(|(text, _)| !text.as_ref().is_ok_and(|text| text.trim_ascii().is_empty()));
+
     // Each line has a task, so that calls go on while this thread waits for input.
     let tasks = lines.map(|(text, number)| {
         let comparer = Arc::clone(&comparer);
@@ -66,6 +68,7 @@ pub async fn run(args: CompareArgs) -> anyhow::Result<()> {
         })
     });
     let mut results = stream::iter(tasks).buffered(usize::from(args.concurrency));
+
     let bar = ProgressBar::no_length().with_style(ProgressStyle::with_template("{human_pos} lines compared")?);
     let mut report = Report::new(usize::from(args.examples));
     let mut stopped = Ok(());
@@ -85,8 +88,10 @@ pub async fn run(args: CompareArgs) -> anyhow::Result<()> {
         bar.inc(1);
     }
     bar.finish_and_clear();
+
     let shown = if args.json { serde_json::to_string_pretty(&report)? } else { report.to_string() };
     writeln!(io::stdout().lock(), "{}", shown.trim_end())?;
+
     stopped?;
     ensure!(report.invalid == 0, "{name}: invalid lines, which were not compared: {}", report.invalid);
     ensure!(report.compared > 0, "{name} has no lines");

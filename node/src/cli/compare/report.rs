@@ -95,16 +95,19 @@ impl Report {
             [only] if only.reason.kind == Kind::Order => self.other_order += 1,
             _ => self.other_offers += 1,
         }
+
         self.warnings.extend(compared.warnings.iter().take(NAMED_MAX.saturating_sub(self.warnings.len())).cloned());
         for difference in &compared.differences {
             let causes = HIDDEN_CAUSES.iter().filter(|(reasons, _)| reasons.contains(&&*difference.reason.reason));
             self.warnings.extend(causes.map(|(_, warning)| (*warning).to_owned()));
+
             let group = self.groups.entry(difference.reason.clone()).or_default();
             if group.offers.len() < NAMED_MAX || group.offers.contains_key(&difference.offer) {
                 *group.offers.entry(difference.offer.clone()).or_default() += 1;
             } else {
                 group.unlisted += 1;
             }
+
             if std::mem::replace(&mut group.last_line, line) == line {
                 continue;
             }
@@ -168,6 +171,7 @@ impl fmt::Display for Report {
         if self.invalid > 0 {
             writeln!(out, "Invalid lines: {}", self.invalid)?;
         }
+
         let mut kind = None;
         for NamedGroup { reason, group } in sorted(&self.groups) {
             if kind.replace(reason.kind) != Some(reason.kind) {
@@ -181,6 +185,7 @@ impl fmt::Display for Report {
             writeln!(out, "  {} {}: {}", self.share(group.requests), reason.reason, reason.detail)?;
             write!(out, "{group}")?;
         }
+
         self.warnings.iter().try_for_each(|warning| write!(out, "\nWarning: {warning}."))
     }
 }

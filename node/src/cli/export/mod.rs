@@ -70,11 +70,13 @@ pub async fn run(ExportArgs { command, target }: ExportArgs) -> anyhow::Result<(
         ExportCommand::OptOuts { file } => file,
     };
     let Some(file) = file else { return write_opt_outs(&client, std::io::stdout()).await.map(drop) };
+
     let part = Part::of(&file);
     let written = create_private(&part.0)?;
     let count = write_opt_outs(&client, &written).await?;
     written.sync_all()?;
     fs::rename(&part.0, &file)?;
+
     Ok(writeln!(std::io::stdout(), "{}: opt-outs written: {count}", file.display())?)
 }
 

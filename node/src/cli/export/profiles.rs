@@ -122,14 +122,17 @@ struct Export<'a> {
 pub(super) async fn run(client: &Client, directory: &Path, has_history: bool) -> anyhow::Result<()> {
     // The files of an older export, such as the rows of a deleted schema, would be imported with the new ones.
     ensure!(!directory.exists(), "{} exists already: name a new folder", directory.display());
+
     let folder = Folder::create(directory.with_added_extension("part"))?;
     let mut export = Export { client, folder, has_history, schemas: BTreeMap::new() };
     export.write_all().await.context("nothing was exported")?;
+
     for (file, _) in export.folder.files.values_mut() {
         file.flush()?;
         file.get_ref().sync_all()?;
     }
     fs::rename(&export.folder.path, directory).with_context(|| format!("cannot create {}", directory.display()))?;
+
     let mut out = io::stdout().lock();
     for (name, (_, lines)) in &export.folder.files {
         writeln!(out, "{}: lines written: {lines}", directory.join(name).display())?;
@@ -145,6 +148,7 @@ impl Export<'_> {
         self.folder.open(PROFILES)?;
         self.write_schemas().await?;
         let (from, until) = self.write_profiles().await?;
+
         let targets = merge_targets(self.client, from, until).await?;
         if self.has_history && !targets.is_empty() {
             eprintln!(
@@ -159,6 +163,7 @@ impl Export<'_> {
                 answer => self.write_profile(typed(&answer?)?)?,
             }
         }
+
         // Opt-outs come last, so that they are as new as possible.
         self.folder.copy(self.client, "/opt-outs", OPT_OUTS).await
     }
@@ -205,6 +210,7 @@ impl Export<'_> {
 
     fn write_profile(&mut self, profile: Profile) -> anyhow::Result<()> {
         let Profile { customer_id, visitor, attributes: Opaque(attributes), segments, rows, history } = profile;
+
         // With its number, a line counts once even if a page of profiles was read twice.
         let mut seen = BTreeMap::<String, u32>::new();
         for Opaque(mut line) in history {
@@ -214,6 +220,7 @@ impl Export<'_> {
                 .extend([("customerId".to_owned(), json!(customer_id)), ("occurrence".to_owned(), json!(occurrence))]);
             self.folder.write(HISTORY, &line)?;
         }
+
         for (schema, Opaque(mut row)) in rows {
             let file = self.schemas.get(&schema);
             let file = file.with_context(|| format!("the schema {schema:?} is newer than the export: run it again"))?;
@@ -221,6 +228,7 @@ impl Export<'_> {
             row.as_object_mut().context(UNEXPECTED_ANSWER)?.insert(file.key.clone(), json!(customer_id));
             self.folder.write(&file.name, &row)?;
         }
+
         // Most visitors have only a history.
         if visitor && segments.is_empty() && attributes == json!({}) {
             return Ok(());
@@ -243,11 +251,13 @@ async fn merge_targets(client: &Client, from: Timestamp, until: Timestamp) -> an
     let mut has_gap = false;
     let mut position = format!("from={}", query_escaped(&(from - SLACK).to_string()));
     let mut is_done = false;
+
     while !is_done {
         let path = format!("/decision-log?limit={LOG_PAGE_MAX}&{position}");
         let answer = retry(|| client.get(&path)).await?;
         let page: Page<Vec<LogRecord<'_>>> = typed(&answer)?;
         is_done = page.up_to_date || page.items.is_empty();
+
         for record in page.items {
             let time = || record.time.parse::<Timestamp>().context(UNEXPECTED_ANSWER);
             match record.r#type {
@@ -260,6 +270,7 @@ async fn merge_targets(client: &Client, from: Timestamp, until: Timestamp) -> an
         }
         position = format!("cursor={}", query_escaped(&page.next_cursor));
     }
+
     if erasures > 0 {
         eprintln!("warning: customers erased during the export: {erasures}. The files may still have their data");
     }

@@ -73,6 +73,7 @@ fn read_sorted(bucket: BufWriter<SpooledTempFile>) -> io::Result<Vec<Line>> {
     let mut bytes = Vec::new();
     file.rewind()?;
     file.read_to_end(&mut bytes)?;
+
     let mut rest = &bytes[..];
     let mut lines = Vec::new();
     while let ([customer, number, length, ..], _) = rest.as_chunks() {
@@ -82,6 +83,7 @@ fn read_sorted(bucket: BufWriter<SpooledTempFile>) -> io::Result<Vec<Line>> {
         lines.push((customer, number as usize, json));
     }
     lines.sort_unstable_by_key(|(customer, number, _)| (*customer, *number));
+
     let mut seen = HashMap::<&[u8], u32>::new();
     let mut sorted = Vec::with_capacity(lines.len());
     for own in lines.chunk_by(|one, next| one.0 == next.0) {

@@ -35,6 +35,7 @@ fn check_text(names: [&str; 2], declared: &Declared, survey: &Survey, to: Type) 
         let message = format!("is new, but profiles have {twin:?}; give {rename}, or {keep} to have both");
         return Err(Question { message, answer: vec![rename] });
     }
+
     let [list, text] = [Type::List, Type::Text].map(|to| flag("type", name, to));
     let is_text = matches!(to, Type::Text | Type::Json) && !declared.is_key;
     match survey.lists.suspicion(names, survey.filled()).filter(|_| is_text) {
@@ -82,6 +83,7 @@ impl Column {
             Some(to) => (to, format!("--type says {to}")),
             None => declared.claims.first().cloned().unwrap_or_else(|| survey.infer()),
         };
+
         if let Some(id) = survey.whole_float.as_ref().filter(|_| declared.is_key && to == Type::Text && given.is_none())
         {
             let message = format!(
@@ -91,8 +93,10 @@ impl Column {
             );
             return Err(Question { message, answer: Vec::new() });
         }
+
         let list_warning = if given.is_none() { check_text(names, &declared, survey, to)? } else { None };
         let mark = if to == Type::List { survey.lists.mark() } else { '|' };
+
         // A column of empty cells and nulls writes no value, so it conflicts with nothing.
         let conflict = declared.claims.iter().find(|(other, _)| !other.agrees_with(to) && !survey.types.is_empty());
         let warning = match (conflict, given) {
@@ -133,6 +137,7 @@ impl Column {
                 .map(|id| format!("{id} has an earlier row; where they disagree, the later one wins")),
         };
         let warning = list_warning.or(warning);
+
         let ask = |doubt: String, option: &'static str, choices: [(&str, &str); 2]| {
             let flags = choices.map(|(value, meaning)| format!("{} ({meaning})", flag(option, name, value)));
             let or_text =
@@ -140,6 +145,7 @@ impl Column {
             let answer = vec![flag(option, name, choices[0].0)];
             Question { message: format!("{doubt}; give {}{or_text}", flags.join(" or ")), answer }
         };
+
         let mut decimal = setting(&options.decimal, names);
         let mut order = setting(&options.dates, names);
         if matches!(to, Type::Number | Type::Json) && decimal.is_none() {
@@ -150,9 +156,11 @@ impl Column {
             let choices = [("dmy", "day first"), ("mdy", "month first")];
             order = survey.order.notation().map_err(|doubt| ask(doubt, "dates", choices))?;
         }
+
         let decimal = decimal.unwrap_or(Decimal::Point);
         let order = order.unwrap_or(DateOrder::Dmy);
         let conversion = Conversion { to, items: declared.items.unwrap_or(Type::Text), mark, decimal, order };
+
         let example = survey.example().map(str::to_owned);
         let index = mapped.index;
         let is_renamed = mapped.target != name;
@@ -178,12 +186,14 @@ impl Column {
             Some(value) => (value, true),
             None => (if declared.is_key || self.has_guards { guard::code(cell) } else { cell.into() }, false),
         };
+
         if is_guarded && conversion.to == Type::Json {
             conversion.to = Type::Text;
         }
         if is_list && conversion.to != Type::List {
             conversion = Conversion { to: Type::List, items: conversion.to, ..conversion };
         }
+
         let is_active = if declared.is_status { answer(&value) } else { None };
         let cell = is_active.map_or(&*value, |is_active| if is_active { "active" } else { "paused" });
         match cell {

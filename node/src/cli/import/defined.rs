@@ -21,6 +21,7 @@ pub(super) fn remove_warnings(parts: &[Part], warnings: &mut BTreeSet<String>) -
     if !warnings.iter().any(|warning| warning.contains(NO_ATTRIBUTE) || warning.contains(NO_SEGMENT)) {
         return Ok(());
     }
+
     let mut attributes = BTreeSet::new();
     let mut segments = BTreeSet::new();
     for part in parts.iter().filter(|part| matches!(part.kind, Kind::Profiles | Kind::Entity(EntityKind::Schema))) {
@@ -34,6 +35,7 @@ pub(super) fn remove_warnings(parts: &[Part], warnings: &mut BTreeSet<String>) -
             segments.extend(items("segments").chain(items("addSegments")).filter_map(Value::as_str).map(str::to_owned));
         }
     }
+
     for name in attributes {
         let words = format!("{NO_ATTRIBUTE}{name:?}");
         warnings.retain(|warning| !warning.contains(&words));

@@ -14,15 +14,18 @@ pub(super) fn strip(cell: &str) -> Option<Cow<'_, str>> {
         let inner = cell.trim_matches(|letter: char| letter.is_whitespace() || INVISIBLE.contains(&letter));
         return Some(value(inner));
     }
+
     if let Some(formula) = cell.strip_prefix('=') {
         let literal = formula.strip_prefix("T(").and_then(|rest| rest.strip_suffix(')')).unwrap_or(formula);
         let inner = literal.strip_prefix('"')?.strip_suffix('"')?;
         return (!inner.replace("\"\"", "").contains('"')).then(|| inner.replace("\"\"", "\"").into());
     }
+
     let rest = cell.strip_prefix(['\'', '`'])?;
     if let Some(quoted) = rest.strip_suffix(['\'', '`']) {
         return is_digits(quoted).then_some(quoted.into());
     }
+
     let is_code = !rest.contains(' ')
         || rest.starts_with(|first: char| first.is_ascii_digit())
         || !rest.contains(char::is_lowercase);

@@ -74,16 +74,19 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
         }
         None => args.options.clone(),
     };
+
     let open = |file: &PathBuf| Source::new(file, &options).with_context(|| format!("cannot read {}", file.display()));
     let sources = args.files.iter().map(open).collect::<anyhow::Result<Vec<_>>>()?;
     options.check_columns(sources.iter().filter_map(Source::header).flat_map(|header| &header.names))?;
     if let Some(path) = &args.rejected {
         rejected::check_path(path, &sources)?;
     }
+
     let parts = read(&client, &sources, &options, args.dry_run).await?;
     let rejected = args.rejected.as_ref().filter(|_| !args.dry_run);
     let mut upload = Upload::new(&client, &parts, options.replace, rejected.is_some());
     upload.validate().await.context("nothing was written")?;
+
     let restricting =
         parts.iter().enumerate().find(|(index, part)| part.kind.restricts() && upload.faults.has_any(*index));
     if let Some((_, Part { kind, .. })) = restricting {
@@ -92,12 +95,14 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
             upload.faults
         );
     }
+
     // A bad line may be a refund, and no later import can lower its order.
     ensure!(
         upload.faults.lines() == 0 || !upload.has_orders(),
         "{}; nothing was written: correct every line of a history with orders, because a rejected refund would leave its order too high",
         upload.faults
     );
+
     if let Some(path) = rejected {
         keep_rejected(path, &sources[0], &parts, &upload)?;
     } else {
@@ -105,15 +110,18 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
         ensure!(upload.faults.lines() == 0, "{}; nothing was written{hint}", upload.faults);
     }
     upload.print_valid();
+
     let known = upload.faults.lines();
     if args.dry_run {
         defined::remove_warnings(&parts, &mut upload.warnings)?;
     } else {
         sources.iter().try_for_each(Source::check_unchanged)?;
     }
+
     let written = if args.dry_run { Ok(()) } else { upload.write().await };
     upload.print_warnings();
     written.context("a part may have been written, and it is safe to run the command again")?;
+
     if upload.faults.lines() > known {
         let path = rejected.with_context(|| format!("{}; all other lines were written", upload.faults))?;
         keep_rejected(path, &sources[0], &parts, &upload)?;
@@ -133,6 +141,7 @@ async fn read<'a>(
         .any(|source| source.header().is_some() && source.kind(options).is_ok_and(|kind| kind == Kind::Profiles));
     let mut input =
         Input { client, options, prints_columns, has_profiles, parts: Vec::new(), earlier: Earlier::default() };
+
     let mut refusal = String::new();
     let mut all = Unclear::default();
     for source in sources {
@@ -142,6 +151,7 @@ async fn read<'a>(
             upload.validate_schemas().await.context("nothing was written")?;
             ensure!(upload.faults.lines() == 0, "{}; nothing was written", upload.faults);
         }
+
         if let Err(error) = input.add(source).await {
             let unclear: Unclear = error.downcast().with_context(|| format!("cannot import {source}"))?;
             let assumption = source.header().map(|header| header.assumption()).unwrap_or_default();
@@ -149,11 +159,13 @@ async fn read<'a>(
             all.0.extend(unclear.0);
         }
     }
+
     if !refusal.is_empty() {
         let advice =
             all.answers().map(|flags| format!("\nIf each first choice is right, run:\n  {}", command_with(&flags)));
         bail!("nothing was written{refusal}{}", advice.unwrap_or_default());
     }
+
     input.parts.sort_dyn_by_key(|part| part.kind.place());
     Ok(input.parts)
 }

@@ -69,6 +69,7 @@ impl Table<'_> {
         if let Some(question) = self.ask_for_identity(&all().collect::<Vec<_>>(), options) {
             return Err(Unclear(vec![question]));
         }
+
         let mut plan = Plan { columns: Vec::new(), skipped: Vec::new() };
         let mut questions = Vec::new();
         let is_choice =
@@ -77,11 +78,13 @@ impl Table<'_> {
         let mut unknown = Vec::new();
         let mut hints = BTreeSet::new();
         let mut ignored = Vec::new();
+
         for (column, declared) in mapped.iter().zip(declared.clone()) {
             let Mapped { name, target, is_explicit, .. } = *column;
             let is_tested = options.conditions.iter().any(|condition| condition.column == name);
             let mut ask =
                 |message, answer| questions.push(Question { message: format!("column {name:?}: {message}"), answer });
+
             // A column that an option names has precedence. So has `customerId` over `customer_id`.
             let is_displaced = |own: &Declared| {
                 let is_preferred =
@@ -106,6 +109,7 @@ impl Table<'_> {
                     None
                 }
             };
+
             let is_new = |own: &Declared| *self.kind == Kind::Profiles && own.claims.is_empty() && own.twin.is_none();
             let is_skipped =
                 |own: &Declared| options.skip_unknown && is_new(own) && !is_explicit && !options.names(name);
@@ -116,6 +120,7 @@ impl Table<'_> {
                 plan.skipped.push(name.to_owned());
                 continue;
             };
+
             let overlaps = |other: &&Column| other.declared.path.iter().zip(&declared.path).all(|(a, b)| a == b);
             if let Some(other) = plan.columns.iter().find(overlaps) {
                 ask(format!("sets the same value as {:?}; keep one of them", other.name), Vec::new());
@@ -126,6 +131,7 @@ impl Table<'_> {
                 Err(Question { message, answer }) => ask(message, answer),
             }
         }
+
         let mut tested =
             mapped.iter().filter(|column| options.conditions.iter().any(|test| test.column == column.name));
         let is_chosen = tested.any(|column| Consents::of(column.name, &self.surveys[column.index]).is_about_consent());
@@ -133,6 +139,7 @@ impl Table<'_> {
         if !unknown.is_empty() && !options.skip_unknown {
             questions.insert(0, self.ask_about_unknown(&unknown, &hints));
         }
+
         if questions.is_empty() { Ok(plan) } else { Err(Unclear(questions)) }
     }
 
@@ -175,6 +182,7 @@ impl Table<'_> {
             }
             Kind::Profiles | Kind::OptOuts | Kind::History | Kind::Entity(_) | Kind::Rows(_) => return None,
         };
+
         // With one column, the separator may be the fault.
         let first = names.first().filter(|name| !name.is_empty() && (names.len() > 1 || !name.contains(':')));
         let answer = guess.or(first).map(|name| flag("column", name, field));

@@ -41,6 +41,7 @@ fn copy(source: &Source, parts: &[Part], faults: &Faults, out: &mut dyn Write) -
         // The copy is UTF-8. The mark tells that to spreadsheets, and overrules `--encoding`.
         out.write_all("\u{feff}".as_bytes())?;
     }
+
     let mut by_kind = BTreeMap::new();
     for (index, part) in parts.iter().enumerate() {
         match &part.content {
@@ -75,6 +76,7 @@ fn copy(source: &Source, parts: &[Part], faults: &Faults, out: &mut dyn Write) -
             }
         }
     }
+
     if source.format == Format::Json {
         writeln!(out, "{}", serde_json::to_string_pretty(&by_kind)?)?;
     }

@@ -65,6 +65,7 @@ impl Template {
             write_text(name, out);
             out.push(b':');
             let value_start = out.len();
+
             match content {
                 Content::Cell(column) => {
                     let cell = match cells[column.index] {
@@ -74,6 +75,7 @@ impl Template {
                     };
                     let is_list = name == "value" && self.compares_with_list(cells);
                     faults.extend(column.write(cell, is_list, out).err());
+
                     if column.conversion.to == Type::List && !following.is_empty() {
                         let mut items: Vec<Value> = serde_json::from_slice(&out[value_start..]).unwrap_or_default();
                         following.iter().for_each(|row| faults.extend(add_items(column, row, &mut items).err()));
@@ -90,6 +92,7 @@ impl Template {
                     }
                 }
             }
+
             if out.len() == value_start { out.truncate(member_start) } else { out.push(b',') }
         }
         close(b'}', out);

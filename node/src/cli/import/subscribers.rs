@@ -59,6 +59,7 @@ impl<'a> Consents<'a> {
         // "Double opt-in" tells how somebody once subscribed, and stays yes afterward.
         let is_of_in = has(&NAMES_OF_IN) && !has(&["doubleopt"]);
         let yes_is_in = if has(&NAMES_OF_OUT) { Some(false) } else { is_of_in.then_some(true) };
+
         // A column of counts, such as "Unsubscribes", holds 0 and 1 too.
         let is_boolean = survey.values.iter().all(|cell| cell.parse::<u64>().is_err() || answer(cell).is_some());
         let is_in = |cell: &str| match plain(cell).as_str() {
@@ -66,6 +67,7 @@ impl<'a> Consents<'a> {
             word if CELLS_OF_OUT.contains(&word) => Some(false),
             _ => Some(answer(cell).filter(|_| is_boolean)? == yes_is_in?),
         };
+
         let cells =
             |meaning| survey.values.iter().map(String::as_str).filter(|cell| is_in(cell) == Some(meaning)).collect();
         Consents { name, survey, subscribed: cells(true), opted_out: cells(false), is_named: yes_is_in.is_some() }
@@ -107,6 +109,7 @@ impl<'a> Consents<'a> {
             ([_], [only]) if values.len() == 2 => vec![flag("where", name, only)],
             _ => suspicious.iter().map(|cell| flag("where", &format!("{name}!"), cell)).collect(),
         };
+
         let choose = match &answer[..] {
             [] => flag("where", name, "VALUE").to_string(),
             flags => flags.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "),

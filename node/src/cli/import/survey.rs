@@ -96,10 +96,12 @@ impl Survey {
         let mut surveys: Vec<Survey> =
             header.names.iter().chain(&header.constants).map(|_| Survey::default()).collect();
         let mut records = header.records(reader)?;
+
         let is_id = |name: &String| plain(name) == "customerid";
         let is_mapped_to_id =
             |name: &String| options.columns.iter().any(|(column, field)| column == name && is_id(field));
         let ids = header.names.iter().position(is_mapped_to_id).or_else(|| header.names.iter().position(is_id));
+
         let hasher = RandomState::new();
         let mut seen = BTreeSet::new();
         let mut above = String::new();
@@ -113,10 +115,12 @@ impl Survey {
             {
                 surveys[index].repeated = Some(Sample { line: records.line, cell: (*id).to_owned() });
             }
+
             if let Some(first) = cells.first().filter(|first| **first != above) {
                 surveys[0].runs += 1;
                 (*first).clone_into(&mut above);
             }
+
             for (survey, cell) in surveys.iter_mut().zip(cells) {
                 let guarded = guard::strip(cell);
                 survey.has_guards |= guarded.is_some() && cell.starts_with('\'');
@@ -129,6 +133,7 @@ impl Survey {
                 }
             }
         }
+
         if let Some(index) = ids {
             surveys[index].is_distinct = seen.len() <= IDS_MAX && surveys[index].repeated.is_none();
         }
@@ -143,12 +148,14 @@ impl Survey {
         if number::is_whole_float(cell) {
             self.whole_float.get_or_insert_with(sample);
         }
+
         if list::is_piped(cell) {
             return cell
                 .split('|')
                 .map(str::trim)
                 .for_each(|item| self.add_notation(item, Type::of(item), line, separator));
         }
+
         let bare = cell.trim_matches(['€', '$', '£', '¥', '%']);
         if bare.len() < cell.len() && Type::of(bare.trim()) == Type::Number {
             self.amount.get_or_insert_with(sample);

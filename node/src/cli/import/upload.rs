@@ -70,10 +70,12 @@ impl<'a> Upload<'a> {
         let mut bytes_left = LINKED_BYTES_MAX;
         let mut lines_left = BULK_LINES_MAX;
         let has_entities = self.parts.iter().any(|part| matches!(part.kind, Kind::Entity(_)));
+
         for (index, Part { source, kind, content, is_linked, .. }) in self.parts.iter().enumerate() {
             if !(*is_linked || has_entities && *kind != Kind::Profiles) {
                 continue;
             }
+
             let mut rest = content.lines(source, "checking").with_context(|| format!("cannot read {source}"))?;
             let bytes = if *is_linked { bytes_left } else { bytes_left.min(REFERRING_BYTES_MAX) };
             let lines = take_chunk(&mut rest, bytes, lines_left).with_context(|| format!("cannot read {source}"))?;
@@ -86,6 +88,7 @@ impl<'a> Upload<'a> {
                 bail!("{source} has too many {kind} for one command: split it");
             }
         }
+
         if !together.is_empty() {
             self.validate_together(&together).await?;
         }
@@ -135,6 +138,7 @@ impl<'a> Upload<'a> {
             self.valid[*part] = numbers.len();
             sent.push((*part, numbers));
         }
+
         let mut body = vec![b'{'];
         for (kind, list) in lists {
             write_text(&kind, &mut body);
@@ -144,6 +148,7 @@ impl<'a> Upload<'a> {
             body.push(b',');
         }
         close(b'}', &mut body);
+
         let answer = post(self.client, &self.url("/import", pass), "application/json", body).await;
         self.record(answer.and_then(|answer| Ok(typed::<ImportedCatalog>(&answer)?.kinds)), &sent)
     }
@@ -157,16 +162,19 @@ impl<'a> Upload<'a> {
         let mut together = std::mem::take(&mut self.together);
         let of_kind = |is_wanted: fn(&Kind) -> bool| (0..parts.len()).filter(move |part| is_wanted(&parts[*part].kind));
         let is_loaded = |part| together.iter().any(|(loaded, _)| *loaded == part);
+
         // Files of opt-outs keep their order, so they stay with each other.
         let has_opt_outs = of_kind(|kind| *kind == Kind::OptOuts).all(is_loaded);
         together.retain(|(part, _)| {
             matches!(parts[*part].kind, Kind::Entity(_)) || has_opt_outs && parts[*part].kind == Kind::OptOuts
         });
+
         for part in of_kind(|kind| *kind == Kind::Profiles)
             .chain(of_kind(|kind| *kind == Kind::OptOuts).filter(|_| !has_opt_outs))
         {
             self.write_part(part).await?;
         }
+
         if let [(part, _)] = together[..] {
             self.write_part(part).await?;
         } else if !together.is_empty() {
@@ -175,6 +183,7 @@ impl<'a> Upload<'a> {
             ensure!(refused == 0, "the node refused lines that had passed the check");
             together.iter().for_each(|(part, _)| self.print_count(*part, "written"));
         }
+
         for part in of_kind(|kind| matches!(kind, Kind::Rows(_) | Kind::History)) {
             self.write_part(part).await?;
         }
@@ -202,22 +211,26 @@ impl<'a> Upload<'a> {
             Some(checked) => checked.into_lines(format!("writing {source}"))?,
             None => content.lines(source, if pass == Pass::Check { "checking" } else { "writing" })?,
         };
+
         let is_unordered = pass == Pass::Check || *kind == Kind::History || *has_distinct_customers;
         let calls_max = if is_unordered { CALLS_MAX } else { 1 };
         let mut next = take_chunk(&mut lines, CHUNK_BYTES, CHUNK_LINES)?;
         let mut calls = VecDeque::new();
         let mut good = 0;
+
         loop {
             while calls.len() < calls_max && !next.is_empty() {
                 let (call, sent) = self.prepare(part, &next, pass);
                 calls.push_back((tokio::spawn(call), sent, next));
                 next = take_chunk(&mut lines, CHUNK_BYTES, CHUNK_LINES)?;
             }
+
             let Some((call, sent, chunk)) = calls.pop_front() else { return Ok(good) };
             self.add_unreadable(part, &chunk);
             if pass == Pass::Check {
                 self.keep_history(part, &chunk)?;
             }
+
             let (refused, mut is_rest_written) = self.record_chunk(call.await?, sent)?;
             if refused >= BAD_LINES_MAX && (pass == Pass::Write || self.faults.is_exhaustive) {
                 // The node lists every bad line of a call this small.
@@ -227,6 +240,7 @@ impl<'a> Upload<'a> {
                     is_rest_written &= self.record_chunk(call.await, sent)?.1;
                 }
             }
+
             self.faults.print(self.parts);
             // Only a shard knows of some faults, such as a merged id. They must not keep the rest of the file out.
             ensure!(pass == Pass::Check || is_rest_written, "the node refused lines that had passed the check");
@@ -269,6 +283,7 @@ impl<'a> Upload<'a> {
         let client = self.client.clone();
         let url = self.url(&self.parts[part].kind.path(), pass);
         let is_rows = matches!(self.parts[part].kind, Kind::Rows(_));
+
         let call = async move {
             if body.is_empty() {
                 return Ok(Vec::new());
@@ -317,6 +332,7 @@ impl<'a> Upload<'a> {
                         !needs_approval,
                         "this tenant requires approval, so {kind} must go into a change set; nothing was written"
                     );
+
                     let parts = sent.iter().map(|(part, _)| &self.parts[*part]);
                     let meant = parts.filter(|part| kind == part.kind.to_string());
                     let files = meant.map(|part| part.source.to_string()).collect::<Vec<_>>().join(", ");
@@ -326,6 +342,7 @@ impl<'a> Upload<'a> {
             }
             Err(error) => error.downcast()?,
         };
+
         let mut refused = BTreeSet::new();
         for BadLine { kind, line, errors } in problem.bad_lines() {
             let is_meant =
@@ -340,6 +357,7 @@ impl<'a> Upload<'a> {
                 refused.insert((part, number));
             }
         }
+
         if refused.is_empty() {
             bail!("{}", [vec![problem.to_string()], problem.faults()].concat().join("\n  "));
         }

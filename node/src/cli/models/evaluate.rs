@@ -63,9 +63,11 @@ pub async fn run(args: EvaluateArgs) -> anyhow::Result<()> {
             request[member] = get_model(&client, name).await?["key"].take();
         }
     }
+
     // A wrong candidate fails before the log is read.
     client.post("/counterfactuals", &request).await?;
     let decisions = random_decisions(&client, &args.reward).await?;
+
     let mut answers = HashMap::new();
     for batch in decisions.chunks(BATCH) {
         request["traceIds"] = batch.iter().map(|row| row.kept.id.as_str()).collect();
@@ -73,10 +75,12 @@ pub async fn run(args: EvaluateArgs) -> anyhow::Result<()> {
         let Counterfactuals { items } = typed(&client.post("/counterfactuals", &request).await?)?;
         answers.extend(items.into_iter().map(|item| (item.trace_id.clone(), item)));
     }
+
     if answers.len() < decisions.len() {
         eprintln!("{} decisions are left out, because no node keeps their trace", decisions.len() - answers.len());
     }
     warn_of_inputs(&answers);
+
     ensure!(
         args.revenue || answers.values().all(|answer| (-0.5..=1.5).contains(&answer.predicted_reward)),
         "the reward model predicts no rate of success: choose a model that gives a probability, or give --revenue"
@@ -87,6 +91,7 @@ pub async fn run(args: EvaluateArgs) -> anyhow::Result<()> {
         !(args.revenue && args.reward_model.is_some() && mean_revenue > 1.0 && answers.values().all(is_rate)),
         "the reward model predicts a rate, but the mean revenue is {mean_revenue:.2}: choose a model that predicts revenue"
     );
+
     let mut logged = Vec::new();
     let mut candidate = Vec::new();
     for (decision, answer) in decisions.iter().filter_map(|decision| Some((decision, answers.get(&decision.kept.id)?)))
@@ -101,6 +106,7 @@ pub async fn run(args: EvaluateArgs) -> anyhow::Result<()> {
             None => Row { weight: 1.0, ..Row::default() },
         });
     }
+
     check_is_estimable(Log(&logged), Log(&candidate))?;
     Ok(writeln!(std::io::stdout(), "{}", render(&args, Log(&logged), Log(&candidate)))?)
 }
@@ -117,6 +123,7 @@ async fn random_decisions(client: &Client, args: &RewardArgs) -> anyhow::Result<
     .await?;
     let traced = !seen.is_empty();
     let closed = rewards.rows.len();
+
     let mut leave_out = |reason, is_out: fn(Option<f64>) -> bool| {
         rewards.left_out.insert(reason, rewards.rows.extract_if(.., |row| is_out(row.kept.probability)).count());
     };
@@ -125,6 +132,7 @@ async fn random_decisions(client: &Client, args: &RewardArgs) -> anyhow::Result<
         probability.is_some_and(|probability| probability > 1.0 - 1e-9)
     });
     rewards.report_left_out("decisions");
+
     ensure!(traced, "no estimate is possible: no decision was traced. Set trainingData in the settings. {EXPLORE}");
     ensure!(closed > 0, "no estimate is possible: no traced decision has a complete window. Wait, or shorten --window");
     ensure!(!rewards.rows.is_empty(), "no estimate is possible: the decisions did not explore. {EXPLORE}");
@@ -176,9 +184,11 @@ fn render(args: &EvaluateArgs, logged: Log<'_>, candidate: Log<'_>) -> String {
     estimates.extend(
         args.reward_model.as_ref().map(|_| ("doublyRobust", "Candidate, doubly robust", candidate.doubly_robust())),
     );
+
     let decisions = logged.0.len();
     let size = candidate.effective_size();
     let overlap = candidate.overlap();
+
     if args.json {
         let mut all: Value = json!({"decisions": decisions, "effectiveSampleSize": size, "overlap": overlap});
         for (member, _, Estimate { value, interval }) in estimates {
@@ -186,6 +196,7 @@ fn render(args: &EvaluateArgs, logged: Log<'_>, candidate: Log<'_>) -> String {
         }
         return format!("{all:#}");
     }
+
     let mut table = new_table(&[
         "first ranked offer",
         if args.revenue { "revenue per decision" } else { "successes per decision" },

@@ -108,12 +108,14 @@ pub async fn run(ModelArgs { command: ModelCommand::Import(args), target }: Mode
         (None, true) => bail!("no model is named {:?}: leave out --replace", args.name),
         _ => {}
     }
+
     let old = existing.as_ref().map_or(&Value::Null, |model| &model["config"]);
     let given: BTreeMap<String, String> = args.features.iter().cloned().collect_by_insert();
     ensure!(given.len() == args.features.len(), "--feature names a feature twice");
     // A retrained model keeps the expressions that the command line does not give again.
     let mut kept: BTreeMap<String, String> = typed(&old["features"]).unwrap_or_default();
     kept.retain(|name, _| given.keys().all(|own| own != name && own.replace(' ', "_") != *name));
+
     let is_file_refused = |error: &anyhow::Error| {
         error
             .downcast_ref::<Problem>()
@@ -128,6 +130,7 @@ pub async fn run(ModelArgs { command: ModelCommand::Import(args), target }: Mode
     };
     kept.retain(|name, _| uploaded.features.contains_key(name));
     uploaded.features.extend(kept);
+
     let calibrate = args.calibrate || old["calibrate"] == true;
     let config = json!({"file": uploaded.stored.file, "features": uploaded.features, "calibrate": calibrate});
     let mut body = json!({"modelType": "boosted_trees", "config": config});
@@ -139,6 +142,7 @@ pub async fn run(ModelArgs { command: ModelCommand::Import(args), target }: Mode
             client.post("/algorithm-models", &body).await
         }
     };
+
     let result = match written {
         Err(error) if has_status(&error, StatusCode::FORBIDDEN) => {
             let change = json!({"kind": "algorithm-models", "id": id, "set": body});
@@ -162,6 +166,7 @@ pub async fn run(ModelArgs { command: ModelCommand::Import(args), target }: Mode
             )
         }
     };
+
     Ok(writeln!(std::io::stdout(), "{}{result}", describe(&uploaded))?)
 }
 
@@ -181,6 +186,7 @@ async fn upload(client: &Client, args: &ImportArgs, features: BTreeMap<&String, 
     });
     let mut fields = vec![("file", read(&args.file)?), ("options", options.to_string().into_bytes())];
     fields.extend(args.check.as_deref().map(read).transpose()?.map(|rows| ("check", rows)));
+
     // No field can contain the hash of all fields.
     let hash = fields.iter().fold(Sha256::new(), |hash, (_, bytes)| hash.chain_update(bytes)).finalize();
     let boundary: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -190,6 +196,7 @@ async fn upload(client: &Client, args: &ImportArgs, features: BTreeMap<&String, 
         form.extend(bytes.into_iter().chain(*b"\r\n"));
     }
     write!(form, "--{boundary}--\r\n")?;
+
     let content_type = format!("multipart/form-data; boundary={boundary}");
     typed(&client.send(Method::POST, "/api/v1/model-files", &content_type, form, &[]).await?)
 }
@@ -199,6 +206,7 @@ fn describe(Uploaded { stored, features, check, warnings }: &Uploaded) -> String
     for name in &stored.feature_names {
         table.add_row([name.clone(), cell(features.get(name)), cell(stored.categories.get(name))]);
     }
+
     let value = if stored.is_probability { "a probability" } else { "not a probability" };
     let mut lines = vec![
         format!(
@@ -207,6 +215,7 @@ fn describe(Uploaded { stored, features, check, warnings }: &Uploaded) -> String
         ),
         fitted(table).to_string(),
     ];
+
     lines.extend(check.map(|Checked { rows, largest_difference, mean_score }| {
         format!("{rows} rows equal the trainer's scores (largest difference {largest_difference:.1e}). Mean score: {mean_score:.4}.")
     }));

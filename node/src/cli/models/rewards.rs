@@ -118,6 +118,7 @@ pub(super) async fn read<T>(
     let settings: Settings = record(client.get("/settings").await?)?;
     let successes = successes(args, &settings)?;
     let until = until(args, &settings)?;
+
     let mut propositions = Vec::new();
     let mut reactions = HashMap::<Key, Vec<Reaction>>::new();
     let mut erased = HashMap::new();
@@ -125,6 +126,7 @@ pub(super) async fn read<T>(
     let mut watermark = None;
     let mut start = format!("from={}", query_escaped(args.from.as_deref().unwrap_or_default()));
     let mut body = Vec::new();
+
     loop {
         fetch(client, &format!("/api/v1/decision-log?limit={LOG_PAGE_MAX}&{start}"), NODE_PATIENCE, &mut body).await?;
         let page: Page<Vec<Record>> = serde_json::from_slice(&body).context(UNEXPECTED_ANSWER)?;
@@ -156,6 +158,7 @@ pub(super) async fn read<T>(
                 _ => {}
             }
         }
+
         if page.up_to_date {
             ensure!(
                 page.unreachable_nodes.is_empty(),
@@ -166,8 +169,10 @@ pub(super) async fn read<T>(
         }
         start = format!("cursor={}", query_escaped(&page.next_cursor));
     }
+
     propositions.retain(|(time, _, customer, _)| erased.get(customer).is_none_or(|erased| erased < time));
     propositions.sort_dyn_by_key(|(time, key, ..)| (*time, *key));
+
     let mut rewards = Rewards { rows: Vec::new(), left_out: BTreeMap::new() };
     for (time, key, _, kept) in propositions {
         let end = time.checked_add(args.window)?;

@@ -86,11 +86,13 @@ pub(in crate::cli) async fn run(args: TrainingArgs, client: &Client) -> anyhow::
     if let Some(model) = &args.model {
         columns.extend(columns_of(client, model).await?);
     }
+
     let header: Vec<&str> =
         LEADING.into_iter().chain(columns.iter().map(|(name, _)| name.as_str())).chain(TRAILING).collect();
     if let Some((_, twice)) = header.iter().enumerate().find(|(index, name)| header[..*index].contains(name)) {
         anyhow::bail!("two columns would be named {twice:?}: give --feature NAME=EXPRESSION");
     }
+
     let mut logged = BTreeSet::new();
     let mut rewards = rewards::read(client, &args.reward, |record| {
         logged.extend(
@@ -105,12 +107,14 @@ pub(in crate::cli) async fn run(args: TrainingArgs, client: &Client) -> anyhow::
              when it is set: PUT /api/v1/settings {{\"trainingData\": {{\"features\": [...], \"modelKeys\": [...]}}}}"
         );
     }
+
     let mut leave_out = |reason, is_out: fn(&Rewarded<Option<csv::ByteRecord>>) -> bool| {
         rewards.left_out.insert(reason, rewards.rows.extract_if(.., |row| is_out(row)).count());
     };
     leave_out("they were not shown", |row| row.shown.is_none());
     leave_out("their features were not logged", |row| row.kept.is_none());
     rewards.report_left_out("propositions");
+
     let rows = &rewards.rows;
     let count = |test: fn(&&Rewarded<_>) -> bool| rewards.rows.iter().filter(test).count();
     ensure!(!rows.is_empty(), "no proposition is left to export");
@@ -119,6 +123,7 @@ pub(in crate::cli) async fn run(args: TrainingArgs, client: &Client) -> anyhow::
             "most successes had no impression before them: if a channel reports no impressions, its failures are missing"
         );
     }
+
     let write = |to: &mut dyn Write| {
         let mut csv = csv::Writer::from_writer(BufWriter::new(to));
         csv.write_record(&header)?;
@@ -136,6 +141,7 @@ pub(in crate::cli) async fn run(args: TrainingArgs, client: &Client) -> anyhow::
         }
         None => write(&mut std::io::stdout())?,
     }
+
     eprintln!("rows exported: {}, with the label 1: {}", rows.len(), count(|row| row.is_success));
     Ok(())
 }

@@ -92,6 +92,7 @@ impl fmt::Display for Row {
 pub(super) async fn run(offers: usize, shards: u16, clients: usize, seconds: u64) -> anyhow::Result<()> {
     let directory = Directory::new()?;
     let synced = syncs(directory.path())?;
+
     let mut nodes = Vec::new();
     let addresses = addresses(0, NODES).await?;
     start_all(&mut nodes, &addresses, shards, directory.path()).await?;
@@ -99,6 +100,7 @@ pub(super) async fn run(offers: usize, shards: u16, clients: usize, seconds: u64
     let load = Load { nodes: Nodes::new(targets, CUSTOMERS), clients };
     let client = nodes.first().context("there are three")?.client.clone();
     wait_whole(&client, usize::from(NODES), CLUSTER_READY_MAX).await?;
+
     generated::load(&client, offers).await?;
     let caps = json!([{"scope": "profile", "limit": 1_000, "reservationSeconds": 3_600}]);
     client.post("/channels", &json!({"name": "taking"})).await?;
@@ -114,6 +116,7 @@ pub(super) async fn run(offers: usize, shards: u16, clients: usize, seconds: u64
         sync(0.99)
     )?;
     writeln!(out, "{:52} {:>9} {:>8} {:>8} {:>8} {:>7}", "run", "per s", "p50 ms", "p99 ms", "max ms", "errors")?;
+
     drive(&load, Operation::Put, Asking::AnyNode, 1).await?;
     let put = drive(&load, Operation::Put, Asking::AnyNode, seconds).await?;
     writeln!(out, "{put}\n{}", drive(&load, Operation::Get, Asking::AnyNode, seconds).await?)?;
@@ -123,11 +126,13 @@ pub(super) async fn run(offers: usize, shards: u16, clients: usize, seconds: u64
             writeln!(out, "{row}\n    = {:.0} % of the smallest write", 100.0 * row.run.rate / put.run.rate)?;
         }
     }
+
     let id = taken["id"].as_str().context("an offer has an id")?;
     writeln!(out, "{}", catalog_writes(&client, id).await?)?;
     client.put(&format!("/offers/{id}"), &json!({"name": "taken", "status": "archived"})).await?;
     writeln!(out, "{}", last_units(&client, &load).await?)?;
     writeln!(out, "{}", failovers(&mut nodes, &addresses, directory.path()).await?)?;
+
     out.flush()?;
     stop_all(nodes).await
 }
@@ -152,6 +157,7 @@ async fn drive(load: &Load, operation: Operation, asking: Asking, seconds: u64) 
     let before = Scrape::of(&load.nodes.targets).await;
     let until = Instant::now() + Duration::from_secs(seconds);
     let begun = Instant::now();
+
     let mut tasks = JoinSet::new();
     for _ in 0..load.clients {
         let numbers = Arc::clone(&numbers);
@@ -166,10 +172,12 @@ async fn drive(load: &Load, operation: Operation, asking: Asking, seconds: u64) 
                 errors += u64::from(!perform(&mut caller, operation, number).await?);
                 latency.saturating_record(begun.elapsed().as_micros() as u64);
             }
+
             at_leader.fetch_add(caller.at_leader, Ordering::Relaxed);
             anyhow::Ok((latency, errors))
         });
     }
+
     let run = collect(tasks, begun).await?;
     let what = match (operation, asking) {
         (Operation::Put, _) => "smallest write: a profile of one attribute",
@@ -178,6 +186,7 @@ async fn drive(load: &Load, operation: Operation, asking: Asking, seconds: u64) 
         (Operation::TakeAndRespond, Asking::AnyNode) => "recommend that reserves + respond (pairs)",
         (Operation::Take | Operation::TakeAndRespond, Asking::Leader) => "the same, following Proffer-Leader",
     };
+
     let calls = run.latency_us.len() * if operation == Operation::TakeAndRespond { 2 } else { 1 };
     let notes = vec![
         Scrape::of(&load.nodes.targets).await.costs_since(&before, calls),
@@ -197,14 +206,17 @@ async fn perform(caller: &mut Caller, operation: Operation, number: u64) -> anyh
         let body = json!({"attributes": {"age": number % 90}}).to_string().into_bytes();
         return Ok(caller.send(customer, Method::PUT, &profile(), body).await?.is_some());
     }
+
     if operation == Operation::Get {
         return Ok(caller.send(customer, Method::GET, &profile(), Vec::new()).await?.is_some());
     }
+
     let Some(answer) = take(caller, customer).await? else { return Ok(false) };
     let answer = typed(&answer)?;
     if operation == Operation::Take {
         return Ok(is_of(&answer, "taken"));
     }
+
     let body = json!({"customerId": customer_id(customer), "recommendationId": answer.recommendation_id, "rank": 1,
         "outcome": "impression", "idempotencyKey": format!("{:?}-{number}", caller.asking)});
     Ok(caller.send(customer, Method::POST, "/respond", body.to_string().into_bytes()).await?.is_some())
@@ -241,6 +253,7 @@ async fn last_units(client: &Client, load: &Load) -> anyhow::Result<String> {
     let cap = json!({"scope": "global", "limit": POOL, "reservationSeconds": 2 * RACE_MAX.as_secs()});
     let body = json!({"name": "scarce", "status": "active", "priority": 100, "businessValue": 100, "caps": [cap]});
     let scarce = client.post("/offers?wait=all", &body).await?;
+
     let taken = Arc::new(AtomicU64::new(0));
     let asked = Arc::new(AtomicU64::new(0));
     let begun = Instant::now();
@@ -259,16 +272,19 @@ async fn last_units(client: &Client, load: &Load) -> anyhow::Result<String> {
             anyhow::Ok(())
         });
     }
+
     while let Some(task) = tasks.join_next().await {
         task??;
     }
     let took = begun.elapsed();
+
     let id = scarce["id"].as_str().context("an offer has an id")?;
     let budget = client.get(&format!("/offers/{id}/budget")).await?;
     let ended = client.put(&format!("/offers/{id}"), &json!({"name": "scarce", "status": "archived"})).await?;
     // A revision is the place of its entry in the log of the meta group: between two of them lie the ledger's.
     let revision = |offer: &Value| offer["revision"].as_u64().context("an offer has a revision");
     let commits = revision(&ended)? - revision(&scarce)? - 1;
+
     let taken = taken.load(Ordering::Relaxed);
     let asked = asked.load(Ordering::Relaxed);
     ensure!(taken == POOL, "{taken} units of a pool of {POOL} were taken in {} s: {budget}", took.as_secs());
@@ -295,6 +311,7 @@ async fn failovers(
         let leads = |pair: &[SocketAddr; 2]| http_address == Some(pair[0].to_string());
         let leader = addresses.iter().position(leads).context("a node of this cluster leads")?;
         let other = nodes[(leader + 1) % nodes.len()].client.clone();
+
         let begun = Instant::now();
         nodes.remove(leader).process.kill().await?;
         let write = json!({"attributes": {"age": round}});
@@ -303,6 +320,7 @@ async fn failovers(
             sleep(ASK_AGAIN).await;
         }
         latency_us.saturating_record(begun.elapsed().as_micros() as u64);
+
         let [_, peer] = addresses[(leader + 1) % addresses.len()];
         let number = u16::try_from(leader + 1)?;
         nodes.insert(
@@ -311,6 +329,7 @@ async fn failovers(
         );
         wait_whole(&other, usize::from(NODES), CLUSTER_READY_MAX).await?;
     }
+
     let ms = |us: u64| us as f64 / 1e3;
     Ok(format!(
         "failover of a shard (SIGKILL of its leader): worst of {FAILOVERS} {:.0} ms, median {:.0} ms",

@@ -92,6 +92,7 @@ pub(super) async fn run(offers: usize, seconds: u64) -> anyhow::Result<()> {
     keep_apart(&node)?;
     let target = &node.target;
     drive(target, &body, CLIENTS, 1, |_, _| Instant::now()).await?;
+
     let mut out = std::io::stdout().lock();
     writeln!(
         out,
@@ -99,6 +100,7 @@ pub(super) async fn run(offers: usize, seconds: u64) -> anyhow::Result<()> {
     )?;
     let head = ["good/s", "refused/s", "late/s", "unsent/s"].map(|name| format!("{name:>9}")).join(" ");
     writeln!(out, "{:28} {:>9} {head} {:>8} {:>8}", "load", "wanted/s", "p50 ms", "p99 ms")?;
+
     for (times, connections) in OVERLOADS {
         let mut before = drive(target, &body, CLIENTS, seconds, |_, _| Instant::now()).await?;
         writeln!(out, "{:28} {before}", "peak")?;
@@ -109,11 +111,13 @@ pub(super) async fn run(offers: usize, seconds: u64) -> anyhow::Result<()> {
             let over =
                 drive(target, &body, connections, seconds, on_schedule(((peak * times as f64) as u64).max(1))).await?;
             writeln!(out, "{:28} {over}", format!("{times} × the peak, {connections} conn."))?;
+
             recoveries.push(recovery(target, &body, (peak * AFTERWARDS as f64 / 100.0) as u64).await?);
             before = drive(target, &body, CLIENTS, seconds, |_, _| Instant::now()).await?;
             writeln!(out, "{:28} {before}", "peak")?;
             shares.push(200.0 * over.goodput() / (peak + before.goodput()));
         }
+
         shares.sort_by(f64::total_cmp);
         let least = shares[0];
         let middle = shares[ROUNDS / 2];
@@ -126,6 +130,7 @@ pub(super) async fn run(offers: usize, seconds: u64) -> anyhow::Result<()> {
             None => writeln!(out, "    {AFTERWARDS} % of the peak is not answered again within {RECOVERY_MAX:?}")?,
         }
     }
+
     out.flush()?;
     node.process.kill().await
 }
@@ -160,6 +165,7 @@ async fn page(client: &Client) -> anyhow::Result<String> {
         "activities": keys.iter().map(activity).collect::<Vec<Value>>(),
     });
     client.post("/import?wait=all", &authored).await?;
+
     let asked: Vec<Value> = keys.iter().map(|key| json!({"activity": key, "limit": OFFERS})).collect();
     let body = json!({"customerId": "member-{n}", "activities": asked}).to_string();
     client.post("/decisions", &serde_json::from_str(&body.replace("{n}", "0"))?).await?;
@@ -184,6 +190,7 @@ async fn drive(
     for _ in 0..connections {
         open.push(Connection::open(target).await?);
     }
+
     let numbers = Arc::new(AtomicU64::new(0));
     let begun = Instant::now();
     let until = begun + Duration::from_secs(seconds);
@@ -201,11 +208,13 @@ async fn drive(
                 if due >= until {
                     return anyhow::Ok(seen);
                 }
+
                 sleep_until(due).await;
                 if due.elapsed() > SLIP {
                     seen.unsent += 1;
                     continue;
                 }
+
                 let call = body.replace("{n}", &(number % 1_000).to_string()).into_bytes();
                 match timeout(PATIENCE, connection.send(&target, Method::POST, "/decisions", call)).await {
                     Ok(Ok(answer)) if answer.status() == StatusCode::OK => {
@@ -221,6 +230,7 @@ async fn drive(
             }
         });
     }
+
     let mut all = Outcome { seconds: seconds as f64, good: 0, refused: 0, late: 0, unsent: 0, latency_us: histogram() };
     while let Some(seen) = tasks.join_next().await {
         let seen = seen??;

@@ -135,6 +135,7 @@ impl<S: Store> Files<S> {
                 args.to
             );
         }
+
         let interval = Duration::from_secs(args.interval.into());
         let mut files = Files { store, format, types: args.types.clone(), interval, number, batch: None };
         let mut cursor = None;
@@ -152,6 +153,7 @@ impl<S: Store> Files<S> {
             files.publish(&last).await?;
             (files.format, cursor) = (last.format, Some(last.cursor));
         }
+
         Buffer::new(files.format)?;
         Ok((files, cursor))
     }
@@ -161,10 +163,12 @@ impl<S: Store> Files<S> {
         let types = self.types.clone();
         let attempt = getrandom::u32()?;
         let manifest = Manifest { cursor, format, types, attempt, days: days.keys().cloned().collect() };
+
         self.number += 1;
         for (day, buffer) in days {
             self.store.put(&self.staged_path(&manifest, &day), buffer.finish()?).await?;
         }
+
         let path = manifest_path(self.number);
         let bytes = serde_json::to_vec(&manifest)?;
         self.store.put_if_absent(&path, &self.staged_path(&manifest, "manifest"), &bytes).await?;
@@ -172,6 +176,7 @@ impl<S: Store> Files<S> {
             self.store.get(&path).await? == bytes,
             "another job is exporting to the same target, so this one stops"
         );
+
         self.publish(&manifest).await
     }
 

@@ -149,6 +149,7 @@ async fn copy<S: Sink>(args: &LogArgs, client: &Client, mut sink: S, mut cursor:
     let mut body = Vec::new();
     // A job that has never reached its node most likely has the wrong address.
     let mut patience = if args.follow { Duration::MAX } else { Duration::ZERO };
+
     loop {
         let start = match (&cursor, &args.from) {
             (Some(cursor), _) => format!("cursor={}", query_escaped(cursor)),
@@ -157,9 +158,11 @@ async fn copy<S: Sink>(args: &LogArgs, client: &Client, mut sink: S, mut cursor:
         fetch(client, &format!("/api/v1/decision-log?limit={}&{start}", S::PAGE_RECORDS), patience, &mut body).await?;
         patience = patience.max(NODE_PATIENCE);
         let (page, mut records) = split_page(str::from_utf8(&body)?).context(UNEXPECTED_ANSWER)?;
+
         for gap in records.iter().filter(|record| record.kind == "gap") {
             progress.bar.suspend(|| tracing::warn!("records may be missing: {}", gap.json));
         }
+
         let reached = records.last().map(|record| record.time);
         let is_selected = |kind: &str| args.types.iter().any(|own| own == kind);
         let erasures = records.iter().filter(|record| record.kind == "erasure" && !is_selected("erasure")).count();
@@ -168,12 +171,14 @@ async fn copy<S: Sink>(args: &LogArgs, client: &Client, mut sink: S, mut cursor:
                 tracing::warn!("--types leaves out {erasures} erasures, so the target may keep erased customers")
             });
         }
+
         records.retain(|record| is_selected(record.kind));
         // The first position is saved even without records, because a later `--from` could skip some.
         if reached.is_some() || cursor.is_none() {
             sink.write(&records, &page.next_cursor).await?;
         }
         reached.into_iter().for_each(|time| progress.advance(records.len(), time));
+
         let is_last = page.up_to_date && !args.follow;
         sink.flush(is_last || cursor.is_none()).await?;
         if is_last {
@@ -184,6 +189,7 @@ async fn copy<S: Sink>(args: &LogArgs, client: &Client, mut sink: S, mut cursor:
             eprintln!("records exported: {}", progress.records);
             return Ok(());
         }
+
         cursor = Some(page.next_cursor);
         if page.up_to_date {
             sleep(POLL_INTERVAL).await;

@@ -144,6 +144,7 @@ impl Column {
             ColumnType::Float => writer.typed::<DoubleType>().write_batch(&self.floats, levels, None),
             ColumnType::Boolean => writer.typed::<BoolType>().write_batch(&self.booleans, levels, None),
         }?;
+
         self.levels.clear();
         self.integers.clear();
         self.floats.clear();
@@ -162,6 +163,7 @@ impl Table {
         let columns = COLUMNS.iter().flat_map(|(kind, names)| names.iter().map(|name| Column::new(name, *kind)));
         let columns: Vec<_> = columns.collect();
         let schema = format!("message record {{ {} }}", columns.iter().map(Column::declaration).collect::<String>());
+
         let mut properties = WriterProperties::builder()
             .set_compression(Compression::SNAPPY)
             .set_statistics_enabled(EnabledStatistics::Chunk);
@@ -172,6 +174,7 @@ impl Table {
                 properties = properties.set_column_statistics_enabled((*name).into(), EnabledStatistics::None);
             }
         }
+
         let file = SerializedFileWriter::new(
             Vec::new(),
             Arc::new(parse_message_type(&schema)?),
@@ -194,11 +197,13 @@ impl Table {
     fn read_members(&mut self, json: &str) -> anyhow::Result<()> {
         let mut after_id = json.strip_prefix(r#"{"id":"#).context("the record does not begin with its id")?;
         self.columns[ID].read(&mut after_id, self.rows)?;
+
         // A member is shared only with the comma after it, because a number may go on.
         let shared = common_prefix(self.last.as_bytes(), after_id.as_bytes());
         self.last_values.retain(|(end, _)| *end < shared);
         self.last_values.iter().for_each(|(_, place)| self.columns[*place].repeat());
         after_id.clone_into(&mut self.last);
+
         let (start, mut last) = self.last_values.last().copied().unwrap_or((0, ID));
         let mut rest = &after_id[start..];
         while let Some(member) = rest.strip_prefix(',') {
@@ -207,16 +212,19 @@ impl Table {
                 next_text(&mut rest)?;
                 continue;
             }
+
             let fits = |place: &usize| member.starts_with(&self.columns[*place].key);
             let place = Some(self.columns[last].next).filter(fits).or_else(|| (0..self.columns.len()).find(fits));
             let place =
                 place.with_context(|| format!("unknown member {}", member.split(':').next().unwrap_or(member)))?;
+
             rest = &member[self.columns[place].key.len()..];
             if self.columns[place].read(&mut rest, self.rows)? {
                 self.last_values.push((after_id.len() - rest.len(), place));
             }
             self.columns[std::mem::replace(&mut last, place)].next = place;
         }
+
         ensure!(rest == "}", "the record is not a JSON object");
         Ok(())
     }

@@ -42,6 +42,7 @@ impl Webhook {
                 anyhow!("a webhook needs a secret in --secret-file or PROFFER_WEBHOOK_SECRET; {advice}")
             })?,
         };
+
         let key = secret
             .trim()
             .strip_prefix("whsec_")
@@ -51,11 +52,13 @@ impl Webhook {
                 "the webhook's secret must be whsec_ and then at least {SECRET_BYTES_MIN} bytes in base64; {advice}"
             )
         })?;
+
         let url: Uri = url.parse().context("--to is not a valid URL")?;
         ensure!(
             url.authority().is_some_and(|host| !host.as_str().contains('@')),
             "the URL in --to must not have a user name"
         );
+
         Ok(Webhook { http: http(None)?, url, mac: Hmac::new_from_slice(&key)? })
     }
 

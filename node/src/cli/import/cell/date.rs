@@ -29,10 +29,12 @@ impl<'a> WrittenDate<'a> {
             cell.split_once([' ', 'T']).map_or((cell, ""), |(day, time)| (day.trim_end_matches(','), time.trim()));
         let (first, rest) = day.split_once(mark)?;
         let (second, third) = rest.split_once(mark)?;
+
         let is_year_first = first.len() == 4;
         let (year, pair) = if is_year_first { (first, (second, third)) } else { (third, (first, second)) };
         let small = |part: &str| part.parse().ok().filter(|number| part.len() <= 2 && (1..=31).contains(number));
         let pair: (i8, i8) = (small(pair.0)?, small(pair.1)?);
+
         // `1.2.10` is a version.
         let has_short_year = year.len() == 2 && (mark == '/' || mark == '.' && day.len() == "24.12.26".len());
         let is_date = [first, second, third].into_iter().all(is_digits)
@@ -65,6 +67,7 @@ impl<'a> WrittenDate<'a> {
         } else {
             Date::new(year, second, first).map_err(|_| "is no date with the day before the month")?
         };
+
         if self.time.is_empty() {
             return Ok(date.to_string());
         }
@@ -73,6 +76,7 @@ impl<'a> WrittenDate<'a> {
         {
             return Ok(format!("{date}T{time}"));
         }
+
         let instant = format!("{date}T{}", self.time.replace("UTC", "Z").replace(' ', ""));
         if instant.parse::<jiff::Timestamp>().is_ok() { Ok(instant) } else { Err("has no valid time of day") }
     }

@@ -161,10 +161,12 @@ impl Conversion {
                 .collect(),
         };
         let items: Vec<_> = items.into_iter().filter(|(item, _)| !item.is_empty()).collect();
+
         // The items of one list have one type: `10115|01067` are both text.
         let mut types = items.iter().map(|(item, is_text)| if *is_text { Type::Text } else { Type::of(item) });
         let shared = types.next().filter(|first| types.all(|other| other == *first)).unwrap_or(Type::Text);
         let to = if self.items == Type::Json { shared } else { self.items };
+
         out.push(b'[');
         for (item, _) in &items {
             Conversion { to, items: Type::Text, ..self }.write(item, out)?;

@@ -23,11 +23,13 @@ pub(crate) fn parse(cell: &str, decimal: Decimal) -> Option<Cow<'_, str>> {
         Decimal::Comma => (',', '.'),
     };
     let groups = [group, '\'', '’', '\u{a0}', '\u{202f}'];
+
     let unsigned = cell.strip_prefix('-').unwrap_or(cell);
     // Times begin with a digit too, and are common enough to leave early.
     if !unsigned.starts_with(|first: char| first.is_ascii_digit()) || cell.contains(':') {
         return None;
     }
+
     let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
     let (whole, fraction) = mantissa.split_once(mark).unwrap_or((mantissa, "0"));
     let is_group = |(index, part): (usize, &str)| is_digits(part) && (part.len() == 3 || index == 0 && part.len() < 3);
@@ -38,6 +40,7 @@ pub(crate) fn parse(cell: &str, decimal: Decimal) -> Option<Cow<'_, str>> {
     if !is_number {
         return None;
     }
+
     let is_json = is_digits(whole) && !cell.contains(',');
     let json = if is_json { Cow::Borrowed(cell) } else { Cow::Owned(cell.replace(groups, "").replace(',', ".")) };
     ((exponent == "0" && mantissa.len() <= DIGITS_MAX) || is_kept(&json)).then_some(json)

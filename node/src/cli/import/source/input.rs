@@ -88,6 +88,7 @@ impl<'a> Input<'a> {
         } else {
             Tenant::default()
         };
+
         let mut content = Content::Ndjson;
         let mut has_distinct_customers = false;
         if let Some(header) = source.header() {
@@ -96,16 +97,19 @@ impl<'a> Input<'a> {
                     "{source}: warning: this key may not read the schema, so types come from --type and the cells"
                 );
             }
+
             let mut surveys = Survey::of_table(header, source.open("reading")?, options)?;
             // In these kinds, a customer's rows add up and do not replace each other.
             if matches!(kind, Kind::History | Kind::OptOuts) {
                 surveys.iter_mut().for_each(|survey| survey.repeated = None);
             }
+
             let table =
                 Table { header, surveys: &surveys, kind: &kind, tenant: &tenant, has_profiles: self.has_profiles };
             let Plan { columns, skipped } = table.plan(options)?;
             has_distinct_customers = kind == Kind::Profiles
                 && columns.iter().any(|column| column.declared.is_key && surveys[column.index].is_distinct);
+
             if self.prints_columns {
                 writeln!(
                     std::io::stdout(),
@@ -121,6 +125,7 @@ impl<'a> Input<'a> {
                 let names = if self.prints_columns { quoted(&skipped) } else { quoted_few(&skipped) };
                 eprintln!("{source}: skipped columns: {names}");
             }
+
             for column in &columns {
                 if let ([_, name], Kind::Profiles, filled @ 1..) =
                     (&column.declared.path[..], &kind, surveys[column.index].filled())
@@ -134,6 +139,7 @@ impl<'a> Input<'a> {
             }
             content = Content::table(header, columns, &kind, options);
         }
+
         // Reference rows share a limit on their number.
         let is_linked = matches!(kind, Kind::Entity(_))
             || tenant.schemas.iter().any(|schema| schema.entity_type == SchemaEntity::Reference);
@@ -180,6 +186,7 @@ fn read_groups<'a>(header: &'a Header, template: &'a Template, mut records: Reco
         if !has_record {
             return Ok(None);
         }
+
         let number = records.line;
         let value = header.group_of(&records);
         let mut rows = Vec::new();
@@ -187,6 +194,7 @@ fn read_groups<'a>(header: &'a Header, template: &'a Template, mut records: Reco
             rows.push(header.cells(&records).map(|cells| cells.into_iter().map(str::to_owned).collect::<Vec<_>>()));
             has_record = header.advance(&mut records)?;
         }
+
         let rows = rows.into_iter().collect::<Result<Vec<_>, _>>().map_err(|fault| vec![fault]);
         let json = rows.and_then(|rows| {
             let rows: Vec<Vec<&str>> = rows.iter().map(|row| row.iter().map(String::as_str).collect()).collect();

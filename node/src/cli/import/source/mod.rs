@@ -64,16 +64,19 @@ impl Source {
     pub fn new(path: &Path, options: &Options) -> anyhow::Result<Source> {
         let metadata = path.metadata()?;
         ensure!(metadata.is_file(), "it must be a regular file, because it is read more than once");
+
         let mut start = Vec::new();
         unpack(File::open(path)?)?.take(4).read_to_end(&mut start)?;
         let encoding = Encoding::for_bom(&start).map(|(encoding, _)| encoding).or(options.encoding);
         ensure!(encoding.is_some() || !start.contains(&0), "it is not UTF-8: try --encoding utf-16le");
+
         let mut source = Source { path: path.to_owned(), metadata, format: Format::of(path)?, encoding, header: None };
         if source.format == Format::Csv {
             let mut header = Header::find(|| source.decode(File::open(path)?), options.separator)?;
             header.apply(options)?;
             source.header = Some(header);
         }
+
         ensure!(source.header.is_some() || options.conditions.is_empty(), "--where is only for CSV files");
         if source.format != Format::Json {
             source.kind(options)?;

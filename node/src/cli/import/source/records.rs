@@ -45,17 +45,20 @@ impl Header {
         let stated = first.trim_matches(['"', '\r', '\n']).strip_prefix("sep=");
         let stated = stated.and_then(|mark| parse_separator(mark).ok());
         let preamble = if stated.is_some() { start.raw.as_slice() } else { &[] };
+
         let read = |separator| Header::read(Records::new(open()?, separator), preamble);
         let mut found: Vec<Header> = match given.or(stated) {
             Some(separator) => vec![read(separator)?],
             None => SEPARATORS.into_iter().rev().filter_map(|separator| read(separator).ok()).collect(),
         };
+
         found.sort_dyn_by_key(Header::fit);
         let header = found.pop().map_or_else(|| read(b','), Ok)?;
         if let Some(other) = found.pop().filter(|other| other.fit() == header.fit() && other.names.len() > 1) {
             let marks = [header.separator, other.separator].map(char::from);
             bail!("the separator may be {:?} or {:?}: give --separator", marks[0], marks[1]);
         }
+
         let mut seen = BTreeSet::new();
         let twice: BTreeSet<_> = header.names.iter().filter(|name| !name.is_empty() && !seen.insert(*name)).collect();
         ensure!(twice.is_empty(), "the header names columns more than once: {}", quoted(twice));
@@ -147,6 +150,7 @@ impl Header {
             let wanted = self.names.len();
             return Err(format!("has {found} cells, the header names {wanted} columns; {}", self.assumption()));
         }
+
         // pandas and R write row numbers into a first column without a name.
         if self.names[0].is_empty() && (self.skips_unknown || is_digits(cells[0])) {
             cells[0] = "";
@@ -159,6 +163,7 @@ impl Header {
                 cells[index]
             ));
         }
+
         cells.resize(self.names.len(), "");
         cells.extend(self.constants.iter().map(String::as_str));
         Ok(cells)
@@ -222,9 +227,11 @@ impl Records {
         self.ends.clear();
         self.has_stray_quote = false;
         self.line = self.lines + 1;
+
         if !self.read_line()? {
             return Ok(false);
         }
+
         let mut state = self.split(0, State::Start);
         while state == State::Quoted {
             let from = self.raw.len();
@@ -232,6 +239,7 @@ impl Records {
             state = self.split(from, state);
             ensure!(has_more && !self.has_stray_quote, "line {}: a quote is not closed; {QUOTE_REMEDY}", self.line);
         }
+
         self.ends.push(self.text.len());
         Ok(true)
     }
@@ -296,8 +304,10 @@ impl Records {
         if self.has_stray_quote {
             return Err(format!("has text after a closing quote; {QUOTE_REMEDY}"));
         }
+
         let fault = "is not UTF-8: save the file as \"CSV UTF-8\", or name its encoding, as in --encoding windows-1252";
         let text = str::from_utf8(&self.text).map_err(|_| fault)?;
+
         let mut cells = Vec::with_capacity(self.ends.len());
         let mut start = 0;
         for &end in &self.ends {
