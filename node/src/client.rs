@@ -26,7 +26,8 @@ use crate::limits::{ANSWER_MAX, IMPORT_ANSWER_MAX};
 use crate::secrets::read_key;
 use crate::tls::{trusting, trusting_roots};
 
-pub(crate) const UNEXPECTED_ANSWER: &str = "the answer has an unexpected form (does the node run another version?)";
+pub(crate) const UNEXPECTED_ANSWER: &str =
+    "the response has an unexpected format (check that --url is a Proffer node of the same version as this command)";
 
 /// The heading under which the help lists the options of [`Target`].
 pub(crate) const CONNECTION_HEADING: &str = "Connection options";
@@ -121,7 +122,7 @@ pub(crate) fn typed<'a, T: Deserialize<'a>>(answer: &'a Value) -> anyhow::Result
     T::deserialize(answer).context(UNEXPECTED_ANSWER)
 }
 
-/// Reads an answer as the `record!` type `T`. Ignores members that `T` lacks, such as an entity's `id` and `revision`.
+/// Reads an answer as the `record!` type `T`. Ignores fields that `T` lacks, such as an entity's `id` and `revision`.
 pub(crate) fn record<T: Record>(answer: impl Into<Value>) -> anyhow::Result<T> {
     let Value::Object(mut members) = answer.into() else { anyhow::bail!(UNEXPECTED_ANSWER) };
     members.retain(|name, _| T::MEMBERS.contains(&name.as_str()));
@@ -139,7 +140,7 @@ impl Problem {
         typed(&self.problem).ok()
     }
 
-    /// Returns the text of the error. A gateway's body may have only the standard members of RFC 9457.
+    /// Returns the text of the error. A gateway's body may have only the standard fields of RFC 9457.
     fn message(&self) -> &str {
         self.problem["detail"].as_str().or(self.problem["title"].as_str()).unwrap_or("no problem document")
     }
@@ -154,7 +155,7 @@ impl Problem {
         self.document().is_some_and(|document| document.outcome == "unknown")
     }
 
-    /// Returns the faults of the request, each as `pointer: detail`.
+    /// Returns the errors of the request, each as `pointer: detail`.
     pub fn faults(&self) -> Vec<String> {
         self.document().into_iter().flat_map(|document| document.errors).map(describe).collect()
     }
@@ -182,7 +183,7 @@ pub(crate) fn has_status(error: &anyhow::Error, status: StatusCode) -> bool {
     error.downcast_ref::<Problem>().is_some_and(|problem| problem.status == status)
 }
 
-/// Formats a fault as `pointer: detail`.
+/// Formats an error as `pointer: detail`.
 pub(crate) fn describe(FaultDocument { pointer, detail }: FaultDocument) -> String {
     printable(&if pointer.is_empty() { detail } else { format!("{pointer}: {detail}") })
 }
@@ -194,7 +195,7 @@ pub(crate) fn printable(text: &str) -> String {
 
 /// Adds a troubleshooting hint to the error of a request that got no response.
 fn unreached(url: &str, error: legacy::Error) -> anyhow::Error {
-    let hint = tls_hint(&error).unwrap_or("is a node running there? --url names another");
+    let hint = tls_hint(&error).unwrap_or("start a node there, or correct --url");
     anyhow::Error::new(error).context(format!("cannot reach {url} ({hint})"))
 }
 
@@ -202,16 +203,16 @@ fn unreached(url: &str, error: legacy::Error) -> anyhow::Error {
 fn tls_hint(error: &(dyn Error + 'static)) -> Option<&'static str> {
     if let Some(rustls::Error::InvalidCertificate(fault)) = error.downcast_ref() {
         return Some(if matches!(fault, CertificateError::UnknownIssuer | CertificateError::BadSignature) {
-            "no trusted authority signed its certificate: give the right one with --ca or PROFFER_CA"
+            "no trusted authority signed the node's certificate; name the authority's file with --ca or PROFFER_CA"
         } else {
-            "its certificate must be valid now, and name the host in --url"
+            "the node's certificate must be within its validity period, and match the host in --url"
         });
     }
     if let Some(rustls::Error::InvalidMessage(_)) = error.downcast_ref() {
-        return Some("the port does not speak TLS: try http:// in --url");
+        return Some("the port does not use TLS; try http:// in --url");
     }
     if error.downcast_ref().is_some_and(hyper::Error::is_parse) {
-        return Some("the answer is not HTTP: if the port speaks TLS, use https:// in --url");
+        return Some("the response is not HTTP; if the port uses TLS, use https:// in --url");
     }
     // The `source` of an I/O error skips the error that it wraps.
     match error.downcast_ref::<io::Error>() {
@@ -226,7 +227,7 @@ impl Client {
     /// # Errors
     /// When the URL has no scheme, or the authority's file has no certificate.
     pub fn new(mut target: Target) -> anyhow::Result<Self> {
-        anyhow::ensure!(target.url.contains("://"), "--url {} needs http:// or https:// before it", target.url);
+        anyhow::ensure!(target.url.contains("://"), "--url {} must start with http:// or https://", target.url);
         target.key = match target.key_file.take() {
             Some(file) => read_key(&file)?,
             // A variable that Kubernetes fills from a key file ends with the file's newline.
@@ -244,7 +245,7 @@ impl Client {
     fn refused(&self, status: StatusCode, body: &[u8]) -> anyhow::Error {
         let error = anyhow::Error::new(Problem::read(status, body));
         if status == StatusCode::UNAUTHORIZED && self.target.key == DEV_KEY {
-            return error.context("this node needs a key: set PROFFER_KEY, or give --key-file");
+            return error.context("this node needs an API key; set PROFFER_KEY, or use --key-file");
         }
         error
     }
@@ -284,7 +285,9 @@ impl Client {
     /// When the node is not ready, or cannot be reached.
     pub async fn check_ready(&self) -> anyhow::Result<()> {
         match self.call(Method::GET, "/readyz", &Value::Null).await {
-            Err(error) if has_status(&error, StatusCode::SERVICE_UNAVAILABLE) => anyhow::bail!("the node is not ready"),
+            Err(error) if has_status(&error, StatusCode::SERVICE_UNAVAILABLE) => {
+                anyhow::bail!("the node is not ready; GET /readyz?verbose shows why")
+            }
             answer => answer.map(drop),
         }
     }
@@ -304,8 +307,12 @@ impl Client {
     /// As [`Client::post`], or when `to` cannot be written.
     pub async fn download(&self, path: &str, to: &mut impl Write) -> anyhow::Result<()> {
         let (url, request) = self.request(Method::GET, path);
-        let request = request.body(Full::default()).with_context(|| format!("{url} cannot be asked for"))?;
-        let late = || format!("{url} has not answered within {ANSWER_MAX:?}");
+        let request = request.body(Full::default()).with_context(|| {
+            format!(
+                "cannot build a request for {url} (check the URL, the API key and the tenant for invalid characters)"
+            )
+        })?;
+        let late = || format!("{url} did not respond within {ANSWER_MAX:?} (check the node, and try again)");
         let answered = timeout(ANSWER_MAX, self.http.request(request)).await.with_context(late)?;
         let response = answered.map_err(|error| unreached(&url, error))?;
 
@@ -317,7 +324,9 @@ impl Client {
         }
 
         while let Some(frame) = timeout(ANSWER_MAX, body.frame()).await.with_context(late)? {
-            let frame = frame.with_context(|| format!("connection to {url} broke"))?;
+            let frame = frame.with_context(|| {
+                format!("the connection to {url} broke during the response (check that the node is running)")
+            })?;
             if let Some(bytes) = frame.data_ref() {
                 to.write_all(bytes)?;
             }
@@ -353,12 +362,18 @@ impl Client {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let request = request.body(Full::from(body)).with_context(|| format!("{url} cannot be asked for"))?;
+        let request = request.body(Full::from(body)).with_context(|| {
+            format!(
+                "cannot build a request for {url} (check the URL, the API key and the tenant for invalid characters)"
+            )
+        })?;
 
         let answering = async {
             let response = self.http.request(request).await.map_err(|error| unreached(&url, error))?;
             let status = response.status();
-            let bytes = response.into_body().collect().await.with_context(|| format!("connection to {url} broke"))?;
+            let bytes = response.into_body().collect().await.with_context(|| {
+                format!("the connection to {url} broke during the response (check that the node is running)")
+            })?;
             anyhow::Ok((status, bytes.to_bytes()))
         };
 
@@ -368,7 +383,9 @@ impl Client {
             ANSWER_MAX
         };
         let answered = timeout(patience, answering).await;
-        let (status, bytes) = answered.with_context(|| format!("{url} has not answered within {patience:?}"))??;
+        let (status, bytes) = answered.with_context(|| {
+            format!("{url} did not respond within {patience:?} (check the node, and whether the request took effect)")
+        })??;
 
         if !status.is_success() {
             return Err(self.refused(status, &bytes));
@@ -376,7 +393,8 @@ impl Client {
         if !matches!(bytes.first(), Some(b'{' | b'[')) {
             return Ok(Value::Null);
         }
-        read_json(&bytes).with_context(|| format!("cannot read the answer of {url}"))
+        read_json(&bytes)
+            .with_context(|| format!("the response from {url} is not valid JSON (check that --url is a Proffer node)"))
     }
 }
 

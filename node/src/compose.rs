@@ -63,7 +63,7 @@ pub struct Composition {
     pub listen: SocketAddr,
     /// Address for operators, which serves all endpoints. If set, `listen` serves only the endpoints for clients.
     pub admin: Option<SocketAddr>,
-    /// True if the node serves the console: at `admin` if that is set, otherwise at `listen`.
+    /// True if the node serves the Studio: at `admin` if that is set, otherwise at `listen`.
     pub has_console: bool,
     /// True if the node serves the demo's shop.
     pub has_shop: bool,
@@ -87,7 +87,7 @@ pub struct Composition {
     pub first_key: FirstKey,
     /// The identity provider whose tokens are accepted in addition to API keys.
     pub jwks: Option<Jwks>,
-    /// The settings of the console's sign-in by OpenID Connect, if it is turned on.
+    /// The settings of the Studio's sign-in by OpenID Connect, if it is turned on.
     pub sign_in: Option<SignIn>,
     /// The machine's clocks. Only the demo replaces them.
     pub clock: Arc<dyn Clock>,
@@ -152,7 +152,11 @@ impl Composition {
 /// # Errors
 /// When the recovery is refused, or the disk cannot be read.
 pub async fn begin_alone(directory: PathBuf, accept_loss: bool) -> anyhow::Result<String> {
-    anyhow::ensure!(directory.is_dir(), "{} is no directory", directory.display());
+    anyhow::ensure!(
+        directory.is_dir(),
+        "{} is not a directory; set --data to the node's data directory",
+        directory.display()
+    );
     cluster::begin_alone(ports_alone(&directory)?, accept_loss, "recover-meta".to_owned()).await.map_err(offline_error)
 }
 
@@ -200,7 +204,7 @@ pub struct Node {
     pub url: String,
     /// The URL for operators, if they have a separate address.
     pub admin_url: Option<String>,
-    /// The URL of the console, unless the console is turned off.
+    /// The URL of the Studio, unless the Studio is turned off.
     pub console_url: Option<String>,
     handle: Handle,
     interface: Interface,
@@ -302,7 +306,9 @@ impl Node {
         for ended in ending.collect::<Vec<_>>() {
             match timeout_at(until, ended).await {
                 Ok(ended) => ended?,
-                Err(_) => tracing::warn!("calls were still under way after {DRAIN_MAX:?}"),
+                Err(_) => tracing::warn!(
+                    "stopping although requests are still in progress after {DRAIN_MAX:?}; their clients must retry"
+                ),
             }
         }
 
@@ -311,7 +317,8 @@ impl Node {
             tracing::error!(
                 outcomes,
                 opt_outs,
-                "the node stops before it could store these outcomes and opt-outs of sites"
+                "the node is stopping before it could store some outcomes and opt-outs from sites, so they may be \
+                 lost; see ProfferOptOutsLost in docs/operations/runbooks.md"
             );
         }
 
@@ -360,7 +367,7 @@ async fn recover(
             }
         })
     };
-    let (network, peer) = listening.await.context("the port for other nodes does not open")?;
+    let (network, peer) = listening.await.context("cannot open the port for other nodes")?;
 
     let offload = Arc::new(Threads::start(tokio::runtime::Handle::current())?);
     let slowdown = test_slowdown().unwrap_or(1);
@@ -403,12 +410,16 @@ async fn recover(
     let waiting = handle.clone();
     let settled = task::spawn(async move { waiting.wait_until_started().await });
     if timeout(SETTLE_MAX, settled).await.is_err() {
-        tracing::warn!(reasons = ?handle.status().reasons, "the node is not ready; it serves the calls that it can");
+        tracing::warn!(
+            reasons = ?handle.status().reasons,
+            "the node is not ready after {SETTLE_MAX:?}, and serves what it can while it keeps trying; if this lasts, \
+             run `proffer cluster status`"
+        );
     }
     Ok((handle, interface))
 }
 
-/// Returns the static files that an address serves. Only the address that serves all endpoints has the console.
+/// Returns the static files that an address serves. Only the address that serves all endpoints has the Studio.
 pub(crate) fn folders(composition: &Composition, role: ListenerRole) -> Vec<Folder> {
     let has_console = composition.has_console && role == ListenerRole::Whole;
     let console = has_console.then(|| Folder::console(composition.sign_in.as_ref()));

@@ -16,7 +16,10 @@ pub(crate) fn room_for_clients() -> anyhow::Result<usize> {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     let files = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| files as usize);
     if files < FILES_MIN {
-        bail!("this process may have {files} files open, and a node takes {FILES_MIN}: raise the limit (`ulimit -n`)");
+        bail!(
+            "the limit on open files is {files}, but a node needs at least {FILES_MIN}; \
+             raise the limit with `ulimit -n`"
+        );
     }
     Ok((files - FILES_KEPT).min(CONNECTIONS_MAX))
 }

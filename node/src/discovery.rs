@@ -72,7 +72,8 @@ impl Discovery {
 
         ensure!(
             self.nodes.iter().any(|node| node == own),
-            "--nodes does not list this node's peer address, {own}: add it to the list of every node. With the Helm chart, raise `replicas`"
+            "--nodes does not list this node's peer address, {own}; \
+             add it to the list of every node. With the Helm chart, raise `replicas`"
         );
 
         let waiting = Waiting { address: own.to_owned(), nodes: self.nodes.clone(), process: ports.entropy.u64() };
@@ -107,12 +108,16 @@ impl Discovery {
             let unknown: Vec<_> = unknown.collect();
             // In a single round, data could move from a node that is yet to answer to one that has answered.
             if is_first && unknown.is_empty() && round == previous {
-                tracing::info!("all listed nodes are empty: founding a cluster");
+                tracing::info!("all listed nodes are empty, so this node creates a new cluster");
                 return Begin::Bootstrap { shards: self.shards };
             }
 
             if !unknown.is_empty() && Instant::now() >= remind_at {
-                tracing::warn!(?unknown, "this node is empty, and waits for nodes that may have data");
+                tracing::warn!(
+                    ?unknown,
+                    "this node is empty, and waits for nodes that may have data; \
+                     start every node in --nodes, and check that they can reach each other"
+                );
                 remind_at = Instant::now() + DISCOVERY_REMIND;
             }
 
@@ -125,9 +130,15 @@ impl Discovery {
     async fn ask(&self, address: &str, own: &str, ports: &Ports) -> Found {
         if let Ok(Ok(waiting)) = timeout(DISCOVERY_ANSWER_MAX, read_answer(address, ports)).await {
             return if waiting.address != address {
-                Found::Unknown(format!("the address leads to {}", waiting.address))
+                Found::Unknown(format!(
+                    "the node at this address advertises itself as {}; \
+                     correct --nodes or that node's advertised address",
+                    waiting.address
+                ))
             } else if waiting.nodes != self.nodes {
-                Found::Unknown("its --nodes differs; restart the node that has the old list".to_owned())
+                Found::Unknown(
+                    "that node has a different --nodes list; restart the node that has the old list".to_owned(),
+                )
             } else {
                 Found::Empty { process: waiting.process }
             };

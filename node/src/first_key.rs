@@ -68,7 +68,10 @@ impl PendingFirstKey {
             Ok(Ok(error)) => Err(error),
             Ok(Err(_)) => Ok(PendingFirstKey(None)),
             Err(_) => {
-                tracing::warn!("the catalog cannot be written now: the API keys stay unchanged until it can");
+                tracing::warn!(
+                    "cannot check or update the API keys at startup, because the catalog is unavailable; \
+                     the node keeps retrying"
+                );
                 Ok(PendingFirstKey(Some(refused)))
             }
         }
@@ -123,7 +126,8 @@ async fn ensure_first_key(handle: &Handle, first: &FirstKey) -> anyhow::Result<(
             let is_closed = handle.authored(&tenant).is_some_and(|catalog| catalog.api_keys().next().is_some());
             if is_closed && !handle.other_nodes().is_empty() {
                 bail!(
-                    "this cluster has keys and nodes of its own, and --dev would open all of them: start the node without it"
+                    "--dev would make every node of this secured cluster accept the public development key; \
+                     start the node without --dev"
                 );
             }
 
@@ -142,7 +146,11 @@ async fn ensure_first_key(handle: &Handle, first: &FirstKey) -> anyhow::Result<(
                 match change(Op::CreateApiKey(new)).await {
                     // Another node may have been started with the same file.
                     Err(Error::Refused(refusal)) if !is_known(key.id()) => {
-                        tracing::warn!(%refusal, "could not create the administrator key given at startup");
+                        tracing::warn!(
+                            %refusal,
+                            "cannot add the key in --admin-key-file; if you need an administrator key, create a new \
+                             one with `proffer keys draw` and restart"
+                        );
                     }
                     made => accept_known(made)?,
                 }
@@ -163,7 +171,8 @@ async fn ensure_first_key(handle: &Handle, first: &FirstKey) -> anyhow::Result<(
 
 fn open_to_everybody() -> anyhow::Error {
     anyhow!(
-        "this cluster lets everyone in who knows the well-known key of --dev: give --admin-key-file FILE to close it, or --dev"
+        "this cluster accepts the public development key; \
+         start with a new key in --admin-key-file FILE to revoke the development key, or with --dev to keep it"
     )
 }
 

@@ -33,10 +33,10 @@ pub struct ProviderArgs {
     /// Claim, such as `email`, that is shown beside a caller's subject in approvals and in the audit trail.
     #[arg(long, value_name = "CLAIM")]
     jwt_name_claim: Option<String>,
-    /// Id of the console's public client at the provider. It turns on sign-in by OpenID Connect.
+    /// Id of the Studio's public client at the provider. It turns on sign-in by OpenID Connect.
     #[arg(long, value_name = "ID")]
     oidc_client_id: Option<String>,
-    /// Scopes that the console asks for, separated by spaces.
+    /// Scopes that the Studio asks for, separated by spaces.
     #[arg(long, value_name = "SCOPES", default_value = "openid profile email")]
     oidc_scope: String,
     /// The provider's token endpoint. Give it only if its host differs from that of --jwt-issuer.
@@ -65,12 +65,13 @@ impl ProviderArgs {
             (Some(file), Some(issuer), Some(audience)) => Ok(Some(Jwks { file, issuer, audience, mapping })),
             (None, None, None) if mapping == ClaimMapping::default() && self.oidc_client_id.is_none() => Ok(None),
             _ => bail!(
-                "--jwks, --jwt-issuer and --jwt-audience go together, and the other --jwt and --oidc options need them"
+                "--jwks, --jwt-issuer and --jwt-audience must be set together, and the other --jwt and --oidc \
+                 options need them"
             ),
         }
     }
 
-    /// Returns the settings of the console's sign-in, if the options turn it on.
+    /// Returns the settings of the Studio's sign-in, if the options turn it on.
     ///
     /// # Errors
     /// When the options contradict each other, or a URL is not fit for sign-in.
@@ -113,6 +114,6 @@ impl Jwks {
         let file = self.file.display();
         let keys = std::fs::read(&self.file).with_context(|| format!("cannot read {file}"))?;
         Issuer::read(&keys, &self.issuer, &self.audience, self.mapping.clone())
-            .map_err(|why| anyhow!("{file} has {why}"))
+            .map_err(|why| anyhow!("cannot use the --jwks file {file}: {why}"))
     }
 }

@@ -101,7 +101,7 @@ pub const DEMO_DAYS: i64 = 14;
 pub const DEMO_DAILY_VISITS: usize = 50;
 /// Number of those visits that run at the same time.
 pub const DEMO_VISITS_AT_ONCE: usize = 16;
-/// Number of visits that the demo of a cluster makes without a pause, to fill the console's screens.
+/// Number of visits that the demo of a cluster makes without a pause, to fill the Studio's screens.
 pub const DEMO_FIRST_VISITS: usize = 1_000;
 /// Pause between a demo's visits after the initial burst.
 pub const DEMO_VISIT_PAUSE: Duration = Duration::from_secs(2);

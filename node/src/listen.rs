@@ -72,7 +72,7 @@ impl Responder for Router {
 pub(crate) enum ListenerRole {
     /// All endpoints. With `--admin`, this is the operators' address.
     Whole,
-    /// All endpoints except `/metrics`, `/cluster` and the console.
+    /// All endpoints except `/metrics`, `/cluster` and the Studio.
     Clients,
 }
 
@@ -187,7 +187,7 @@ fn serve_within(
 
                 if let Err(error) = ended {
                     // Clients come and go as they please.
-                    tracing::debug!(%error, "a connection ended early");
+                    tracing::debug!(%error, "a client's connection ended early; no action is needed");
                 }
                 drop(place);
             });
@@ -242,12 +242,13 @@ where
 fn ambiguity(request: &Request) -> Option<Box<Problem>> {
     let hosts = request.headers().get_all(header::HOST).iter().count();
     if hosts > 1 || hosts == 0 && request.version() != Version::HTTP_10 {
-        return Some(Problem::invalid("/headers/Host", "must be given once").into());
+        return Some(Problem::invalid("/headers/Host", "must appear exactly once").into());
     }
     let mut codings = request.headers().get_all(header::TRANSFER_ENCODING).iter();
     let is_plain = codings.next().is_none_or(|coding| coding.as_bytes().eq_ignore_ascii_case(b"chunked"))
         && codings.next().is_none();
-    (!is_plain).then(|| Problem::invalid("/headers/Transfer-Encoding", "must be chunked, once").into())
+    (!is_plain)
+        .then(|| Problem::invalid("/headers/Transfer-Encoding", "must be chunked, and appear at most once").into())
 }
 
 /// A responder that adds an HSTS header, which tells browsers to use TLS for a year.
@@ -286,7 +287,11 @@ impl ClientListener {
                 }
                 Err(error) if is_of_the_client(&error) => {}
                 Err(error) => {
-                    tracing::error!(%error, "cannot accept a connection");
+                    tracing::error!(
+                        %error,
+                        "cannot accept a connection, and will retry; check the limit on open files and the free \
+                         memory"
+                    );
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -297,7 +302,12 @@ impl ClientListener {
         if self.said.is_none_or(|last| last.elapsed() >= REFUSED_REMIND) {
             self.said = Some(Instant::now());
             let open = self.connections.count();
-            tracing::warn!(%address, open, "a connection is refused: its address has most of them, or there are too many");
+            tracing::warn!(
+                %address,
+                open,
+                "refused a connection, because the node or this client address has reached its connection limit; make \
+                 clients reuse connections, or add nodes"
+            );
         }
     }
 }

@@ -38,7 +38,7 @@ pub fn start_with(format: LogFormat, spans: impl Layer<registry::Registry> + Sen
 
 fn filter() -> Targets {
     parse_filter(&std::env::var("PROFFER_LOG").unwrap_or_default()).unwrap_or_else(|error| {
-        eprintln!("PROFFER_LOG is ignored: {error}. An example: warn,proffer_cluster=info");
+        eprintln!("PROFFER_LOG is invalid and ignored: {error}; use a value such as warn,proffer_cluster=info");
         parse_filter("").expect("the default filter is valid")
     })
 }

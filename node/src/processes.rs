@@ -41,7 +41,10 @@ impl NodeProcess {
         let mut command = cluster_node(std::env::current_exe()?, addresses, &data, entrance);
         without_variables(&mut command);
         let process = Process::spawn(command, Some(&data.with_extension("log")))?;
-        let url = process.listening(CLUSTER_READY_MAX).await.with_context(|| format!("at {}", addresses[0]))?;
+        let url = process
+            .listening(CLUSTER_READY_MAX)
+            .await
+            .with_context(|| format!("cannot start the node at {}", addresses[0]))?;
         Ok(NodeProcess { process, client: Client::new(Target::dev(url))? })
     }
 
@@ -88,7 +91,9 @@ pub async fn stop_all(mut nodes: Vec<NodeProcess>) -> anyhow::Result<()> {
 pub async fn addresses(first: u16, count: u16) -> anyhow::Result<Vec<[SocketAddr; 2]>> {
     let local = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     if first > 0 {
-        let port = |offset: u16| first.checked_add(offset).context("there are no ports above 65535");
+        let port = |offset: u16| {
+            first.checked_add(offset).context("the nodes would need ports above 65535; choose a lower first port")
+        };
         return (0..count).map(|number| Ok([local(port(number)?), local(port(number + 100)?)])).collect();
     }
     // Held until all are drawn, so that they differ.
@@ -116,8 +121,12 @@ pub async fn wait_whole(client: &Client, nodes: usize, patience: Duration) -> an
         }
         if Instant::now() > deadline {
             match status {
-                Ok(status) => bail!("the cluster is not whole after {patience:?}: {status}"),
-                Err(error) => return Err(error.context(format!("the cluster is not whole after {patience:?}"))),
+                Ok(status) => bail!("the cluster is not healthy after {patience:?} (check the nodes' logs): {status}"),
+                Err(error) => {
+                    return Err(
+                        error.context(format!("the cluster is not healthy after {patience:?} (check the nodes' logs)"))
+                    );
+                }
             }
         }
         sleep(CLUSTER_POLL).await;

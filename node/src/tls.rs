@@ -36,12 +36,20 @@ impl Pair {
     /// Reads the chain and the key, and warns if the certificate expires soon.
     fn read(&self) -> anyhow::Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
         let key = PrivateKeyDer::from_pem_file(&self.key);
-        let key = key.with_context(|| format!("no private key can be read from {}", self.key.display()))?;
+        let key =
+            key.with_context(|| format!("no private key in PEM format can be read from {}", self.key.display()))?;
         let chain = certificates(&self.certificate)?;
         let file = self.certificate.display();
         match days_left(&chain[0], &self.certificate)? {
-            left if left < 0 => tracing::warn!(%file, "the certificate has expired"),
-            left if left < CERTIFICATE_DAYS_MIN => tracing::warn!(%file, "the certificate expires in {left} days"),
+            left if left < 0 => {
+                tracing::warn!(%file, "the certificate has expired; replace the file, which the node then reloads")
+            }
+            left if left < CERTIFICATE_DAYS_MIN => {
+                tracing::warn!(
+                    %file,
+                    "the certificate expires in {left} days; replace the file, which the node then reloads"
+                )
+            }
             _ => {}
         }
         Ok((chain, key))
@@ -54,7 +62,7 @@ impl Pair {
     pub fn check(&self) -> anyhow::Result<()> {
         let file = self.certificate.display();
         for certificate in certificates(&self.certificate)? {
-            ensure!(days_left(&certificate, &self.certificate)? >= 0, "a certificate in {file} has expired");
+            ensure!(days_left(&certificate, &self.certificate)? >= 0, "a certificate in {file} has expired; renew it");
         }
         self.for_clients().map(drop)
     }
@@ -65,7 +73,9 @@ impl Pair {
     /// When the certificate file cannot be read.
     pub fn expiry(&self) -> anyhow::Result<u64> {
         let first = certificates(&self.certificate)?.iter().filter_map(|certificate| not_after(certificate)).min();
-        let first = first.with_context(|| format!("a certificate in {} is damaged", self.certificate.display()))?;
+        let first = first.with_context(|| {
+            format!("a certificate in {} has no readable expiry date; replace the file", self.certificate.display())
+        })?;
         Ok(first.max(1).cast_unsigned())
     }
 
@@ -77,7 +87,12 @@ impl Pair {
         let (chain, key) = self.read()?;
         let config = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13, &TLS12])?;
         let config = config.with_no_client_auth().with_single_cert(chain, key);
-        let mut config = config.with_context(|| format!("cannot serve with {}", self.certificate.display()))?;
+        let mut config = config.with_context(|| {
+            format!(
+                "cannot use the certificate {} (check that --tls-key is its private key)",
+                self.certificate.display()
+            )
+        })?;
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(config)
     }
@@ -110,14 +125,25 @@ impl PeerFiles {
         let (chain, key) = self.pair.read()?;
         let roots = Arc::new(authorities(&self.authority)?);
 
-        let refused = || format!("other nodes would not accept {}", self.pair.certificate.display());
+        let refused = || {
+            format!(
+                "other nodes would not accept {} (the certificate must be unexpired, be signed by --peer-ca for \
+                 server and client use, and name this node's advertised host)",
+                self.pair.certificate.display()
+            )
+        };
         check_signed(&chain, &roots, host).with_context(refused)?;
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider()).build()?;
         verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).with_context(refused)?;
 
         let accepts = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
         let accepts = accepts.with_client_cert_verifier(verifier).with_single_cert(chain.clone(), key.clone_key());
-        let unfit = || format!("cannot talk to other nodes with {}", self.pair.certificate.display());
+        let unfit = || {
+            format!(
+                "cannot use the certificate {} (check that --peer-key is its private key)",
+                self.pair.certificate.display()
+            )
+        };
         let dials = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
         let dials = dials.with_root_certificates(roots).with_client_auth_cert(chain, key);
         let mut accepts = accepts.with_context(unfit)?;
@@ -215,11 +241,15 @@ fn follow_every<T: Send + Sync + 'static>(
                 Ok(fresh) => {
                     (seen, refused) = (now, None);
                     current.store(Arc::new(fresh));
-                    tracing::warn!(?files, "reloaded the changed files");
+                    tracing::warn!(?files, "reloaded the changed certificate or key files");
                 }
                 Err(error) if refused.as_ref() != Some(&now) => {
                     let error = format!("{error:#}");
-                    tracing::warn!(error, "the changed files are invalid; their previous contents stay in use");
+                    tracing::warn!(
+                        error,
+                        "the changed certificate or key files are invalid; \
+                         their previous contents stay in use until you correct the files"
+                    );
                     refused = Some(now);
                 }
                 Err(_) => {}
@@ -235,14 +265,16 @@ fn contents(files: &[PathBuf]) -> Vec<Option<[u8; 32]>> {
 
 fn certificates(file: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     let read = CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let read = read.with_context(|| format!("no certificate can be read from {}", file.display()))?;
-    ensure!(!read.is_empty(), "there is no certificate in {}", file.display());
+    let read = read.with_context(|| format!("no certificate in PEM format can be read from {}", file.display()))?;
+    ensure!(!read.is_empty(), "{} contains no certificate in PEM format", file.display());
     Ok(read)
 }
 
 /// Returns the number of days until a certificate expires, which is negative after expiry. `file` is for errors.
 fn days_left(certificate: &CertificateDer<'_>, file: &Path) -> anyhow::Result<i64> {
-    let expiry = not_after(certificate).with_context(|| format!("a certificate in {} is damaged", file.display()))?;
+    let expiry = not_after(certificate).with_context(|| {
+        format!("a certificate in {} has no readable expiry date; replace the file", file.display())
+    })?;
     Ok((expiry - SystemClock.wall().0 / SECOND_MS).div_euclid(24 * 3_600))
 }
 
@@ -270,7 +302,12 @@ fn not_after(certificate: &[u8]) -> Option<i64> {
 pub fn authorities(file: &Path) -> anyhow::Result<RootCertStore> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(file)? {
-        roots.add(certificate).with_context(|| format!("{} has a certificate of no authority", file.display()))?;
+        roots.add(certificate).with_context(|| {
+            format!(
+                "{} contains an invalid CA certificate; use the authority's PEM file, such as ca.pem",
+                file.display()
+            )
+        })?;
     }
     Ok(roots)
 }

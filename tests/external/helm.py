@@ -426,7 +426,7 @@ def check_losses(backup):
     until("offers-0 to be ready", lambda: probe(0, "readinessProbe"))
     assert "First install" not in call(f"{ADMIN_URL}/api/v1/categories")
     backups = Path(run_job("third", "offers-backup").split()[-1]).parent
-    job_fails("another cluster", run_job, "consent-of-empty", "offers-consent")
+    job_fails("a different cluster", run_job, "consent-of-empty", "offers-consent")
     assert (backups / backup).exists() and "ann" in (backups / "opt-outs-default.ndjson").read_text()
 
     step("the consent job works again once the old cluster's files are moved away")

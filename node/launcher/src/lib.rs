@@ -87,7 +87,8 @@ impl Process {
         let child = child.with_context(|| format!("cannot run {}", command.get_program().display()))?;
         let mut process = Process { child, url: Arc::default(), log: log.map(Path::to_owned) };
 
-        let stdout = process.child.stdout.take().context("stdout is piped")?;
+        let stdout =
+            process.child.stdout.take().context("the node's standard output was not captured; report this bug")?;
         let url = Arc::clone(&process.url);
         std::thread::Builder::new().spawn(move || {
             let mut lines = BufReader::new(stdout).lines().map_while(Result::ok);
@@ -109,7 +110,9 @@ impl Process {
                 sleep(POLL_PAUSE).await;
             }
         });
-        announced.await.with_context(|| format!("the node did not start in time; it said:\n{}", self.log_tail()))?;
+        announced.await.with_context(|| {
+            format!("the node did not start within {patience:?}; its log ends with:\n{}", self.log_tail())
+        })?;
         self.blocking_listening()
     }
 
@@ -118,7 +121,10 @@ impl Process {
     /// # Errors
     /// When the process ends before it listens.
     pub fn blocking_listening(&self) -> anyhow::Result<String> {
-        self.url.wait().clone().with_context(|| format!("the node did not start; it said:\n{}", self.log_tail()))
+        self.url
+            .wait()
+            .clone()
+            .with_context(|| format!("the node exited during startup; its log ends with:\n{}", self.log_tail()))
     }
 
     /// Returns the process id.
@@ -243,7 +249,7 @@ mod tests {
     async fn a_node_that_ends_before_it_listens_fails_with_the_end_of_its_log() {
         let log = tempfile::NamedTempFile::new().unwrap();
         let error = shell("seq 30 >&2", Some(log.path())).listening(PATIENCE).await.unwrap_err().to_string();
-        assert!(error.contains("it said:\n19\n") && error.ends_with("\n30"), "{error}");
+        assert!(error.contains("its log ends with:\n19\n") && error.ends_with("\n30"), "{error}");
     }
 
     #[tokio::test]

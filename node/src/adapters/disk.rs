@@ -86,7 +86,7 @@ impl FileDisk {
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => bail!(
-                "{} is in use by another process: stop the node that runs on it, or give another directory",
+                "{} is in use by another process; stop the node that uses it, or choose another directory with --data",
                 path.display()
             ),
             Err(TryLockError::Error(error)) => return Err(failed(error)),
@@ -110,7 +110,12 @@ impl FileDisk {
         for name in self.list()? {
             let evict = |file| Ok(fadvise(file, 0, None, Advice::DontNeed)?);
             if let Err(error) = File::open(self.path.join(&name)).and_then(evict) {
-                tracing::warn!(%error, file = name, "cannot evict cached pages; after a failed sync, reboot first");
+                tracing::warn!(
+                    %error,
+                    file = name,
+                    "cannot evict a data file from the page cache; if the node last stopped because a disk sync \
+                     failed, reboot the machine, and otherwise ignore this warning"
+                );
             }
         }
         Ok(())
@@ -200,7 +205,7 @@ impl Disk for FileDisk {
         let open = self.file("truncate", name)?;
         let now = open.len();
         if len > now {
-            let reason = format!("it is only {now} bytes long");
+            let reason = format!("the file has {now} bytes, fewer than the requested {len}; report this bug");
             return Err(DiskError::Io { operation: "truncate", name: name.to_owned(), reason });
         }
         open.file.set_len(len).map_err(|error| said("truncate", name, &error))?;

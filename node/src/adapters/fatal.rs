@@ -8,7 +8,11 @@ pub struct AbortProcess;
 
 impl Fatal for AbortProcess {
     fn stop(&self, reason: &str) {
-        tracing::error!(reason, "aborting: this node cannot continue without risking acknowledged data");
+        tracing::error!(
+            reason,
+            "aborting: this node cannot continue without risking acknowledged data; \
+             fix the cause that `reason` names, and restart the node"
+        );
         std::process::abort();
     }
 }

@@ -101,7 +101,11 @@ async fn accept(listener: TcpListener, certificates: Arc<ArcSwap<PeerTls>>, call
         };
 
         let Some(place) = places.take(from.ip()) else {
-            refusals.note(from, "its address has too many handshakes under way");
+            refusals.note(
+                from,
+                "too many TLS handshakes are in progress; \
+                 nodes retry, so act only if the caller is not a node of this cluster",
+            );
             continue;
         };
 
@@ -114,7 +118,13 @@ async fn accept(listener: TcpListener, certificates: Arc<ArcSwap<PeerTls>>, call
                 Ok(Ok(caller)) => drop(callers.send(Ok(caller)).await),
                 Ok(Err(error)) => refusals.note(from, error),
                 // Probes of the port do so, and nodes that start on a busy machine.
-                Err(_) => tracing::debug!(%from, "refused a peer's connection: its TLS handshake timed out"),
+                Err(_) => {
+                    tracing::debug!(
+                        %from,
+                        "refused a peer's connection: the TLS handshake timed out, which is normal for port probes; \
+                         nodes retry"
+                    )
+                }
             }
             drop(place);
         });
@@ -125,7 +135,10 @@ async fn greet(acceptor: &TlsAcceptor, stream: TcpStream, from: SocketAddr) -> i
     stream.set_nodelay(true)?;
     let stream = acceptor.accept(stream).await?;
     let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    let shown = shown.ok_or_else(|| io::Error::other("it showed no certificate"))?.clone().into_owned();
+    let shown = shown
+        .ok_or_else(|| io::Error::other("the caller sent no TLS certificate; start every node with --peer-cert"))?
+        .clone()
+        .into_owned();
     Ok(Caller { stream: Box::new(stream), from: from.to_string(), proof: Some(proof(shown)) })
 }
 
@@ -143,7 +156,9 @@ fn proof(shown: CertificateDer<'static>) -> Proof {
 pub fn host_of(address: &str) -> io::Result<ServerName<'static>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     let named = ServerName::try_from(host.to_owned());
-    named.map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, format!("{host:?} is no name of a host")))
+    named.map_err(|_| {
+        io::Error::new(io::ErrorKind::InvalidInput, format!("{host:?} is not a valid host name or IP address"))
+    })
 }
 
 #[cfg(test)]

@@ -77,7 +77,10 @@ async fn export(client: &Client, after: Option<u64>) -> anyhow::Result<()> {
             let number = entry.number;
             if let Some(next) = next.filter(|next| *next != number) {
                 let gone = number - 1;
-                bail!("entries {next} to {gone} are not kept any more: go on in a new file, with --after {gone}");
+                bail!(
+                    "the cluster no longer keeps audit entries {next} to {gone}; \
+                     continue in a new file with --after {gone}"
+                );
             }
             next = Some(number + 1);
             writeln!(out, "{}", serde_json::to_string(&value::Json(&entry.write()))?)?;
@@ -93,40 +96,52 @@ fn verified(export: &Path, head: Option<&Path>, signer: Option<&str>) -> anyhow:
     let lines: Vec<_> = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).collect();
     let part = match verify(lines.iter().copied()) {
         Ok(Some(part)) => part,
-        Ok(None) => bail!("{} has no entries", export.display()),
+        Ok(None) => bail!("{} has no audit entries; use a file from `proffer audit export`", export.display()),
         Err((line, why)) => bail!("{}:{line}: {why}", export.display()),
     };
 
-    let mut said = format!("entries {} to {} are whole", part.first, part.last);
+    let mut said = format!("entries {} to {} are intact", part.first, part.last);
     if let Some(file) = head {
-        let value = value::read(&read(file)?).ok().with_context(|| format!("{} is no JSON", file.display()))?;
+        let value = value::read(&read(file)?).ok().with_context(|| {
+            format!("{} is not valid JSON; --head needs the output of `proffer audit head`", file.display())
+        })?;
         let signed = SignedHead::read(&value, &mut Faults::new());
-        let signed = signed.with_context(|| format!("{} is no head of an audit trail", file.display()))?;
+        let signed = signed.with_context(|| {
+            format!("{} is not the output of `proffer audit head`, which --head needs", file.display())
+        })?;
 
-        ensure!(signed.is_genuine(), "{}: the signature is not of this head", file.display());
+        ensure!(
+            signed.is_genuine(),
+            "{}: the signature is invalid, so the file was altered or damaged; \
+             use an original output of `proffer audit head`",
+            file.display()
+        );
         let signed_by = signed.public_key.to_string();
         ensure!(
             signer.is_none_or(|signer| signer.eq_ignore_ascii_case(&signed_by)),
-            "{}: signed with another key, {signed_by}",
+            "{} was signed with the key {signed_by}, not the key in --signer; \
+             check that both come from the same cluster",
             file.display()
         );
 
         ensure!(
             (part.first..=part.last).contains(&signed.number),
-            "the head is entry {}, which the export does not have",
+            "the export lacks entry {}, which the --head file names, so it was shortened or covers another period; \
+             use an export that includes this entry",
             signed.number
         );
         let place = usize::try_from(signed.number - part.first)?;
         let reached = verify(lines[..=place].iter().copied()).ok().flatten();
         ensure!(
             reached.is_some_and(|part| part.hash == signed.hash),
-            "entry {} is another one than the cluster signed",
+            "entry {} differs from the entry that the cluster signed, so the export was altered or comes from \
+             another cluster; do not trust this export",
             signed.number
         );
 
         said += &format!(", up to {} as signed by {signed_by}", signed.number);
         if signer.is_none() {
-            said += "; whether that is your cluster's key was not asked (--signer)";
+            said += "; add --signer to check that this is your cluster's key";
         }
     }
 

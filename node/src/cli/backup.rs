@@ -118,8 +118,8 @@ impl Drop for Part {
 
 /// Downloads a backup, verifies it and renames it to `file`.
 async fn create(client: &Client, file: &Path) -> anyhow::Result<Contents> {
-    ensure!(!file.exists(), "{} is there already", file.display());
-    ensure!(file.file_name().is_some(), "{} names no file", file.display());
+    ensure!(!file.exists(), "{} already exists; choose another file name", file.display());
+    ensure!(file.file_name().is_some(), "the path {} has no file name; add one, such as last.backup", file.display());
     let part = Part::of(file);
     let contents = download_verified(client, &part).await?;
     fs::rename(&part.0, file)?;
@@ -130,7 +130,7 @@ async fn create(client: &Client, file: &Path) -> anyhow::Result<Contents> {
 ///
 /// Backups of other clusters stay, so that an empty cluster which replaced a lost one cannot displace its backups.
 async fn rotate(client: &Client, directory: &Path, keep: NonZeroUsize) -> anyhow::Result<String> {
-    ensure!(directory.is_dir(), "with --keep, {} must be a directory", directory.display());
+    ensure!(directory.is_dir(), "with --keep, {} must be an existing directory", directory.display());
     let part = Part::of(&directory.join("next.backup"));
     let contents = download_verified(client, &part).await?;
     let prefix = format!("{:032x}-", contents.cluster);
@@ -189,7 +189,11 @@ async fn save_erasures(client: &Client, file: &Path) -> anyhow::Result<String> {
     download(client, "/cluster/erasures", &part.0).await?;
     let (list, mut document) = read_erasures(&part.0)?;
     if let Some((_, earlier)) = earlier {
-        ensure!(earlier.key_id == document.key_id, "{} is the list of another cluster", file.display());
+        ensure!(
+            earlier.key_id == document.key_id,
+            "{} lists the erasures of a different cluster; choose another file",
+            file.display()
+        );
         document.include(earlier);
         fs::write(&part.0, serde_json::to_vec(&document)?)?;
         File::open(&part.0)?.sync_all()?;
@@ -202,7 +206,9 @@ async fn save_erasures(client: &Client, file: &Path) -> anyhow::Result<String> {
 fn read_erasures(file: &Path) -> anyhow::Result<(ErasureList, Erasures)> {
     let bytes = fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
     let read = serde_json::from_slice::<Erasures>(&bytes).ok().and_then(|read| Some((read.parse()?, read)));
-    read.with_context(|| format!("{} is no list that `proffer backup erasures` wrote", file.display()))
+    read.with_context(|| {
+        format!("{} is not a valid list of erasures; use a file that `proffer backup erasures` wrote", file.display())
+    })
 }
 
 async fn restore(
@@ -231,7 +237,7 @@ async fn restore(
             iso(at)
         ),
         None if opt_outs.is_empty() => {
-            "WARNING: opt-outs since this backup are lost. --opt-outs FILE replays an export.".to_owned()
+            "WARNING: opt-outs since this backup are lost. To keep them, restore again with --opt-outs FILE.".to_owned()
         }
         None => "0 opt-outs were replayed, because the export is empty. Repeat the opt-outs made since the export."
             .to_owned(),
@@ -241,7 +247,8 @@ async fn restore(
         let earlier = earlier.display();
         write!(
             consent,
-            "\nWARNING: an earlier restore left opt-outs in {earlier}. Import that file unless you have, and delete it."
+            "\nWARNING: an earlier restore left opt-outs in {earlier}. Run `proffer import` on that file if you \
+             have not yet, and then delete it."
         )?;
     }
 
@@ -258,9 +265,9 @@ async fn restore(
         Some(Erasures { listed_at, .. }) => {
             format!("{left_out} erased profiles were left out. Repeat the erasures after {listed_at}.")
         }
-        None => {
-            "WARNING: customers who were erased since this backup are back. --erasures FILE leaves them out.".to_owned()
-        }
+        None => "WARNING: customers who were erased since this backup are back. To leave them out, restore again \
+             with --erasures FILE."
+            .to_owned(),
     };
 
     let data = data.display();
@@ -268,7 +275,7 @@ async fn restore(
     Ok(format!(
         "{}\n{erased}\n{consent}\n\
          WARNING: keys that were revoked or rotated since this backup work again with their old secrets. Revoke or rotate them again.\n\
-         WARNING: emergency exclusions since this backup are undone. Repeat them before you let channels in.\n\
+         WARNING: emergency exclusions since this backup are undone. Repeat them before you resume traffic.\n\
          restored to {data}{shards}: start a node with --data {data}, and let others join with empty directories",
         summary(&contents)
     ))

@@ -54,7 +54,9 @@ fn describe(Budgets { items, total, yesterday, unreachable_nodes, .. }: Budgets<
     }
     lines.extend(yesterday.map(|certificate| certificate.summary));
     for node in unreachable_nodes {
-        lines.push(format!("{node} did not answer: yesterday's figure leaves its decisions out."));
+        lines.push(format!(
+            "{node} did not answer, so yesterday's figure omits that node's decisions. Try again when it is back."
+        ));
     }
     lines.join("\n")
 }

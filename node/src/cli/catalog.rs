@@ -105,13 +105,13 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
             for (_, Change { id, .. }) in
                 diff.changes().filter(|(kind, _)| !publish && *kind == EntityKind::Flow.as_str())
             {
-                eprintln!("warning: the flow {id} is written and NOT LIVE: `apply --publish` puts it in force");
+                eprintln!("warning: the flow {id} is saved as a draft and is NOT LIVE; add --publish to publish it");
             }
 
             for Missing { path, name, .. } in &diff.gone {
                 let path = format!("/api/v1{path}?wait=all");
                 let removed = client.call(Method::DELETE, &path, &Value::Null).await;
-                removed.with_context(|| format!("{name} is still there"))?;
+                removed.with_context(|| format!("the file was applied, but --prune could not delete {name}"))?;
             }
 
             if let Some(approval) = approval {
@@ -125,14 +125,24 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
 
 fn read(file: &Path) -> anyhow::Result<CatalogFile> {
     let text = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let malformed = || format!("{} is no object of lists by kind, as `export` prints it", file.display());
+    let malformed = || {
+        format!(
+            "{} is not a catalog file; it must be a JSON object with a list for each kind, as `proffer catalog \
+             export` prints it",
+            file.display()
+        )
+    };
     let mut members: Map<String, Value> = serde_json::from_slice(&text).with_context(malformed)?;
     let settings = members.remove(SETTINGS).map(serde_json::from_value).transpose();
     let settings = settings.with_context(|| format!("{}: the settings must be an object", file.display()))?;
     let entities: Catalog = serde_json::from_value(Value::Object(members)).with_context(malformed)?;
     match entities.keys().find(|kind| EntityKind::parse(kind).is_none()) {
         Some(kind) => {
-            bail!("{}: {kind:?} is nothing that is authored; `proffer import` takes profiles and rows", file.display())
+            bail!(
+                "{}: {kind:?} is not a kind of catalog object; \
+                 check the spelling, or use `proffer import` for profiles and rows",
+                file.display()
+            )
         }
         None => Ok(CatalogFile { settings, entities }),
     }
@@ -237,7 +247,8 @@ async fn check_deletions(client: &Client, gone: &[Missing]) -> anyhow::Result<()
     }
     if !refused.is_empty() {
         bail!(
-            "nothing was written, because --prune cannot delete these. Keep them in the file, or delete them yourself:{refused}"
+            "nothing was written, because --prune cannot delete the following objects; \
+             keep them in the file, or delete them yourself:{refused}"
         );
     }
     Ok(())
@@ -250,7 +261,7 @@ fn warn(answer: &ImportedCatalog) {
     }
 }
 
-/// Adds the faults of a refused file to the error, each with its kind and line.
+/// Adds the details of a refused file to the error, each with its kind and line.
 fn with_line_faults(file: &Path, error: anyhow::Error) -> anyhow::Error {
     let Some(problem) = error.downcast_ref::<Problem>() else { return error };
     let mut faults = String::new();
@@ -259,7 +270,7 @@ fn with_line_faults(file: &Path, error: anyhow::Error) -> anyhow::Error {
         faults.extend(errors.into_iter().map(|fault| format!("\n{place}: {}", describe(fault))));
     }
     if faults.is_empty() {
-        return error.context(format!("{} is refused", file.display()));
+        return error.context(format!("the node rejected {}", file.display()));
     }
     anyhow::anyhow!("nothing was written:{faults}")
 }
@@ -327,12 +338,12 @@ fn missing(here: &Catalog, catalog: &Catalog) -> anyhow::Result<Vec<Missing>> {
     Ok(missing)
 }
 
-/// Returns the text of a member that entities of several kinds have, such as `id`.
+/// Returns the text of a field that entities of several kinds have, such as `id`.
 fn text<'a>(entity: &'a Map<String, Value>, member: &str) -> &'a str {
     entity.get(member).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// Returns `value` with entity names in place of the ids in members such as `scopeId` and `offerIds`.
+/// Returns `value` with entity names in place of the ids in fields such as `scopeId` and `offerIds`.
 fn with_names(member: &str, value: &Value, names: &BTreeMap<&str, Option<&Value>>) -> Value {
     match value {
         Value::String(id) if member.ends_with("Id") || member.ends_with("Ids") => {

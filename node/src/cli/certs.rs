@@ -64,13 +64,16 @@ pub fn run(CertsCommand::Init { out, days, nodes }: CertsCommand) -> anyhow::Res
 /// As [`run`].
 pub fn make(directory: &Path, nodes: &[String], days: u16) -> anyhow::Result<Vec<PathBuf>> {
     let nodes = nodes.iter().map(|node| named(directory, node)).collect::<anyhow::Result<Vec<_>>>()?;
-    std::fs::create_dir_all(directory).with_context(|| format!("cannot make {}", directory.display()))?;
+    std::fs::create_dir_all(directory)
+        .with_context(|| format!("cannot create the directory {}", directory.display()))?;
 
     let [certificate, key] = AUTHORITY.map(|name| directory.join(name));
     let mut made = Vec::new();
     let signing = if key.exists() {
         let text = std::fs::read_to_string(&key).with_context(|| format!("cannot read {}", key.display()))?;
-        KeyPair::from_pem(&text).with_context(|| format!("there is no key in {}", key.display()))?
+        KeyPair::from_pem(&text).with_context(|| {
+            format!("{} has no valid PEM private key; restore the certificate authority's key", key.display())
+        })?
     } else {
         let signing = KeyPair::generate()?;
         write(&key, &signing.serialize_pem(), &mut made)?;
@@ -94,7 +97,13 @@ pub fn make(directory: &Path, nodes: &[String], days: u16) -> anyhow::Result<Vec
         let key = KeyPair::generate()?;
         let signed = params.signed_by(&key, &issuer)?;
         // The authority may be another's, who does not go by the name that this command gives.
-        let foreign = || format!("{} was not made by this command: sign with what made it", certificate.display());
+        let foreign = || {
+            format!(
+                "the certificate authority in {} was not created by `proffer certs init`; \
+                 sign with the tool that created it, or choose another --out",
+                certificate.display()
+            )
+        };
         check_signed(&[signed.der().clone()], &roots, &ServerName::try_from("localhost")?).with_context(foreign)?;
 
         write(&files[1], &key.serialize_pem(), &mut made)?;
@@ -108,11 +117,11 @@ fn named(directory: &Path, node: &str) -> anyhow::Result<(Vec<String>, [PathBuf;
     let hosts: Vec<String> = node.split(',').map(|host| host.trim().to_owned()).collect();
     for host in &hosts {
         let named = ServerName::try_from(host.strip_prefix("*.").unwrap_or(host));
-        ensure!(named.is_ok(), "{host:?} is no name of a host");
+        ensure!(named.is_ok(), "{host:?} is not a valid host name or IP address");
     }
     let files = ["", "-key"].map(|ending| directory.join(format!("{}{ending}.pem", hosts[0])));
     for file in &files {
-        ensure!(!file.exists(), "{} is there already", file.display());
+        ensure!(!file.exists(), "{} already exists; move it away to create a new certificate", file.display());
     }
     Ok((hosts, files))
 }

@@ -262,7 +262,7 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
         Output::Table => write!(out, "{}", args.command.render(&answer)?),
         Output::Json => writeln!(out, "{:#}", args.command.as_json(&answer)),
     }
-    .context("cannot write the answer")?;
+    .context("cannot write to standard output")?;
 
     anyhow::ensure!(
         !matches!(args.command, ClusterCommand::Doctor) || typed::<Diagnosis>(&answer)?.findings.is_empty(),
@@ -274,7 +274,7 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
 /// Polls `path` until the cluster has settled with at least `nodes` nodes, and returns the last answer. Keeps polling
 /// while the node is down or not ready. Fails after `seconds`, or at once if the node refuses the request.
 async fn wait(client: &Client, path: &str, seconds: u32, nodes: usize) -> anyhow::Result<Value> {
-    let mut reasons = vec!["the node does not answer".to_owned()];
+    let mut reasons = vec!["the node at --url did not answer; check that it is running".to_owned()];
     let is_final =
         |Problem { status, .. }: &Problem| status.is_client_error() && *status != StatusCode::TOO_MANY_REQUESTS;
 
@@ -289,7 +289,9 @@ async fn wait(client: &Client, path: &str, seconds: u32, nodes: usize) -> anyhow
                     if reasons.is_empty() && members >= nodes {
                         return Ok(answer);
                     } else if reasons.is_empty() {
-                        reasons.push(format!("the cluster has {members} of {nodes} nodes"));
+                        reasons.push(format!(
+                            "the cluster has {members} of {nodes} nodes; start the others, or lower --nodes"
+                        ));
                     }
                 }
                 Err(error) if error.downcast_ref().is_some_and(is_final) => return Err(error),
@@ -307,13 +309,16 @@ async fn wait(client: &Client, path: &str, seconds: u32, nodes: usize) -> anyhow
         let more = reasons.drain(REASONS_LISTED_MAX..).count();
         reasons.push(format!("and {more} more"));
     }
-    anyhow::bail!("the cluster has not settled within {seconds} s:\n  {}", reasons.join("\n  "))
+    anyhow::bail!(
+        "the cluster has not settled within {seconds} s; raise --timeout, or resolve what is pending:\n  {}",
+        reasons.join("\n  ")
+    )
 }
 
 /// Adds troubleshooting hints to a 503 error, which a node returns when its cluster has no majority.
 fn with_runbooks(error: anyhow::Error) -> anyhow::Error {
     if has_status(&error, StatusCode::SERVICE_UNAVAILABLE) {
-        return anyhow::anyhow!("{error}\nGET /readyz?verbose says what the node lacks; {RUNBOOKS}");
+        return anyhow::anyhow!("{error}\nGET /readyz?verbose shows why the node is unavailable; {RUNBOOKS}");
     }
     error
 }

@@ -49,7 +49,7 @@ pub fn run(command: ConfigCommand, matches: &ArgMatches) -> anyhow::Result<()> {
     match command {
         ConfigCommand::Check(args) => {
             args.check()?;
-            writeln!(said, "a node can be started with this")?;
+            writeln!(said, "the configuration is valid")?;
         }
         ConfigCommand::Show(args) => {
             let mut shown = new_table(&["option", "value", "from"]);
@@ -129,7 +129,9 @@ fn read(file: &Path) -> Result<Table, String> {
     for (name, value) in table {
         let name = name.replace('_', "-");
         if name == FILE || known.iter().all(|arg| arg.get_long() != Some(&name)) {
-            return Err(at(&format!("{name} is no option of `proffer serve`")));
+            return Err(at(&format!(
+                "{name} is not a valid option in this file; `proffer help serve` lists the options"
+            )));
         }
         words(&value)
             .ok_or_else(|| at(&format!("{name} must be text, a number, true or false, or a list of these")))?;
@@ -138,7 +140,7 @@ fn read(file: &Path) -> Result<Table, String> {
 
     let is_said = |name: &str| options.get(name).is_some_and(|value| *value != Value::Boolean(false));
     match CONTRARY.iter().find(|(one, other)| is_said(one) && is_said(other)) {
-        Some((one, other)) => Err(at(&format!("{one} and {other} do not go together"))),
+        Some((one, other)) => Err(at(&format!("the options {one} and {other} cannot be used together; remove one"))),
         None => Ok(options),
     }
 }
@@ -244,12 +246,12 @@ mod tests {
     #[test]
     fn what_is_wrong_in_a_file_is_told_with_its_name() {
         for (file, expected) in [
-            ("lisen = \"127.0.0.1:1\"", "lisen is no option"),
-            ("config = \"other\"", "config is no option"),
+            ("lisen = \"127.0.0.1:1\"", "lisen is not a valid option"),
+            ("config = \"other\"", "config is not a valid option"),
             ("listen = 2026-01-01", "listen must be text"),
             ("listen = \"here\"", "here"),
             ("listen = ", "node.toml"),
-            ("data = \"d\"\nephemeral = true", "do not go together"),
+            ("data = \"d\"\nephemeral = true", "cannot be used together"),
         ] {
             let error = parse_with(file, "").unwrap_err();
             assert!(error.contains(expected), "{file}: {error}");

@@ -70,7 +70,7 @@ impl DecideArgs {
     fn why_not(&self) -> anyhow::Result<String> {
         anyhow::ensure!(
             self.placements.len() + self.activities.len() <= 1,
-            "--why takes one placement or activity at most"
+            "--why accepts at most one --placement or --activity"
         );
         let given = [
             ("customerId", Some(&self.customer)),
@@ -149,7 +149,7 @@ pub async fn run(args: DecideArgs) -> anyhow::Result<()> {
             writeln!(out, "{} had no profile: this is the decision for an unknown customer.", args.customer)?;
         }
         if args.is_real() {
-            writeln!(out, "This was a real decision: it counts against caps. --simulate only looks.")?;
+            writeln!(out, "This was a real decision: it counts against caps. Use --simulate for a dry run.")?;
         }
     }
     Ok(())

@@ -118,7 +118,7 @@ pub async fn run(args: KeysArgs) -> anyhow::Result<()> {
             let answer = Client::new(args.target)?.call(method, &path, &body).await?;
             match args.command {
                 KeysCommand::List => list(&typed(&answer)?),
-                KeysCommand::Revoke { id } => format!("{id} lets nobody in any more"),
+                KeysCommand::Revoke { id } => format!("revoked the API key {id}"),
                 KeysCommand::RevokeAdmins { of } => format!(
                     "revoked the admin keys of {of}, except those with the role operator or monitor\n\
                      next: proffer keys create NAME --role admin --of {of}, and check the other keys with it (docs/operations/keys.md)"
@@ -129,11 +129,12 @@ pub async fn run(args: KeysArgs) -> anyhow::Result<()> {
             }
         }
     };
-    writeln!(std::io::stdout().lock(), "{said}").context("cannot write the answer")
+    writeln!(std::io::stdout().lock(), "{said}").context("cannot write to standard output")
 }
 
 fn list(list: &List<'_>) -> String {
-    let mut keys = table::new_table(&["id", "name", "roles", "made", "secret since", "expires", "earlier ones until"]);
+    let mut keys =
+        table::new_table(&["id", "name", "roles", "created", "secret since", "expires", "old secrets until"]);
     for key in &list.items {
         keys.add_row([
             key.id,

@@ -25,5 +25,5 @@ pub struct RecoverMetaArgs {
 /// When the recovery is refused, or the disk cannot be read.
 pub async fn run(args: RecoverMetaArgs) -> anyhow::Result<()> {
     let words = compose::begin_alone(args.data, args.accept_loss).await?;
-    writeln!(std::io::stdout().lock(), "{words}").context("cannot write the answer")
+    writeln!(std::io::stdout().lock(), "{words}").context("cannot write to standard output")
 }

@@ -43,7 +43,9 @@ pub async fn run(args: ReplayArgs) -> anyhow::Result<()> {
         let kept = client.get(&format!("/traces/{}", args.trace)).await?;
         Some(typed::<Entry<'_>>(&kept)?.trace)
     };
-    let Some(trace) = trace else { bail!("{} holds no trace", args.trace) };
+    let Some(trace) = trace else {
+        bail!("{} contains no trace; use the response of a traced decision, or the id of a trace", args.trace)
+    };
     let answer = client.post("/replay", &json!({"trace": trace})).await?;
     tell(&typed(&answer)?, &mut std::io::stdout().lock())
 }
@@ -55,10 +57,16 @@ fn tell(replay: &Replayed<'_>, out: &mut impl Write) -> anyhow::Result<()> {
     writeln!(out, "recorded  {}", replay.recorded)?;
     writeln!(out, "replayed  {}", replay.replayed)?;
     if replay.same {
-        return Ok(writeln!(out, "the same bytes")?);
+        return Ok(writeln!(out, "the replay is identical to the recorded decision")?);
     }
-    let Difference { path, recorded, replayed } = replay.difference.as_ref().context("differs at an unknown place")?;
-    bail!("differs at {path}: recorded {recorded}, replayed {replayed}")
+    let Difference { path, recorded, replayed } = replay
+        .difference
+        .as_ref()
+        .context("the replay differs from the recorded decision, but the node did not say where; report this bug")?;
+    bail!(
+        "the replay differs at {path}: recorded {recorded}, replayed {replayed}; \
+         if the same version made the decision, report this bug"
+    )
 }
 
 #[cfg(test)]
@@ -72,10 +80,14 @@ mod tests {
             "difference": {"path": "Decision/funnel", "recorded": "a: 1", "replayed": "a: 2"}});
         let mut out = Vec::new();
         let error = tell(&typed(&answer).unwrap(), &mut out).expect_err("it differs").to_string();
-        assert_eq!(error, "differs at Decision/funnel: recorded a: 1, replayed a: 2");
+        assert_eq!(
+            error,
+            "the replay differs at Decision/funnel: recorded a: 1, replayed a: 2; \
+             if the same version made the decision, report this bug"
+        );
         answer["same"] = json!(true);
         tell(&typed(&answer).unwrap(), &mut out).expect("it is the same");
-        assert!(String::from_utf8_lossy(&out).ends_with("the same bytes\n"));
+        assert!(String::from_utf8_lossy(&out).ends_with("the replay is identical to the recorded decision\n"));
     }
 
     #[test]

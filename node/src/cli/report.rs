@@ -96,7 +96,12 @@ fn describe(report: &OfferReport<Vec<Row<'_>>>, group_by: &[String]) -> String {
         lines.push(format!("Incomplete: `proposed` may be too low on {}.", report.incomplete_days.join(", ")));
     }
     lines.extend(report.kept_from.iter().map(|day| format!("Incomplete: the sums before {day} are no longer kept.")));
-    lines.extend(report.unreachable_nodes.iter().map(|node| format!("{node} did not answer.")));
+    lines.extend(
+        report
+            .unreachable_nodes
+            .iter()
+            .map(|node| format!("{node} did not answer. Run the report again when that node is back.")),
+    );
     lines.join("\n")
 }
 

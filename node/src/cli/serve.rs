@@ -42,10 +42,10 @@ pub struct ServeArgs {
     /// Address of the HTTP interface; port 0 picks a free one.
     #[arg(long, default_value = "127.0.0.1:7070")]
     pub listen: SocketAddr,
-    /// Address for operators. If set, /cluster, /metrics and the console are served only there. It serves /api/v1 too.
+    /// Address for operators. If set, /cluster, /metrics and the Studio are served only there. It serves /api/v1 too.
     #[arg(long, value_name = "ADDR")]
     pub admin: Option<SocketAddr>,
-    /// Serve the web console at /console.
+    /// Serve the Studio at /console.
     #[arg(long, action = ArgAction::Set, value_parser = one_of(CONSOLE), default_value = "on")]
     pub console: bool,
     /// PEM certificate that enables TLS for clients. `proffer certs init` creates one. Changes to the file take effect within ten seconds.
@@ -157,7 +157,7 @@ pub struct ServeArgs {
 type Choice<T> = (&'static str, T, &'static str);
 
 const CONSOLE: &[Choice<bool>] =
-    &[("on", true, "Serve it at --admin, or else at --listen"), ("off", false, "Do not serve it")];
+    &[("on", true, "Serve the Studio at --admin, or else at --listen"), ("off", false, "Do not serve the Studio")];
 
 const DURABILITIES: &[Choice<Durability>] = &[
     ("fsync", Durability::Fsync, "A majority has synced the write to disk"),
@@ -193,18 +193,21 @@ impl ServeArgs {
         match (&self.admin_key_file, self.dev) {
             (None, true) => Ok(FirstKey::Dev),
             (Some(_), true) => bail!(
-                "--dev opens the node to everyone who knows the well-known key, an administrator key closes it: leave out --dev, or --admin-key-file (and unset PROFFER_ADMIN_KEY_FILE)"
+                "--dev accepts the public development key, so it cannot be used with --admin-key-file (or \
+                 PROFFER_ADMIN_KEY_FILE); remove one of them"
             ),
             (Some(file), false) => {
                 let text = read_key(file)?;
                 let file = file.display();
                 let key = KeyText::read(&text);
-                key.map(FirstKey::Admin)
-                    .with_context(|| format!("no whole key is in {file}: `proffer keys draw > {file}` makes one"))
+                key.map(FirstKey::Admin).with_context(|| {
+                    format!("{file} does not contain a valid API key; create one with `proffer keys draw > {file}`")
+                })
             }
             (None, false) if !self.join.is_empty() || !self.is_empty()? => Ok(FirstKey::Kept),
             (None, false) => bail!(
-                "a new cluster does not start open: `proffer keys draw > FILE` makes a key, give --admin-key-file FILE (or PROFFER_ADMIN_KEY_FILE); or --dev to try it out"
+                "a new cluster needs an administrator key; create one with `proffer keys draw > FILE` and add \
+                 --admin-key-file FILE (or PROFFER_ADMIN_KEY_FILE), or use --dev to try Proffer out"
             ),
         }
     }
@@ -222,13 +225,15 @@ impl ServeArgs {
         }
         if self.shards.is_some() {
             bail!(
-                "--shards applies only with --bootstrap or --nodes: `proffer cluster scale` adds shards to an existing cluster"
+                "--shards applies only with --bootstrap or --nodes; \
+                 use `proffer cluster scale` to add shards to an existing cluster"
             );
         }
         if self.is_empty()? {
             let place = if self.ephemeral { "memory".to_owned() } else { self.data.display().to_string() };
             bail!(
-                "there is no data in {place}: give --bootstrap to found a cluster of this node, or --join PEER_ADDR to enter the cluster of that node"
+                "there is no data in {place}; add --bootstrap to create a new cluster, or --join PEER_ADDR to join \
+                 an existing one"
             );
         }
         Ok(Begin::Neither)
@@ -252,7 +257,7 @@ impl ServeArgs {
             (None, 0) => 0,
             (None, port) => {
                 let port = port.checked_add(PEER_PORT_OFFSET);
-                port.context("there is no port 100 above that of --listen: give --peer ADDR")?
+                port.context("the default peer port, the --listen port plus 100, exceeds 65535; set --peer ADDR")?
             }
         };
         Ok(SocketAddr::new(self.listen.ip(), port))
@@ -267,7 +272,8 @@ impl ServeArgs {
             let open = address.filter(|address| certificate.is_none() && !address.ip().is_loopback());
             if let Some(address) = open.filter(|_| !self.plain && !self.dev) {
                 bail!(
-                    "others reach {address}, and anybody on the way could read and change what is said there: give {missing} (`proffer certs init` makes them), or --plain if nobody is on the way"
+                    "{address} is reachable from other machines, but has no TLS; \
+                     add {missing} (`proffer certs init` creates the files), or --plain on a trusted network"
                 );
             }
         }
@@ -279,13 +285,16 @@ impl ServeArgs {
         self.check_privacy(peer)?;
         let is_advertised = self.advertise.is_some() || self.advertise_peer.is_some();
         if peer.ip().is_unspecified() && !is_advertised && !(self.join.is_empty() && self.nodes.is_empty()) {
-            bail!("the cluster cannot reach a node at {peer}: give --advertise HOST");
+            bail!(
+                "other nodes cannot connect to the wildcard address {peer}; \
+                 add --advertise HOST with this machine's name or IP address"
+            );
         }
 
         let certificate = match (&self.tls_cert, &self.tls_key) {
             (Some(certificate), Some(key)) => Some(Pair { certificate: certificate.clone(), key: key.clone() }),
             (None, None) => None,
-            _ => bail!("--tls-cert and --tls-key go together"),
+            _ => bail!("--tls-cert and --tls-key must be set together"),
         };
 
         let peer_files = match (&self.peer_cert, &self.peer_key, &self.peer_ca) {
@@ -294,7 +303,7 @@ impl ServeArgs {
                 Some(PeerFiles { pair, authority: authority.clone() })
             }
             (None, None, None) => None,
-            _ => bail!("--peer-cert, --peer-key and --peer-ca go together"),
+            _ => bail!("--peer-cert, --peer-key and --peer-ca must be set together"),
         };
 
         let jwks = self.provider.jwks()?;
@@ -360,7 +369,7 @@ fn host_and_port(text: &str) -> Result<String, String> {
     let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
     let port_is_good = port.parse::<u16>().is_ok_and(|port| port > 0);
     if host.is_empty() || is_bare_ipv6 || !port_is_good {
-        return Err("must be HOST:PORT, an IPv6 address in brackets".to_owned());
+        return Err("must be HOST:PORT, with a port from 1 to 65535 and any IPv6 address in brackets".to_owned());
     }
     Ok(text.to_owned())
 }
@@ -380,7 +389,7 @@ pub async fn run(args: &ServeArgs) -> anyhow::Result<()> {
         node = Node::start(args.composition()?) => node?,
         stopped = &mut stopped => {
             stopped?;
-            eprintln!("stopped while starting");
+            eprintln!("the node received a stop signal during startup, and exits");
             // Recovery cannot be canceled, but it tolerates a crash at any point.
             std::process::exit(0)
         }
@@ -392,11 +401,12 @@ pub async fn run(args: &ServeArgs) -> anyhow::Result<()> {
         && asked != shards
     {
         tracing::warn!(
-            "--shards {asked} is ignored, because the cluster exists and has {shards}; see `proffer cluster scale`"
+            "--shards {asked} is ignored, because the cluster already exists with a shard count of {shards}; \
+             use `proffer cluster scale` to add shards"
         );
     }
     if let Some(url) = &node.console_url {
-        eprintln!("the console is at {url}");
+        eprintln!("the Studio is at {url}");
     }
 
     let refused = tokio::select! {
@@ -406,7 +416,7 @@ pub async fn run(args: &ServeArgs) -> anyhow::Result<()> {
     };
 
     notify_systemd(NotifyState::Stopping);
-    eprintln!("stopping: no new calls, finishing those under way");
+    eprintln!("stopping: refusing new requests and finishing those in progress");
     node.stop().await?;
     refused.map_or(Ok(()), Err)
 }
@@ -414,7 +424,10 @@ pub async fn run(args: &ServeArgs) -> anyhow::Result<()> {
 /// Reports the node's state to systemd, if systemd has started it.
 fn notify_systemd(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
-        tracing::warn!(%error, "cannot notify systemd");
+        tracing::warn!(
+            %error,
+            "cannot report the node's state to systemd; check the unit's Type and NotifyAccess settings"
+        );
     }
 }
 
@@ -525,7 +538,7 @@ mod tests {
         assert!(outcome("--peer 10.0.0.1:1").unwrap_err().contains("--peer-cert"));
         for part in ["--tls-cert c", "--tls-key k", "--peer-cert c --peer-key k", "--peer-ca a", "--jwks f"] {
             let outcome = parse(part).unwrap().composition().map(drop).unwrap_err().to_string();
-            assert!(outcome.contains("go together"), "{part}: {outcome}");
+            assert!(outcome.contains("must be set together"), "{part}: {outcome}");
         }
     }
 

@@ -41,7 +41,9 @@ impl OtlpExporter {
         // It ends by itself in no other way.
         let _ = self.finish.send(());
         if timeout(SPANS_FLUSH_MAX, self.ended).await.is_err() {
-            tracing::warn!("the last spans did not reach the collector");
+            tracing::warn!(
+                "the last tracing spans did not reach the collector before shutdown; check the collector at --otlp"
+            );
         }
     }
 }
@@ -79,7 +81,10 @@ async fn tell(
 
         let is_time = is_last || said.is_none_or(|said| said.elapsed() >= SPANS_LOST_REMIND);
         if is_time && lost.load(Ordering::Relaxed) > 0 {
-            tracing::warn!(lost = lost.swap(0, Ordering::Relaxed), "spans did not reach the collector");
+            tracing::warn!(
+                lost = lost.swap(0, Ordering::Relaxed),
+                "tracing spans did not reach the collector; check the collector at --otlp, or lower --otlp-sample"
+            );
             said = Some(Instant::now());
         }
 

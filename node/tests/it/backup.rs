@@ -86,7 +86,7 @@ async fn a_cluster_that_is_lost_begins_again_out_of_a_backup_that_was_taken_unde
     let taken = tokio::task::block_in_place(|| backup(&nodes, &["create", &file]));
     assert!(taken.status.success() && said(&taken).contains("4 shards"), "{}", said(&taken));
     let again = tokio::task::block_in_place(|| backup(&nodes, &["create", &file]));
-    assert!(!again.status.success() && said(&again).contains("is there already"), "{}", said(&again));
+    assert!(!again.status.success() && said(&again).contains("already exists"), "{}", said(&again));
     sleep(Duration::from_secs(3)).await;
     println!("{}", shoppers.end(&nodes).await);
     let lost =

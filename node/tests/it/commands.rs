@@ -73,7 +73,7 @@ async fn every_bad_line_is_told_whoever_finds_it() {
     for line in 2..=5 {
         assert!(said.contains(&format!("offers.ndjson:{line}: ")), "{said}");
     }
-    assert!(said.contains("4 faults"), "{said}");
+    assert!(said.contains("4 errors"), "{said}");
     let said = refused(&["import", "--type", "age=number", &path("profiles.csv")]);
     assert!(said.contains("profiles.csv:2: ") && said.contains("profiles.csv:3: "), "{said}");
     let said = refused(&["import", "--kind", "profiles", &path("twice.csv")]);
@@ -234,7 +234,7 @@ async fn decide_prints_a_table_with_what_was_removed_and_why() {
     let said = text(&output.stdout);
     assert!(output.status.success(), "{}", text(&output.stderr));
     assert!(said.contains("for all") && said.contains("2 candidates → 1 qualified"), "{said}");
-    assert!(said.contains("ann had no profile") && said.contains("--simulate only looks"), "{said}");
+    assert!(said.contains("ann had no profile") && said.contains("--simulate for a dry run"), "{said}");
     let gold = run(&node, &["decide", "--customer", "ann", "--segment", "gold", "--json"]);
     assert!(text(&gold.stdout).contains("for gold"), "{}", text(&gold.stdout));
     let why = run(&node, &["decide", "--customer", "ann", "--at", "tomorrow-09:00", "--why", "for gold"]);
@@ -257,7 +257,7 @@ async fn a_saved_trace_replays_to_the_same_bytes_and_one_that_was_altered_is_ref
         let output = run(&node, &["replay", &path(saved)]);
         assert!(output.status.success(), "{}", text(&output.stderr));
         let said = text(&output.stdout);
-        assert!(said.contains("customer  ann") && said.ends_with("the same bytes\n"), "{said}");
+        assert!(said.contains("customer  ann") && said.ends_with("identical to the recorded decision\n"), "{said}");
     }
     let mut altered = record.to_owned().into_bytes();
     altered[40] = if altered[40] == b'A' { b'B' } else { b'A' };

@@ -109,12 +109,12 @@ async fn empty_nodes_found_nothing_while_one_node_is_silent_or_has_another_list(
     }
     // In a container, the node is process 1, which ignores a signal that it does not handle.
     nodes[0].signal(Signal::TERM).unwrap();
-    machines.await_log(0, "stopped while starting").await;
+    machines.await_log(0, "stop signal during startup").await;
 
     let [first, _second] = nodes;
     drop(first);
     let _first = machines.start(0, 2);
-    machines.await_log(0, "its --nodes differs").await;
+    machines.await_log(0, "has a different --nodes list").await;
     assert!(!machines.is_ready(0));
 
     let unlisted = machines.start(2, 2).listening(PATIENCE).await.unwrap_err();

@@ -169,7 +169,7 @@ fn an_invalid_schema_causes_no_faults_in_the_tables_after_it() {
         for table in ["rows:crm.csv", "profiles.csv"] {
             let refusal = shop.import(&format!("schemas.ndjson {table}"), &schema("varchr")).unwrap_err();
             assert!(refusal.starts_with("schemas.ndjson:1: /fields/1/dataType"), "{refusal}");
-            assert!(refusal.contains("1 fault; nothing was written") && !refusal.contains(table), "{refusal}");
+            assert!(refusal.contains("1 error; nothing was written") && !refusal.contains(table), "{refusal}");
         }
         shop.import("schemas.ndjson rows:crm.csv", &schema("varchar")).unwrap();
     }

@@ -184,7 +184,10 @@ fn a_line_that_refers_to_a_rejected_one_is_rejected_too() {
 #[test]
 fn repeated_customers_and_amounts_with_a_sign_are_pointed_out() {
     let said = Shop::start().import("profiles.csv", "customerId;spent\nann;12,50 €\nann;3 €").expect("they are valid");
-    assert!(said.contains("line 3 has an earlier row") && said.contains("without the sign"), "{said}");
+    assert!(
+        said.contains("line 3 has an earlier row") && said.contains("without the currency or percent sign"),
+        "{said}"
+    );
 }
 
 #[tokio::test]

@@ -115,7 +115,7 @@ async fn a_round_trip_keeps_attributes_segments_rows_and_opt_outs() {
     let client = copy.node.client();
     assert!(client.get("/profiles/visitor:shop:1/export").await.unwrap()["lastVisitAt"].is_string());
     assert_eq!(client.get("/schemas/stores/rows/s%26999").await.unwrap()["tier"], "east");
-    assert!(source.run("proffer export profiles out").unwrap_err().contains("exists already"));
+    assert!(source.run("proffer export profiles out").unwrap_err().contains("already exists"));
 }
 
 #[test]

@@ -89,7 +89,7 @@ async fn a_restore_leaves_out_the_customers_who_were_erased_since() {
     assert!(proffer("backup restore backup --data careless").contains("WARNING: customers"));
     assert!(proffer("backup erasures list").starts_with("2 erasures"));
     // Neither a wrong file name nor the restored cluster, which knows no erasure, loses anything.
-    assert!(proffer("backup erasures backup").contains("is no list"));
+    assert!(proffer("backup erasures backup").contains("is not a valid list"));
     let careless = serve(&root.path().join("careless"), &[]);
     assert!(run(root.path(), &careless.url, "backup erasures list").starts_with("0 erasures"));
     assert!(proffer("backup restore backup --data new --erasures list").contains("2 erased profiles"));
@@ -128,7 +128,10 @@ async fn a_restore_and_an_import_replay_exported_opt_outs_but_not_those_of_erase
     proffer("backup erasures list");
     // An export that fails keeps the last one.
     assert!(proffer("export opt-outs opt-outs.ndjson --key wrong").contains("error"));
-    assert!(proffer("backup restore backup --data new --opt-outs list").contains("list:1: this is no line"));
+    assert!(
+        proffer("backup restore backup --data new --opt-outs list")
+            .contains("list:1: this line is not an exported opt-out")
+    );
     assert!(proffer("backup restore backup --data careless").contains("WARNING: opt-outs since this backup are lost"));
 
     let said = proffer("backup restore backup --data new --erasures list --opt-outs opt-outs.ndjson");

@@ -59,7 +59,7 @@ async fn nodes_with_certificates_find_each_other_and_clients_that_trust_them() {
         (Target { ca: Some(directory.join("other/ca.pem")), ..target.clone() }, "--ca"),
         (Target { url: target.url.replace("https", "http"), ..target.clone() }, "use https://"),
         (Target { url: plain.url.replace("http", "https"), ..target.clone() }, "try http://"),
-        (Target { url: format!("https://{}", nobody.address), ..target.clone() }, "is a node running there?"),
+        (Target { url: format!("https://{}", nobody.address), ..target.clone() }, "start a node there"),
     ] {
         let error = Client::new(mistaken).expect("a client").get("/offers").await.expect_err("it is a mistake");
         assert!(error.to_string().contains(hint), "{hint}: {error:#}");

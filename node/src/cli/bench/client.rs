@@ -26,9 +26,14 @@ pub(crate) struct Connection {
 impl Connection {
     /// Opens a connection to the target.
     pub(crate) async fn open(target: &Target) -> anyhow::Result<Self> {
-        let authority = target.url.strip_prefix("http://").context("bench speaks plain http://")?;
+        let authority = target
+            .url
+            .strip_prefix("http://")
+            .context("`proffer bench` does not support TLS; use a URL that starts with http://")?;
         let authority = authority.trim_end_matches('/').to_owned();
-        let stream = TcpStream::connect(&authority).await.with_context(|| format!("cannot reach {authority}"))?;
+        let stream = TcpStream::connect(&authority)
+            .await
+            .with_context(|| format!("cannot reach {authority} (check that a node is running there)"))?;
         stream.set_nodelay(true)?;
         let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         tokio::spawn(connection);

@@ -27,7 +27,7 @@ impl Scrape {
             anyhow::Ok(pages)
         };
         let pages = reading.await.map_err(|error| match has_status(&error, StatusCode::FORBIDDEN) {
-            true => "this key may not read /metrics; that needs the role monitor".to_owned(),
+            true => "this key may not read /metrics; use a key with the role monitor".to_owned(),
             false => format!("/metrics cannot be read: {error:#}"),
         });
         Scrape { pages, at: Instant::now() }

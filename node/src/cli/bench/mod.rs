@@ -112,7 +112,7 @@ pub async fn run(args: BenchArgs) -> anyhow::Result<()> {
     tokio::select! {
         biased;
         // The processes that it has started end with it.
-        stopped = stop_signal() => stopped.and_then(|()| bail!("told to stop")),
+        stopped = stop_signal() => stopped.and_then(|()| bail!("the benchmark was interrupted by a signal")),
         measured = measure(args) => measured,
     }
 }
@@ -122,7 +122,8 @@ async fn measure(args: BenchArgs) -> anyhow::Result<()> {
     if let Some(bench) = args.dev {
         return bench.run().await;
     }
-    let sample = serde_json::from_slice(&body(&args, 0)).context("--body is no JSON once {n} is a number")?;
+    let sample = serde_json::from_slice(&body(&args, 0))
+        .context("--body must be valid JSON after {n} is replaced with a number")?;
 
     let own = match args.offers {
         Some(offers) => Some(OwnNode::start(offers).await?),
@@ -140,8 +141,13 @@ async fn measure(args: BenchArgs) -> anyhow::Result<()> {
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn()?;
-    let stdout = ceiling_process.stdout.take().context("stdout is piped")?;
-    let ceiling_url = BufReader::new(stdout).lines().next_line().await?.context("the ceiling did not start")?;
+    let stdout =
+        ceiling_process.stdout.take().context("the baseline server's output was not captured; report this bug")?;
+    let ceiling_url = BufReader::new(stdout)
+        .lines()
+        .next_line()
+        .await?
+        .context("the benchmark's baseline server exited during startup; see its error above")?;
 
     let at = |url: &String| Target { url: url.clone(), ..args.target.clone() };
     let ceiling = Nodes::new(vec![at(&ceiling_url)], args.customers);
@@ -344,7 +350,7 @@ async fn collect(
     let mut errors = 0;
     while let Some(client) = clients.join_next().await {
         let (latency, failed) = client??;
-        latency_us.add(latency).context("histograms share bounds")?;
+        latency_us.add(latency).context("cannot merge the clients' latency histograms; report this bug")?;
         errors += failed;
     }
     Ok(Measured { rate: latency_us.len() as f64 / begin.elapsed().as_secs_f64(), errors, latency_us })

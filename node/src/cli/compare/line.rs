@@ -15,7 +15,7 @@ use crate::cli::import::call::{for_each, retry};
 use crate::cli::import::segment;
 use crate::client::{Client, Problem, UNEXPECTED_ANSWER, printable, typed};
 
-/// Members of a request that are not sent. A node may store a trace, and `supersedes` names a decision of the old system.
+/// Fields of a request that are not sent. A node may store a trace, and `supersedes` names a decision of the old system.
 const DROPPED: [&str; 4] = ["trace", "supersedes", "explain", "debug"];
 
 /// The way in which two answers differ.
@@ -201,19 +201,21 @@ impl Comparer {
     }
 }
 
-/// Returns the request and the old offers of a line, or the line's fault.
+/// Returns the request and the old offers of a line, or the line's error.
 fn parse(text: &[u8]) -> Result<(Value, Vec<String>), String> {
     if text.len() > BODY_BYTES_MAX {
-        return Err(format!("is longer than {BODY_BYTES_MAX} bytes: NDJSON has one object a line"));
+        return Err(format!("is longer than {BODY_BYTES_MAX} bytes; put each JSON object on its own line"));
     }
 
-    // The node's parser refuses a number that would lose digits, and a member that appears twice.
+    // The node's parser refuses a number that would lose digits, and a field that appears twice.
     let line = value::read(text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)).map_err(|problem| match problem {
         Malformed { message, .. } => format!("is not valid JSON: {message}"),
         other => other.detail(),
     })?;
 
-    let Value::Object(mut members) = json!(Json(&line)) else { return Err("must be an object".to_owned()) };
+    let Value::Object(mut members) = json!(Json(&line)) else {
+        return Err("must be an object with the fields request and offers".to_owned());
+    };
     let Some(Value::Object(mut request)) = members.remove("request") else {
         return Err("/request: must be an object, the body of a recommend call".to_owned());
     };

@@ -93,8 +93,12 @@ pub async fn run(args: CompareArgs) -> anyhow::Result<()> {
     writeln!(io::stdout().lock(), "{}", shown.trim_end())?;
 
     stopped?;
-    ensure!(report.invalid == 0, "{name}: invalid lines, which were not compared: {}", report.invalid);
-    ensure!(report.compared > 0, "{name} has no lines");
+    ensure!(
+        report.invalid == 0,
+        "{name}: invalid lines, which were not compared: {}; correct the errors above",
+        report.invalid
+    );
+    ensure!(report.compared > 0, "{name} is empty; add one request per line, as `proffer help compare` describes");
     Ok(())
 }
 

@@ -17,7 +17,7 @@ const OFFERS_PRINTED: usize = 3;
 const HIDDEN_CAUSES: [(&[&str], &str); 3] = [
     (
         &["global_cap"],
-        "a dry run fetches no units, so a new or small budget can show as global_cap although it has units left: \
+        "in a dry run, a new or small budget can show as global_cap although it is not exhausted; \
          `proffer budgets` lists the exhausted ones",
     ),
     (

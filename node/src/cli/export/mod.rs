@@ -100,7 +100,11 @@ pub(super) fn read_opt_outs(file: &Path) -> anyhow::Result<Vec<ExportedOptOut>> 
     let read = lines.map(|(line, number)| {
         let parsed = serde_json::from_slice(&line.with_context(unreadable)?).ok().and_then(ExportedLine::parse);
         parsed.with_context(|| {
-            format!("{}:{number}: this is no line that `proffer export opt-outs` wrote", file.display())
+            format!(
+                "{}:{number}: this line is not an exported opt-out; \
+                 use an unedited file from `proffer export opt-outs`",
+                file.display()
+            )
         })
     });
     read.collect()

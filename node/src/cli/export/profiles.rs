@@ -37,7 +37,7 @@ struct ProfilePage {
     read_at: String,
 }
 
-/// The members that `GET /profiles` and `GET /profiles/{id}` share.
+/// The fields that `GET /profiles` and `GET /profiles/{id}` share.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Profile {
@@ -52,7 +52,7 @@ struct Profile {
     history: Vec<Opaque>,
 }
 
-/// The members of a record of the decision log that an export reads.
+/// The fields of a record of the decision log that an export reads.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct LogRecord<'a> {
@@ -121,7 +121,7 @@ struct Export<'a> {
 /// Writes all files, and then gives their folder the name `directory`.
 pub(super) async fn run(client: &Client, directory: &Path, has_history: bool) -> anyhow::Result<()> {
     // The files of an older export, such as the rows of a deleted schema, would be imported with the new ones.
-    ensure!(!directory.exists(), "{} exists already: name a new folder", directory.display());
+    ensure!(!directory.exists(), "{} already exists; choose a new folder", directory.display());
 
     let folder = Folder::create(directory.with_added_extension("part"))?;
     let mut export = Export { client, folder, has_history, schemas: BTreeMap::new() };
@@ -138,7 +138,7 @@ pub(super) async fn run(client: &Client, directory: &Path, has_history: bool) ->
         writeln!(out, "{}: lines written: {lines}", directory.join(name).display())?;
     }
     if !has_history {
-        writeln!(out, "Caps and policies start at zero after an import. With --history, they go on.")?;
+        writeln!(out, "Caps and policies start at zero after an import. Export with --history to keep their counts.")?;
     }
     Ok(writeln!(out, "Not exported: metrics of events, spent budgets, and aliases. A backup has them.")?)
 }
@@ -152,7 +152,8 @@ impl Export<'_> {
         let targets = merge_targets(self.client, from, until).await?;
         if self.has_history && !targets.is_empty() {
             eprintln!(
-                "warning: customers with a merge during or just before the export: {}. Their history may be incomplete",
+                "warning: customers with a merge during or just before the export: {}. Their history may be \
+                 incomplete; export again to get all of it",
                 targets.len()
             );
         }
@@ -181,7 +182,13 @@ impl Export<'_> {
             let schema: Schema = record(value)?;
             // `import` takes the schema from the file's name up to its first dot.
             let stem = [&schema.name, &id].into_iter().find(|stem| stem.len() <= 200 && !stem.contains(['.', '/']));
-            let stem = stem.with_context(|| format!("rename the schema {:?}: no file can be named so", schema.name))?;
+            let stem = stem.with_context(|| {
+                format!(
+                    "the schema {:?} cannot be used as a file name; \
+                     rename it to at most 200 bytes without dots or slashes",
+                    schema.name
+                )
+            })?;
             let name = format!("rows:{stem}.ndjson");
             if schema.entity_type == SchemaEntity::Reference {
                 self.folder.copy(self.client, &format!("/schemas/{}/rows", segment(&id)), &name).await?;
@@ -223,7 +230,9 @@ impl Export<'_> {
 
         for (schema, Opaque(mut row)) in rows {
             let file = self.schemas.get(&schema);
-            let file = file.with_context(|| format!("the schema {schema:?} is newer than the export: run it again"))?;
+            let file = file.with_context(|| {
+                format!("the schema {schema:?} was created or renamed during the export; run the export again")
+            })?;
             // A row that came with a merge still has the old id, and an import would file it under that id.
             row.as_object_mut().context(UNEXPECTED_ANSWER)?.insert(file.key.clone(), json!(customer_id));
             self.folder.write(&file.name, &row)?;
@@ -272,10 +281,16 @@ async fn merge_targets(client: &Client, from: Timestamp, until: Timestamp) -> an
     }
 
     if erasures > 0 {
-        eprintln!("warning: customers erased during the export: {erasures}. The files may still have their data");
+        eprintln!(
+            "warning: customers erased during the export: {erasures}. The files may still have their data; \
+             delete the files, and export again"
+        );
     }
     if has_gap {
-        eprintln!("warning: the decision log has a gap, so a profile that was merged during the export may be missing");
+        eprintln!(
+            "warning: the decision log has a gap, so a profile that was merged during the export may be missing; \
+             export again"
+        );
     }
     Ok(targets)
 }

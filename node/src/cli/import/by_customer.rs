@@ -19,7 +19,7 @@ const BUCKETS: usize = 128;
 /// Size, in bytes, at which a bucket moves from memory to a file.
 const IN_MEMORY_BYTES_MAX: usize = 128 * 1024;
 const BUFFER_BYTES: usize = 32 * 1024;
-const NO_ROOM: &str = "cannot write a temporary file: set TMPDIR to a folder with more room";
+const NO_ROOM: &str = "cannot write a temporary file; set TMPDIR to a folder with more free space";
 
 /// The lines of a file, in buckets by customer. The temporary files have no name, so they end with the process.
 pub(super) struct ByCustomer {
@@ -38,7 +38,7 @@ impl ByCustomer {
         ByCustomer { buckets: (0..BUCKETS).map(bucket).collect(), id_member, order_member, has_orders: false }
     }
 
-    /// Adds a line, unless it has a fault.
+    /// Adds a line, unless it has an error.
     pub fn add(&mut self, line: &Line) -> anyhow::Result<()> {
         let Ok(json) = &line.json else { return Ok(()) };
         // The line is not parsed. An id that is misread here only makes the import slower.
@@ -96,7 +96,7 @@ fn read_sorted(bucket: BufWriter<SpooledTempFile>) -> io::Result<Vec<Line>> {
     Ok(sorted)
 }
 
-/// Adds the member `occurrence` to a line that equals an earlier line, so that the node counts both.
+/// Adds the field `occurrence` to a line that equals an earlier line, so that the node counts both.
 fn numbered(json: &[u8], occurrence: u32) -> Vec<u8> {
     let has_own = || value::read(json).is_ok_and(|line| line.as_map().is_some_and(|of| of.contains_key("occurrence")));
     match json.strip_suffix(b"}").filter(|_| occurrence > 1 && !has_own()) {

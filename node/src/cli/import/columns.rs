@@ -32,7 +32,10 @@ fn check_text(names: [&str; 2], declared: &Declared, survey: &Survey, to: Type) 
     if let Some(twin) = &declared.twin {
         let rename = flag("column", name, twin);
         let keep = flag("type", name, to);
-        let message = format!("is new, but profiles have {twin:?}; give {rename}, or {keep} to have both");
+        let message = format!(
+            "would create a new attribute, but profiles have {twin:?}; \
+             add {rename} to use that attribute, or {keep} to keep both"
+        );
         return Err(Question { message, answer: vec![rename] });
     }
 
@@ -42,16 +45,17 @@ fn check_text(names: [&str; 2], declared: &Declared, survey: &Survey, to: Type) 
         // Such a column reads all notations as lists, except the one with commas.
         Some(Suspicion::Likely(cell) | Suspicion::Possible(cell)) if to == Type::Json => {
             let is_one_text = Type::of(&cell.cell) == Type::Text && !cell.cell.contains(['|', '"', '\'', '[', '{']);
-            Ok(is_one_text.then(|| format!("{cell} is one text; for a list, put | between its items")))
+            Ok(is_one_text
+                .then(|| format!("{cell} is imported as a single text value; for a list, put | between its items")))
         }
-        Some(Suspicion::Likely(cell)) if declared.is_fixed => {
-            Ok(Some(format!("{cell} is one text: the field holds no list")))
-        }
+        Some(Suspicion::Likely(cell)) if declared.is_fixed => Ok(Some(format!(
+            "{cell} looks like a list, but is imported as a single text value, because the field does not accept lists"
+        ))),
         Some(Suspicion::Likely(cell)) => {
             Err(Question { message: format!("{cell} may be a list; give {list} or {text}"), answer: vec![list] })
         }
         Some(Suspicion::Possible(cell)) if !declared.is_fixed => {
-            Ok(Some(format!("{cell} is one text; for a list give {list}, else {text}")))
+            Ok(Some(format!("{cell} is imported as a single text value; add {list} for a list, or {text} to confirm")))
         }
         Some(Suspicion::Possible(_)) | None => Ok(None),
     }
@@ -120,16 +124,15 @@ impl Column {
                 let warn =
                     |most| format!("is text, because {reason}; if that is wrong, give {}", flag("type", name, most));
                 let amount = || {
-                    survey
-                        .amount
-                        .as_ref()
-                        .map(|cell| format!("{cell} is text; for a number, save the column without the sign"))
+                    survey.amount.as_ref().map(|cell| {
+                        format!("{cell} is text; for a number, save the column without the currency or percent sign")
+                    })
                 };
                 survey.commonest().filter(is_odd).map(warn).or_else(amount)
             }
-            (None, None) if mark != '|' && !names_list(names) && !declared.is_fixed => {
-                Some(format!("its items are split at {mark:?}; if they may contain that, put | between them"))
-            }
+            (None, None) if mark != '|' && !names_list(names) && !declared.is_fixed => Some(format!(
+                "list items are split at {mark:?}; if an item can contain that character, separate the items with |"
+            )),
             (None, _) => survey
                 .repeated
                 .as_ref()
@@ -178,7 +181,7 @@ impl Column {
         })
     }
 
-    /// Appends a non-empty cell to `out` as JSON, or returns its fault. With `is_list`, a single value becomes a list.
+    /// Appends a non-empty cell to `out` as JSON, or returns its error. With `is_list`, a single value becomes a list.
     pub fn write(&self, cell: &str, is_list: bool, out: &mut Vec<u8>) -> Result<(), String> {
         let Column { name, declared, reason, .. } = self;
         let mut conversion = self.conversion;
@@ -204,7 +207,7 @@ impl Column {
                 Ok(())
             }
             _ if is_formula_error(cell) => {
-                Err(format!("column {name:?}: {cell} is the error of a formula; correct or empty the cell"))
+                Err(format!("column {name:?}: {cell} is a spreadsheet formula error; correct or empty the cell"))
             }
             _ if declared.is_key && number::is_rounded(cell) => Err(format!(
                 "column {name:?}: a spreadsheet has rounded the id to {cell}; load the original ids there as text, and save again"

@@ -39,7 +39,7 @@ pub(super) struct Earlier {
 /// The field that a CSV column is imported into, and the types that are declared for the field.
 #[derive(Clone, Default)]
 pub(super) struct Declared {
-    /// The path of member names to the column's value in a JSON line.
+    /// The path of field names to the column's value in a JSON line.
     pub path: Vec<String>,
     /// The types declared for the column, each with a sentence that names its source. The first type has precedence.
     pub claims: Vec<(Type, String)>,
@@ -49,7 +49,7 @@ pub(super) struct Declared {
     pub is_fixed: bool,
     /// True if the column identifies a customer or a row.
     pub is_key: bool,
-    /// True if an empty cell is a fault.
+    /// True if an empty cell is an error.
     pub is_required: bool,
     /// True for an entity's status, which a column such as `Published` gives as a boolean.
     pub is_status: bool,
@@ -91,7 +91,7 @@ impl Tenant {
                 let find = |member: &str| all.iter().find(|schema| schema[member] == **name);
                 let Some(schema) = find("id").or_else(|| find("name")) else {
                     let names: Vec<_> = all.iter().filter_map(|schema| schema["name"].as_str()).collect();
-                    bail!("there is no schema {name:?}; the tenant has [{}]", names.join(", "));
+                    bail!("the schema {name:?} does not exist; create it, or use one of [{}]", names.join(", "));
                 };
                 tenant.schemas.push(record(schema.clone())?);
             }
@@ -208,7 +208,7 @@ fn entity_member(kind: EntityKind, column: &str) -> Result<Declared, String> {
     member_of(kind.shape(), column)
 }
 
-/// Resolves a column name to a member of `shape`, or returns a hint for the user.
+/// Resolves a column name to a field of `shape`, or returns a hint for the user.
 fn member_of(mut shape: Shape, column: &str) -> Result<Declared, String> {
     let mut path: Vec<&str> = column.split('.').collect();
     for (depth, step) in column.split('.').enumerate() {
@@ -226,7 +226,7 @@ fn member_of(mut shape: Shape, column: &str) -> Result<Declared, String> {
             Shape::Map(values) => *values,
             Shape::Any | Shape::Either(_) | Shape::Nullable(_) => Shape::Any,
             Shape::Boolean | Shape::Number { .. } | Shape::Text { .. } | Shape::Words(_) | Shape::List(_) => {
-                return Err(format!("{:?} has no members", path[..depth].join(".")));
+                return Err(format!("{:?} has no nested fields", path[..depth].join(".")));
             }
         };
     }

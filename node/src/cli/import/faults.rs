@@ -1,4 +1,4 @@
-//! Collects and prints the faults of the imported lines.
+//! Collects and prints the errors in the imported lines.
 
 use std::fmt;
 use std::io::IsTerminal;
@@ -7,13 +7,13 @@ use proffer_engine::collections::SortDyn;
 
 use crate::cli::import::source::input::Part;
 
-/// Maximum number of faults printed for a file that is refused as a whole.
+/// Maximum number of errors printed for a file that is refused as a whole.
 const PRINTED_MAX: usize = 50;
 
 pub(super) struct Faults {
     /// True for each invalid line, indexed by part and then by line number.
     is_bad: Vec<Vec<bool>>,
-    /// The part index, line number and message of each fault that is not printed yet.
+    /// The part index, line number and message of each error that is not printed yet.
     pending: Vec<(usize, usize, String)>,
     count: usize,
     /// True if every bad line must be found and printed.
@@ -47,7 +47,7 @@ impl Faults {
         self.is_bad.iter().flatten().filter(|is_bad| **is_bad).count()
     }
 
-    /// Prints the new faults in the order of the file.
+    /// Prints the new errors in the order of the file.
     pub fn print(&mut self, parts: &[Part]) {
         self.pending.sort_dyn_by_key(|(part, line, _)| (*part, *line));
         let erase_bar = if std::io::stderr().is_terminal() { "\r\x1b[K" } else { "" };
@@ -66,7 +66,7 @@ impl Faults {
 impl fmt::Display for Faults {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at_least = if self.has_more { "at least " } else { "" };
-        write!(out, "{at_least}{} {}", self.count, if self.count == 1 { "fault" } else { "faults" })?;
+        write!(out, "{at_least}{} {}", self.count, if self.count == 1 { "error" } else { "errors" })?;
         if self.count > PRINTED_MAX {
             write!(out, ", of which {PRINTED_MAX} are shown")?;
         }

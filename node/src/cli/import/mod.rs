@@ -106,7 +106,11 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
     if let Some(path) = rejected {
         keep_rejected(path, &sources[0], &parts, &upload)?;
     } else {
-        let hint = if sources.len() == 1 { " (--rejected FILE writes the good lines)" } else { "" };
+        let hint = if sources.len() == 1 {
+            " (correct the lines above, or add --rejected FILE to import only the valid lines)"
+        } else {
+            ""
+        };
         ensure!(upload.faults.lines() == 0, "{}; nothing was written{hint}", upload.faults);
     }
     upload.print_valid();
@@ -120,7 +124,7 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
 
     let written = if args.dry_run { Ok(()) } else { upload.write().await };
     upload.print_warnings();
-    written.context("a part may have been written, and it is safe to run the command again")?;
+    written.context("the import stopped, and some lines may have been written; it is safe to run the command again")?;
 
     if upload.faults.lines() > known {
         let path = rejected.with_context(|| format!("{}; all other lines were written", upload.faults))?;
@@ -145,7 +149,7 @@ async fn read<'a>(
     let mut refusal = String::new();
     let mut all = Unclear::default();
     for source in sources {
-        // An invalid schema would give this file wrong types, and so faults that are not its own.
+        // An invalid schema would give this file wrong types, and so errors that are not its own.
         if matches!(source.kind(options), Ok(Kind::Profiles | Kind::Rows(_))) {
             let mut upload = Upload::new(client, &input.parts, options.replace, false);
             upload.validate_schemas().await.context("nothing was written")?;

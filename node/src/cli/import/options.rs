@@ -25,7 +25,7 @@ pub(super) struct Options {
     /// Import a column as this field, as in "Email Address=customerId". Without a field, skip the column. May be repeated.
     #[arg(long = "column", value_name = "COLUMN=FIELD", value_parser = parse_column, allow_hyphen_values = true)]
     pub columns: Vec<(String, String)>,
-    /// Skip the columns that are no field of the kind. For profiles, skip new attributes unless another option names them.
+    /// Skip the columns that match no field of the kind. For profiles, skip new attributes unless another option names them.
     #[arg(long)]
     pub skip_unknown: bool,
     /// Give a field the same value in every row, as in status=active. May be repeated.
@@ -176,7 +176,10 @@ impl Options {
             self.columns.iter().map(|(_, field)| field).chain(self.set.iter().map(|(field, _)| field)).collect();
         let sources = self.columns.iter().map(|(column, _)| column).chain(&self.group_by);
         for name in sources.chain(self.described().filter(|name| !fields.contains(name))) {
-            ensure!(!columns.is_empty(), "there is no column {name:?}: only CSV files have columns");
+            ensure!(
+                !columns.is_empty(),
+                "an option names the column {name:?}, but only CSV files have columns; remove the option"
+            );
             if !columns.contains(name) {
                 let mut nearest: Vec<_> = columns.iter().collect();
                 nearest.sort_dyn_by_key(|column| !plain(column).contains(&plain(name)));
@@ -188,18 +191,19 @@ impl Options {
 }
 
 fn parse_column(text: &str) -> Result<(String, String), &'static str> {
-    let (column, field) = text.rsplit_once('=').ok_or("name column and field, as in \"Email Address=customerId\"")?;
+    let (column, field) = text.rsplit_once('=').ok_or("must be COLUMN=FIELD, as in \"Email Address=customerId\"")?;
     Ok((column.trim().to_owned(), field.trim().to_owned()))
 }
 
 fn parse_constant(text: &str) -> Result<(String, String), &'static str> {
     let pair = text.split_once('=').filter(|(field, _)| !field.trim().is_empty());
-    let (field, value) = pair.ok_or("name field and value, as in status=active")?;
+    let (field, value) = pair.ok_or("must be FIELD=VALUE, as in status=active")?;
     Ok((field.trim().to_owned(), value.trim().to_owned()))
 }
 
 fn parse_condition(text: &str) -> Result<Condition, &'static str> {
-    let (column, value) = parse_constant(text).map_err(|_| "name column and value, as in Status=active")?;
+    let (column, value) =
+        parse_constant(text).map_err(|_| "must be COLUMN=VALUE or COLUMN!=VALUE, as in Status=active")?;
     let is_negated = column.ends_with('!');
     Ok(Condition { column: column.trim_end_matches('!').trim().to_owned(), value: value.to_lowercase(), is_negated })
 }
@@ -208,24 +212,24 @@ fn parse_setting<T: ValueEnum>(text: &str) -> Result<Setting<T>, String> {
     let (column, word) = text.rsplit_once('=').map_or((None, text), |(column, word)| (Some(column.trim()), word));
     let value = T::from_str(word.trim(), true).map_err(|_| {
         let words = T::value_variants().iter().filter_map(T::to_possible_value);
-        format!("{word:?} is none of {}", quoted(words.map(|word| word.get_name().to_owned())))
+        format!("must be one of {}, but is {word:?}", quoted(words.map(|word| word.get_name().to_owned())))
     })?;
     Ok(Setting { column: column.map(str::to_owned), value })
 }
 
 fn parse_type(text: &str) -> Result<Setting<Type>, String> {
-    if text.contains('=') { parse_setting(text) } else { Err("name column and type, as in postcode=text".to_owned()) }
+    if text.contains('=') { parse_setting(text) } else { Err("must be COLUMN=TYPE, as in postcode=text".to_owned()) }
 }
 
 pub(super) fn parse_separator(text: &str) -> Result<u8, &'static str> {
     match text.as_bytes() {
         b"tab" | b"\\t" | b"\t" => Ok(b'\t'),
         [mark] if mark.is_ascii_punctuation() && *mark != b'"' => Ok(*mark),
-        _ => Err("give one punctuation mark, or `tab`"),
+        _ => Err("must be `tab`, or one punctuation mark other than a double quote"),
     }
 }
 
 fn parse_encoding(label: &str) -> Result<&'static Encoding, &'static str> {
     Encoding::for_label_no_replacement(label.as_bytes())
-        .ok_or("give a name such as windows-1252, shift_jis or utf-16le")
+        .ok_or("must be the name of an encoding, such as windows-1252, shift_jis or utf-16le")
 }

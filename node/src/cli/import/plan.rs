@@ -176,18 +176,18 @@ impl Table<'_> {
                 let first = &self.surveys[0];
                 let answer = Flag("group-by", Some(names[0].clone()));
                 let message =
-                    format!("rows without a name repeat the {:?} above them; {answer} joins such rows", names[0]);
+                    format!("rows without a name repeat the {:?} above them; add {answer} to join such rows", names[0]);
                 return (first.runs == named && named < first.filled())
                     .then(|| Question { message, answer: vec![answer] });
             }
             Kind::Profiles | Kind::OptOuts | Kind::History | Kind::Entity(_) | Kind::Rows(_) => return None,
         };
 
-        // With one column, the separator may be the fault.
+        // With one column, the separator may be wrong.
         let first = names.first().filter(|name| !name.is_empty() && (names.len() > 1 || !name.contains(':')));
         let answer = guess.or(first).map(|name| flag("column", name, field));
         let example = answer.clone().unwrap_or_else(|| flag("column", "COLUMN", field));
-        let message = format!("column {field:?} is missing; name the column that holds it, as in {example}");
+        let message = format!("column {field:?} is missing; map one of the file's columns to it, as in {example}");
         Some(Question { message, answer: answer.into_iter().collect() })
     }
 
@@ -199,7 +199,9 @@ impl Table<'_> {
         };
         let hints: String = hints.iter().take(2).map(|hint| format!("\n    {hint}")).collect();
         let names = quoted_few(unknown);
-        let message = format!("unknown columns: {names}; give {skipping}, or --column COLUMN=FIELD{hints}");
+        let message = format!(
+            "unknown columns: {names}; skip them with {skipping}, or map them with --column COLUMN=FIELD{hints}"
+        );
         Question { message, answer }
     }
 }

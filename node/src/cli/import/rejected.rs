@@ -16,8 +16,8 @@ use crate::cli::import::source::input::{Content, Part};
 const ACTIVITY: &str = "copying the bad lines of";
 
 pub(super) fn check_path(path: &Path, sources: &[Source]) -> anyhow::Result<()> {
-    let [source] = sources else { bail!("--rejected keeps the lines of one file: import the files one by one") };
-    ensure!(!source.is_at(path), "--rejected would overwrite {source}: name another file");
+    let [source] = sources else { bail!("--rejected works with only one input file; import the files one by one") };
+    ensure!(!source.is_at(path), "--rejected would overwrite {source}; choose another file");
     let is_same_format = Format::of(path).is_ok_and(|format| format == source.format);
     ensure!(is_same_format, "--rejected needs the extension of {source}, so that the file can be imported later");
     Ok(())

@@ -8,9 +8,9 @@ use super::columns::Column;
 /// The operators of a condition whose value is a list.
 const LIST_OPERATORS: [&str; 5] = ["in", "not_in", "any_of", "all_of", "between"];
 
-/// The layout of a JSON object whose member values come from CSV columns.
+/// The layout of a JSON object whose field values come from CSV columns.
 pub(super) struct Template {
-    /// The name and content of each member.
+    /// The name and content of each field.
     members: Vec<(String, Content)>,
     /// True if `--replace` applies to profiles. Attributes or segments without values are then sent as empty.
     replaces: bool,
@@ -42,7 +42,7 @@ impl Template {
         Template { members, replaces }
     }
 
-    /// Returns a record as JSON, or all of its faults. The `following` rows of its group add items to its lists.
+    /// Returns a record as JSON, or all of its errors. The `following` rows of its group add items to its lists.
     pub fn render(&self, cells: &[&str], following: &[Vec<&str>]) -> Result<Vec<u8>, Vec<String>> {
         let mut out = Vec::with_capacity(256);
         let mut faults = Vec::new();

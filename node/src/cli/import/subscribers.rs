@@ -116,7 +116,8 @@ impl<'a> Consents<'a> {
         };
         let none_left = if suspicious.len() == values.len() { " (no row is left then)" } else { "" };
         let message = format!(
-            "column {name:?}: holds {}, but every row would opt out; choose the rows with {choose}{none_left}, or ignore the column with {}",
+            "column {name:?}: contains {}, which suggests that some customers are subscribed, but every row would \
+             opt out; choose the rows with {choose}{none_left}, or ignore the column with {}",
             quoted_few(&Vec::from_iter(values)),
             flag("column", name, "")
         );

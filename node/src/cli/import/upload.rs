@@ -85,7 +85,7 @@ impl<'a> Upload<'a> {
                 self.keep_history(index, &lines)?;
                 together.push((index, lines));
             } else if matches!(kind, Kind::Entity(_)) {
-                bail!("{source} has too many {kind} for one command: split it");
+                bail!("{source} has too many {kind} for one command; split the file, and import each part separately");
             }
         }
 
@@ -180,7 +180,7 @@ impl<'a> Upload<'a> {
         } else if !together.is_empty() {
             let refused = self.send_together(&together, Pass::Write).await?;
             self.faults.print(parts);
-            ensure!(refused == 0, "the node refused lines that had passed the check");
+            ensure!(refused == 0, "the node rejected lines that had passed validation; correct the errors above");
             together.iter().for_each(|(part, _)| self.print_count(*part, "written"));
         }
 
@@ -197,7 +197,8 @@ impl<'a> Upload<'a> {
         self.valid[part] -= skipped;
         self.print_count(part, "written");
         if skipped > 0 {
-            let causes = "they or their ids were imported before, predate an erasure, or count in no metric";
+            let causes = "these lines or their ids were imported before, are older than the customer's erasure, or \
+                          match no behavioral metric";
             eprintln!("{}: lines that added nothing: {skipped}; {causes}", self.parts[part].source);
         }
         Ok(())
@@ -242,8 +243,11 @@ impl<'a> Upload<'a> {
             }
 
             self.faults.print(self.parts);
-            // Only a shard knows of some faults, such as a merged id. They must not keep the rest of the file out.
-            ensure!(pass == Pass::Check || is_rest_written, "the node refused lines that had passed the check");
+            // Only a shard knows of some errors, such as a merged id. They must not keep the rest of the file out.
+            ensure!(
+                pass == Pass::Check || is_rest_written,
+                "the node rejected lines that had passed validation; correct the errors above"
+            );
             good += chunk.iter().filter(|line| !self.faults.is_bad(part, line.number)).count();
         }
     }
@@ -299,7 +303,7 @@ impl<'a> Upload<'a> {
         format!("{path}?dryRun={}{}", pass == Pass::Check, if self.replace { "&replace=true" } else { "" })
     }
 
-    /// Appends the lines without a known fault to a body, and returns their numbers.
+    /// Appends the lines without a known error to a body, and returns their numbers.
     fn append_good(&self, part: usize, lines: &[Line], terminator: u8, body: &mut Vec<u8>) -> Vec<usize> {
         let mut numbers = Vec::with_capacity(lines.len());
         for line in lines.iter().filter(|line| !self.faults.is_bad(part, line.number)) {
@@ -322,7 +326,7 @@ impl<'a> Upload<'a> {
         }
     }
 
-    /// Records an answer's warnings and faults, and counts the refused lines. Fails if the whole call is refused.
+    /// Records an answer's warnings and errors, and counts the refused lines. Fails if the whole call is refused.
     fn record(&mut self, answer: anyhow::Result<Vec<Imported>>, sent: &[Sent]) -> anyhow::Result<usize> {
         let problem: Problem = match answer {
             Ok(kinds) => {

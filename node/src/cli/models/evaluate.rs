@@ -83,7 +83,8 @@ pub async fn run(args: EvaluateArgs) -> anyhow::Result<()> {
 
     ensure!(
         args.revenue || answers.values().all(|answer| (-0.5..=1.5).contains(&answer.predicted_reward)),
-        "the reward model predicts no rate of success: choose a model that gives a probability, or give --revenue"
+        "the predictions of --reward-model are not probabilities; \
+         choose a model that predicts a probability, or add --revenue"
     );
     let is_rate = |answer: &CounterfactualItem| (0.0..=1.0).contains(&answer.predicted_reward);
     let mean_revenue = decisions.iter().map(|decision| decision.revenue).sum::<f64>() / decisions.len() as f64;
@@ -128,9 +129,7 @@ async fn random_decisions(client: &Client, args: &RewardArgs) -> anyhow::Result<
         rewards.left_out.insert(reason, rewards.rows.extract_if(.., |row| is_out(row.kept.probability)).count());
     };
     leave_out("their probability is unknown, as under Thompson sampling", |probability| probability.is_none());
-    leave_out("nothing was random in them", |probability| {
-        probability.is_some_and(|probability| probability > 1.0 - 1e-9)
-    });
+    leave_out("they did not explore", |probability| probability.is_some_and(|probability| probability > 1.0 - 1e-9));
     rewards.report_left_out("decisions");
 
     ensure!(traced, "no estimate is possible: no decision was traced. Set trainingData in the settings. {EXPLORE}");
@@ -147,11 +146,15 @@ fn warn_of_inputs(answers: &HashMap<String, CounterfactualItem>) {
         .flat_map(|answer| &answer.missing_features)
         .for_each(|name| *missing.entry(name).or_default() += 1);
     for (feature, count) in missing.into_iter().filter(|(_, count)| count * 2 > answers.len()) {
-        eprintln!("Warning: the feature {feature} was missing or unseen in {count} of {} decisions", answers.len());
+        eprintln!(
+            "Warning: the feature {feature} was missing or unseen in {count} of {} decisions; \
+             check the feature's expression and categories",
+            answers.len()
+        );
     }
     let degraded = answers.values().filter(|answer| answer.degraded).count();
     if degraded > 0 {
-        eprintln!("Warning: a model could not score in {degraded} decisions, as happens when it is not active");
+        eprintln!("Warning: a model could not score in {degraded} decisions; check that the model is active");
     }
 }
 

@@ -93,7 +93,9 @@ async fn find_model(client: &Client, name: &str) -> anyhow::Result<Option<Value>
 
 /// Like [`find_model`], for a model that must exist.
 async fn get_model(client: &Client, name: &str) -> anyhow::Result<Value> {
-    find_model(client, name).await?.with_context(|| format!("no model is named {name:?}"))
+    find_model(client, name)
+        .await?
+        .with_context(|| format!("no model is named {name:?}; GET /api/v1/algorithm-models lists the models"))
 }
 
 /// Runs `proffer model`.
@@ -111,7 +113,7 @@ pub async fn run(ModelArgs { command: ModelCommand::Import(args), target }: Mode
 
     let old = existing.as_ref().map_or(&Value::Null, |model| &model["config"]);
     let given: BTreeMap<String, String> = args.features.iter().cloned().collect_by_insert();
-    ensure!(given.len() == args.features.len(), "--feature names a feature twice");
+    ensure!(given.len() == args.features.len(), "two --feature options have the same name; remove one");
     // A retrained model keeps the expressions that the command line does not give again.
     let mut kept: BTreeMap<String, String> = typed(&old["features"]).unwrap_or_default();
     kept.retain(|name, _| given.keys().all(|own| own != name && own.replace(' ', "_") != *name));
@@ -174,7 +176,11 @@ async fn upload(client: &Client, args: &ImportArgs, features: BTreeMap<&String, 
     let read = |file: &Path| {
         let unreadable = || format!("cannot read {}", file.display());
         let is_small = std::fs::metadata(file).with_context(unreadable)?.len() <= MODEL_FORM_BYTES_MAX as u64;
-        ensure!(is_small, "{} is too large: a model has at most 32 MiB, and its check rows 16 MiB", file.display());
+        ensure!(
+            is_small,
+            "{} is too large: the limit is 32 MiB for a model, and 16 MiB for the --check file",
+            file.display()
+        );
         std::fs::read(file).with_context(unreadable)
     };
 

@@ -36,10 +36,13 @@ pub(super) struct RewardArgs {
 
 fn duration(text: &str) -> anyhow::Result<SignedDuration> {
     let duration = text.parse::<Span>().and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
-    duration.ok().filter(|duration| duration.is_positive()).context("must be a time such as 30s, 6h or 3d")
+    duration
+        .ok()
+        .filter(|duration| duration.is_positive())
+        .context("must be a positive duration, such as 30s, 6h or 3d")
 }
 
-/// A record of the decision log, with the members that are read here. Members that its type lacks have their default.
+/// A record of the decision log, with the fields that are read here. Fields that its type lacks have their default.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Record {
@@ -162,7 +165,7 @@ pub(super) async fn read<T>(
         if page.up_to_date {
             ensure!(
                 page.unreachable_nodes.is_empty(),
-                "{} does not answer, and has a part of the log",
+                "the node {} has part of the decision log, but is unreachable; try again when it is back",
                 page.unreachable_nodes[0]
             );
             break;

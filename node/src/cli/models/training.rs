@@ -90,7 +90,7 @@ pub(in crate::cli) async fn run(args: TrainingArgs, client: &Client) -> anyhow::
     let header: Vec<&str> =
         LEADING.into_iter().chain(columns.iter().map(|(name, _)| name.as_str())).chain(TRAILING).collect();
     if let Some((_, twice)) = header.iter().enumerate().find(|(index, name)| header[..*index].contains(name)) {
-        anyhow::bail!("two columns would be named {twice:?}: give --feature NAME=EXPRESSION");
+        anyhow::bail!("two columns would be named {twice:?}; rename one with --feature NAME=EXPRESSION");
     }
 
     let mut logged = BTreeSet::new();
@@ -117,10 +117,14 @@ pub(in crate::cli) async fn run(args: TrainingArgs, client: &Client) -> anyhow::
 
     let rows = &rewards.rows;
     let count = |test: fn(&&Rewarded<_>) -> bool| rewards.rows.iter().filter(test).count();
-    ensure!(!rows.is_empty(), "no proposition is left to export");
+    ensure!(
+        !rows.is_empty(),
+        "no proposition is left to export; see the reasons above, and check --from, --until and --window"
+    );
     if count(|row| row.shown == Some(Shown::ByOutcome)) * 2 > count(|row| row.is_success) {
         tracing::warn!(
-            "most successes had no impression before them: if a channel reports no impressions, its failures are missing"
+            "most successes had no impression before them, so the data may lack rows with the label 0; \
+             make every channel report impressions"
         );
     }
 

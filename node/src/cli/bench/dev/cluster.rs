@@ -98,7 +98,7 @@ pub(super) async fn run(offers: usize, shards: u16, clients: usize, seconds: u64
     start_all(&mut nodes, &addresses, shards, directory.path()).await?;
     let targets = nodes.iter().map(|node| node.client.target().clone()).collect();
     let load = Load { nodes: Nodes::new(targets, CUSTOMERS), clients };
-    let client = nodes.first().context("there are three")?.client.clone();
+    let client = nodes.first().context("the benchmark's cluster has no nodes; report this bug")?.client.clone();
     wait_whole(&client, usize::from(NODES), CLUSTER_READY_MAX).await?;
 
     generated::load(&client, offers).await?;
@@ -127,7 +127,7 @@ pub(super) async fn run(offers: usize, shards: u16, clients: usize, seconds: u64
         }
     }
 
-    let id = taken["id"].as_str().context("an offer has an id")?;
+    let id = taken["id"].as_str().context("the node returned an offer without an id; report this bug")?;
     writeln!(out, "{}", catalog_writes(&client, id).await?)?;
     client.put(&format!("/offers/{id}"), &json!({"name": "taken", "status": "archived"})).await?;
     writeln!(out, "{}", last_units(&client, &load).await?)?;
@@ -181,7 +181,7 @@ async fn drive(load: &Load, operation: Operation, asking: Asking, seconds: u64) 
     let run = collect(tasks, begun).await?;
     let what = match (operation, asking) {
         (Operation::Put, _) => "smallest write: a profile of one attribute",
-        (Operation::Get, _) => "its read, which no log has a part in",
+        (Operation::Get, _) => "read of that profile, without the log",
         (Operation::Take, Asking::AnyNode) => "recommend that reserves",
         (Operation::TakeAndRespond, Asking::AnyNode) => "recommend that reserves + respond (pairs)",
         (Operation::Take | Operation::TakeAndRespond, Asking::Leader) => "the same, following Proffer-Leader",
@@ -241,7 +241,7 @@ async fn catalog_writes(client: &Client, offer: &str) -> anyhow::Result<Row> {
     for number in 0..CATALOG_WRITES {
         let body = json!({"shortDesc": format!("changed {number} times")});
         let begun = Instant::now();
-        client.put(&format!("/offers/{offer}?wait=all"), &body).await.context("a catalog write")?;
+        client.put(&format!("/offers/{offer}?wait=all"), &body).await.context("cannot update the benchmark's offer")?;
         latency_us.saturating_record(begun.elapsed().as_micros() as u64);
     }
     let run = Measured { rate: CATALOG_WRITES as f64 / begun.elapsed().as_secs_f64(), errors: 0, latency_us };
@@ -278,16 +278,23 @@ async fn last_units(client: &Client, load: &Load) -> anyhow::Result<String> {
     }
     let took = begun.elapsed();
 
-    let id = scarce["id"].as_str().context("an offer has an id")?;
+    let id = scarce["id"].as_str().context("the node returned an offer without an id; report this bug")?;
     let budget = client.get(&format!("/offers/{id}/budget")).await?;
     let ended = client.put(&format!("/offers/{id}"), &json!({"name": "scarce", "status": "archived"})).await?;
     // A revision is the place of its entry in the log of the meta group: between two of them lie the ledger's.
-    let revision = |offer: &Value| offer["revision"].as_u64().context("an offer has a revision");
+    let revision = |offer: &Value| {
+        offer["revision"].as_u64().context("the node returned an offer without a revision; report this bug")
+    };
     let commits = revision(&ended)? - revision(&scarce)? - 1;
 
     let taken = taken.load(Ordering::Relaxed);
     let asked = asked.load(Ordering::Relaxed);
-    ensure!(taken == POOL, "{taken} units of a pool of {POOL} were taken in {} s: {budget}", took.as_secs());
+    ensure!(
+        taken == POOL,
+        "the clients reserved {taken} units in {} s instead of the budget's {POOL}; \
+         report this bug with the budget's state: {budget}",
+        took.as_secs()
+    );
     Ok(format!(
         "last units: {taken} of {POOL} taken in {:.2} s, by {asked} requests; {:.1} meta commits a unit",
         took.as_secs_f64(),
@@ -304,19 +311,26 @@ async fn failovers(
     let mut latency_us = histogram();
     for round in 0..FAILOVERS {
         let customer = customer_id(round as u64);
-        let client = nodes.first().context("there are three")?.client.clone();
+        let client = nodes.first().context("the benchmark's cluster has no nodes; report this bug")?.client.clone();
         let path = format!("/cluster/locate?customerId={customer}");
         let there = client.call(Method::GET, &path, &Value::Null).await?;
         let Location { http_address, .. } = typed(&there)?;
         let leads = |pair: &[SocketAddr; 2]| http_address == Some(pair[0].to_string());
-        let leader = addresses.iter().position(leads).context("a node of this cluster leads")?;
+        let leader = addresses
+            .iter()
+            .position(leads)
+            .context("the customer's shard has no leader to kill; run the benchmark again")?;
         let other = nodes[(leader + 1) % nodes.len()].client.clone();
 
         let begun = Instant::now();
         nodes.remove(leader).process.kill().await?;
         let write = json!({"attributes": {"age": round}});
         while let Err(error) = other.put(&format!("/profiles/{customer}"), &write).await {
-            ensure!(begun.elapsed() < CLUSTER_READY_MAX, "customer {customer} is not served: {error:#}");
+            ensure!(
+                begun.elapsed() < CLUSTER_READY_MAX,
+                "no node took over {customer} within {CLUSTER_READY_MAX:?} after the leader was killed; \
+                 run the benchmark again on an idle machine: {error:#}"
+            );
             sleep(ASK_AGAIN).await;
         }
         latency_us.saturating_record(begun.elapsed().as_micros() as u64);

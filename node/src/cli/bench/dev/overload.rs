@@ -141,7 +141,7 @@ fn keep_apart(node: &OwnNode) -> anyhow::Result<()> {
     let [mut first, mut others] = [CpuSet::new(), sched_getaffinity(None)?];
     first.set(0);
     others.unset(0);
-    ensure!(others.count() > 0, "this needs a second processor");
+    ensure!(others.count() > 0, "`proffer bench overload` needs a machine with at least 2 cores");
     for (process, processors) in [(node.process.pid(), first), (std::process::id(), others)] {
         for thread in threads(process)? {
             let id = thread?.file_name().to_string_lossy().parse().ok().and_then(Pid::from_raw);

@@ -28,7 +28,7 @@ const MANIFESTS: &str = "_manifests";
 pub(super) enum Format {
     /// One JSON object per line.
     Ndjson,
-    /// Apache Parquet, with one column for each member of a record.
+    /// Apache Parquet, with one column for each field of a record.
     Parquet,
 }
 
@@ -64,7 +64,9 @@ impl Buffer {
             Format::Parquet => Ok(Buffer::Table(Box::new(Table::new()?))),
             #[cfg(not(feature = "warehouse"))]
             Format::Parquet => {
-                anyhow::bail!("this build has no Parquet: install a package, or build with --features warehouse")
+                anyhow::bail!(
+                    "this build does not support Parquet; install a release package, or build with --features warehouse"
+                )
             }
         }
     }
@@ -131,7 +133,8 @@ impl<S: Store> Files<S> {
             let is_listed = last_number(&store, day).await? <= number;
             ensure!(
                 is_listed,
-                "{}/{day} has files without a manifest: restore {MANIFESTS}, or use another target",
+                "{}/{day} has files without a manifest, so the export cannot resume; \
+                 restore the folder {MANIFESTS}, or choose another target with --to",
                 args.to
             );
         }
@@ -141,11 +144,13 @@ impl<S: Store> Files<S> {
         let mut cursor = None;
         if number > 0 {
             let path = manifest_path(number);
-            let last: Manifest =
-                serde_json::from_slice(&files.store.get(&path).await?).with_context(|| format!("{path} is damaged"))?;
+            let last: Manifest = serde_json::from_slice(&files.store.get(&path).await?).with_context(|| {
+                format!("the export's manifest {path} is damaged; restore it, or choose another target with --to")
+            })?;
             ensure!(
                 last.types == args.types && args.format.is_none_or(|format| format == last.format),
-                "{} holds an export with --format {} --types {}: use these options, or another target",
+                "{} already contains an export with --format {} --types {}; \
+                 use the same options, or choose another target with --to",
                 args.to,
                 last.format.extension(),
                 last.types.join(",")
@@ -174,7 +179,7 @@ impl<S: Store> Files<S> {
         self.store.put_if_absent(&path, &self.staged_path(&manifest, "manifest"), &bytes).await?;
         ensure!(
             self.store.get(&path).await? == bytes,
-            "another job is exporting to the same target, so this one stops"
+            "another job is exporting to the same target, so this job stops; run only one job per target"
         );
 
         self.publish(&manifest).await
@@ -222,7 +227,10 @@ impl<S: Store> Sink for Files<S> {
         let batch = self.batch.get_or_insert_with(empty);
         for of_day in records.chunk_by(|one, next| one.day == next.day) {
             let day = of_day[0].day;
-            ensure!(Day::parse(day).is_some(), "a record has the day {day:?}, which is not a date");
+            ensure!(
+                Day::parse(day).is_some(),
+                "the node sent a log record with the invalid date {day:?}; report this bug"
+            );
             let buffer = match batch.days.entry(day.to_owned()) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => new.insert(Buffer::new(self.format)?),

@@ -63,7 +63,7 @@ pub struct LogArgs {
     secret_file: Option<PathBuf>,
 }
 
-/// One record: the members that the job reads, and the whole JSON text.
+/// One record: the fields that the job reads, and the whole JSON text.
 struct Record<'a> {
     id: &'a str,
     time: &'a str,
@@ -73,7 +73,7 @@ struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// Reads the first four members of a record, which have no escapes. Parsing the rest would take half of the job's time.
+    /// Reads the first four fields of a record, which have no escapes. Parsing the rest would take half of the job's time.
     fn new(json: &'a str) -> Option<Self> {
         let mut rest = json;
         let mut value_after = |before: &str| {
@@ -120,19 +120,21 @@ pub(super) async fn run(mut args: LogArgs, client: &Client) -> anyhow::Result<()
         .map(Into::into)
         .collect();
     let is_webhook = args.to.starts_with("http://") || args.to.starts_with("https://");
-    ensure!(is_webhook || args.secret_file.is_none(), "--secret-file is only for a webhook");
+    ensure!(is_webhook || args.secret_file.is_none(), "--secret-file applies only if --to is the URL of a webhook");
     if is_webhook || args.to == "-" {
         ensure!(args.format != Some(Format::Parquet), "--format parquet needs a directory or S3 in --to");
         let webhook = is_webhook.then(|| Webhook::new(&args.to, args.secret_file.as_deref())).transpose()?;
         let (stream, cursor) = Stream::open(webhook, &args)?;
         copy(&args, client, stream, cursor).await
     } else {
-        ensure!(args.cursor_file.is_none(), "{} keeps its own cursor: leave out --cursor-file", args.to);
+        ensure!(args.cursor_file.is_none(), "an export to {} stores its position there; remove --cursor-file", args.to);
         match args.to.strip_prefix("s3://") {
             #[cfg(feature = "warehouse")]
             Some(location) => copy_to_files(&args, client, s3::Bucket::open(location)?).await,
             #[cfg(not(feature = "warehouse"))]
-            Some(_) => bail!("this build has no S3: install a package, or build with --features warehouse"),
+            Some(_) => {
+                bail!("this build does not support S3; install a release package, or build with --features warehouse")
+            }
             None => copy_to_files(&args, client, Directory::open(&args.to)?).await,
         }
     }
@@ -160,7 +162,12 @@ async fn copy<S: Sink>(args: &LogArgs, client: &Client, mut sink: S, mut cursor:
         let (page, mut records) = split_page(str::from_utf8(&body)?).context(UNEXPECTED_ANSWER)?;
 
         for gap in records.iter().filter(|record| record.kind == "gap") {
-            progress.bar.suspend(|| tracing::warn!("records may be missing: {}", gap.json));
+            progress.bar.suspend(|| {
+                tracing::warn!(
+                    "the decision log has a gap, so records may be missing; treat this period as incomplete: {}",
+                    gap.json
+                )
+            });
         }
 
         let reached = records.last().map(|record| record.time);
@@ -168,7 +175,10 @@ async fn copy<S: Sink>(args: &LogArgs, client: &Client, mut sink: S, mut cursor:
         let erasures = records.iter().filter(|record| record.kind == "erasure" && !is_selected("erasure")).count();
         if erasures > 0 && ["proposition", "outcome", "release", "merge"].into_iter().any(is_selected) {
             progress.bar.suspend(|| {
-                tracing::warn!("--types leaves out {erasures} erasures, so the target may keep erased customers")
+                tracing::warn!(
+                    "--types leaves out {erasures} erasures, so the target may keep erased customers; \
+                     add erasure to --types"
+                )
             });
         }
 

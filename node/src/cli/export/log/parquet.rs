@@ -30,14 +30,14 @@ pub(super) struct Table {
     rows: usize,
     /// The last record, from the end of its id on. The records of one decision begin alike.
     last: String,
-    /// For each member of `last` that has a value, its end and its column.
+    /// For each field of `last` that has a value, its end and its column.
     last_values: Vec<(usize, usize)>,
 }
 
 /// The values of a column. Only the vectors for its type are used.
 struct Column {
     name: &'static str,
-    /// The text with which the member begins in JSON.
+    /// The text with which the field begins in JSON.
     key: String,
     kind: ColumnType,
     /// For each row up to the last value, 1 if the row has a value and 0 if it is null.
@@ -49,14 +49,14 @@ struct Column {
     text: Vec<u8>,
     /// The place of each value in `text`.
     texts: Vec<Range<usize>>,
-    /// The column that came after this one in the last record. Records of one type have their members in the same order.
+    /// The column that came after this one in the last record. Records of one type have their fields in the same order.
     next: usize,
 }
 
 /// Removes one JSON value from the start of `rest`.
 fn next_value<'a, T: Deserialize<'a>>(rest: &mut &'a str) -> anyhow::Result<T> {
     let mut values = serde_json::Deserializer::from_str(rest).into_iter();
-    let value = values.next().context("a member has no value")??;
+    let value = values.next().context("a field of the log record has no value; report this bug")??;
     *rest = &rest[values.byte_offset()..];
     Ok(value)
 }
@@ -183,22 +183,23 @@ impl Table {
         Ok(Table { file, columns, rows: 0, last: String::new(), last_values: Vec::new() })
     }
 
-    /// Adds a record, which is JSON without spaces between its members.
+    /// Adds a record, which is JSON without spaces between its fields.
     ///
     /// # Errors
-    /// The record has a member that this release does not know, or a value of another type.
+    /// The record has a field that this release does not know, or a value of another type.
     pub(super) fn push(&mut self, json: &str) -> anyhow::Result<()> {
         self.read_members(json)
-            .context("a record does not fit the Parquet columns (does the node run a newer version?)")?;
+            .context("a log record does not match the Parquet columns (use the same version of proffer as the node)")?;
         self.rows += 1;
         if self.rows == GROUP_ROWS { self.write_group() } else { Ok(()) }
     }
 
     fn read_members(&mut self, json: &str) -> anyhow::Result<()> {
-        let mut after_id = json.strip_prefix(r#"{"id":"#).context("the record does not begin with its id")?;
+        let mut after_id =
+            json.strip_prefix(r#"{"id":"#).context("the log record does not begin with its id; report this bug")?;
         self.columns[ID].read(&mut after_id, self.rows)?;
 
-        // A member is shared only with the comma after it, because a number may go on.
+        // A field is shared only with the comma after it, because a number may go on.
         let shared = common_prefix(self.last.as_bytes(), after_id.as_bytes());
         self.last_values.retain(|(end, _)| *end < shared);
         self.last_values.iter().for_each(|(_, place)| self.columns[*place].repeat());
@@ -216,7 +217,7 @@ impl Table {
             let fits = |place: &usize| member.starts_with(&self.columns[*place].key);
             let place = Some(self.columns[last].next).filter(fits).or_else(|| (0..self.columns.len()).find(fits));
             let place =
-                place.with_context(|| format!("unknown member {}", member.split(':').next().unwrap_or(member)))?;
+                place.with_context(|| format!("unknown field {}", member.split(':').next().unwrap_or(member)))?;
 
             rest = &member[self.columns[place].key.len()..];
             if self.columns[place].read(&mut rest, self.rows)? {
@@ -225,7 +226,7 @@ impl Table {
             self.columns[std::mem::replace(&mut last, place)].next = place;
         }
 
-        ensure!(rest == "}", "the record is not a JSON object");
+        ensure!(rest == "}", "the log record is not a JSON object; report this bug");
         Ok(())
     }
 
@@ -233,7 +234,7 @@ impl Table {
         let mut group = self.file.next_row_group()?;
         let rows = std::mem::take(&mut self.rows);
         for column in &mut self.columns {
-            column.write(group.next_column()?.context("the schema has every column")?, rows)?;
+            column.write(group.next_column()?.context("the Parquet schema lacks a column; report this bug")?, rows)?;
         }
         self.last_values.clear();
         group.close()?;

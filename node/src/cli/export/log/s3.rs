@@ -23,7 +23,10 @@ impl Bucket {
         // The job's own retries say why it is waiting.
         let no_retries = RetryConfig { max_retries: 0, ..RetryConfig::default() };
         let s3 = AmazonS3Builder::from_env().with_bucket_name(bucket).with_retry(no_retries).build()?;
-        Ok(Bucket { s3, prefix: Path::parse(prefix).context("the prefix in --to is not valid")? })
+        Ok(Bucket {
+            s3,
+            prefix: Path::parse(prefix).context("the PREFIX in --to s3://BUCKET/PREFIX is not a valid S3 path")?,
+        })
     }
 
     fn path(&self, path: &str) -> Path {

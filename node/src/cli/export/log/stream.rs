@@ -34,7 +34,7 @@ impl Stream {
             let saved = lines.next().unwrap_or(&types);
             ensure!(
                 saved == types,
-                "{} belongs to an export with --types {saved}: use these types, or another file",
+                "{} belongs to an export with --types {saved}; use the same types, or another --cursor-file",
                 file.display()
             );
             // Fail before the first delivery if the cursor cannot be saved.

@@ -74,7 +74,9 @@ impl Webhook {
             match sent {
                 Ok(Parts { status, .. }) if status.is_success() => return Ok(()),
                 Ok(Parts { status: StatusCode::GONE, .. }) => {
-                    bail!("the webhook answered 410 Gone, so the export stops")
+                    bail!(
+                        "the webhook answered 410 Gone, so the export stops; enable the endpoint again, or change --to"
+                    )
                 }
                 Ok(Parts { status, headers, .. }) => {
                     let seconds =

@@ -63,9 +63,9 @@ impl<'a> WrittenDate<'a> {
         let year = self.year.ok_or("needs a year of four digits")?;
         let (first, second) = self.pair;
         let date = if self.is_year_first || order == DateOrder::Mdy {
-            Date::new(year, first, second).map_err(|_| "is no date with the month before the day")?
+            Date::new(year, first, second).map_err(|_| "is not a valid date with the month before the day")?
         } else {
-            Date::new(year, second, first).map_err(|_| "is no date with the day before the month")?
+            Date::new(year, second, first).map_err(|_| "is not a valid date with the day before the month")?
         };
 
         if self.time.is_empty() {

@@ -119,8 +119,8 @@ impl Conversion {
         match self.to {
             Type::Number => {
                 let json = number::parse(cell, self.decimal).ok_or_else(|| match Type::of(cell) {
-                    Type::Number => "has another decimal mark".to_owned(),
-                    Type::Text if number::is_digits(cell) => "is text (a number would lose digits of it)".to_owned(),
+                    Type::Number => "uses a different decimal mark than its column (see --decimal)".to_owned(),
+                    Type::Text if number::is_digits(cell) => "is text (as a number, it would lose digits)".to_owned(),
                     Type::Text | Type::Boolean | Type::Date | Type::List | Type::Object | Type::Json => mismatch(),
                 })?;
                 out.extend_from_slice(json.as_bytes());

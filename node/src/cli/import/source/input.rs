@@ -25,7 +25,7 @@ use crate::client::Client;
 pub(crate) struct Line {
     /// The line number in the file, or the position in a JSON list, counted from 1.
     pub number: usize,
-    /// The line as JSON, or the faults that prevent its conversion.
+    /// The line as JSON, or the errors that prevent its conversion.
     pub json: Result<Vec<u8>, Vec<String>>,
 }
 
@@ -214,7 +214,10 @@ fn read_ndjson(mut reader: Reader) -> Lines<'static> {
             if reader.by_ref().take(BULK_BODY_BYTES_MAX as u64).read_until(b'\n', &mut json)? == 0 {
                 return Ok(None);
             }
-            ensure!(json.len() < BULK_BODY_BYTES_MAX, "line {number} is too long: NDJSON has one object a line");
+            ensure!(
+                json.len() < BULK_BODY_BYTES_MAX,
+                "line {number} reaches the limit of {BULK_BODY_BYTES_MAX} bytes; put each JSON object on its own line"
+            );
             json.truncate(json.trim_ascii_end().len());
             if !json.is_empty() {
                 return Ok(Some(Line { number, json: Ok(json) }));
@@ -226,7 +229,7 @@ fn read_ndjson(mut reader: Reader) -> Lines<'static> {
 fn read_json<'a>(source: &'a Source, options: &Options) -> anyhow::Result<Vec<Part<'a>>> {
     let mut text = Vec::new();
     source.open("reading")?.read_to_end(&mut text)?;
-    // The node's parser refuses a member that appears twice; `serde_json` would drop one.
+    // The node's parser refuses a field that appears twice; `serde_json` would drop one.
     value::read_nested(&text, CATALOG_DEPTH_MAX).map_err(|problem| anyhow!(problem.detail()))?;
     let part = |kind, items| Part {
         source,
@@ -240,12 +243,16 @@ fn read_json<'a>(source: &'a Source, options: &Options) -> anyhow::Result<Vec<Pa
         Value::Object(kinds) => {
             let mut parts = Vec::with_capacity(kinds.len());
             for (kind, items) in kinds {
-                ensure!(kind != "settings", "the file has settings: use `proffer catalog apply`, or remove them");
-                let Value::Array(items) = items else { bail!("member {kind:?} must be a list") };
+                ensure!(
+                    kind != "settings",
+                    "the file has settings, which `proffer import` does not write; \
+                     use `proffer catalog apply`, or remove them"
+                );
+                let Value::Array(items) = items else { bail!("the field {kind:?} must be a list") };
                 parts.push(part(Kind::parse(&kind)?, items));
             }
             Ok(parts)
         }
-        _ => bail!("must be a list, or an object of lists by kind"),
+        _ => bail!("the file must contain a JSON list, or an object with a list for each kind, such as offers"),
     }
 }

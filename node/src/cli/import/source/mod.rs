@@ -39,7 +39,9 @@ impl Format {
             "csv" | "tsv" | "txt" => Ok(Format::Csv),
             "ndjson" | "jsonl" => Ok(Format::Ndjson),
             "json" => Ok(Format::Json),
-            "xlsx" | "xls" | "ods" | "numbers" => bail!("this is a workbook: save the sheet as CSV"),
+            "xlsx" | "xls" | "ods" | "numbers" => {
+                bail!("spreadsheet workbooks are not supported; save the sheet as CSV")
+            }
             other => {
                 bail!("unknown extension {other:?}: use .csv, .tsv, .txt, .ndjson, .jsonl or .json, each also as .gz")
             }
@@ -63,12 +65,15 @@ pub(super) struct Source {
 impl Source {
     pub fn new(path: &Path, options: &Options) -> anyhow::Result<Source> {
         let metadata = path.metadata()?;
-        ensure!(metadata.is_file(), "it must be a regular file, because it is read more than once");
+        ensure!(
+            metadata.is_file(),
+            "the input must be a regular file, not a pipe or directory, because it is read more than once"
+        );
 
         let mut start = Vec::new();
         unpack(File::open(path)?)?.take(4).read_to_end(&mut start)?;
         let encoding = Encoding::for_bom(&start).map(|(encoding, _)| encoding).or(options.encoding);
-        ensure!(encoding.is_some() || !start.contains(&0), "it is not UTF-8: try --encoding utf-16le");
+        ensure!(encoding.is_some() || !start.contains(&0), "the file is not UTF-8; try --encoding utf-16le");
 
         let mut source = Source { path: path.to_owned(), metadata, format: Format::of(path)?, encoding, header: None };
         if source.format == Format::Csv {
@@ -99,7 +104,10 @@ impl Source {
         kind.map_err(|_| {
             let command = |kind: &str| command_with(&[Flag("kind", Some(kind.to_owned()))]);
             let commands = ["profiles", "opt-outs", "offers"].map(command).join("\n  ");
-            anyhow!("its name does not say what it holds, so give --kind. For example, run one of these:\n  {commands}")
+            anyhow!(
+                "the file's name does not identify the kind of data; \
+                 add --kind. For example, run one of these:\n  {commands}"
+            )
         })
     }
 
@@ -111,7 +119,7 @@ impl Source {
     }
 
     fn decode(&self, file: impl Read + 'static) -> anyhow::Result<Reader> {
-        // UTF-8 passes as it is, so that a bad byte is a fault of its line and is not replaced.
+        // UTF-8 passes as it is, so that a bad byte is an error of its line and is not replaced.
         let decoder = DecodeReaderBytesBuilder::new()
             .encoding(self.encoding.filter(|encoding| *encoding != UTF_8))
             .utf8_passthru(true)
@@ -128,7 +136,7 @@ impl Source {
     pub fn check_unchanged(&self) -> anyhow::Result<()> {
         let version = |metadata: &Metadata| (metadata.len(), metadata.modified().ok());
         let is_same = version(&self.path.metadata()?) == version(&self.metadata);
-        ensure!(is_same, "{self} changed while it was checked; nothing was written");
+        ensure!(is_same, "{self} changed while it was checked, so nothing was written; run the command again");
         Ok(())
     }
 }

@@ -56,12 +56,16 @@ impl Header {
         let header = found.pop().map_or_else(|| read(b','), Ok)?;
         if let Some(other) = found.pop().filter(|other| other.fit() == header.fit() && other.names.len() > 1) {
             let marks = [header.separator, other.separator].map(char::from);
-            bail!("the separator may be {:?} or {:?}: give --separator", marks[0], marks[1]);
+            bail!("the separator may be {:?} or {:?}; choose one with --separator", marks[0], marks[1]);
         }
 
         let mut seen = BTreeSet::new();
         let twice: BTreeSet<_> = header.names.iter().filter(|name| !name.is_empty() && !seen.insert(*name)).collect();
-        ensure!(twice.is_empty(), "the header names columns more than once: {}", quoted(twice));
+        ensure!(
+            twice.is_empty(),
+            "the header names columns more than once: {}; give each column a unique name",
+            quoted(twice)
+        );
         Ok(header)
     }
 
@@ -70,7 +74,7 @@ impl Header {
             records.read_line()?;
         }
         loop {
-            ensure!(records.advance()?, "it is empty: the first line must name the columns");
+            ensure!(records.advance()?, "the file is empty; the first line must name the columns");
             // An empty row is empty under every separator.
             if !records.raw.trim_ascii().iter().all(|byte| SEPARATORS.contains(byte)) {
                 break;
@@ -148,7 +152,10 @@ impl Header {
         if !self.names.get(cells.len()..).is_some_and(|missing| missing.iter().all(String::is_empty)) {
             let found = cells.len();
             let wanted = self.names.len();
-            return Err(format!("has {found} cells, the header names {wanted} columns; {}", self.assumption()));
+            return Err(format!(
+                "has {found} cells, but the header has {wanted} columns ({}); correct the row, or set --separator",
+                self.assumption()
+            ));
         }
 
         // pandas and R write row numbers into a first column without a name.
@@ -158,7 +165,7 @@ impl Header {
         if let Some(index) = self.names.iter().zip(&cells).position(|(name, cell)| name.is_empty() && !cell.is_empty())
         {
             return Err(format!(
-                "column {} is without a name, but holds {:?}; name it in the header",
+                "column {} has no name, but contains {:?}; name it in the header",
                 index + 1,
                 cells[index]
             ));

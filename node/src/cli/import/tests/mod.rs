@@ -66,7 +66,7 @@ fn column(cells: &[&str], flags: &str) -> anyhow::Result<Value> {
     column_for(&Tenant::default(), cells, flags)
 }
 
-/// Asserts that the error, or the faults of lines, have these words.
+/// Asserts that the error, or the errors of lines, have these words.
 #[track_caller]
 fn assert_refused(read: anyhow::Result<Value>, words: &[&str]) {
     let faults = |lines: Value| lines.as_array().into_iter().flatten().filter_map(Value::as_str).collect::<String>();
@@ -150,7 +150,7 @@ fn every_bad_row_of_a_table_is_told() {
 #[test]
 fn columns_named_twice_or_not_at_all_are_refused() {
     assert_refused(read("name,age,name,x,age,age\na,1,b,2,3,4\n", ""), &["once: \"age\", \"name\""]);
-    assert_refused(read("customerId,,x\na,1,2\n", ""), &["without a name"]);
+    assert_refused(read("customerId,,x\na,1,2\n", ""), &["has no name"]);
     assert_refused(column(&["1"], "--type y=text"), &["no column \"y\"", "\"customerId\", \"x\""]);
 }
 
@@ -189,7 +189,7 @@ fn a_decimal_mark_is_proved_by_the_column_or_asked_for() {
         assert_refused(column(&cells, ""), &["column \"x\"", cells[0], "--decimal x=comma"]);
     }
     assert_eq!(column(&["1,234"], "--decimal x=comma --decimal point").unwrap(), json!([1.234]));
-    assert_refused(column(&["1.5"], "--decimal comma"), &["another decimal mark"]);
+    assert_refused(column(&["1.5"], "--decimal comma"), &["different decimal mark"]);
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn dates_become_iso_and_their_order_is_never_guessed() {
     assert_refused(column(&["24/12/2026", "12/24/2026"], ""), &["line 2", "line 3"]);
     assert_refused(
         column(&["31.02.2026", "24.12.26", "24.12.2026 25:00"], ""),
-        &["no date", "four digits", "time of day"],
+        &["not a valid date", "four digits", "time of day"],
     );
 }
 
@@ -503,7 +503,7 @@ fn exports_of_unsubscribed_customers_need_no_condition() {
 fn the_index_of_a_data_frame_is_skipped_and_its_float_ids_are_refused() {
     let expected = json!([{"customerId": "1001", "attributes": {"x": 2.0}}]);
     assert_eq!(read(",customer_id,x\n0,1001,2.0", "").unwrap(), expected);
-    assert_refused(read(",customer_id\nfirst,1001", ""), &["without a name"]);
+    assert_refused(read(",customer_id\nfirst,1001", ""), &["has no name"]);
     assert_eq!(read(",customer_id\nfirst,1001", "--skip-unknown").unwrap(), json!([{"customerId": "1001"}]));
     let text = ",customer_id\n0,1001.0";
     for flags in ["", "--kind opt-outs"] {
