@@ -194,7 +194,7 @@ pub(crate) fn printable(text: &str) -> String {
 }
 
 /// Adds a troubleshooting hint to the error of a request that got no response.
-fn unreached(url: &str, error: legacy::Error) -> anyhow::Error {
+fn connection_error(url: &str, error: legacy::Error) -> anyhow::Error {
     let hint = tls_hint(&error).unwrap_or("start a node there, or correct --url");
     anyhow::Error::new(error).context(format!("cannot reach {url} ({hint})"))
 }
@@ -312,9 +312,9 @@ impl Client {
                 "cannot build a request for {url} (check the URL, the API key and the tenant for invalid characters)"
             )
         })?;
-        let late = || format!("{url} did not respond within {ANSWER_MAX:?} (check the node, and try again)");
-        let answered = timeout(ANSWER_MAX, self.http.request(request)).await.with_context(late)?;
-        let response = answered.map_err(|error| unreached(&url, error))?;
+        let timed_out = || format!("{url} did not respond within {ANSWER_MAX:?} (check the node, and try again)");
+        let answered = timeout(ANSWER_MAX, self.http.request(request)).await.with_context(timed_out)?;
+        let response = answered.map_err(|error| connection_error(&url, error))?;
 
         let status = response.status();
         let mut body = response.into_body();
@@ -323,7 +323,7 @@ impl Client {
             return Err(self.refused(status, &bytes));
         }
 
-        while let Some(frame) = timeout(ANSWER_MAX, body.frame()).await.with_context(late)? {
+        while let Some(frame) = timeout(ANSWER_MAX, body.frame()).await.with_context(timed_out)? {
             let frame = frame.with_context(|| {
                 format!("the connection to {url} broke during the response (check that the node is running)")
             })?;
@@ -369,7 +369,7 @@ impl Client {
         })?;
 
         let answering = async {
-            let response = self.http.request(request).await.map_err(|error| unreached(&url, error))?;
+            let response = self.http.request(request).await.map_err(|error| connection_error(&url, error))?;
             let status = response.status();
             let bytes = response.into_body().collect().await.with_context(|| {
                 format!("the connection to {url} broke during the response (check that the node is running)")

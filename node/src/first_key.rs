@@ -132,13 +132,13 @@ async fn ensure_first_key(handle: &Handle, first: &FirstKey) -> anyhow::Result<(
             }
 
             // Somebody may have given it another secret.
-            let again = Op::RotateApiKey {
+            let rotate = Op::RotateApiKey {
                 id: WELL_KNOWN_KEY.to_owned(),
                 mac: new.mac,
                 expires_at: Some(Timestamp::FOREVER),
                 earlier_until: at,
             };
-            accept_known(change(if is_known(WELL_KNOWN_KEY) { again } else { Op::CreateApiKey(new) }).await)?;
+            accept_known(change(if is_known(WELL_KNOWN_KEY) { rotate } else { Op::CreateApiKey(new) }).await)?;
         }
         FirstKey::Admin(key) => {
             if !is_known(key.id()) {
@@ -158,18 +158,18 @@ async fn ensure_first_key(handle: &Handle, first: &FirstKey) -> anyhow::Result<(
 
             if is_known(WELL_KNOWN_KEY) {
                 match change(Op::RevokeApiKey { id: WELL_KNOWN_KEY.to_owned() }).await {
-                    Err(Error::Refused(Refusal::Conflict { .. })) => return Err(open_to_everybody()),
+                    Err(Error::Refused(Refusal::Conflict { .. })) => return Err(dev_key_error()),
                     revoked => accept_known(revoked)?,
                 }
             }
         }
-        FirstKey::Kept if is_known(WELL_KNOWN_KEY) => return Err(open_to_everybody()),
+        FirstKey::Kept if is_known(WELL_KNOWN_KEY) => return Err(dev_key_error()),
         FirstKey::Kept => {}
     }
     Ok(())
 }
 
-fn open_to_everybody() -> anyhow::Error {
+fn dev_key_error() -> anyhow::Error {
     anyhow!(
         "this cluster accepts the public development key; \
          start with a new key in --admin-key-file FILE to revoke the development key, or with --dev to keep it"

@@ -139,7 +139,7 @@ pub(crate) fn serve(
     connections: Arc<Connections>,
     responder: impl Responder,
 ) -> Server {
-    serve_within(ClientListener { listener, connections, said: None }, certificate, responder, CLIENT_TIMEOUT)
+    serve_within(ClientListener { listener, connections, last_warning: None }, certificate, responder, CLIENT_TIMEOUT)
 }
 
 fn serve_within(
@@ -160,7 +160,7 @@ fn serve_within(
         let (serving, _) = watch::channel(());
 
         loop {
-            let (stream, client, place) = tokio::select! {
+            let (stream, client, slot) = tokio::select! {
                 biased;
                 _ = &mut drained => break,
                 accepted = clients.next() => accepted,
@@ -173,12 +173,14 @@ fn serve_within(
             let mut served = serving.subscribe();
             tokio::spawn(async move {
                 let ended = match acceptor {
-                    None => converse(&http, stream, client, responder, watcher, patience).await,
+                    None => handle_connection(&http, stream, client, responder, watcher, patience).await,
                     Some(acceptor) => tokio::select! {
                         biased;
                         _ = served.changed() => return,
-                        shaken = timeout(patience, acceptor.accept(stream)) => match shaken {
-                            Ok(Ok(stream)) => converse(&http, stream, client, Secure(responder), watcher, patience).await,
+                        handshake = timeout(patience, acceptor.accept(stream)) => match handshake {
+                            Ok(Ok(stream)) => {
+                                handle_connection(&http, stream, client, Secure(responder), watcher, patience).await
+                            }
                             Ok(Err(error)) => Err(error.into()),
                             Err(late) => Err(late.into()),
                         },
@@ -189,7 +191,7 @@ fn serve_within(
                     // Clients come and go as they please.
                     tracing::debug!(%error, "a client's connection ended early; no action is needed");
                 }
-                drop(place);
+                drop(slot);
             });
         }
 
@@ -199,7 +201,7 @@ fn serve_within(
     Server { drain, ended }
 }
 
-async fn converse<S>(
+async fn handle_connection<S>(
     http: &http1::Builder,
     stream: S,
     client: Client,
@@ -211,7 +213,7 @@ where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     // The next call waits until then, in nanoseconds since the connection began.
-    let begun = Instant::now();
+    let started = Instant::now();
     let paused = &AtomicU64::new(0);
     let responder = &responder;
 
@@ -221,13 +223,13 @@ where
 
         let until = paused.load(Ordering::Relaxed);
         if until > 0 {
-            sleep_until(begun + Duration::from_nanos(until)).await;
+            sleep_until(started + Duration::from_nanos(until)).await;
             paused.store(0, Ordering::Relaxed);
         }
 
         let response = responder.respond(request).await;
         if let Some(Pause(length)) = response.extensions().get() {
-            paused.store((begun.elapsed() + *length).as_nanos() as u64, Ordering::Relaxed);
+            paused.store((started.elapsed() + *length).as_nanos() as u64, Ordering::Relaxed);
         }
         Ok::<_, Infallible>(response)
     });
@@ -268,7 +270,7 @@ struct ClientListener {
     listener: TcpListener,
     connections: Arc<Connections>,
     /// Time of the last warning about a refused connection.
-    said: Option<Instant>,
+    last_warning: Option<Instant>,
 }
 
 impl ClientListener {
@@ -278,14 +280,14 @@ impl ClientListener {
             match self.listener.accept().await {
                 Ok((stream, address)) => {
                     let address = address.ip();
-                    if let Some(place) = self.connections.take(address) {
+                    if let Some(slot) = self.connections.take(address) {
                         // Without it an answer waits for the acknowledgment of the one before; a failure is the connection's own.
                         let _ = stream.set_nodelay(true);
-                        return (stream, Client(address), place);
+                        return (stream, Client(address), slot);
                     }
-                    self.say_refused(address);
+                    self.warn_refused(address);
                 }
-                Err(error) if is_of_the_client(&error) => {}
+                Err(error) if is_client_error(&error) => {}
                 Err(error) => {
                     tracing::error!(
                         %error,
@@ -298,9 +300,9 @@ impl ClientListener {
         }
     }
 
-    fn say_refused(&mut self, address: IpAddr) {
-        if self.said.is_none_or(|last| last.elapsed() >= REFUSED_REMIND) {
-            self.said = Some(Instant::now());
+    fn warn_refused(&mut self, address: IpAddr) {
+        if self.last_warning.is_none_or(|last| last.elapsed() >= REFUSED_REMIND) {
+            self.last_warning = Some(Instant::now());
             let open = self.connections.count();
             tracing::warn!(
                 %address,
@@ -312,7 +314,7 @@ impl ClientListener {
     }
 }
 
-fn is_of_the_client(error: &io::Error) -> bool {
+fn is_client_error(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset};
     [ConnectionAborted, ConnectionRefused, ConnectionReset].contains(&error.kind())
 }
@@ -347,7 +349,7 @@ mod tests {
         let pausing = || async { Extension(Pause(3 * PATIENCE)) };
         let router = Router::new().route("/", get(|| async { "hello" })).route("/slow", get(slow));
         let router = router.route("/pausing", get(pausing)).route("/large", get(|| async { "x".repeat(8_000_000) }));
-        (serve_within(ClientListener { listener, connections, said: None }, None, router, PATIENCE), address)
+        (serve_within(ClientListener { listener, connections, last_warning: None }, None, router, PATIENCE), address)
     }
 
     #[tokio::test(start_paused = true)]

@@ -138,7 +138,7 @@ impl PeerFiles {
 
         let accepts = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
         let accepts = accepts.with_client_cert_verifier(verifier).with_single_cert(chain.clone(), key.clone_key());
-        let unfit = || {
+        let unusable = || {
             format!(
                 "cannot use the certificate {} (check that --peer-key is its private key)",
                 self.pair.certificate.display()
@@ -146,8 +146,8 @@ impl PeerFiles {
         };
         let dials = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
         let dials = dials.with_root_certificates(roots).with_client_auth_cert(chain, key);
-        let mut accepts = accepts.with_context(unfit)?;
-        let mut dials = dials.with_context(unfit)?;
+        let mut accepts = accepts.with_context(unusable)?;
+        let mut dials = dials.with_context(unusable)?;
 
         // Who resumes a session shows no certificate: one that has expired or lost its authority would go on.
         accepts.send_tls13_tickets = 0;

@@ -133,9 +133,10 @@ async fn a_collector_that_is_gone_or_silent_stops_no_node() {
         let refused = client.send(Method::GET, "/api/v1/offers", "application/json", Vec::new(), &in_vain).await;
         assert!(refused.is_err());
         assert!(node.terminate());
-        let said = std::fs::read_to_string(log.path()).unwrap();
-        assert!(said.contains("did not reach the collector"), "{said}");
-        let failed = said.lines().find(|line| line.contains("failed")).expect("the log tells of a call that failed");
+        let log_text = std::fs::read_to_string(log.path()).unwrap();
+        assert!(log_text.contains("did not reach the collector"), "{log_text}");
+        let failed =
+            log_text.lines().find(|line| line.contains("failed")).expect("the log tells of a call that failed");
         assert!(failed.contains(&"ab".repeat(16)) && failed.contains("GET /api/v1/offers"), "{failed}");
     }
 }

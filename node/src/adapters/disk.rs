@@ -76,7 +76,7 @@ impl FileDisk {
     pub fn open(path: impl Into<PathBuf>) -> anyhow::Result<FileDisk> {
         let path = path.into();
         let failed = |error: io::Error| anyhow!("cannot use {} as a data directory: {error}", path.display());
-        make_durably(&path).map_err(failed)?;
+        create_dir_durably(&path).map_err(failed)?;
         warn_if_public(&path);
         let directory = File::open(&path).map_err(failed)?;
 
@@ -128,7 +128,7 @@ impl FileDisk {
             return Ok(Arc::clone(file));
         }
         let opened = OpenOptions::new().read(true).write(true).open(self.path.join(name));
-        let file = opened.and_then(OpenFile::new).map_err(|error| said(operation, name, &error))?;
+        let file = opened.and_then(OpenFile::new).map_err(|error| disk_error(operation, name, &error))?;
         open.insert(name.to_owned(), Arc::clone(&file));
         Ok(file)
     }
@@ -136,12 +136,12 @@ impl FileDisk {
 
 /// Creates a directory and its missing parents, and syncs each into its parent, so that a crash cannot lose the log's
 /// directory.
-fn make_durably(path: &Path) -> io::Result<()> {
+fn create_dir_durably(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    make_durably(parent)?;
+    create_dir_durably(parent)?;
     match fs::DirBuilder::new().mode(0o700).create(path) {
         Ok(()) => File::open(parent)?.sync_all(),
         Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
@@ -149,7 +149,7 @@ fn make_durably(path: &Path) -> io::Result<()> {
     }
 }
 
-fn said(operation: &'static str, name: &str, error: &io::Error) -> DiskError {
+fn disk_error(operation: &'static str, name: &str, error: &io::Error) -> DiskError {
     let name = name.to_owned();
     match error.kind() {
         ErrorKind::NotFound => DiskError::NotFound { name },
@@ -164,17 +164,20 @@ impl Disk for FileDisk {
         check_name(name)?;
         let mut open = self.open.lock().expect("no holder panics");
         let created = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(self.path.join(name));
-        open.insert(name.to_owned(), created.and_then(OpenFile::new).map_err(|error| said("create", name, &error))?);
+        open.insert(
+            name.to_owned(),
+            created.and_then(OpenFile::new).map_err(|error| disk_error("create", name, &error))?,
+        );
         Ok(())
     }
 
     fn append(&self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
-        self.file("append to", name)?.append(bytes).map_err(|error| said("append to", name, &error))
+        self.file("append to", name)?.append(bytes).map_err(|error| disk_error("append to", name, &error))
     }
 
     fn append_padded(&self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
         let file = self.file("append to", name)?;
-        file.append(bytes).map_err(|error| said("append to", name, &error))?;
+        file.append(bytes).map_err(|error| disk_error("append to", name, &error))?;
         // Padding for large writes would be used up at once, and double the bytes written.
         if bytes.len() <= PADDING_BYTES / 8 {
             file.pad();
@@ -195,7 +198,7 @@ impl Disk for FileDisk {
                 Ok(0) => break,
                 Ok(more) => read += more,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(said("read", name, &error)),
+                Err(error) => return Err(disk_error("read", name, &error)),
             }
         }
         Ok(read)
@@ -203,26 +206,26 @@ impl Disk for FileDisk {
 
     fn truncate(&self, name: &str, len: u64) -> Result<(), DiskError> {
         let open = self.file("truncate", name)?;
-        let now = open.len();
-        if len > now {
-            let reason = format!("the file has {now} bytes, fewer than the requested {len}; report this bug");
+        let current_len = open.len();
+        if len > current_len {
+            let reason = format!("the file has {current_len} bytes, fewer than the requested {len}; report this bug");
             return Err(DiskError::Io { operation: "truncate", name: name.to_owned(), reason });
         }
-        open.file.set_len(len).map_err(|error| said("truncate", name, &error))?;
+        open.file.set_len(len).map_err(|error| disk_error("truncate", name, &error))?;
         open.len.store(len, Ordering::SeqCst);
         open.padded_len.store(0, Ordering::SeqCst);
         Ok(())
     }
 
     fn sync_data(&self, name: &str) -> Result<(), DiskError> {
-        self.file("sync", name)?.file.sync_data().map_err(|error| said("sync", name, &error))
+        self.file("sync", name)?.file.sync_data().map_err(|error| disk_error("sync", name, &error))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
         check_name(from)?;
         check_name(to)?;
         let mut open = self.open.lock().expect("no holder panics");
-        fs::rename(self.path.join(from), self.path.join(to)).map_err(|error| said("rename", from, &error))?;
+        fs::rename(self.path.join(from), self.path.join(to)).map_err(|error| disk_error("rename", from, &error))?;
         open.remove(to);
         if let Some(file) = open.remove(from) {
             open.insert(to.to_owned(), file);
@@ -233,7 +236,7 @@ impl Disk for FileDisk {
     fn remove(&self, name: &str) -> Result<(), DiskError> {
         check_name(name)?;
         self.open.lock().expect("no holder panics").remove(name);
-        fs::remove_file(self.path.join(name)).map_err(|error| said("remove", name, &error))
+        fs::remove_file(self.path.join(name)).map_err(|error| disk_error("remove", name, &error))
     }
 
     fn close(&self, name: &str) {
@@ -241,11 +244,11 @@ impl Disk for FileDisk {
     }
 
     fn sync_dir(&self) -> Result<(), DiskError> {
-        self.directory.sync_all().map_err(|error| said("sync", "the directory", &error))
+        self.directory.sync_all().map_err(|error| disk_error("sync", "the directory", &error))
     }
 
     fn list(&self) -> Result<Vec<String>, DiskError> {
-        let failed = |error: io::Error| said("list", "the directory", &error);
+        let failed = |error: io::Error| disk_error("list", "the directory", &error);
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.path).map_err(failed)? {
             let entry = entry.map_err(failed)?;

@@ -81,14 +81,14 @@ impl Network for TlsNetwork {
 
 /// Accepts connections and runs their TLS handshakes concurrently, so that a slow peer delays no other.
 async fn accept(listener: TcpListener, certificates: Arc<ArcSwap<PeerTls>>, callers: mpsc::Sender<io::Result<Caller>>) {
-    let mut shaking = JoinSet::new();
-    let places = Arc::new(Connections::new(PEER_HANDSHAKES_MAX));
+    let mut handshakes = JoinSet::new();
+    let slots = Arc::new(Connections::new(PEER_HANDSHAKES_MAX));
     let refusals = Arc::new(RefusalLog::default());
 
     loop {
         let accepted = tokio::select! {
             biased;
-            Some(_) = shaking.join_next(), if !shaking.is_empty() => continue,
+            Some(_) = handshakes.join_next(), if !handshakes.is_empty() => continue,
             accepted = listener.accept() => accepted,
         };
         let (stream, from) = match accepted {
@@ -100,7 +100,7 @@ async fn accept(listener: TcpListener, certificates: Arc<ArcSwap<PeerTls>>, call
             },
         };
 
-        let Some(place) = places.take(from.ip()) else {
+        let Some(slot) = slots.take(from.ip()) else {
             refusals.note(
                 from,
                 "too many TLS handshakes are in progress; \
@@ -112,8 +112,8 @@ async fn accept(listener: TcpListener, certificates: Arc<ArcSwap<PeerTls>>, call
         let refusals = Arc::clone(&refusals);
         let acceptor = TlsAcceptor::from(Arc::clone(&certificates.load().accepts));
         let callers = callers.clone();
-        task::spawn_in(&mut shaking, async move {
-            match timeout(PEER_HANDSHAKE_TIMEOUT, greet(&acceptor, stream, from)).await {
+        task::spawn_in(&mut handshakes, async move {
+            match timeout(PEER_HANDSHAKE_TIMEOUT, handshake(&acceptor, stream, from)).await {
                 // Nobody accepts any more if the node ends.
                 Ok(Ok(caller)) => drop(callers.send(Ok(caller)).await),
                 Ok(Err(error)) => refusals.note(from, error),
@@ -126,25 +126,27 @@ async fn accept(listener: TcpListener, certificates: Arc<ArcSwap<PeerTls>>, call
                     )
                 }
             }
-            drop(place);
+            drop(slot);
         });
     }
 }
 
-async fn greet(acceptor: &TlsAcceptor, stream: TcpStream, from: SocketAddr) -> io::Result<Caller> {
+async fn handshake(acceptor: &TlsAcceptor, stream: TcpStream, from: SocketAddr) -> io::Result<Caller> {
     stream.set_nodelay(true)?;
     let stream = acceptor.accept(stream).await?;
-    let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    let shown = shown
+    let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+    let presented = presented
         .ok_or_else(|| io::Error::other("the caller sent no TLS certificate; start every node with --peer-cert"))?
         .clone()
         .into_owned();
-    Ok(Caller { stream: Box::new(stream), from: from.to_string(), proof: Some(proof(shown)) })
+    Ok(Caller { stream: Box::new(stream), from: from.to_string(), proof: Some(proof(presented)) })
 }
 
-fn proof(shown: CertificateDer<'static>) -> Proof {
+fn proof(presented: CertificateDer<'static>) -> Proof {
     Box::new(move |address| {
-        let (Ok(host), Ok(certificate)) = (host_of(address), ParsedCertificate::try_from(&shown)) else { return false };
+        let (Ok(host), Ok(certificate)) = (host_of(address), ParsedCertificate::try_from(&presented)) else {
+            return false;
+        };
         verify_server_name(&certificate, &host).is_ok()
     })
 }

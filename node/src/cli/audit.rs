@@ -62,7 +62,7 @@ pub async fn run(args: AuditArgs) -> anyhow::Result<()> {
             Ok(writeln!(std::io::stdout().lock(), "{head}")?)
         }
         AuditCommand::Verify { export, head, signer } => {
-            Ok(writeln!(std::io::stdout().lock(), "{}", verified(&export, head.as_deref(), signer.as_deref())?)?)
+            Ok(writeln!(std::io::stdout().lock(), "{}", verify_export(&export, head.as_deref(), signer.as_deref())?)?)
         }
     }
 }
@@ -76,10 +76,10 @@ async fn export(client: &Client, after: Option<u64>) -> anyhow::Result<()> {
         for entry in page.items {
             let number = entry.number;
             if let Some(next) = next.filter(|next| *next != number) {
-                let gone = number - 1;
+                let last_dropped = number - 1;
                 bail!(
-                    "the cluster no longer keeps audit entries {next} to {gone}; \
-                     continue in a new file with --after {gone}"
+                    "the cluster no longer keeps audit entries {next} to {last_dropped}; \
+                     continue in a new file with --after {last_dropped}"
                 );
             }
             next = Some(number + 1);
@@ -90,17 +90,17 @@ async fn export(client: &Client, after: Option<u64>) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn verified(export: &Path, head: Option<&Path>, signer: Option<&str>) -> anyhow::Result<String> {
+fn verify_export(export: &Path, head: Option<&Path>, signer: Option<&str>) -> anyhow::Result<String> {
     let read = |file: &Path| std::fs::read(file).with_context(|| format!("cannot read {}", file.display()));
     let text = read(export)?;
     let lines: Vec<_> = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).collect();
-    let part = match verify(lines.iter().copied()) {
-        Ok(Some(part)) => part,
+    let range = match verify(lines.iter().copied()) {
+        Ok(Some(range)) => range,
         Ok(None) => bail!("{} has no audit entries; use a file from `proffer audit export`", export.display()),
         Err((line, why)) => bail!("{}:{line}: {why}", export.display()),
     };
 
-    let mut said = format!("entries {} to {} are intact", part.first, part.last);
+    let mut summary = format!("entries {} to {} are intact", range.first, range.last);
     if let Some(file) = head {
         let value = value::read(&read(file)?).ok().with_context(|| {
             format!("{} is not valid JSON; --head needs the output of `proffer audit head`", file.display())
@@ -125,28 +125,28 @@ fn verified(export: &Path, head: Option<&Path>, signer: Option<&str>) -> anyhow:
         );
 
         ensure!(
-            (part.first..=part.last).contains(&signed.number),
+            (range.first..=range.last).contains(&signed.number),
             "the export lacks entry {}, which the --head file names, so it was shortened or covers another period; \
              use an export that includes this entry",
             signed.number
         );
-        let place = usize::try_from(signed.number - part.first)?;
-        let reached = verify(lines[..=place].iter().copied()).ok().flatten();
+        let index = usize::try_from(signed.number - range.first)?;
+        let reached = verify(lines[..=index].iter().copied()).ok().flatten();
         ensure!(
-            reached.is_some_and(|part| part.hash == signed.hash),
+            reached.is_some_and(|range| range.hash == signed.hash),
             "entry {} differs from the entry that the cluster signed, so the export was altered or comes from \
              another cluster; do not trust this export",
             signed.number
         );
 
-        said += &format!(", up to {} as signed by {signed_by}", signed.number);
+        summary += &format!(", up to {} as signed by {signed_by}", signed.number);
         if signer.is_none() {
-            said += "; add --signer to check that this is your cluster's key";
+            summary += "; add --signer to check that this is your cluster's key";
         }
     }
 
-    if part.first > 1 {
-        said += &format!("; entries before {} are NOT in this file, and were not checked", part.first);
+    if range.first > 1 {
+        summary += &format!("; entries before {} are NOT in this file, and were not checked", range.first);
     }
-    Ok(said)
+    Ok(summary)
 }

@@ -80,36 +80,36 @@ enum BackupCommand {
 /// # Errors
 /// When the cluster cannot be backed up, or the file is not a complete backup.
 pub async fn run(args: BackupArgs) -> anyhow::Result<()> {
-    let said = match args.command {
+    let output = match args.command {
         BackupCommand::Create { file, keep: None } => summary(&create(&Client::new(args.target)?, &file).await?),
         BackupCommand::Create { file, keep: Some(keep) } => rotate(&Client::new(args.target)?, &file, keep).await?,
         BackupCommand::Verify { file } => {
             let contents = verified(&file).with_context(|| file.display().to_string())?;
-            let mut said = summary(&contents);
+            let mut output = summary(&contents);
             for group in &contents.groups {
                 let name = group.shard.map_or("catalog".to_owned(), |shard| format!("shard {}", shard.0));
-                write!(said, "\n{name:<10} entry {:>12}  {:032x}", group.entry, group.hash)?;
+                write!(output, "\n{name:<10} entry {:>12}  {:032x}", group.entry, group.hash)?;
             }
-            said
+            output
         }
         BackupCommand::Restore { file, data, erasures, opt_outs, shards } => {
             restore(&file, &data, erasures.as_deref(), &opt_outs, shards).await?
         }
         BackupCommand::Erasures { file } => save_erasures(&Client::new(args.target)?, &file).await?,
     };
-    Ok(writeln!(std::io::stdout().lock(), "{said}")?)
+    Ok(writeln!(std::io::stdout().lock(), "{output}")?)
 }
 
 /// A temporary file next to its destination. The file is removed on drop, unless it has been renamed.
-pub(super) struct Part(pub(super) PathBuf);
+pub(super) struct PartialFile(pub(super) PathBuf);
 
-impl Part {
+impl PartialFile {
     pub(super) fn of(file: &Path) -> Self {
-        Part(file.with_added_extension("part"))
+        PartialFile(file.with_added_extension("part"))
     }
 }
 
-impl Drop for Part {
+impl Drop for PartialFile {
     fn drop(&mut self) {
         // After a success it has another name.
         let _ = fs::remove_file(&self.0);
@@ -120,7 +120,7 @@ impl Drop for Part {
 async fn create(client: &Client, file: &Path) -> anyhow::Result<Contents> {
     ensure!(!file.exists(), "{} already exists; choose another file name", file.display());
     ensure!(file.file_name().is_some(), "the path {} has no file name; add one, such as last.backup", file.display());
-    let part = Part::of(file);
+    let part = PartialFile::of(file);
     let contents = download_verified(client, &part).await?;
     fs::rename(&part.0, file)?;
     Ok(contents)
@@ -131,7 +131,7 @@ async fn create(client: &Client, file: &Path) -> anyhow::Result<Contents> {
 /// Backups of other clusters stay, so that an empty cluster which replaced a lost one cannot displace its backups.
 async fn rotate(client: &Client, directory: &Path, keep: NonZeroUsize) -> anyhow::Result<String> {
     ensure!(directory.is_dir(), "with --keep, {} must be an existing directory", directory.display());
-    let part = Part::of(&directory.join("next.backup"));
+    let part = PartialFile::of(&directory.join("next.backup"));
     let contents = download_verified(client, &part).await?;
     let prefix = format!("{:032x}-", contents.cluster);
     let time = jiff::Timestamp::from_millisecond(contents.taken_at.0)?.strftime("%Y%m%dT%H%M%S%.3fZ");
@@ -155,7 +155,7 @@ async fn rotate(client: &Client, directory: &Path, keep: NonZeroUsize) -> anyhow
 }
 
 /// Downloads a backup into `part`, and verifies it. Retries if the backup is inconsistent.
-async fn download_verified(client: &Client, part: &Part) -> anyhow::Result<Contents> {
+async fn download_verified(client: &Client, part: &PartialFile) -> anyhow::Result<Contents> {
     let mut tries = 1;
     loop {
         download(client, "/cluster/backup", &part.0).await?;
@@ -185,7 +185,7 @@ async fn download(client: &Client, path: &str, file: &Path) -> anyhow::Result<()
 /// Adds the cluster's list of erased customers to `file`. Old entries stay, because a restored cluster may lack them.
 async fn save_erasures(client: &Client, file: &Path) -> anyhow::Result<String> {
     let earlier = file.exists().then(|| read_erasures(file)).transpose()?;
-    let part = Part::of(file);
+    let part = PartialFile::of(file);
     download(client, "/cluster/erasures", &part.0).await?;
     let (list, mut document) = read_erasures(&part.0)?;
     if let Some((_, earlier)) = earlier {

@@ -86,7 +86,7 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
             Ok(writeln!(std::io::stdout().lock(), "{}", serde_json::to_string_pretty(&catalog)?)?)
         }
         CatalogCommand::Diff { file, publish, prune } => {
-            warn(&diff(&client, &file, &read(&file)?, (prune, publish)).await?.tried);
+            warn(&diff(&client, &file, &read(&file)?, (prune, publish)).await?.dry_run);
             Ok(())
         }
         CatalogCommand::Apply { file, publish, prune } => {
@@ -94,11 +94,11 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
             let diff = diff(&client, &file, &catalog, (prune, publish)).await?;
 
             // Rules must be deleted before the offers that they name, so those offers are paused first.
-            for (kind, line) in diff.gone.iter().filter_map(|missing| missing.pause.clone()) {
+            for (kind, line) in diff.deletions.iter().filter_map(|missing| missing.pause.clone()) {
                 catalog.entities.entry(kind.as_str().to_owned()).or_default().push(line);
             }
             // Once approval is required, nothing can be deleted directly.
-            let settings = catalog.settings.as_mut().filter(|_| !diff.gone.is_empty());
+            let settings = catalog.settings.as_mut().filter(|_| !diff.deletions.is_empty());
             let approval = settings.and_then(|settings| settings.remove_entry("requireApproval"));
 
             warn(&import(&client, &file, &catalog, &format!("wait=all&publish={publish}")).await?);
@@ -108,7 +108,7 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
                 eprintln!("warning: the flow {id} is saved as a draft and is NOT LIVE; add --publish to publish it");
             }
 
-            for Missing { path, name, .. } in &diff.gone {
+            for Missing { path, name, .. } in &diff.deletions {
                 let path = format!("/api/v1{path}?wait=all");
                 let removed = client.call(Method::DELETE, &path, &Value::Null).await;
                 removed.with_context(|| format!("the file was applied, but --prune could not delete {name}"))?;
@@ -199,14 +199,14 @@ async fn add_published_config(client: &Client, flow: &mut Map<String, Value>) ->
 /// The changes that applying a file would make.
 struct Diff {
     /// The node's answer to a dry run of the import.
-    tried: ImportedCatalog,
-    gone: Vec<Missing>,
+    dry_run: ImportedCatalog,
+    deletions: Vec<Missing>,
 }
 
 impl Diff {
     /// Returns the changes that the file's lines make, each with the kind of its entity.
     fn changes(&self) -> impl Iterator<Item = (&str, &Change)> {
-        self.tried.kinds.iter().flat_map(|imported| imported.changes.iter().map(|change| (&*imported.kind, change)))
+        self.dry_run.kinds.iter().flat_map(|imported| imported.changes.iter().map(|change| (&*imported.kind, change)))
     }
 }
 
@@ -217,11 +217,11 @@ async fn diff(
     catalog: &CatalogFile,
     (prune, publish): (bool, bool),
 ) -> anyhow::Result<Diff> {
-    let tried = import(client, file, catalog, &format!("dryRun=true&publish={publish}")).await?;
-    let here = authored(client).await?;
-    let diff = Diff { tried, gone: if prune { missing(&here, &catalog.entities)? } else { Vec::new() } };
-    check_deletions(client, &diff.gone).await?;
-    say(&here, &diff)?;
+    let dry_run = import(client, file, catalog, &format!("dryRun=true&publish={publish}")).await?;
+    let current = authored(client).await?;
+    let diff = Diff { dry_run, deletions: if prune { missing(&current, &catalog.entities)? } else { Vec::new() } };
+    check_deletions(client, &diff.deletions).await?;
+    print_diff(&current, &diff)?;
     Ok(diff)
 }
 
@@ -232,9 +232,9 @@ async fn import(client: &Client, file: &Path, catalog: &CatalogFile, query: &str
 }
 
 /// Fails if an entity can be deleted only by force. Runs before any write, so that no live offer loses its rules.
-async fn check_deletions(client: &Client, gone: &[Missing]) -> anyhow::Result<()> {
+async fn check_deletions(client: &Client, deletions: &[Missing]) -> anyhow::Result<()> {
     let mut refused = String::new();
-    for Missing { path, name, .. } in gone.iter().filter(|missing| missing.may_have_history) {
+    for Missing { path, name, .. } in deletions.iter().filter(|missing| missing.may_have_history) {
         let Err(error) = client.call(Method::DELETE, &format!("/api/v1{path}?dryRun=true"), &Value::Null).await else {
             continue;
         };
@@ -286,9 +286,9 @@ struct Missing {
 }
 
 /// Returns the authored entities that are not in the file. Each comes before the entities it refers to.
-fn missing(here: &Catalog, catalog: &Catalog) -> anyhow::Result<Vec<Missing>> {
+fn missing(current: &Catalog, catalog: &Catalog) -> anyhow::Result<Vec<Missing>> {
     let mut competing = BTreeSet::new();
-    for offer in here.get(EntityKind::Offer.as_str()).into_iter().flatten() {
+    for offer in current.get(EntityKind::Offer.as_str()).into_iter().flatten() {
         if record::<Offer>(offer.clone())?.kind == OfferKind::General {
             competing.insert(text(offer, "id"));
         }
@@ -296,16 +296,16 @@ fn missing(here: &Catalog, catalog: &Catalog) -> anyhow::Result<Vec<Missing>> {
 
     let mut missing = Vec::new();
     for kind in EntityKind::REFERRED_FIRST.into_iter().rev() {
-        let word = kind.as_str();
+        let kind_name = kind.as_str();
         let name = if kind == EntityKind::Flow { "key" } else { "name" };
-        let of_file = catalog.get(word).into_iter().flatten();
-        let words = |entity: &'_ Map<String, Value>| -> Vec<String> {
+        let in_file = catalog.get(kind_name).into_iter().flatten();
+        let identifiers = |entity: &'_ Map<String, Value>| -> Vec<String> {
             ["id", name].iter().filter_map(|member| entity.get(*member)?.as_str().map(str::to_owned)).collect()
         };
-        let named: BTreeSet<String> = of_file.flat_map(words).collect();
+        let named: BTreeSet<String> = in_file.flat_map(identifiers).collect();
 
-        for entity in here.get(word).into_iter().flatten() {
-            if words(entity).iter().any(|word| named.contains(word)) {
+        for entity in current.get(kind_name).into_iter().flatten() {
+            if identifiers(entity).iter().any(|identifier| named.contains(identifier)) {
                 continue;
             }
 
@@ -316,7 +316,7 @@ fn missing(here: &Catalog, catalog: &Catalog) -> anyhow::Result<Vec<Missing>> {
                 }
                 _ => String::new(),
             };
-            let path = format!("{above}/{word}/{}", segment(id));
+            let path = format!("{above}/{kind_name}/{}", segment(id));
 
             let is_live = match kind {
                 EntityKind::Offer => {
@@ -332,7 +332,12 @@ fn missing(here: &Catalog, catalog: &Catalog) -> anyhow::Result<Vec<Missing>> {
             let line = [("id", id), ("status", "paused")].map(|(name, value)| (name.to_owned(), json!(value)));
             let pause = is_live.then(|| (kind, Map::from_iter(line)));
             let may_have_history = [EntityKind::Offer, EntityKind::Category, EntityKind::Channel].contains(&kind);
-            missing.push(Missing { path, name: format!("{word} {:?}", text(entity, name)), pause, may_have_history });
+            missing.push(Missing {
+                path,
+                name: format!("{kind_name} {:?}", text(entity, name)),
+                pause,
+                may_have_history,
+            });
         }
     }
     Ok(missing)
@@ -357,8 +362,9 @@ fn with_names(member: &str, value: &Value, names: &BTreeMap<&str, Option<&Value>
     }
 }
 
-fn say(here: &Catalog, diff: &Diff) -> anyhow::Result<()> {
-    let stored = here.values().flatten().filter_map(|entity| Some((entity.get("id")?.as_str()?, entity.get("name")?)));
+fn print_diff(current: &Catalog, diff: &Diff) -> anyhow::Result<()> {
+    let stored =
+        current.values().flatten().filter_map(|entity| Some((entity.get("id")?.as_str()?, entity.get("name")?)));
     let created = diff.changes().map(|(_, change)| change).filter(|change| change.before.is_null());
     let created = created.filter_map(|change| Some((change.id.as_str(), change.after.get("name")?)));
     let mut names = BTreeMap::new();
@@ -374,7 +380,7 @@ fn say(here: &Catalog, diff: &Diff) -> anyhow::Result<()> {
             continue;
         };
 
-        let entity = here.get(kind).into_iter().flatten().find(|entity| text(entity, "id") == id);
+        let entity = current.get(kind).into_iter().flatten().find(|entity| text(entity, "id") == id);
         if kind == SETTINGS {
             writeln!(out, "~ {kind}")?;
         } else {
@@ -390,10 +396,10 @@ fn say(here: &Catalog, diff: &Diff) -> anyhow::Result<()> {
         }
     }
 
-    for Missing { name, .. } in &diff.gone {
+    for Missing { name, .. } in &diff.deletions {
         writeln!(out, "- {name}")?;
     }
-    if diff.changes().next().is_none() && diff.gone.is_empty() {
+    if diff.changes().next().is_none() && diff.deletions.is_empty() {
         writeln!(out, "nothing differs")?;
     }
     Ok(())

@@ -23,7 +23,7 @@ const AUTHORITY: [&str; 2] = ["ca.pem", "ca-key.pem"];
 /// Validity of the authority's certificate, in days.
 const AUTHORITY_DAYS: u16 = 3_650;
 /// Host names that are added to every node certificate, for clients on the node's own machine.
-const ITSELF: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// Subcommands of `proffer certs`.
 #[derive(Debug, Subcommand)]
@@ -49,10 +49,10 @@ pub enum CertsCommand {
 /// # Errors
 /// When a file already exists or cannot be written, or a name is invalid.
 pub fn run(CertsCommand::Init { out, days, nodes }: CertsCommand) -> anyhow::Result<()> {
-    let made = make(&out, &nodes, days)?;
-    let mut said = std::io::stdout().lock();
-    for file in made {
-        writeln!(said, "{}", file.display())?;
+    let created = make(&out, &nodes, days)?;
+    let mut output = std::io::stdout().lock();
+    for file in created {
+        writeln!(output, "{}", file.display())?;
     }
     Ok(())
 }
@@ -68,7 +68,7 @@ pub fn make(directory: &Path, nodes: &[String], days: u16) -> anyhow::Result<Vec
         .with_context(|| format!("cannot create the directory {}", directory.display()))?;
 
     let [certificate, key] = AUTHORITY.map(|name| directory.join(name));
-    let mut made = Vec::new();
+    let mut created = Vec::new();
     let signing = if key.exists() {
         let text = std::fs::read_to_string(&key).with_context(|| format!("cannot read {}", key.display()))?;
         KeyPair::from_pem(&text).with_context(|| {
@@ -76,8 +76,8 @@ pub fn make(directory: &Path, nodes: &[String], days: u16) -> anyhow::Result<Vec
         })?
     } else {
         let signing = KeyPair::generate()?;
-        write(&key, &signing.serialize_pem(), &mut made)?;
-        write(&certificate, &authority()?.self_signed(&signing)?.pem(), &mut made)?;
+        write(&key, &signing.serialize_pem(), &mut created)?;
+        write(&certificate, &authority()?.self_signed(&signing)?.pem(), &mut created)?;
         signing
     };
 
@@ -86,9 +86,9 @@ pub fn make(directory: &Path, nodes: &[String], days: u16) -> anyhow::Result<Vec
     let roots = Arc::new(authorities(&certificate)?);
 
     for (hosts, files) in nodes {
-        let names = hosts.iter().map(String::as_str).chain(ITSELF).map(str::to_owned).collect::<Vec<_>>();
+        let names = hosts.iter().map(String::as_str).chain(LOOPBACK_NAMES).map(str::to_owned).collect::<Vec<_>>();
         let mut params = CertificateParams::new(names)?;
-        lasting(&mut params, days)?;
+        set_validity(&mut params, days)?;
         params.distinguished_name.push(DnType::CommonName, hosts[0].as_str());
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -106,10 +106,10 @@ pub fn make(directory: &Path, nodes: &[String], days: u16) -> anyhow::Result<Vec
         };
         check_signed(&[signed.der().clone()], &roots, &ServerName::try_from("localhost")?).with_context(foreign)?;
 
-        write(&files[1], &key.serialize_pem(), &mut made)?;
-        write(&files[0], &signed.pem(), &mut made)?;
+        write(&files[1], &key.serialize_pem(), &mut created)?;
+        write(&files[0], &signed.pem(), &mut created)?;
     }
-    Ok(made)
+    Ok(created)
 }
 
 /// Returns a node's host names and the paths of its certificate and key. Fails if one of the files exists.
@@ -128,7 +128,7 @@ fn named(directory: &Path, node: &str) -> anyhow::Result<(Vec<String>, [PathBuf;
 
 fn authority() -> anyhow::Result<CertificateParams> {
     let mut params = CertificateParams::default();
-    lasting(&mut params, AUTHORITY_DAYS)?;
+    set_validity(&mut params, AUTHORITY_DAYS)?;
     params.distinguished_name.push(DnType::CommonName, "proffer cluster");
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -136,7 +136,7 @@ fn authority() -> anyhow::Result<CertificateParams> {
 }
 
 /// Makes a certificate valid for `days` days. The period starts yesterday, to allow for clocks that are behind.
-fn lasting(params: &mut CertificateParams, days: u16) -> anyhow::Result<()> {
+fn set_validity(params: &mut CertificateParams, days: u16) -> anyhow::Result<()> {
     let day = |days: i64| {
         let day = Timestamp::now().to_zoned_datetime(TimeZone::UTC).checked_add(days.days())?;
         anyhow::Ok(date_time_ymd(day.year().into(), day.month().unsigned_abs(), day.day().unsigned_abs()))
@@ -146,12 +146,12 @@ fn lasting(params: &mut CertificateParams, days: u16) -> anyhow::Result<()> {
 }
 
 /// Creates a file that only its owner may read, and adds it to `made`. Fails if the file exists.
-fn write(file: &Path, text: &str, made: &mut Vec<PathBuf>) -> anyhow::Result<()> {
+fn write(file: &Path, text: &str, created: &mut Vec<PathBuf>) -> anyhow::Result<()> {
     let opened = OpenOptions::new().write(true).create_new(true).mode(0o600).open(file);
     let mut opened = opened.with_context(|| format!("cannot write {}", file.display()))?;
     opened.write_all(text.as_bytes())?;
     opened.sync_all()?;
-    made.push(file.to_owned());
+    created.push(file.to_owned());
     Ok(())
 }
 
@@ -166,9 +166,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let make = |nodes: &[&str]| {
             let nodes: Vec<_> = nodes.iter().map(|node| (*node).to_owned()).collect();
-            let made = make(directory.path(), &nodes, 30)?;
+            let created = make(directory.path(), &nodes, 30)?;
             anyhow::Ok(
-                made.iter().map(|file| file.file_name().unwrap().to_string_lossy().into_owned()).collect::<Vec<_>>(),
+                created.iter().map(|file| file.file_name().unwrap().to_string_lossy().into_owned()).collect::<Vec<_>>(),
             )
         };
         let first = make(&["node-1.internal,10.0.0.1", "10.0.0.2"]).unwrap();

@@ -225,7 +225,7 @@ impl ClusterCommand {
 /// Repeats a removal while nodes copy the decision log, for at most `seconds`.
 async fn repeat_while_copying(remove: impl AsyncFn() -> anyhow::Result<Value>, seconds: u32) -> anyhow::Result<Value> {
     let deadline = Instant::now() + Duration::from_secs(seconds.into());
-    let mut told = String::new();
+    let mut last_reason = String::new();
     loop {
         let reason = match remove().await {
             Err(error) if error.to_string().contains(STILL_COPYING) => error.to_string(),
@@ -235,9 +235,9 @@ async fn repeat_while_copying(remove: impl AsyncFn() -> anyhow::Result<Value>, s
             Instant::now() < deadline,
             "the node was not removed within {seconds} s; run the command again to continue: {reason}"
         );
-        if told != reason {
+        if last_reason != reason {
             eprintln!("waiting: {reason}");
-            told = reason;
+            last_reason = reason;
         }
         sleep(WAIT_POLL).await;
     }
@@ -544,8 +544,8 @@ mod tests {
         let outcome = proffer_cluster::Outcome::NotApplied;
         let unavailable = Unavailable { message: "why".to_owned(), retry_after_ms: 1, outcome };
         for (problem, names) in [(unavailable, true), (Forbidden("why".to_owned()), false)] {
-            let said = with_runbooks(Problem::from(problem).into()).to_string();
-            assert!(said.contains("why") && said.contains("recovery.md") == names, "{said}");
+            let output = with_runbooks(Problem::from(problem).into()).to_string();
+            assert!(output.contains("why") && output.contains("recovery.md") == names, "{output}");
         }
     }
 
@@ -555,7 +555,7 @@ mod tests {
             "featureLevel": 1, "slotsToMove": 12, "isReady": false, "redundancy": "one node", "reasons": ["no leader for shard 3"], "nodes": [
             {"node": "n1", "zone": "a", "httpAddress": "h:1", "peerAddress": "h:2", "standing": "up", "isUp": true, "canWrite": false, "featureLevel": 2, "leads": 3, "replicas": 5},
             {"node": "n2", "zone": "b", "httpAddress": "i:1", "peerAddress": "i:2", "standing": "draining", "isUp": false, "canWrite": true, "featureLevel": 1, "leads": 0, "replicas": 2}]});
-        let said = status(&typed(&answer).unwrap());
+        let output = status(&typed(&answer).unwrap());
         for part in [
             "one node",
             "led by n2",
@@ -567,12 +567,12 @@ mod tests {
             "feature level 2 waits for n2",
             "recovery.md",
         ] {
-            assert!(said.contains(part), "{part}: {said}");
+            assert!(output.contains(part), "{part}: {output}");
         }
         let answer = json!({"pending": [], "maxShards": 32, "shards": [{"shard": "meta", "slots": 0, "leader": null, "term": 4, "voters": ["n1"], "renewing": [],
             "learners": ["n2"], "lag": {"n1": 0, "n2": 70, "n3": null}, "target": {"voters": ["n1", "n2", "n3"], "learners": ["n4"]},
             "recovered": {"generation": 2, "by": "admin of acme", "at": "2026-11-22T12:00:00Z"}}]});
-        let said = shards(&typed(&answer).unwrap());
+        let output = shards(&typed(&answer).unwrap());
         for part in [
             "meta",
             "none",
@@ -581,7 +581,7 @@ mod tests {
             "automatic scaling: up to 32 shards",
             "force-recovered by admin of acme at 2026-11-22T12:00:00Z: generation 2",
         ] {
-            assert!(said.contains(part), "{part}: {said}");
+            assert!(output.contains(part), "{part}: {output}");
         }
         let mut two_shards: Shards =
             typed(&json!({"pending": [], "maxShards": 2, "shards": vec![&answer["shards"][0]; 3]})).unwrap();
@@ -593,11 +593,11 @@ mod tests {
             "nodes": [{"node": "n1", "answers": true, "clockAheadMs": -2, "diskFreeBytes": 3 << 20}, {"node": "n4", "answers": false, "clockAheadMs": null}],
             "shards": [{"shard": 3, "entry": 9, "replicas": [{"node": "n1", "stateHash": "ab", "deviates": false},
                 {"node": "n2", "stateHash": "cd", "deviates": true}, {"node": "n4", "stateHash": null, "deviates": false}]}]});
-        let said = diagnosis(&typed(&answer).unwrap());
+        let output = diagnosis(&typed(&answer).unwrap());
         for part in ["-2 ms", "3 MiB", "differs from the other replicas"] {
-            assert!(said.contains(part), "{part}: {said}");
+            assert!(output.contains(part), "{part}: {output}");
         }
-        let row = said.lines().find(|line| line.contains('9')).unwrap();
+        let row = output.lines().find(|line| line.contains('9')).unwrap();
         assert_eq!(row.split_whitespace().filter(|word| word.starts_with('n')).collect::<Vec<_>>(), ["n1", "n2", "n4"]);
         let answer = json!({"customerId": "ann", "shard": 3, "leader": "n1", "httpAddress": "h:1"});
         assert_eq!(location(&typed(&answer).unwrap()), "shard 3, led by n1 at h:1\n");

@@ -22,7 +22,7 @@ const PREFIX: &str = "PROFFER_";
 const FILE: &str = "config";
 
 /// Pairs of options that contradict each other.
-const CONTRARY: [(&str, &str); 6] = [
+const CONFLICTS: [(&str, &str); 6] = [
     ("data", "ephemeral"),
     ("join", "bootstrap"),
     ("join", "shards"),
@@ -45,16 +45,16 @@ pub enum ConfigCommand {
 /// # Errors
 /// When `check` finds that a node would not start with these options.
 pub fn run(command: ConfigCommand, matches: &ArgMatches) -> anyhow::Result<()> {
-    let mut said = std::io::stdout().lock();
+    let mut out = std::io::stdout().lock();
     match command {
         ConfigCommand::Check(args) => {
             args.check()?;
-            writeln!(said, "the configuration is valid")?;
+            writeln!(out, "the configuration is valid")?;
         }
         ConfigCommand::Show(args) => {
             let mut shown = new_table(&["option", "value", "from"]);
             shown.add_rows(options(innermost(matches), args.config.as_deref()));
-            writeln!(said, "{shown}")?;
+            writeln!(out, "{shown}")?;
         }
     }
     Ok(())
@@ -100,7 +100,7 @@ pub fn parse(arguments: Vec<OsString>) -> Result<(Cli, ArgMatches), clap::Error>
             let is_off = matches.try_get_one::<bool>(&id).ok().flatten() == Some(&false);
             matches.value_source(&id).is_some_and(|source| source != ValueSource::DefaultValue) && !is_off
         };
-        for (one, other) in CONTRARY {
+        for (one, other) in CONFLICTS {
             // What was typed goes before the file, also where it says the contrary in other words.
             if is_given(one) {
                 options.remove(other);
@@ -133,26 +133,26 @@ fn read(file: &Path) -> Result<Table, String> {
                 "{name} is not a valid option in this file; `proffer help serve` lists the options"
             )));
         }
-        words(&value)
+        to_argument(&value)
             .ok_or_else(|| at(&format!("{name} must be text, a number, true or false, or a list of these")))?;
         options.insert(name, value);
     }
 
-    let is_said = |name: &str| options.get(name).is_some_and(|value| *value != Value::Boolean(false));
-    match CONTRARY.iter().find(|(one, other)| is_said(one) && is_said(other)) {
+    let is_set = |name: &str| options.get(name).is_some_and(|value| *value != Value::Boolean(false));
+    match CONFLICTS.iter().find(|(one, other)| is_set(one) && is_set(other)) {
         Some((one, other)) => Err(at(&format!("the options {one} and {other} cannot be used together; remove one"))),
         None => Ok(options),
     }
 }
 
 /// Formats a TOML value as on the command line. Returns `None` for a date or a table.
-pub(super) fn words(value: &Value) -> Option<String> {
+pub(super) fn to_argument(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
         Value::Integer(number) => Some(number.to_string()),
         Value::Float(number) => Some(number.to_string()),
-        Value::Boolean(is_so) => Some(is_so.to_string()),
-        Value::Array(values) => Some(values.iter().map(words).collect::<Option<Vec<_>>>()?.join(",")),
+        Value::Boolean(flag) => Some(flag.to_string()),
+        Value::Array(values) => Some(values.iter().map(to_argument).collect::<Option<Vec<_>>>()?.join(",")),
         Value::Datetime(_) | Value::Table(_) => None,
     }
 }
@@ -162,7 +162,7 @@ fn with_layers(command: Command, file: &Table) -> Command {
     let layer = |arg: Arg| match arg.get_long().map(str::to_owned) {
         Some(name) if name != "help" => {
             let arg = if arg.get_env().is_none() { arg.env(variable(&name)) } else { arg };
-            match file.get(&name).and_then(words) {
+            match file.get(&name).and_then(to_argument) {
                 Some(value) => arg.default_value(value),
                 None => arg,
             }

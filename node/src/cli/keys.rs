@@ -112,7 +112,7 @@ impl KeysCommand {
 /// # Errors
 /// When the node refuses or cannot be reached.
 pub async fn run(args: KeysArgs) -> anyhow::Result<()> {
-    let said = match args.command.call() {
+    let output = match args.command.call() {
         None => KeyText::draw(SystemClock.wall(), &SystemEntropy).as_str().to_owned(),
         Some((method, path, body)) => {
             let answer = Client::new(args.target)?.call(method, &path, &body).await?;
@@ -129,7 +129,7 @@ pub async fn run(args: KeysArgs) -> anyhow::Result<()> {
             }
         }
     };
-    writeln!(std::io::stdout().lock(), "{said}").context("cannot write to standard output")
+    writeln!(std::io::stdout().lock(), "{output}").context("cannot write to standard output")
 }
 
 fn list(list: &List<'_>) -> String {
@@ -203,9 +203,9 @@ mod tests {
     fn a_list_shows_what_there_is_to_know() {
         let answer = json!({"items": [{"id": "01k", "name": "shop", "roles": ["channel", "viewer"],
             "createdAt": "A", "rotatedAt": "B", "expiresAt": null, "earlierUntil": "C"}]});
-        let said = list(&typed(&answer).unwrap());
+        let output = list(&typed(&answer).unwrap());
         for part in ["01k", "shop", "channel viewer", "A", "B", "C"] {
-            assert!(said.contains(part), "{part}: {said}");
+            assert!(output.contains(part), "{part}: {output}");
         }
     }
 }

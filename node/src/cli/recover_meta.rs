@@ -24,6 +24,6 @@ pub struct RecoverMetaArgs {
 /// # Errors
 /// When the recovery is refused, or the disk cannot be read.
 pub async fn run(args: RecoverMetaArgs) -> anyhow::Result<()> {
-    let words = compose::begin_alone(args.data, args.accept_loss).await?;
-    writeln!(std::io::stdout().lock(), "{words}").context("cannot write to standard output")
+    let summary = compose::begin_alone(args.data, args.accept_loss).await?;
+    writeln!(std::io::stdout().lock(), "{summary}").context("cannot write to standard output")
 }

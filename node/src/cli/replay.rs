@@ -47,11 +47,11 @@ pub async fn run(args: ReplayArgs) -> anyhow::Result<()> {
         bail!("{} contains no trace; use the response of a traced decision, or the id of a trace", args.trace)
     };
     let answer = client.post("/replay", &json!({"trace": trace})).await?;
-    tell(&typed(&answer)?, &mut std::io::stdout().lock())
+    print_result(&typed(&answer)?, &mut std::io::stdout().lock())
 }
 
 /// Prints the result of a replay. Fails if it differs from the recorded decision.
-fn tell(replay: &Replayed<'_>, out: &mut impl Write) -> anyhow::Result<()> {
+fn print_result(replay: &Replayed<'_>, out: &mut impl Write) -> anyhow::Result<()> {
     writeln!(out, "customer  {}", replay.customer_id)?;
     writeln!(out, "decided   {} under revision {}", replay.decided_at, replay.revision)?;
     writeln!(out, "recorded  {}", replay.recorded)?;
@@ -79,14 +79,14 @@ mod tests {
             "decidedAt": "", "seed": "", "revision": 1, "offers": [],
             "difference": {"path": "Decision/funnel", "recorded": "a: 1", "replayed": "a: 2"}});
         let mut out = Vec::new();
-        let error = tell(&typed(&answer).unwrap(), &mut out).expect_err("it differs").to_string();
+        let error = print_result(&typed(&answer).unwrap(), &mut out).expect_err("it differs").to_string();
         assert_eq!(
             error,
             "the replay differs at Decision/funnel: recorded a: 1, replayed a: 2; \
              if the same version made the decision, report this bug"
         );
         answer["same"] = json!(true);
-        tell(&typed(&answer).unwrap(), &mut out).expect("it is the same");
+        print_result(&typed(&answer).unwrap(), &mut out).expect("it is the same");
         assert!(String::from_utf8_lossy(&out).ends_with("the replay is identical to the recorded decision\n"));
     }
 

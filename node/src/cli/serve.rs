@@ -264,7 +264,7 @@ impl ServeArgs {
     }
 
     /// Refuses to listen without TLS on an address that is not loopback, unless `--plain` or `--dev` is given.
-    fn check_privacy(&self, peer: SocketAddr) -> anyhow::Result<()> {
+    fn require_tls(&self, peer: SocketAddr) -> anyhow::Result<()> {
         let clients = (&self.tls_cert, "--tls-cert FILE and --tls-key FILE");
         let nodes = (&self.peer_cert, "--peer-cert FILE, --peer-key FILE and --peer-ca FILE");
         let addresses = [(Some(self.listen), clients), (self.admin, clients), (Some(peer), nodes)];
@@ -282,7 +282,7 @@ impl ServeArgs {
 
     fn composition(&self) -> anyhow::Result<Composition> {
         let peer = self.peer()?;
-        self.check_privacy(peer)?;
+        self.require_tls(peer)?;
         let is_advertised = self.advertise.is_some() || self.advertise_peer.is_some();
         if peer.ip().is_unspecified() && !is_advertised && !(self.join.is_empty() && self.nodes.is_empty()) {
             bail!(
@@ -499,8 +499,8 @@ mod tests {
         assert_eq!(begin("--dev --join a:1,b:2 --join c:3"), join(&["a:1", "b:2", "c:3"]));
         assert_eq!(begin(&format!("--data {full}")), Ok(Begin::Neither));
         for line in [format!("--data {empty}"), format!("--data {empty}/not-there"), "--ephemeral".to_owned()] {
-            let said = begin(&line).unwrap_err();
-            assert!(said.contains("--bootstrap") && said.contains("--join PEER_ADDR"), "{said}");
+            let output = begin(&line).unwrap_err();
+            assert!(output.contains("--bootstrap") && output.contains("--join PEER_ADDR"), "{output}");
         }
         assert!(begin(&format!("--data {full} --shards 4")).unwrap_err().contains("--bootstrap"));
         for line in ["--bootstrap --join a:1", "--join a:1 --shards 4", "--bootstrap --shards 0", "--dev --shards 257"]
@@ -520,10 +520,9 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_said_openly_where_others_listen_unless_it_is_asked_for() {
-        let outcome = |line: &str| {
-            parse(line).and_then(|args| args.check_privacy(args.peer()?)).map_err(|error| error.to_string())
-        };
+    fn a_public_address_needs_tls_unless_plain_or_dev_is_set() {
+        let outcome =
+            |line: &str| parse(line).and_then(|args| args.require_tls(args.peer()?)).map_err(|error| error.to_string());
         for fine in [
             "",
             "--listen 0.0.0.0:1 --dev",
@@ -561,7 +560,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_open_or_closed_but_never_said_to_be_what_it_is_not() {
+    fn a_new_cluster_needs_either_dev_or_a_valid_admin_key() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let drawn = KeyText::draw(Timestamp(5), &SeededEntropy::new(1));
         std::fs::write(file.path(), format!("{}\n", drawn.as_str())).unwrap();

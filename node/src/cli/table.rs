@@ -169,8 +169,11 @@ mod tests {
         let removed = json!([
             {"offerId": "offer_1", "offerName": "Free delivery", "stage": "qualification", "ruleId": "rule_1", "detail": "adults"},
             {"offerId": "offer_2", "offerName": "", "stage": "rank", "detail": "lost a tie"}]);
-        let said = decision(&typed(&answer(json!([]), removed)).unwrap());
-        assert!(said.contains("Free delivery") && said.contains("adults") && said.contains("offer_2"), "{said}");
-        assert!(!said.contains("offer_1"), "{said}");
+        let output = decision(&typed(&answer(json!([]), removed)).unwrap());
+        assert!(
+            output.contains("Free delivery") && output.contains("adults") && output.contains("offer_2"),
+            "{output}"
+        );
+        assert!(!output.contains("offer_1"), "{output}");
     }
 }

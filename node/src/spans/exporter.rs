@@ -57,20 +57,20 @@ pub(super) fn start(traces: &Uri) -> anyhow::Result<(SdkTracer, OtlpExporter)> {
     let (sender, waiting) = mpsc::channel(SPANS_WAITING_MAX);
     let lost = Arc::<AtomicU64>::default();
     let (finish, finished) = oneshot::channel();
-    let ended = task::spawn(tell(exporter, waiting, Arc::clone(&lost), finished));
+    let ended = task::spawn(export_batches(exporter, waiting, Arc::clone(&lost), finished));
     let provider = SdkTracerProvider::builder().with_resource(resource).with_span_processor(Queue { sender, lost });
     // What is not to be told of is no span.
     let tracer = provider.with_sampler(Sampler::AlwaysOn).build().tracer("proffer");
     Ok((tracer, OtlpExporter { finish, ended }))
 }
 
-async fn tell(
+async fn export_batches(
     exporter: SpanExporter,
     mut waiting: mpsc::Receiver<SpanData>,
     lost: Arc<AtomicU64>,
     mut finished: oneshot::Receiver<()>,
 ) {
-    let mut said: Option<Instant> = None;
+    let mut last_warning: Option<Instant> = None;
     loop {
         let is_last = timeout(SPANS_PAUSE, &mut finished).await.is_ok();
         let batch: Vec<_> = std::iter::from_fn(|| waiting.try_recv().ok()).take(SPANS_WAITING_MAX).collect();
@@ -79,13 +79,13 @@ async fn tell(
             lost.fetch_add(count, Ordering::Relaxed);
         }
 
-        let is_time = is_last || said.is_none_or(|said| said.elapsed() >= SPANS_LOST_REMIND);
+        let is_time = is_last || last_warning.is_none_or(|last_warning| last_warning.elapsed() >= SPANS_LOST_REMIND);
         if is_time && lost.load(Ordering::Relaxed) > 0 {
             tracing::warn!(
                 lost = lost.swap(0, Ordering::Relaxed),
                 "tracing spans did not reach the collector; check the collector at --otlp, or lower --otlp-sample"
             );
-            said = Some(Instant::now());
+            last_warning = Some(Instant::now());
         }
 
         if is_last {

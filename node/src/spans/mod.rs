@@ -50,7 +50,7 @@ pub struct SpansArgs {
 impl SpansArgs {
     /// Returns the sampler of calls, if a collector is configured.
     pub fn following(&self) -> Option<Arc<dyn Spans>> {
-        self.otlp.as_ref().map(|_| Arc::new(Following { share: self.otlp_sample }) as Arc<dyn Spans>)
+        self.otlp.as_ref().map(|_| Arc::new(CallSampler { share: self.otlp_sample }) as Arc<dyn Spans>)
     }
 }
 
@@ -90,12 +90,12 @@ where
     // Events are left to the log: what they say of whom is not for others.
     let is_ours = |span: &Metadata<'_>| span.is_span() && span.target().starts_with("proffer_");
     // Of a call that is not followed there is no span, and so there is to be none of its parts.
-    let is_followed = dynamic_filter_fn(move |span, context| {
+    let is_traced = dynamic_filter_fn(move |span, context| {
         is_ours(span) && (span.name() == REQUEST || context.lookup_current().is_some())
     });
-    let is_followed = is_followed.with_max_level_hint(LevelFilter::DEBUG);
+    let is_traced = is_traced.with_max_level_hint(LevelFilter::DEBUG);
     spans.with_filter(
-        is_followed.with_callsite_filter(
+        is_traced.with_callsite_filter(
             move |span| {
                 if is_ours(span) { Interest::sometimes() } else { Interest::never() }
             },
@@ -108,12 +108,12 @@ const REQUEST: &str = "request";
 
 /// A sampler that traces every call with a sampled `traceparent` header, and a share of the calls without the header.
 #[derive(Clone, Copy, Debug)]
-struct Following {
+struct CallSampler {
     /// The share, from 0 to 1, of the calls without a trace context that are sampled.
     share: f64,
 }
 
-impl Spans for Following {
+impl Spans for CallSampler {
     fn instrument(&self, node: u64, router: Router) -> Router {
         let following = *self;
         router.layer(from_fn(move |request: Request, next: Next| async move {
@@ -129,7 +129,7 @@ impl Spans for Following {
     }
 }
 
-impl SpanPropagator for Following {
+impl SpanPropagator for CallSampler {
     fn context(&self) -> Vec<(String, String)> {
         let mut headers = HashMap::new();
         TraceContextPropagator::new().inject(&mut headers);
@@ -143,17 +143,17 @@ impl SpanPropagator for Following {
     }
 }
 
-impl Following {
+impl CallSampler {
     /// Returns the span of a request, if the request is sampled.
     fn span(self, node: u64, request: &Request) -> Option<Span> {
         let before = TraceContextPropagator::new().extract(&HeaderExtractor(request.headers()));
-        let is_followed = match before.span().span_context() {
+        let is_traced = match before.span().span_context() {
             known if known.is_valid() => known.is_sampled(),
             _ => self.draw(),
         };
         // Anything can be sent as a path or a method: only what a route takes is repeated.
         let method = request.method();
-        let is_known = is_followed && MethodFilter::try_from(method.clone()).is_ok();
+        let is_known = is_traced && MethodFilter::try_from(method.clone()).is_ok();
         let route = request.extensions().get::<MatchedPath>().filter(|_| is_known)?.as_str();
         let span = server_span(&format!("{method} {route}"), node, before);
         span.set_attribute("http.request.method", method.to_string());

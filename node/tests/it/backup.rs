@@ -20,15 +20,15 @@ fn backup(nodes: &Nodes, arguments: &[&str]) -> Output {
     Command::new(BINARY).arg("backup").args(arguments).env("PROFFER_URL", url).output().expect("the binary runs")
 }
 
-fn said(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
-/// Runs `proffer backup` with the words of `line` in `directory`, and returns all that it said.
+/// Runs `proffer backup` with the words of `line` in `directory`, and returns its output.
 fn run_in(directory: &Path, node: &Node, line: &str) -> String {
     let mut command = Command::new(BINARY);
     command.arg("backup").args(line.split(' ')).current_dir(directory).env("PROFFER_URL", &node.url);
-    said(&command.output().expect("the binary runs"))
+    output_text(&command.output().expect("the binary runs"))
 }
 
 #[test]
@@ -47,8 +47,8 @@ fn keep_deletes_only_the_oldest_backups_of_the_same_cluster_and_only_after_a_suc
     let lost = Node::start(None);
     let node = Node::start(None);
     let create = |node: &Node| {
-        let said = run_in(root.path(), node, "create . --keep 2");
-        said.split_once("written to ./").unwrap_or_else(|| panic!("{said}")).1.trim().to_owned()
+        let output = run_in(root.path(), node, "create . --keep 2");
+        output.split_once("written to ./").unwrap_or_else(|| panic!("{output}")).1.trim().to_owned()
     };
     let [of_lost, _oldest, older, newest] = [&lost, &node, &node, &node].map(create);
     assert!(run_in(root.path(), &node, "create . --keep 1 --key wrong").contains("401"));
@@ -66,8 +66,8 @@ fn a_restore_says_what_it_undoes_and_why_it_refuses_a_directory() {
         ("new", &["cannot restore into new: the directory is not empty"]),
         ("live", &["cannot restore into live: live is in use", "stop the node"]),
     ] {
-        let said = run_in(root.path(), &node, &format!("restore backup --data {directory}"));
-        assert!(words.iter().all(|words| said.contains(words)), "{said}");
+        let output = run_in(root.path(), &node, &format!("restore backup --data {directory}"));
+        assert!(words.iter().all(|words| output.contains(words)), "{output}");
     }
 }
 
@@ -84,9 +84,9 @@ async fn a_cluster_that_is_lost_begins_again_out_of_a_backup_that_was_taken_unde
     let path = |name: &str| files.path().join(name).display().to_string();
     let file = path("cluster.backup");
     let taken = tokio::task::block_in_place(|| backup(&nodes, &["create", &file]));
-    assert!(taken.status.success() && said(&taken).contains("4 shards"), "{}", said(&taken));
+    assert!(taken.status.success() && output_text(&taken).contains("4 shards"), "{}", output_text(&taken));
     let again = tokio::task::block_in_place(|| backup(&nodes, &["create", &file]));
-    assert!(!again.status.success() && said(&again).contains("already exists"), "{}", said(&again));
+    assert!(!again.status.success() && output_text(&again).contains("already exists"), "{}", output_text(&again));
     sleep(Duration::from_secs(3)).await;
     println!("{}", shoppers.end(&nodes).await);
     let lost =
@@ -94,7 +94,7 @@ async fn a_cluster_that_is_lost_begins_again_out_of_a_backup_that_was_taken_unde
     let lost = lost.expect("a decision")["recommendationId"].clone();
 
     let verified = backup(&nodes, &["verify", &file]);
-    assert!(verified.status.success() && said(&verified).contains("shard 3"), "{}", said(&verified));
+    assert!(verified.status.success() && output_text(&verified).contains("shard 3"), "{}", output_text(&verified));
     let mut bytes = std::fs::read(&file).expect("it is there");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
@@ -110,7 +110,7 @@ async fn a_cluster_that_is_lost_begins_again_out_of_a_backup_that_was_taken_unde
     assert!(!Path::new(&path("nothing")).join("identity").exists(), "what is not whole is no directory of a node");
     let data = nodes.data(0).display().to_string();
     let restored = backup(&nodes, &["restore", &file, "--data", &data]);
-    assert!(restored.status.success(), "{}", said(&restored));
+    assert!(restored.status.success(), "{}", output_text(&restored));
     nodes.start_all();
     nodes.whole().await;
 

@@ -78,10 +78,10 @@ async fn every_node_gives_the_same_decision_and_sees_what_another_has_written() 
         .stderr(Stdio::inherit())
         .output()
         .expect("the binary runs");
-    let said = String::from_utf8_lossy(&status.stdout).into_owned();
-    assert!(status.status.success() && said.contains("redundancy: one node"), "{said}");
+    let printed = String::from_utf8_lossy(&status.stdout).into_owned();
+    assert!(status.status.success() && printed.contains("redundancy: one node"), "{printed}");
     let addresses = (0..NODES).map(|number| cluster.client(number).target().url.replace("http://", ""));
-    assert!(addresses.into_iter().all(|address| said.contains(&address)), "{said}");
+    assert!(addresses.into_iter().all(|address| printed.contains(&address)), "{printed}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -44,8 +44,8 @@ async fn a_file_with_one_bad_line_writes_nothing_and_names_the_line() {
     std::fs::write(&file, "{\"name\": \"fine\"}\n{\"name\": \"bad\", \"priority\": 101}\n").expect("written");
     let output = run(&node, &["import", &file.display().to_string()]);
     assert!(!output.status.success());
-    let said = text(&output.stderr);
-    assert!(said.contains("offers.ndjson:2: ") && said.contains("/priority"), "{said}");
+    let printed = text(&output.stderr);
+    assert!(printed.contains("offers.ndjson:2: ") && printed.contains("/priority"), "{printed}");
     assert_eq!(node.client().get("/offers").await.expect("offers")["items"], json!([]));
 }
 
@@ -69,15 +69,15 @@ async fn every_bad_line_is_told_whoever_finds_it() {
         assert!(!output.status.success());
         text(&output.stderr)
     };
-    let said = refused(&["import", &path("offers.ndjson")]);
+    let printed = refused(&["import", &path("offers.ndjson")]);
     for line in 2..=5 {
-        assert!(said.contains(&format!("offers.ndjson:{line}: ")), "{said}");
+        assert!(printed.contains(&format!("offers.ndjson:{line}: ")), "{printed}");
     }
-    assert!(said.contains("4 errors"), "{said}");
-    let said = refused(&["import", "--type", "age=number", &path("profiles.csv")]);
-    assert!(said.contains("profiles.csv:2: ") && said.contains("profiles.csv:3: "), "{said}");
-    let said = refused(&["import", "--kind", "profiles", &path("twice.csv")]);
-    assert!(said.contains("\"age\""), "{said}");
+    assert!(printed.contains("4 errors"), "{printed}");
+    let printed = refused(&["import", "--type", "age=number", &path("profiles.csv")]);
+    assert!(printed.contains("profiles.csv:2: ") && printed.contains("profiles.csv:3: "), "{printed}");
+    let printed = refused(&["import", "--kind", "profiles", &path("twice.csv")]);
+    assert!(printed.contains("\"age\""), "{printed}");
     assert_eq!(node.client().get("/offers").await.expect("offers")["items"], json!([]));
     assert!(node.client().get("/profiles/cid").await.is_err());
 }
@@ -144,23 +144,26 @@ async fn a_file_of_kinds_that_refer_to_each_other_is_imported_whole_or_not_at_al
 fn bench_starts_its_own_node_and_ends_with_both_loads_beside_the_ceiling() {
     let arguments = ["bench", "--offers", "50", "--seconds", "1", "--clients", "2"];
     let output = Command::new(BINARY).args(arguments).output().expect("the binary runs");
-    let said = text(&output.stdout);
-    assert!(output.status.success(), "{said}{}", text(&output.stderr));
-    let runs: Vec<Vec<&str>> = said
+    let printed = text(&output.stdout);
+    assert!(output.status.success(), "{printed}{}", text(&output.stderr));
+    let runs: Vec<Vec<&str>> = printed
         .lines()
         .filter(|line| (line.contains(": node ") || line.contains(": ceiling ")) && !line.contains('='))
         .map(|line| line.split_whitespace().collect())
         .collect();
-    assert_eq!(runs.len(), 4, "{said}");
+    assert_eq!(runs.len(), 4, "{printed}");
     for run in runs {
-        let [rate, p50, p99, .., errors] = &run[run.len() - 6..] else { panic!("{said}") };
+        let [rate, p50, p99, .., errors] = &run[run.len() - 6..] else { panic!("{printed}") };
         let number = |text: &str| text.parse::<f64>().expect("a number");
-        assert!(number(rate) > 0.0 && number(p50) > 1.0 && number(p99) >= number(p50), "{said}");
-        assert_eq!(*errors, "0", "{said}");
+        assert!(number(rate) > 0.0 && number(p50) > 1.0 && number(p99) >= number(p50), "{printed}");
+        assert_eq!(*errors, "0", "{printed}");
     }
-    assert!(said.contains("full load: node / ceiling = ") && said.contains("half load: node / ceiling = "), "{said}");
-    let (_, cost) = said.split_once("server costs on 1 of 1 nodes: ").expect("it has read the metrics");
-    assert!(cost.split(' ').next().and_then(|us| us.parse::<f64>().ok()).is_some_and(|us| us > 1.0), "{said}");
+    assert!(
+        printed.contains("full load: node / ceiling = ") && printed.contains("half load: node / ceiling = "),
+        "{printed}"
+    );
+    let (_, cost) = printed.split_once("server costs on 1 of 1 nodes: ").expect("it has read the metrics");
+    assert!(cost.split(' ').next().and_then(|us| us.parse::<f64>().ok()).is_some_and(|us| us > 1.0), "{printed}");
 }
 
 #[tokio::test]
@@ -170,9 +173,9 @@ async fn bench_says_when_its_key_may_not_read_the_metrics() {
     let made = node.client().post("/api-keys", &json!({"name": "shop", "roles": ["channel"]})).await.expect("a key");
     let key = made["key"].as_str().expect("a new key shows its secret");
     let output = run(&node, &["bench", "--key", key, "--seconds", "1", "--body", r#"{"customerId": "c{n}"}"#]);
-    let said = text(&output.stdout);
-    assert!(output.status.success(), "{said}{}", text(&output.stderr));
-    assert!(said.contains("server costs are unknown: this key may not read /metrics"), "{said}");
+    let printed = text(&output.stdout);
+    assert!(output.status.success(), "{printed}{}", text(&output.stderr));
+    assert!(printed.contains("server costs are unknown: this key may not read /metrics"), "{printed}");
 }
 
 #[test]
@@ -231,15 +234,15 @@ async fn decide_prints_a_table_with_what_was_removed_and_why() {
         .await
         .expect("rule");
     let output = run(&node, &["decide", "--customer", "ann"]);
-    let said = text(&output.stdout);
+    let printed = text(&output.stdout);
     assert!(output.status.success(), "{}", text(&output.stderr));
-    assert!(said.contains("for all") && said.contains("2 candidates → 1 qualified"), "{said}");
-    assert!(said.contains("ann had no profile") && said.contains("--simulate for a dry run"), "{said}");
+    assert!(printed.contains("for all") && printed.contains("2 candidates → 1 qualified"), "{printed}");
+    assert!(printed.contains("ann had no profile") && printed.contains("--simulate for a dry run"), "{printed}");
     let gold = run(&node, &["decide", "--customer", "ann", "--segment", "gold", "--json"]);
     assert!(text(&gold.stdout).contains("for gold"), "{}", text(&gold.stdout));
     let why = run(&node, &["decide", "--customer", "ann", "--at", "tomorrow-09:00", "--why", "for gold"]);
-    let said = text(&why.stdout);
-    assert!(["would not get", "09:00", "gold only"].iter().all(|words| said.contains(words)), "{said}");
+    let printed = text(&why.stdout);
+    assert!(["would not get", "09:00", "gold only"].iter().all(|words| printed.contains(words)), "{printed}");
 }
 
 #[tokio::test]
@@ -256,8 +259,11 @@ async fn a_saved_trace_replays_to_the_same_bytes_and_one_that_was_altered_is_ref
     for saved in ["answer.json", "trace"] {
         let output = run(&node, &["replay", &path(saved)]);
         assert!(output.status.success(), "{}", text(&output.stderr));
-        let said = text(&output.stdout);
-        assert!(said.contains("customer  ann") && said.ends_with("identical to the recorded decision\n"), "{said}");
+        let printed = text(&output.stdout);
+        assert!(
+            printed.contains("customer  ann") && printed.ends_with("identical to the recorded decision\n"),
+            "{printed}"
+        );
     }
     let mut altered = record.to_owned().into_bytes();
     altered[40] = if altered[40] == b'A' { b'B' } else { b'A' };

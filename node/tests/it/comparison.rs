@@ -79,9 +79,12 @@ async fn differences_are_grouped_by_reason_and_nothing_is_recorded() {
         json!([rule["detail"], rule["examples"][0]["line"], rule["examples"][1]["line"]]),
         json!(["Big spenders", 4, 5])
     );
-    let said = shop.run("proffer compare - < old.ndjson").unwrap();
-    assert!(said.contains("2 (25.0 %) qualification: Big spenders") && said.contains("customer.spent is 4."), "{said}");
-    assert!(said.contains("a customer who has no profile") && said.contains("fatigueStrength"), "{said}");
+    let output = shop.run("proffer compare - < old.ndjson").unwrap();
+    assert!(
+        output.contains("2 (25.0 %) qualification: Big spenders") && output.contains("customer.spent is 4."),
+        "{output}"
+    );
+    assert!(output.contains("a customer who has no profile") && output.contains("fatigueStrength"), "{output}");
 
     let client = shop.node.client();
     let log = client.get("/decision-log").await.unwrap();
@@ -112,10 +115,10 @@ async fn invalid_lines_are_named_and_the_others_are_compared() {
     ];
     let text: String = invalid.iter().map(|(text, _)| *text).collect();
     shop.write("old.ndjson", &format!("\u{feff}{good}\r\n{text}{}", good.trim_end()));
-    let said = shop.run("proffer compare old.ndjson --json > report.json").unwrap_err();
+    let output = shop.run("proffer compare old.ndjson --json > report.json").unwrap_err();
     let report = report(&shop);
     for (index, (_, fault)) in invalid.iter().enumerate() {
-        assert!(said.contains(&format!("old.ndjson:{}: {fault}", index + 3)), "{fault}: {said}");
+        assert!(output.contains(&format!("old.ndjson:{}: {fault}", index + 3)), "{fault}: {output}");
         assert_eq!(report["invalidLines"][index]["line"], index + 3);
     }
     assert_eq!(json!([report["same"], report["invalid"], report["stoppedAtLine"]]), json!([2, 9, null]));

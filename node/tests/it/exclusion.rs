@@ -134,7 +134,7 @@ async fn offer(nodes: &Nodes, known: &Known, name: &str) -> String {
 
 /// Excludes it through any of these until that is acknowledged; how long it took.
 async fn exclude(clients: Vec<Client>, offer: String) -> Duration {
-    let begun = Instant::now();
+    let started = Instant::now();
     let path = format!("/offers/{offer}");
     let patch = json!({"emergencyExcluded": true});
     for turn in 0.. {
@@ -144,12 +144,12 @@ async fn exclude(clients: Vec<Client>, offer: String) -> Duration {
                 assert_eq!(answer["emergencyExcluded"], true, "{answer}");
                 break;
             }
-            Ok(Err(error)) => assert!(begun.elapsed() < PATIENCE, "not acknowledged: {error:#}"),
-            Err(_) => assert!(begun.elapsed() < PATIENCE, "not answered"),
+            Ok(Err(error)) => assert!(started.elapsed() < PATIENCE, "not acknowledged: {error:#}"),
+            Err(_) => assert!(started.elapsed() < PATIENCE, "not answered"),
         }
         sleep(Duration::from_millis(5)).await;
     }
-    begun.elapsed()
+    started.elapsed()
 }
 
 /// One fault around one exclusion: what it took to be acknowledged, and how many of the requests that the stopped node was sent since were

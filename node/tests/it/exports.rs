@@ -58,8 +58,8 @@ async fn a_mapping_file_makes_an_audience_opt_outs_of_one_channel() {
     shop.import("channels.csv", "name\nemail\n").unwrap();
     let mapping = "kind = 'opt-outs'\nskip-unknown = true\nset = ['scope=channel', 'id=email']\n[column]\n'Email Address' = 'customerId'";
     shop.write("left.toml", mapping);
-    let said = shop.import("unsubscribed.csv --mapping left.toml", AUDIENCE).unwrap();
-    assert!(said.contains("opt-outs written: 2") && said.contains("skipped columns: \"First Name\""), "{said}");
+    let output = shop.import("unsubscribed.csv --mapping left.toml", AUDIENCE).unwrap();
+    assert!(output.contains("opt-outs written: 2") && output.contains("skipped columns: \"First Name\""), "{output}");
     assert!(shop.offers_to("ida@example.com").await);
     shop.run("proffer import unsubscribed.csv --mapping left.toml --set id=web").unwrap();
     assert!(!shop.offers_to("ida@example.com").await && shop.offers_to("stranger").await);
@@ -181,11 +181,11 @@ fn warnings_are_printed_with_their_file() {
     shop.write("channels.csv", "name\nweb\n");
     shop.write("profiles.csv", "customerId;likes\nann;Gold, Silver\n");
     for more in ["--dry-run", "channels.csv", ""] {
-        let said = shop.import(&format!("offers.csv profiles.csv {more}"), "name\nOne\n").unwrap();
-        assert!(said.contains("offers.csv: warning: a draft offer is NOT LIVE"), "{said}");
+        let output = shop.import(&format!("offers.csv profiles.csv {more}"), "name\nOne\n").unwrap();
+        assert!(output.contains("offers.csv: warning: a draft offer is NOT LIVE"), "{output}");
         assert!(
-            said.contains("profiles.csv: warning: column \"likes\"") && said.contains("--type likes=list"),
-            "{said}"
+            output.contains("profiles.csv: warning: column \"likes\"") && output.contains("--type likes=list"),
+            "{output}"
         );
     }
 }
@@ -208,8 +208,8 @@ fn a_dry_run_warns_of_the_same_unknown_names_as_the_import() {
         let arguments = format!("catalog.json rows:crm.csv profiles.csv profiles.ndjson {flag}");
         let mut found = String::new();
         for _ in 0..20 {
-            let said = shop.import(&arguments, &catalog.to_string()).unwrap();
-            found = said.lines().filter(|line| line.contains("warning")).collect::<Vec<_>>().join("\n");
+            let output = shop.import(&arguments, &catalog.to_string()).unwrap();
+            found = output.lines().filter(|line| line.contains("warning")).collect::<Vec<_>>().join("\n");
             if ["agge", "gone", "glod"].iter().all(|name| found.contains(name)) {
                 return found;
             }

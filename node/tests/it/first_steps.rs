@@ -33,8 +33,11 @@ fn a_port_in_use_is_told_with_the_option_that_changes_it() {
         ("serve --dev --ephemeral --listen 127.0.0.1:0", "--admin", taken.to_string()),
         ("serve --dev --ephemeral --listen 127.0.0.1:0", "--peer", taken.to_string()),
     ] {
-        let said = String::from_utf8(run(&format!("{command} {option} {value}")).stderr).unwrap();
-        assert!(said.contains(&format!("{taken}:")) && said.contains(&format!("another port with {option}")), "{said}");
+        let output = String::from_utf8(run(&format!("{command} {option} {value}")).stderr).unwrap();
+        assert!(
+            output.contains(&format!("{taken}:")) && output.contains(&format!("another port with {option}")),
+            "{output}"
+        );
     }
 }
 

@@ -131,8 +131,8 @@ async fn a_file_that_is_already_applied_can_still_be_published() {
     let copy = Shop::start();
     export(&source, &copy);
     copy.run("proffer catalog apply catalog.json").unwrap();
-    let said = copy.run(APPLY).unwrap();
-    assert!(said.contains("decisionFlowVersion: null -> 1"), "{said}");
+    let output = copy.run(APPLY).unwrap();
+    assert!(output.contains("decisionFlowVersion: null -> 1"), "{output}");
     assert!(copy.run(APPLY).unwrap().contains("nothing differs"));
     assert_eq!(state(&copy).await, json!(["active", 1, ["A"]]));
 }

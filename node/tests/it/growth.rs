@@ -14,12 +14,12 @@ use crate::shoppers::Shoppers;
 const SHARDS: u16 = 8;
 
 /// Waits for what a node says of the cluster.
-async fn until(nodes: &Nodes, number: usize, what: &str, is_so: impl Fn(&Value, &Value) -> bool) {
+async fn until(nodes: &Nodes, number: usize, what: &str, condition: impl Fn(&Value, &Value) -> bool) {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let status = nodes.cluster(number, "/cluster/status").await;
         let shards = nodes.cluster(number, "/cluster/shards").await;
-        if is_so(&status, &shards) {
+        if condition(&status, &shards) {
             return;
         }
         assert!(Instant::now() < deadline, "{what}: {status} {shards}");
@@ -39,18 +39,18 @@ async fn a_cluster_grows_from_three_to_five_and_shrinks_again_and_no_call_fails(
     let shoppers = Shoppers::begin(&nodes).await;
     sleep(Duration::from_secs(1)).await;
 
-    let begun = Instant::now();
+    let started = Instant::now();
     for _ in 0..2 {
         let number = tokio::task::block_in_place(|| nodes.add());
         shoppers.hear_of(number);
     }
     let evenly = even(&nodes).await;
-    println!("3 to 5 nodes after {:?}: replicas and leaderships {evenly:?}", begun.elapsed());
+    println!("3 to 5 nodes after {:?}: replicas and leaderships {evenly:?}", started.elapsed());
     assert_eq!(evenly.len(), 5, "{evenly:?}");
     sleep(Duration::from_secs(1)).await;
 
     // The founder, and one that has just come.
-    let begun = Instant::now();
+    let started = Instant::now();
     let leaving = [0, 3];
     let stays = 1;
     let mut ids = Vec::new();
@@ -66,7 +66,7 @@ async fn a_cluster_grows_from_three_to_five_and_shrinks_again_and_no_call_fails(
         ids.iter().all(|id| spread[id] == [0, 0])
     })
     .await;
-    println!("two nodes are drained after {:?}", begun.elapsed());
+    println!("two nodes are drained after {:?}", started.elapsed());
     for (number, id) in leaving.into_iter().zip(&ids) {
         let client = nodes.client(stays);
         let path = format!("/cluster/nodes/{id}/remove");
@@ -82,7 +82,7 @@ async fn a_cluster_grows_from_three_to_five_and_shrinks_again_and_no_call_fails(
         shoppers.forget(number);
     }
     let evenly = even(&nodes).await;
-    println!("5 to 3 nodes after {:?}: replicas and leaderships {evenly:?}", begun.elapsed());
+    println!("5 to 3 nodes after {:?}: replicas and leaderships {evenly:?}", started.elapsed());
     assert_eq!(evenly.len(), 3, "{evenly:?}");
     sleep(Duration::from_secs(1)).await;
 
@@ -127,14 +127,14 @@ async fn a_rolling_upgrade_fails_no_call_and_keeps_the_older_release_out() {
     nodes.tell(&[]);
     let log = tempfile::NamedTempFile::new().expect("a temporary file");
     let older = Process::spawn(nodes.command(2), Some(log.path())).expect("it runs");
-    let mut said = String::new();
+    let mut log_text = String::new();
     let deadline = Instant::now() + PATIENCE;
-    while !said.contains("feature level 2") && Instant::now() < deadline {
+    while !log_text.contains("feature level 2") && Instant::now() < deadline {
         sleep(Duration::from_millis(100)).await;
-        said = std::fs::read_to_string(log.path()).expect("it is text");
+        log_text = std::fs::read_to_string(log.path()).expect("it is text");
     }
     drop(older);
-    assert!(said.contains("feature level 2") && said.contains("upgrade it"), "{said}");
+    assert!(log_text.contains("feature level 2") && log_text.contains("upgrade it"), "{log_text}");
     nodes.tell(NEWER);
     nodes.start_again(2);
     nodes.whole().await;

@@ -57,8 +57,8 @@ impl Shop {
 
     /// Returns all output of a command, as an error if the command failed.
     pub fn result_of(output: Output) -> Result<String, String> {
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        if output.status.success() { Ok(said) } else { Err(said) }
+        let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if output.status.success() { Ok(printed) } else { Err(printed) }
     }
 
     pub fn read(&self, name: &str) -> String {
@@ -105,8 +105,8 @@ async fn an_import_removes_only_what_the_file_names() {
 async fn postcodes_are_all_text_and_a_dry_run_says_why() {
     let shop = Shop::offering_if("postcode", "in", json!(["10115"])).await;
     let text = "customerId,postcode\nann,01067\nbob,10115\n";
-    let said = shop.import("profiles.csv --dry-run", text).unwrap();
-    assert!(said.contains("\"01067\" on line 2 is text") && said.contains("01067 → \"01067\""), "{said}");
+    let output = shop.import("profiles.csv --dry-run", text).unwrap();
+    assert!(output.contains("\"01067\" on line 2 is text") && output.contains("01067 → \"01067\""), "{output}");
     assert!(shop.profile("ann").await.is_null());
     shop.import("profiles.csv", text).unwrap();
     assert!(!shop.offers_to("ann").await && shop.offers_to("bob").await);
@@ -117,8 +117,8 @@ async fn an_attribute_keeps_its_type_until_it_is_changed_on_purpose() {
     let shop = Shop::start();
     shop.import("profiles.csv", "customerId,postcode\nbob,10115\n").unwrap();
     let text = "customerId,postcode\nann,01067\nbob,10115\n";
-    let said = shop.import("profiles.csv", text).unwrap_err();
-    assert!(said.contains("attribute is number") && said.contains("--type postcode=text"), "{said}");
+    let output = shop.import("profiles.csv", text).unwrap_err();
+    assert!(output.contains("attribute is number") && output.contains("--type postcode=text"), "{output}");
     shop.import("profiles.csv --type postcode=text", text).unwrap();
     shop.import("profiles.csv", "customerId,postcode\ncid,80331\n").unwrap();
     assert_eq!(shop.profile("cid").await["attributes"]["postcode"], "80331");
@@ -129,8 +129,8 @@ async fn semicolons_and_a_decimal_comma_give_a_price() {
     let shop = Shop::start();
     shop.import("profiles.csv", "\u{feff}customerId;price\r\nann;119,90\r\n").unwrap();
     assert_eq!(shop.profile("ann").await["attributes"]["price"], 119.9);
-    let said = shop.import("profiles.csv", "customerId;price\nann;1.234\n").unwrap_err();
-    assert!(said.contains("--decimal price=comma") && said.contains("separator ';'"), "{said}");
+    let output = shop.import("profiles.csv", "customerId;price\nann;1.234\n").unwrap_err();
+    assert!(output.contains("--decimal price=comma") && output.contains("separator ';'"), "{output}");
 }
 
 #[tokio::test]
@@ -149,8 +149,8 @@ async fn rejected_rows_keep_their_dialect_and_import_once_corrected() {
     let bad = "B;high;\"two\nlines\"\r\nC;101;\r\n";
     let text = format!("{header}2024;1;\r\n{bad}D;2;\r\n");
     assert!(shop.import("offers.csv --rejected ./offers.csv", &text).unwrap_err().contains("overwrite"));
-    let said = shop.import("offers.csv --rejected offers.bad.csv", &text).unwrap();
-    assert!(said.contains("offers.csv:6: /priority") && said.contains("offers written: 2"), "{said}");
+    let output = shop.import("offers.csv --rejected offers.bad.csv", &text).unwrap();
+    assert!(output.contains("offers.csv:6: /priority") && output.contains("offers written: 2"), "{output}");
     let kept = shop.read("offers.bad.csv");
     assert_eq!(kept, format!("{header}{bad}"));
     shop.import("offers.bad.csv", &kept.replace("high", "9").replace("101", "10")).unwrap();
@@ -183,10 +183,11 @@ fn a_line_that_refers_to_a_rejected_one_is_rejected_too() {
 
 #[test]
 fn repeated_customers_and_amounts_with_a_sign_are_pointed_out() {
-    let said = Shop::start().import("profiles.csv", "customerId;spent\nann;12,50 €\nann;3 €").expect("they are valid");
+    let output =
+        Shop::start().import("profiles.csv", "customerId;spent\nann;12,50 €\nann;3 €").expect("they are valid");
     assert!(
-        said.contains("line 3 has an earlier row") && said.contains("without the currency or percent sign"),
-        "{said}"
+        output.contains("line 3 has an earlier row") && output.contains("without the currency or percent sign"),
+        "{output}"
     );
 }
 
@@ -217,8 +218,8 @@ async fn an_older_sheet_lifts_no_emergency_exclusion() {
     let client = shop.node.client();
     client.call(reqwest::Method::PUT, "/api/v1/offers/Wine", &json!({"emergencyExcluded": true})).await.unwrap();
     for arguments in ["offers.csv", "offers.csv --replace"] {
-        let said = shop.import(arguments, sheet).unwrap();
-        assert!(said.contains("stays excluded"), "{said}");
+        let output = shop.import(arguments, sheet).unwrap();
+        assert!(output.contains("stays excluded"), "{output}");
         assert_eq!(client.get("/offers/Wine").await.unwrap()["emergencyExcluded"], true);
     }
 }
@@ -264,8 +265,8 @@ async fn each_line_of_a_history_counts_once_although_lines_are_equal_and_the_fil
         "Customer ID;timestamp;outcome;offerId;type;properties.items\n{ann}{bob}{ann}{bob}{ann}bob;2025-12-25;;;order;4\n"
     );
     for count in ["history written: 6", "history written: 0\nhistory.csv: lines that added nothing: 6"] {
-        let said = shop.import("history.csv", &text).unwrap();
-        assert!(said.contains(count) && !said.contains("earlier row"), "{said}");
+        let output = shop.import("history.csv", &text).unwrap();
+        assert!(output.contains(count) && !output.contains("earlier row"), "{output}");
     }
     assert_eq!([shop.offers_to("ann").await, shop.offers_to("bob").await], [false, true]);
     assert_eq!(shop.profile("bob").await["metrics"]["items"], 4);

@@ -19,16 +19,16 @@ async fn refused(client: &Client, method: Method, path: &str, body: &Value) -> (
 async fn says(client: &Client, words: &str) {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        let said = client.call(Method::GET, "/readyz?verbose", &Value::Null).await;
-        let said = said.unwrap_or_else(|error| match error.downcast::<Problem>() {
+        let readiness = client.call(Method::GET, "/readyz?verbose", &Value::Null).await;
+        let readiness = readiness.unwrap_or_else(|error| match error.downcast::<Problem>() {
             Ok(Problem { problem, .. }) => problem,
             Err(unreached) => json!(format!("{unreached:#}")),
         });
-        let said = said.to_string();
-        if said.contains(words) {
+        let readiness = readiness.to_string();
+        if readiness.contains(words) {
             return;
         }
-        assert!(Instant::now() < deadline, "{words:?} is not among what it says: {said}");
+        assert!(Instant::now() < deadline, "{words:?} is not among what it says: {readiness}");
         sleep(Duration::from_millis(50)).await;
     }
 }

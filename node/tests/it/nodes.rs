@@ -98,8 +98,8 @@ impl Nodes {
     pub async fn remarks(&self, number: usize) -> Vec<String> {
         let request =
             reqwest::Client::new().get(self.url(number) + "/readyz?verbose").header("X-API-Key", "proffer-dev-key");
-        let said: Value = request.send().await.expect("it runs").json().await.expect("it answers in JSON");
-        let remarks = said["details"]["remarks"].as_array().cloned().unwrap_or_default();
+        let response: Value = request.send().await.expect("it runs").json().await.expect("it answers in JSON");
+        let remarks = response["details"]["remarks"].as_array().cloned().unwrap_or_default();
         remarks.iter().map(|remark| remark.as_str().unwrap_or_default().to_owned()).collect()
     }
 
@@ -196,7 +196,7 @@ impl Nodes {
     /// Returns the node that leads the customer's shard, as the first one sees it.
     pub async fn leader(&self, customer: &str) -> usize {
         let path = format!("/cluster/locate?customerId={customer}");
-        self.found(&path, |there| self.at(&there["httpAddress"])).await
+        self.found(&path, |location| self.at(&location["httpAddress"])).await
     }
 
     /// Returns the node that leads the catalog, as one that runs sees it.
@@ -207,11 +207,11 @@ impl Nodes {
     async fn found(&self, path: &str, find: impl Fn(&Value) -> Option<usize>) -> usize {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let said = self.cluster(self.running()[0], path).await;
-            if let Some(number) = find(&said) {
+            let response = self.cluster(self.running()[0], path).await;
+            if let Some(number) = find(&response) {
                 return number;
             }
-            assert!(Instant::now() < deadline, "nobody leads: {said}");
+            assert!(Instant::now() < deadline, "nobody leads: {response}");
             sleep(Duration::from_millis(20)).await;
         }
     }

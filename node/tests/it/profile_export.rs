@@ -97,8 +97,8 @@ async fn a_round_trip_keeps_attributes_segments_rows_and_opt_outs() {
     client.post("/profiles/bob/merge", &json!({"from": "old"})).await.unwrap();
     client.call(hyper::Method::DELETE, "/api/v1/profiles/erased", &Value::Null).await.unwrap();
 
-    let said = source.run("proffer export profiles out").unwrap();
-    assert!(said.contains("out/rows:stores.ndjson: lines written: 1001") && !said.contains("warning"), "{said}");
+    let output = source.run("proffer export profiles out").unwrap();
+    assert!(output.contains("out/rows:stores.ndjson: lines written: 1001") && !output.contains("warning"), "{output}");
     assert_eq!(ids(&lines(&source, "out/profiles.visitors.ndjson")), ["visitor:shop:1"]);
     let copy = copy_of(&source);
     assert_eq!(copy.profile("ann").await["attributes"], attributes);
@@ -146,8 +146,8 @@ async fn large_profiles_end_a_page_early_and_an_erased_last_id_loses_nobody() {
     assert_eq!((exported.len(), BTreeSet::from_iter(ids(&exported)).len()), (120, 120));
     let path = format!("/api/v1/profiles/{}", first.last().unwrap());
     let erase = async || retry(async || client.call(hyper::Method::DELETE, &path, &Value::Null).await).await.is_ok();
-    let said = export_with(&shop, erase).await.unwrap();
-    assert!(said.contains("customers erased during the export: 1"), "{said}");
+    let output = export_with(&shop, erase).await.unwrap();
+    assert!(output.contains("customers erased during the export: 1"), "{output}");
     assert_eq!(BTreeSet::from_iter(ids(&lines(&shop, "out/profiles.ndjson"))).len(), 120);
 }
 

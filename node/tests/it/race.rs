@@ -39,10 +39,10 @@ struct Known {
 /// Posts below `/api/v1` until a node answers or refuses for good, for example because the reservation has lapsed.
 async fn insist(client: &mut RetryingClient, path: &str, body: &Value, key: &str, known: &Known) -> Option<Value> {
     let request = Request::new(Method::POST, format!("/api/v1{path}"), body.clone()).keyed(key);
-    let begun = Instant::now();
+    let started = Instant::now();
     let reached = client.call(&request, |_| _ = known.failed.fetch_add(1, Ordering::Relaxed)).await;
     let Reached::Ok { body, .. } = reached else {
-        assert!(begun.elapsed() < CALL_MAX, "{request:?}: {reached:?}");
+        assert!(started.elapsed() < CALL_MAX, "{request:?}: {reached:?}");
         return None;
     };
     known.answered.fetch_add(1, Ordering::Relaxed);

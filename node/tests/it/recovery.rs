@@ -21,14 +21,14 @@ async fn cluster(url: &str, arguments: &[&str], refused: Option<&str>) -> String
         let mut command = Command::new(BINARY);
         command.arg("cluster").args(arguments).env("PROFFER_URL", url);
         let output = tokio::task::block_in_place(|| command.output()).expect("the binary runs");
-        let said =
+        let printed =
             String::from_utf8_lossy(if refused.is_some() { &output.stderr } else { &output.stdout }).into_owned();
         let is_done = match refused {
-            Some(words) => !output.status.success() && said.contains(words),
+            Some(words) => !output.status.success() && printed.contains(words),
             None => output.status.success(),
         };
         if is_done {
-            return said;
+            return printed;
         }
         assert!(Instant::now() < deadline, "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
         sleep(Duration::from_millis(300)).await;
@@ -84,14 +84,14 @@ async fn shards_whose_majority_is_gone_with_its_disks_go_on_from_what_is_left_an
     let entry = nodes.client(0).target().url.clone();
     cluster(&entry, &["wait", "--timeout", "2"], Some(&format!("{} is down", lost[0]))).await;
     for shard in &gone {
-        let said = cluster(&entry, &["recover", "--shard", shard], Some("--accept-loss")).await;
-        assert!(said.contains("is lost"), "{said}");
-        let said = cluster(&entry, &["recover", "--shard", shard, "--accept-loss", "--output", "json"], None).await;
-        let said: Value = serde_json::from_str(&said).expect("it is JSON");
-        assert!(said["message"].as_str().is_some_and(|words| words.contains("begins anew")), "{said}");
+        let output = cluster(&entry, &["recover", "--shard", shard], Some("--accept-loss")).await;
+        assert!(output.contains("is lost"), "{output}");
+        let output = cluster(&entry, &["recover", "--shard", shard, "--accept-loss", "--output", "json"], None).await;
+        let output: Value = serde_json::from_str(&output).expect("it is JSON");
+        assert!(output["message"].as_str().is_some_and(|words| words.contains("begins anew")), "{output}");
     }
-    let said = cluster(&entry, &["shards"], None).await;
-    assert!(said.contains("was force-recovered by"), "{said}");
+    let output = cluster(&entry, &["shards"], None).await;
+    assert!(output.contains("was force-recovered by"), "{output}");
     for node in &lost {
         cluster(&entry, &["remove", node, "--reduce-redundancy"], None).await;
     }
@@ -145,8 +145,8 @@ async fn the_last_disk_of_three_is_made_all_there_is_and_others_join_it_with_emp
         command.output().expect("the binary runs")
     };
     let refused = recover(&[]);
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success() && said.contains("--accept-loss"), "{said}");
+    let printed = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert!(!refused.status.success() && printed.contains("--accept-loss"), "{printed}");
     let done = recover(&["--accept-loss"]);
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     nodes.start_all();

@@ -146,6 +146,6 @@ async fn a_data_directory_serves_one_node_at_a_time() {
         .output()
         .expect("runs");
     assert!(!second.status.success());
-    let said = String::from_utf8_lossy(&second.stderr).to_lowercase();
-    assert!(said.contains("lock") || said.contains("in use"), "{said}");
+    let printed = String::from_utf8_lossy(&second.stderr).to_lowercase();
+    assert!(printed.contains("lock") || printed.contains("in use"), "{printed}");
 }

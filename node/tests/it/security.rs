@@ -20,7 +20,7 @@ fn serve(data: &Path, options: &[&str]) -> Node {
     Node::spawn(command)
 }
 
-/// Runs a command in `directory`, and returns all that it said.
+/// Runs a command in `directory`, and returns its output.
 fn run(directory: &Path, url: &str, line: &str) -> String {
     let output = Command::new(BINARY)
         .args(line.split(' '))
@@ -134,10 +134,10 @@ async fn a_restore_and_an_import_replay_exported_opt_outs_but_not_those_of_erase
     );
     assert!(proffer("backup restore backup --data careless").contains("WARNING: opt-outs since this backup are lost"));
 
-    let said = proffer("backup restore backup --data new --erasures list --opt-outs opt-outs.ndjson");
+    let output = proffer("backup restore backup --data new --erasures list --opt-outs opt-outs.ndjson");
     assert!(
-        said.contains("2 opt-outs were replayed, and 1 of erased") && said.contains("WARNING: 1 opt-outs name"),
-        "{said}"
+        output.contains("2 opt-outs were replayed, and 1 of erased") && output.contains("WARNING: 1 opt-outs name"),
+        "{output}"
     );
     let restored = serve(&root.path().join("new"), &[]);
     for (customer, expected) in [("ann", 1), ("visitor:shop:v", 1), ("ben", 0), ("eve", 0)] {
@@ -153,9 +153,9 @@ async fn a_restore_and_an_import_replay_exported_opt_outs_but_not_those_of_erase
     run(root.path(), &restored.url, "export opt-outs opt-outs.ndjson");
     let again = proffer("backup restore backup --data again --opt-outs opt-outs.ndjson");
     assert!(again.contains("an earlier restore left opt-outs in"), "{again}");
-    let copy = said.split(' ').find_map(|word| word.lines().next()?.strip_suffix("opt-outs.ndjson.")).unwrap();
-    let said = run(root.path(), &restored.url, &format!("import channels.ndjson {copy}opt-outs.ndjson"));
-    assert_eq!(count(&restored, "eve").await, 1, "{said}");
+    let copy = output.split(' ').find_map(|word| word.lines().next()?.strip_suffix("opt-outs.ndjson.")).unwrap();
+    let output = run(root.path(), &restored.url, &format!("import channels.ndjson {copy}opt-outs.ndjson"));
+    assert_eq!(count(&restored, "eve").await, 1, "{output}");
     assert!(restored.client().get("/profiles/ben").await.is_err());
     assert_eq!(run(root.path(), &restored.url, "export opt-outs").lines().count(), 3);
 }
@@ -167,8 +167,8 @@ fn a_restore_with_an_empty_export_of_opt_outs_does_not_ask_for_one() {
     let proffer = |line| run(root.path(), &node.url, line);
     proffer("backup create backup");
     proffer("export opt-outs opt-outs.ndjson");
-    let said = proffer("backup restore backup --data new --opt-outs opt-outs.ndjson");
-    assert!(said.contains("the export is empty") && !said.contains("--opt-outs"), "{said}");
+    let output = proffer("backup restore backup --data new --opt-outs opt-outs.ndjson");
+    assert!(output.contains("the export is empty") && !output.contains("--opt-outs"), "{output}");
 }
 
 #[tokio::test]
@@ -183,8 +183,8 @@ async fn a_node_that_is_low_on_memory_takes_no_more_data_and_still_erases() {
     eventually("a new customer is refused", is_refused).await;
     add(&node, "ann").await.unwrap();
     erase(&node, "ann").await;
-    let said = run(data.path(), &node.url, "cluster doctor");
-    assert!(said.contains("n1: low on memory"), "{said}");
+    let output = run(data.path(), &node.url, "cluster doctor");
+    assert!(output.contains("n1: low on memory"), "{output}");
 }
 
 #[test]
@@ -195,8 +195,8 @@ fn a_key_comes_from_a_file_and_a_public_file_is_warned_of() {
     std::fs::write(&file, "proffer-dev-key\n").unwrap();
     for (mode, warns) in [(0o644, true), (0o600, false)] {
         std::fs::set_permissions(&file, PermissionsExt::from_mode(mode)).unwrap();
-        let said = run(root.path(), &node.url, "keys list --key wrong --key-file key");
-        assert!(said.contains("admin") && said.contains("chmod") == warns, "{said}");
+        let output = run(root.path(), &node.url, "keys list --key wrong --key-file key");
+        assert!(output.contains("admin") && output.contains("chmod") == warns, "{output}");
     }
 }
 

@@ -54,8 +54,11 @@ async fn a_copy_has_the_settings_and_decides_as_its_source() {
     source.node.client().put("/settings", &json!({"requireApproval": true})).await.unwrap();
     copy.node.client().post("/offers", &json!({"name": "Left over"})).await.unwrap();
     copy.write("catalog.json", &export(&source).to_string());
-    let said = copy.run(&format!("{APPLY} --prune")).unwrap();
-    assert!(said.contains("~ settings\n") && said.contains("    timeZone: \"UTC\" -> \"Asia/Tokyo\"\n"), "{said}");
+    let output = copy.run(&format!("{APPLY} --prune")).unwrap();
+    assert!(
+        output.contains("~ settings\n") && output.contains("    timeZone: \"UTC\" -> \"Asia/Tokyo\"\n"),
+        "{output}"
+    );
     assert_eq!(export(&copy), export(&source));
     let expected = decisions(&source).await;
     assert!([json!("A"), json!("B"), Value::Null].iter().all(|offer| expected.contains(offer)), "{expected:?}");

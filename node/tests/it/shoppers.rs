@@ -49,7 +49,7 @@ impl Caller {
     async fn call(&mut self, method: &Method, path: &str, body: &Value, key: Option<&str>) -> Option<Value> {
         let request = Request::new(method.clone(), format!("/api/v1{path}"), body.clone());
         let request = Request { key: key.map(str::to_owned), may_repeat: true, ..request };
-        let begun = Instant::now();
+        let started = Instant::now();
         let Caller { client, leaving, seen } = self;
         seen.calls += 1;
         let on_retry = |FailedAttempt { node, status, why }: &FailedAttempt| match *status {
@@ -62,12 +62,12 @@ impl Caller {
             _ => seen.failures.push(format!("{request:?}: {why}")),
         };
         match client.call(&request, on_retry).await {
-            Reached::Ok { body, .. } if begun.elapsed() <= DEADLINE => {
-                seen.longest = seen.longest.max(begun.elapsed());
+            Reached::Ok { body, .. } if started.elapsed() <= DEADLINE => {
+                seen.longest = seen.longest.max(started.elapsed());
                 Some(body)
             }
             failed @ (Reached::Ok { .. } | Reached::Fail { .. } | Reached::Unknown { .. }) => {
-                seen.failures.push(format!("{request:?}, after {:?}: {failed:?}", begun.elapsed()));
+                seen.failures.push(format!("{request:?}, after {:?}: {failed:?}", started.elapsed()));
                 None
             }
         }
@@ -214,8 +214,8 @@ impl Shoppers {
             failures.extend(seen.failures);
             checks.push(tokio::spawn(ask_again(caller, acknowledged)));
         }
-        let said = format!("{calls} calls under load, the longest took {longest:?}; made again: {again:?}");
-        assert_eq!(failures, Vec::<String>::new(), "{said}");
+        let summary = format!("{calls} calls under load, the longest took {longest:?}; made again: {again:?}");
+        assert_eq!(failures, Vec::<String>::new(), "{summary}");
         let mut recorded = 0;
         for check in checks {
             let (seen, count) = check.await.expect("no panic");
@@ -237,6 +237,6 @@ impl Shoppers {
             assert!(Instant::now() < deadline, "{recorded} were acknowledged: {budget}");
             sleep(Duration::from_millis(100)).await;
         }
-        format!("{said}\n{recorded} outcomes acknowledged, counted once each")
+        format!("{summary}\n{recorded} outcomes acknowledged, counted once each")
     }
 }

@@ -84,8 +84,9 @@ fn a_request_with_two_lengths_hides_no_other() {
 /// One client opens what it can, at a node that may have few files open.
 #[test]
 fn idle_connections_take_neither_the_files_of_the_log_nor_the_places_of_others() {
-    let most = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most }).expect("a process may have what it may have");
+    let hard_limit = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: hard_limit, maximum: hard_limit })
+        .expect("a process may have what it may have");
     let data = tempfile::tempdir().expect("a directory can be made");
     let mut command = Command::new("sh");
     command.args([

@@ -22,7 +22,7 @@ async fn publish(client: &Client, key: &str, formula: &str, epsilon: f64) {
 
 /// Decides for a customer, and reports `outcomes` of the offer, given its name. Returns the time that all calls took.
 async fn visit(client: &Client, customer: &str, flow: &str, outcomes: fn(&str) -> &'static [&'static str]) -> Duration {
-    let begun = Instant::now();
+    let started = Instant::now();
     let request = json!({"customerId": customer, "channel": "web", "limit": 1, "decisionFlowKey": flow, "context": {"page": "a,\"b\""}});
     let answer = insist(async || client.post("/recommend", &request).await).await;
     for outcome in outcomes(answer["decisions"][0]["offerName"].as_str().expect("an offer")) {
@@ -30,7 +30,7 @@ async fn visit(client: &Client, customer: &str, flow: &str, outcomes: fn(&str) -
             "idempotencyKey": format!("{customer}-{outcome}"), "conversionValue": (*outcome == "click").then_some(50)});
         client.post("/respond", &body).await.expect("the outcome is recorded");
     }
-    begun.elapsed()
+    started.elapsed()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

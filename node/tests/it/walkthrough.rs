@@ -47,6 +47,6 @@ async fn the_way_from_nothing_to_a_cluster_with_tls_is_as_the_document_says() {
         .output()
         .expect("there is a bash");
     let log = std::fs::read_to_string(directory.path().join("node-0.log")).unwrap_or_default();
-    let said = [&ended.stdout, &ended.stderr].map(|said| String::from_utf8_lossy(said).into_owned()).concat();
-    assert!(ended.status.success(), "{script}\n{said}\n{log}");
+    let printed = [&ended.stdout, &ended.stderr].map(|printed| String::from_utf8_lossy(printed).into_owned()).concat();
+    assert!(ended.status.success(), "{script}\n{printed}\n{log}");
 }

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     /// Two of three nodes, each after `seconds` of the same steady load.
-    fn scrape(begun: Instant, seconds: u64) -> Scrape {
+    fn scrape(started: Instant, seconds: u64) -> Scrape {
         let page = format!(
             "# TYPE process_cpu_seconds_total counter\nprocess_cpu_seconds_total {}\n\
              proffer_shard_entries_total {}\nproffer_shard_commands_total {}\n\
@@ -88,14 +88,14 @@ mod tests {
             70 * seconds,
             300 * seconds
         );
-        Scrape { pages: Ok(vec![page; 2]), at: begun + Duration::from_secs(seconds) }
+        Scrape { pages: Ok(vec![page; 2]), at: started + Duration::from_secs(seconds) }
     }
 
     #[test]
     fn costs_are_the_growth_of_all_nodes_together() {
-        let begun = Instant::now();
+        let started = Instant::now();
         assert_eq!(
-            scrape(begun, 12).costs_since(&scrape(begun, 10), 8_000),
+            scrape(started, 12).costs_since(&scrape(started, 10), 8_000),
             "server costs on 2 of 3 nodes: 125.0 µs of processor a call, 4.5 commands an entry, 140 syncs/s, 600 frames/s"
         );
     }

@@ -378,8 +378,8 @@ mod tests {
         ] {
             let given = format!("{option}={value}");
             let refused = crate::cli::Cli::command().try_get_matches_from(["proffer", "bench", &given]);
-            let said = refused.expect_err(&given).to_string();
-            assert!(said.contains(option) && said.contains(value), "{said}");
+            let output = refused.expect_err(&given).to_string();
+            assert!(output.contains(option) && output.contains(value), "{output}");
         }
     }
 

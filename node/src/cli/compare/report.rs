@@ -44,7 +44,7 @@ pub(super) struct Report {
     /// The line at which an error ended the run.
     pub stopped_at_line: Option<u64>,
     #[serde(serialize_with = "write_groups")]
-    groups: BTreeMap<Reason, Group>,
+    groups: BTreeMap<Reason, ReasonGroup>,
     invalid_lines: Vec<InvalidLine>,
     warnings: BTreeSet<String>,
     #[serde(skip)]
@@ -54,7 +54,7 @@ pub(super) struct Report {
 /// The differences that have one reason.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Group {
+struct ReasonGroup {
     /// Number of lines with such a difference.
     requests: u64,
     /// Number of differences for each of the first [`NAMED_MAX`] offers.
@@ -148,17 +148,17 @@ struct NamedGroup<'a> {
     #[serde(flatten)]
     reason: &'a Reason,
     #[serde(flatten)]
-    group: &'a Group,
+    group: &'a ReasonGroup,
 }
 
 /// Returns the groups by kind, and the largest of a kind first.
-fn sorted(groups: &BTreeMap<Reason, Group>) -> Vec<NamedGroup<'_>> {
+fn sorted(groups: &BTreeMap<Reason, ReasonGroup>) -> Vec<NamedGroup<'_>> {
     let mut sorted: Vec<_> = groups.iter().map(|(reason, group)| NamedGroup { reason, group }).collect();
     sorted.sort_dyn_by_key(|named| (named.reason.kind, Reverse(named.group.requests)));
     sorted
 }
 
-fn write_groups<S: Serializer>(groups: &BTreeMap<Reason, Group>, serializer: S) -> Result<S::Ok, S::Error> {
+fn write_groups<S: Serializer>(groups: &BTreeMap<Reason, ReasonGroup>, serializer: S) -> Result<S::Ok, S::Error> {
     sorted(groups).serialize(serializer)
 }
 
@@ -190,7 +190,7 @@ impl fmt::Display for Report {
     }
 }
 
-impl fmt::Display for Group {
+impl fmt::Display for ReasonGroup {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut offers: Vec<_> = self.offers.iter().collect();
         offers.sort_dyn_by_key(|(_, count)| Reverse(**count));

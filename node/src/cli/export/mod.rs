@@ -13,7 +13,7 @@ use proffer_api::answers::Opaque;
 use proffer_api::wire::opt_outs::ExportedLine;
 use proffer_cluster::client::opt_outs::ExportedOptOut;
 
-use crate::cli::backup::{Part, create_private};
+use crate::cli::backup::{PartialFile, create_private};
 use crate::cli::import::call::for_each;
 use crate::cli::models::training;
 use crate::client::{Client, Target};
@@ -71,7 +71,7 @@ pub async fn run(ExportArgs { command, target }: ExportArgs) -> anyhow::Result<(
     };
     let Some(file) = file else { return write_opt_outs(&client, std::io::stdout()).await.map(drop) };
 
-    let part = Part::of(&file);
+    let part = PartialFile::of(&file);
     let written = create_private(&part.0)?;
     let count = write_opt_outs(&client, &written).await?;
     written.sync_all()?;

@@ -120,9 +120,12 @@ impl Column {
             }
             (None, None) if to == Type::Text && !declared.is_fixed => {
                 // Digits in an attribute that is known as text are usual: postcodes.
-                let is_odd = |most: &Type| *most != to && (*most != Type::Number || declared.claims.is_empty());
-                let warn =
-                    |most| format!("is text, because {reason}; if that is wrong, give {}", flag("type", name, most));
+                let is_odd = |common_type: &Type| {
+                    *common_type != to && (*common_type != Type::Number || declared.claims.is_empty())
+                };
+                let warn = |common_type| {
+                    format!("is text, because {reason}; if that is wrong, give {}", flag("type", name, common_type))
+                };
                 let amount = || {
                     survey.amount.as_ref().map(|cell| {
                         format!("{cell} is text; for a number, save the column without the currency or percent sign")

@@ -10,14 +10,14 @@ use proffer_engine::expr::compare::fold_case;
 use serde_json::Value;
 
 use super::kind::Kind;
-use super::source::input::Part;
+use super::source::input::FilePart;
 
 /// The node's words before the quoted name of an unknown attribute or segment.
 const NO_ATTRIBUTE: &str = "warning: no profile has an attribute ";
 const NO_SEGMENT: &str = "warning: no profile is in the segment ";
 
 /// Removes the warnings about attributes and segments that the `parts` define. Reads them only if there is such a warning.
-pub(super) fn remove_warnings(parts: &[Part], warnings: &mut BTreeSet<String>) -> anyhow::Result<()> {
+pub(super) fn remove_warnings(parts: &[FilePart], warnings: &mut BTreeSet<String>) -> anyhow::Result<()> {
     if !warnings.iter().any(|warning| warning.contains(NO_ATTRIBUTE) || warning.contains(NO_SEGMENT)) {
         return Ok(());
     }

@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 
 use proffer_engine::collections::SortDyn;
 
-use crate::cli::import::source::input::Part;
+use crate::cli::import::source::input::FilePart;
 
 /// Maximum number of errors printed for a file that is refused as a whole.
 const PRINTED_MAX: usize = 50;
@@ -48,13 +48,13 @@ impl Faults {
     }
 
     /// Prints the new errors in the order of the file.
-    pub fn print(&mut self, parts: &[Part]) {
+    pub fn print(&mut self, parts: &[FilePart]) {
         self.pending.sort_dyn_by_key(|(part, line, _)| (*part, *line));
         let erase_bar = if std::io::stderr().is_terminal() { "\r\x1b[K" } else { "" };
         for (part, line, message) in self.pending.drain(..) {
             self.count += 1;
             if self.is_exhaustive || self.count <= PRINTED_MAX {
-                let Part { source, kind, .. } = &parts[part];
+                let FilePart { source, kind, .. } = &parts[part];
                 let has_kinds = parts.iter().filter(|other| std::ptr::eq(other.source, *source)).count() > 1;
                 let kind = if has_kinds { format!("{kind}/") } else { String::new() };
                 eprintln!("{erase_bar}{source}:{kind}{line}: {message}");

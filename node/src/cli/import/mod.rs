@@ -35,7 +35,7 @@ use self::declared::Earlier;
 use self::kind::Kind;
 use self::options::Options;
 use self::source::Source;
-use self::source::input::{Input, Part};
+use self::source::input::{FilePart, Input};
 use self::upload::Upload;
 use crate::client::{Client, Target};
 
@@ -89,7 +89,7 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
 
     let restricting =
         parts.iter().enumerate().find(|(index, part)| part.kind.restricts() && upload.faults.has_any(*index));
-    if let Some((_, Part { kind, .. })) = restricting {
+    if let Some((_, FilePart { kind, .. })) = restricting {
         bail!(
             "{}; nothing was written: correct the {kind}, because offers must not go live without them",
             upload.faults
@@ -139,7 +139,7 @@ async fn read<'a>(
     sources: &'a [Source],
     options: &'a Options,
     prints_columns: bool,
-) -> anyhow::Result<Vec<Part<'a>>> {
+) -> anyhow::Result<Vec<FilePart<'a>>> {
     let has_profiles = sources
         .iter()
         .any(|source| source.header().is_some() && source.kind(options).is_ok_and(|kind| kind == Kind::Profiles));
@@ -174,7 +174,7 @@ async fn read<'a>(
     Ok(input.parts)
 }
 
-fn keep_rejected(path: &Path, source: &Source, parts: &[Part], upload: &Upload) -> anyhow::Result<()> {
+fn keep_rejected(path: &Path, source: &Source, parts: &[FilePart], upload: &Upload) -> anyhow::Result<()> {
     rejected::write(path, source, parts, &upload.faults).with_context(|| format!("cannot write {}", path.display()))?;
     eprintln!("{source}: {} lines rejected and kept in {}", upload.faults.lines(), path.display());
     Ok(())

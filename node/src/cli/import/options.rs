@@ -12,7 +12,7 @@ use super::advice::Flag;
 use super::cell::{Type, answer};
 use super::declared::plain;
 use super::{quoted, quoted_few};
-use crate::cli::config::words;
+use crate::cli::config::to_argument;
 use crate::cli::import::cell::date::DateOrder;
 use crate::cli::import::cell::number::Decimal;
 
@@ -96,7 +96,9 @@ impl Options {
         for (name, value) in table {
             let name = name.replace('_', "-");
             let word = |value: &toml::Value| {
-                words(value).filter(|_| !value.is_array()).ok_or_else(|| anyhow!("{name}: put the value in quotes"))
+                to_argument(value)
+                    .filter(|_| !value.is_array())
+                    .ok_or_else(|| anyhow!("{name}: put the value in quotes"))
             };
             let values = if let Some(is_on) = value.as_bool() {
                 arguments.extend(is_on.then(|| format!("--{name}")));

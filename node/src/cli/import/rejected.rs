@@ -11,7 +11,7 @@ use flate2::write::GzEncoder;
 
 use super::faults::Faults;
 use super::source::{Format, Source};
-use crate::cli::import::source::input::{Content, Part};
+use crate::cli::import::source::input::{Content, FilePart};
 
 const ACTIVITY: &str = "copying the bad lines of";
 
@@ -24,7 +24,7 @@ pub(super) fn check_path(path: &Path, sources: &[Source]) -> anyhow::Result<()> 
 }
 
 /// Writes the rejected lines. Writes the file even if no line was rejected, to clear an earlier run's lines.
-pub(super) fn write(path: &Path, source: &Source, parts: &[Part], faults: &Faults) -> anyhow::Result<()> {
+pub(super) fn write(path: &Path, source: &Source, parts: &[FilePart], faults: &Faults) -> anyhow::Result<()> {
     let mut file = BufWriter::new(File::create(path)?);
     if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("gz")) {
         let mut packed = GzEncoder::new(&mut file, Compression::default());
@@ -36,7 +36,7 @@ pub(super) fn write(path: &Path, source: &Source, parts: &[Part], faults: &Fault
     Ok(file.flush()?)
 }
 
-fn copy(source: &Source, parts: &[Part], faults: &Faults, out: &mut dyn Write) -> anyhow::Result<()> {
+fn copy(source: &Source, parts: &[FilePart], faults: &Faults, out: &mut dyn Write) -> anyhow::Result<()> {
     if source.encoding.is_some() {
         // The copy is UTF-8. The mark tells that to spreadsheets, and overrules `--encoding`.
         out.write_all("\u{feff}".as_bytes())?;

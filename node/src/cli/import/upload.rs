@@ -13,7 +13,7 @@ use super::call::post;
 use super::cell::{close, write_text};
 use super::faults::Faults;
 use super::kind::Kind;
-use crate::cli::import::source::input::{Line, Lines, Part};
+use crate::cli::import::source::input::{FilePart, Line, Lines};
 use crate::client::{Client, Problem, describe, typed};
 
 /// Body size, in bytes, at which no more lines are added to a call. Small calls keep the node's memory low.
@@ -33,15 +33,15 @@ enum Pass {
     Write,
 }
 
-/// The index of a file's [`Part`], and the line numbers from that part that a call contains.
+/// The index of a file's [`FilePart`], and the line numbers from that part that a call contains.
 type Sent = (usize, Vec<usize>);
-/// The index of a file's [`Part`], and all lines of that part.
+/// The index of a file's [`FilePart`], and all lines of that part.
 type Loaded = (usize, Vec<Line>);
 
 pub(super) struct Upload<'a> {
     client: &'a Client,
     /// The parts of all input files, sorted by kind. A part holds the records of one kind from one file.
-    parts: &'a [Part<'a>],
+    parts: &'a [FilePart<'a>],
     replace: bool,
     pub faults: Faults,
     /// The parts whose lines may refer to each other, and are therefore validated together in one call.
@@ -56,7 +56,7 @@ pub(super) struct Upload<'a> {
 }
 
 impl<'a> Upload<'a> {
-    pub fn new(client: &'a Client, parts: &'a [Part<'a>], replace: bool, keeps_rejected: bool) -> Self {
+    pub fn new(client: &'a Client, parts: &'a [FilePart<'a>], replace: bool, keeps_rejected: bool) -> Self {
         let faults = Faults::new(parts.len(), keeps_rejected);
         let valid = vec![0; parts.len()];
         let together = Vec::new();
@@ -71,7 +71,7 @@ impl<'a> Upload<'a> {
         let mut lines_left = BULK_LINES_MAX;
         let has_entities = self.parts.iter().any(|part| matches!(part.kind, Kind::Entity(_)));
 
-        for (index, Part { source, kind, content, is_linked, .. }) in self.parts.iter().enumerate() {
+        for (index, FilePart { source, kind, content, is_linked, .. }) in self.parts.iter().enumerate() {
             if !(*is_linked || has_entities && *kind != Kind::Profiles) {
                 continue;
             }
@@ -103,7 +103,7 @@ impl<'a> Upload<'a> {
     /// Finds the invalid lines of schemas with a dry run. Schemas refer to no other kind, so they can be checked alone.
     pub async fn validate_schemas(&mut self) -> anyhow::Result<()> {
         let mut schemas: Vec<Loaded> = Vec::new();
-        for (index, Part { source, kind, content, .. }) in self.parts.iter().enumerate() {
+        for (index, FilePart { source, kind, content, .. }) in self.parts.iter().enumerate() {
             if *kind == Kind::Entity(EntityKind::Schema) {
                 schemas.push((index, content.lines(source, "checking")?.collect::<anyhow::Result<_>>()?));
             }
@@ -207,7 +207,7 @@ impl<'a> Upload<'a> {
     /// Sends a part in chunks, and returns the number of its valid lines. The next chunk is read while calls are in
     /// flight.
     async fn stream(&mut self, part: usize, pass: Pass) -> anyhow::Result<usize> {
-        let Part { source, kind, content, has_distinct_customers, .. } = &self.parts[part];
+        let FilePart { source, kind, content, has_distinct_customers, .. } = &self.parts[part];
         let mut lines = match self.history.remove(&part) {
             Some(checked) => checked.into_lines(format!("writing {source}"))?,
             None => content.lines(source, if pass == Pass::Check { "checking" } else { "writing" })?,

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::get_model;
 use super::rewards::{self, Record, RewardArgs, Rewarded, Shown};
-use crate::cli::backup::{Part, create_private};
+use crate::cli::backup::{PartialFile, create_private};
 use crate::cli::table::cell;
 use crate::client::{Client, UNEXPECTED_ANSWER, record, typed};
 
@@ -89,8 +89,8 @@ pub(in crate::cli) async fn run(args: TrainingArgs, client: &Client) -> anyhow::
 
     let header: Vec<&str> =
         LEADING.into_iter().chain(columns.iter().map(|(name, _)| name.as_str())).chain(TRAILING).collect();
-    if let Some((_, twice)) = header.iter().enumerate().find(|(index, name)| header[..*index].contains(name)) {
-        anyhow::bail!("two columns would be named {twice:?}; rename one with --feature NAME=EXPRESSION");
+    if let Some((_, duplicate)) = header.iter().enumerate().find(|(index, name)| header[..*index].contains(name)) {
+        anyhow::bail!("two columns would be named {duplicate:?}; rename one with --feature NAME=EXPRESSION");
     }
 
     let mut logged = BTreeSet::new();
@@ -139,7 +139,7 @@ pub(in crate::cli) async fn run(args: TrainingArgs, client: &Client) -> anyhow::
     };
     match &args.to {
         Some(file) => {
-            let part = Part::of(file);
+            let part = PartialFile::of(file);
             write(&mut create_private(&part.0)?)?;
             std::fs::rename(&part.0, file).with_context(|| format!("cannot write {}", file.display()))?;
         }

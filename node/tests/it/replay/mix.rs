@@ -214,7 +214,7 @@ pub fn wish(number: u64, decisions: u64) -> (&'static str, Value) {
 pub fn kinds_of(answer: &Value, asked: &Value) -> BTreeSet<String> {
     let meta = &answer["meta"];
     let decisions = || answer["decisions"].as_array().into_iter().flatten();
-    let any = |is_so: &dyn Fn(&Value) -> bool| decisions().any(is_so);
+    let any = |predicate: &dyn Fn(&Value) -> bool| decisions().any(predicate);
     let has_members = |value: &Value| value.as_object().is_some_and(|members| !members.is_empty());
     let slots = answer["slots"].as_array();
     let nothing = |empty: &Value| empty == "no_candidate";
@@ -255,7 +255,7 @@ pub fn kinds_of(answer: &Value, asked: &Value) -> BTreeSet<String> {
         ("superseding another", asked.get("supersedes").is_some()),
         ("simulated", answer["recommendationId"].is_null()),
     ];
-    let kinds = found.into_iter().filter(|(_, is_so)| *is_so).map(|(kind, _)| kind.to_owned());
+    let kinds = found.into_iter().filter(|(_, occurs)| *occurs).map(|(kind, _)| kind.to_owned());
     let removed = answer["explanation"]["removed"].as_array().into_iter().flatten();
     kinds.chain(removed.map(|one| format!("some removed by: {}", one["stage"].as_str().unwrap_or("?")))).collect()
 }

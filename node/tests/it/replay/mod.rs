@@ -278,7 +278,7 @@ async fn every_traced_decision_replays_to_the_same_bytes_on_every_node_and_after
     let rounds = decisions.div_ceil(DECISIONS_A_ROUND).max(ROUNDS_MIN);
     let mut nodes = Nodes::start(NODES, SHARDS).await;
     all_lead(&nodes).await;
-    let begun = Instant::now();
+    let started = Instant::now();
     let clients: Vec<_> = (0..NODES).map(|number| nodes.client(number)).collect();
     let first = &clients[0];
     insist(async || first.post("/import?wait=all", &catalog(decisions)).await).await;
@@ -300,7 +300,7 @@ async fn every_traced_decision_replays_to_the_same_bytes_on_every_node_and_after
     let mut oldest = Vec::new();
     for round in 1..=rounds {
         LocalSet::new().run_until(decide(&run, decisions * round / rounds)).await;
-        println!("round {round} of {rounds}: decided after {:?}", begun.elapsed());
+        println!("round {round} of {rounds}: decided after {:?}", started.elapsed());
         let at_once = LocalSet::new().run_until(replay_all(&run, 0)).await;
         // Each trace is now asked of the next node, and then of the third. Every other round the catalog is edited before the restart: then
         // both have the one of before from their disks.
@@ -318,7 +318,7 @@ async fn every_traced_decision_replays_to_the_same_bytes_on_every_node_and_after
         }
         let both = LocalSet::new().run_until(replay_all(&run, 2)).await;
         assert!(at_once == changed && changed == both, "other nodes come to other bytes");
-        println!("replayed {} decisions on three nodes after {:?}", both.len(), begun.elapsed());
+        println!("replayed {} decisions on three nodes after {:?}", both.len(), started.elapsed());
         replayed += both.len();
         distinct += both.iter().collect::<BTreeSet<_>>().len();
         oldest.push((run.first_trace(), at_once[0].clone()));

@@ -42,7 +42,7 @@ const POOL: u64 = 100;
 /// Number of leaders that are killed, one at a time.
 const FAILOVERS: usize = 9;
 /// Interval between retries of a write while its shard fails over.
-const ASK_AGAIN: Duration = Duration::from_millis(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(5);
 /// Maximum time for the clients to use up the global cap. No reservation expires within this time.
 const RACE_MAX: Duration = Duration::from_secs(60);
 const SYNCS: usize = 200;
@@ -68,7 +68,7 @@ struct Load {
 
 /// One row of the results table.
 struct Row {
-    what: &'static str,
+    label: &'static str,
     run: Measured,
     /// Additional lines that are printed below the row.
     notes: Vec<String>,
@@ -80,7 +80,11 @@ impl fmt::Display for Row {
         let p50 = at(0.5);
         let p99 = at(0.99);
         let worst = self.run.latency_us.max() as f64 / 1e3;
-        write!(f, "{:52} {:>9.0} {p50:>8.2} {p99:>8.2} {worst:>8.1} {:>7}", self.what, self.run.rate, self.run.errors)?;
+        write!(
+            f,
+            "{:52} {:>9.0} {p50:>8.2} {p99:>8.2} {worst:>8.1} {:>7}",
+            self.label, self.run.rate, self.run.errors
+        )?;
         self.notes.iter().try_for_each(|note| write!(f, "\n    {note}"))
     }
 }
@@ -143,9 +147,9 @@ fn syncs(directory: &Path) -> anyhow::Result<Histogram<u64>> {
     let mut latency = histogram();
     for _ in 0..SYNCS {
         file.write_all(&[7; 4_096])?;
-        let begun = Instant::now();
+        let started = Instant::now();
         file.sync_data()?;
-        latency.saturating_record(begun.elapsed().as_micros() as u64);
+        latency.saturating_record(started.elapsed().as_micros() as u64);
     }
     Ok(latency)
 }
@@ -156,7 +160,7 @@ async fn drive(load: &Load, operation: Operation, asking: Asking, seconds: u64) 
     let at_leader = Arc::new(AtomicU64::new(0));
     let before = Scrape::of(&load.nodes.targets).await;
     let until = Instant::now() + Duration::from_secs(seconds);
-    let begun = Instant::now();
+    let started = Instant::now();
 
     let mut tasks = JoinSet::new();
     for _ in 0..load.clients {
@@ -168,9 +172,9 @@ async fn drive(load: &Load, operation: Operation, asking: Asking, seconds: u64) 
             let mut errors = 0_u64;
             while Instant::now() < until {
                 let number = numbers.fetch_add(1, Ordering::Relaxed);
-                let begun = Instant::now();
+                let started = Instant::now();
                 errors += u64::from(!perform(&mut caller, operation, number).await?);
-                latency.saturating_record(begun.elapsed().as_micros() as u64);
+                latency.saturating_record(started.elapsed().as_micros() as u64);
             }
 
             at_leader.fetch_add(caller.at_leader, Ordering::Relaxed);
@@ -178,8 +182,8 @@ async fn drive(load: &Load, operation: Operation, asking: Asking, seconds: u64) 
         });
     }
 
-    let run = collect(tasks, begun).await?;
-    let what = match (operation, asking) {
+    let run = collect(tasks, started).await?;
+    let label = match (operation, asking) {
         (Operation::Put, _) => "smallest write: a profile of one attribute",
         (Operation::Get, _) => "read of that profile, without the log",
         (Operation::Take, Asking::AnyNode) => "recommend that reserves",
@@ -192,7 +196,7 @@ async fn drive(load: &Load, operation: Operation, asking: Asking, seconds: u64) 
         Scrape::of(&load.nodes.targets).await.costs_since(&before, calls),
         format!("{} % of the calls were asked at their leader", 100 * at_leader.load(Ordering::Relaxed) / calls.max(1)),
     ];
-    Ok(Row { what, run, notes })
+    Ok(Row { label, run, notes })
 }
 
 fn customer_id(customer: u64) -> String {
@@ -214,7 +218,7 @@ async fn perform(caller: &mut Caller, operation: Operation, number: u64) -> anyh
     let Some(answer) = take(caller, customer).await? else { return Ok(false) };
     let answer = typed(&answer)?;
     if operation == Operation::Take {
-        return Ok(is_of(&answer, "taken"));
+        return Ok(proposes(&answer, "taken"));
     }
 
     let body = json!({"customerId": customer_id(customer), "recommendationId": answer.recommendation_id, "rank": 1,
@@ -230,22 +234,22 @@ async fn take(caller: &mut Caller, customer: u64) -> anyhow::Result<Option<Value
 }
 
 /// Returns true if an answer proposes the offer of this name.
-fn is_of(answer: &RecommendAnswer<'_>, offer: &str) -> bool {
+fn proposes(answer: &RecommendAnswer<'_>, offer: &str) -> bool {
     propositions(answer).first().is_some_and(|first| first.offer_name == offer)
 }
 
 /// Measures repeated updates of one offer. Each update waits until it is in force on every node.
 async fn catalog_writes(client: &Client, offer: &str) -> anyhow::Result<Row> {
     let mut latency_us = histogram();
-    let begun = Instant::now();
+    let started = Instant::now();
     for number in 0..CATALOG_WRITES {
         let body = json!({"shortDesc": format!("changed {number} times")});
-        let begun = Instant::now();
+        let started = Instant::now();
         client.put(&format!("/offers/{offer}?wait=all"), &body).await.context("cannot update the benchmark's offer")?;
-        latency_us.saturating_record(begun.elapsed().as_micros() as u64);
+        latency_us.saturating_record(started.elapsed().as_micros() as u64);
     }
-    let run = Measured { rate: CATALOG_WRITES as f64 / begun.elapsed().as_secs_f64(), errors: 0, latency_us };
-    Ok(Row { what: "catalog write in force on all nodes (one by one)", run, notes: Vec::new() })
+    let run = Measured { rate: CATALOG_WRITES as f64 / started.elapsed().as_secs_f64(), errors: 0, latency_us };
+    Ok(Row { label: "catalog write in force on all nodes (one by one)", run, notes: Vec::new() })
 }
 
 /// Measures how long all clients take to use up one small global cap, across all shards.
@@ -256,17 +260,18 @@ async fn last_units(client: &Client, load: &Load) -> anyhow::Result<String> {
 
     let taken = Arc::new(AtomicU64::new(0));
     let asked = Arc::new(AtomicU64::new(0));
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut tasks = JoinSet::new();
     for _ in 0..load.clients {
         let taken = Arc::clone(&taken);
         let asked = Arc::clone(&asked);
         let mut caller = Caller::open(&load.nodes, Asking::AnyNode).await?;
         tasks.spawn(async move {
-            while taken.load(Ordering::Relaxed) < POOL && begun.elapsed() < RACE_MAX {
+            while taken.load(Ordering::Relaxed) < POOL && started.elapsed() < RACE_MAX {
                 let answer = take(&mut caller, CUSTOMERS + asked.fetch_add(1, Ordering::Relaxed)).await?;
                 // Offers that are not scarce take its place where it is not to be had.
-                let is_scarce = answer.as_ref().map(typed).transpose()?.is_some_and(|answer| is_of(&answer, "scarce"));
+                let is_scarce =
+                    answer.as_ref().map(typed).transpose()?.is_some_and(|answer| proposes(&answer, "scarce"));
                 taken.fetch_add(u64::from(is_scarce), Ordering::Relaxed);
             }
             anyhow::Ok(())
@@ -276,7 +281,7 @@ async fn last_units(client: &Client, load: &Load) -> anyhow::Result<String> {
     while let Some(task) = tasks.join_next().await {
         task??;
     }
-    let took = begun.elapsed();
+    let took = started.elapsed();
 
     let id = scarce["id"].as_str().context("the node returned an offer without an id; report this bug")?;
     let budget = client.get(&format!("/offers/{id}/budget")).await?;
@@ -313,8 +318,8 @@ async fn failovers(
         let customer = customer_id(round as u64);
         let client = nodes.first().context("the benchmark's cluster has no nodes; report this bug")?.client.clone();
         let path = format!("/cluster/locate?customerId={customer}");
-        let there = client.call(Method::GET, &path, &Value::Null).await?;
-        let Location { http_address, .. } = typed(&there)?;
+        let location = client.call(Method::GET, &path, &Value::Null).await?;
+        let Location { http_address, .. } = typed(&location)?;
         let leads = |pair: &[SocketAddr; 2]| http_address == Some(pair[0].to_string());
         let leader = addresses
             .iter()
@@ -322,18 +327,18 @@ async fn failovers(
             .context("the customer's shard has no leader to kill; run the benchmark again")?;
         let other = nodes[(leader + 1) % nodes.len()].client.clone();
 
-        let begun = Instant::now();
+        let started = Instant::now();
         nodes.remove(leader).process.kill().await?;
         let write = json!({"attributes": {"age": round}});
         while let Err(error) = other.put(&format!("/profiles/{customer}"), &write).await {
             ensure!(
-                begun.elapsed() < CLUSTER_READY_MAX,
+                started.elapsed() < CLUSTER_READY_MAX,
                 "no node took over {customer} within {CLUSTER_READY_MAX:?} after the leader was killed; \
                  run the benchmark again on an idle machine: {error:#}"
             );
-            sleep(ASK_AGAIN).await;
+            sleep(RETRY_PAUSE).await;
         }
-        latency_us.saturating_record(begun.elapsed().as_micros() as u64);
+        latency_us.saturating_record(started.elapsed().as_micros() as u64);
 
         let [_, peer] = addresses[(leader + 1) % addresses.len()];
         let number = u16::try_from(leader + 1)?;

@@ -89,7 +89,7 @@ impl fmt::Display for Outcome {
 pub(super) async fn run(offers: usize, seconds: u64) -> anyhow::Result<()> {
     let node = OwnNode::start(offers).await?;
     let body = page(&Client::new(node.target.clone())?).await?;
-    keep_apart(&node)?;
+    pin_to_cores(&node)?;
     let target = &node.target;
     drive(target, &body, CLIENTS, 1, |_, _| Instant::now()).await?;
 
@@ -119,10 +119,10 @@ pub(super) async fn run(offers: usize, seconds: u64) -> anyhow::Result<()> {
         }
 
         shares.sort_by(f64::total_cmp);
-        let least = shares[0];
-        let middle = shares[ROUNDS / 2];
-        let most = shares[ROUNDS - 1];
-        writeln!(out, "    goodput = {middle:.0} % of the peak ({least:.0} to {most:.0} %)")?;
+        let lowest = shares[0];
+        let median = shares[ROUNDS / 2];
+        let highest = shares[ROUNDS - 1];
+        writeln!(out, "    goodput = {median:.0} % of the peak ({lowest:.0} to {highest:.0} %)")?;
         match recoveries.into_iter().collect::<Option<Vec<_>>>().and_then(|all| all.into_iter().max()) {
             Some(longest) => {
                 writeln!(out, "    {AFTERWARDS} % of the peak is answered again after {longest:.1?} at most")?
@@ -136,7 +136,7 @@ pub(super) async fn run(offers: usize, seconds: u64) -> anyhow::Result<()> {
 }
 
 /// Pins the node to the first processor, and the client to the other processors.
-fn keep_apart(node: &OwnNode) -> anyhow::Result<()> {
+fn pin_to_cores(node: &OwnNode) -> anyhow::Result<()> {
     let threads = |process: u32| std::fs::read_dir(format!("/proc/{process}/task"));
     let [mut first, mut others] = [CpuSet::new(), sched_getaffinity(None)?];
     first.set(0);
@@ -174,7 +174,7 @@ async fn page(client: &Client) -> anyhow::Result<String> {
 
 /// Returns a schedule that spaces calls evenly, at the given number per second.
 fn on_schedule(rate: u64) -> impl Fn(u64, Instant) -> Instant + Clone + Send + 'static {
-    move |number, begun| begun + Duration::from_nanos(number * 1_000_000_000 / rate)
+    move |number, started| started + Duration::from_nanos(number * 1_000_000_000 / rate)
 }
 
 /// Sends calls over `connections` connections for `seconds`. `start` returns the due time of a call, given its number
@@ -192,8 +192,8 @@ async fn drive(
     }
 
     let numbers = Arc::new(AtomicU64::new(0));
-    let begun = Instant::now();
-    let until = begun + Duration::from_secs(seconds);
+    let started = Instant::now();
+    let until = started + Duration::from_secs(seconds);
     let mut tasks = JoinSet::new();
     for mut connection in open {
         let numbers = Arc::clone(&numbers);
@@ -204,7 +204,7 @@ async fn drive(
             let mut seen = Outcome { seconds: 0.0, good: 0, refused: 0, late: 0, unsent: 0, latency_us: histogram() };
             loop {
                 let number = numbers.fetch_add(1, Ordering::Relaxed);
-                let due = start(number, begun);
+                let due = start(number, started);
                 if due >= until {
                     return anyhow::Ok(seen);
                 }

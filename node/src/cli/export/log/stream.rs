@@ -9,7 +9,7 @@ use proffer_api::limits::PAGE_MAX;
 
 use super::webhook::Webhook;
 use super::{LogArgs, Record, Sink};
-use crate::cli::backup::{Part, create_private};
+use crate::cli::backup::{PartialFile, create_private};
 
 /// An export to a webhook, or else to standard output.
 pub(super) struct Stream {
@@ -38,7 +38,7 @@ impl Stream {
                 file.display()
             );
             // Fail before the first delivery if the cursor cannot be saved.
-            create_private(&Part::of(file).0)?;
+            create_private(&PartialFile::of(file).0)?;
         }
         Ok((Stream { webhook, cursor_file: args.cursor_file.clone(), types }, cursor))
     }
@@ -66,7 +66,7 @@ impl Sink for Stream {
 }
 
 fn save(file: &Path, text: &str) -> anyhow::Result<()> {
-    let part = Part::of(file);
+    let part = PartialFile::of(file);
     let mut written = create_private(&part.0)?;
     written.write_all(text.as_bytes())?;
     written.sync_data()?;

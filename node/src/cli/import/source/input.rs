@@ -38,13 +38,13 @@ pub(crate) struct Input<'a> {
     pub prints_columns: bool,
     /// True if one of the files is a table of profiles.
     pub has_profiles: bool,
-    pub parts: Vec<Part<'a>>,
+    pub parts: Vec<FilePart<'a>>,
     /// The schemas and attributes that the parts added so far will write.
     pub earlier: Earlier,
 }
 
 /// The lines of one kind in one file. Only a JSON file has several parts.
-pub(crate) struct Part<'a> {
+pub(crate) struct FilePart<'a> {
     pub source: &'a Source,
     pub kind: Kind,
     pub content: Content<'a>,
@@ -61,7 +61,7 @@ pub(crate) enum Content<'a> {
 }
 
 impl<'a> Input<'a> {
-    /// Reads a file, and adds one [`Part`] for each kind of line in the file.
+    /// Reads a file, and adds one [`FilePart`] for each kind of line in the file.
     pub async fn add(&mut self, source: &'a Source) -> anyhow::Result<()> {
         let parts = if source.format == Format::Json {
             read_json(source, self.options)?
@@ -79,7 +79,7 @@ impl<'a> Input<'a> {
     }
 
     /// Returns the single part of a CSV or NDJSON file. For CSV, also chooses the field and type of each column.
-    async fn read(&mut self, source: &'a Source) -> anyhow::Result<Part<'a>> {
+    async fn read(&mut self, source: &'a Source) -> anyhow::Result<FilePart<'a>> {
         let options = self.options;
         let kind = source.kind(options)?;
         let is_rows = matches!(kind, Kind::Rows(_));
@@ -143,7 +143,7 @@ impl<'a> Input<'a> {
         // Reference rows share a limit on their number.
         let is_linked = matches!(kind, Kind::Entity(_))
             || tenant.schemas.iter().any(|schema| schema.entity_type == SchemaEntity::Reference);
-        Ok(Part { source, kind, content, is_linked, has_distinct_customers })
+        Ok(FilePart { source, kind, content, is_linked, has_distinct_customers })
     }
 }
 
@@ -226,12 +226,12 @@ fn read_ndjson(mut reader: Reader) -> Lines<'static> {
     })
 }
 
-fn read_json<'a>(source: &'a Source, options: &Options) -> anyhow::Result<Vec<Part<'a>>> {
+fn read_json<'a>(source: &'a Source, options: &Options) -> anyhow::Result<Vec<FilePart<'a>>> {
     let mut text = Vec::new();
     source.open("reading")?.read_to_end(&mut text)?;
     // The node's parser refuses a field that appears twice; `serde_json` would drop one.
     value::read_nested(&text, CATALOG_DEPTH_MAX).map_err(|problem| anyhow!(problem.detail()))?;
-    let part = |kind, items| Part {
+    let part = |kind, items| FilePart {
         source,
         kind,
         content: Content::Items(items),

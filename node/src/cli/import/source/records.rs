@@ -60,11 +60,12 @@ impl Header {
         }
 
         let mut seen = BTreeSet::new();
-        let twice: BTreeSet<_> = header.names.iter().filter(|name| !name.is_empty() && !seen.insert(*name)).collect();
+        let duplicates: BTreeSet<_> =
+            header.names.iter().filter(|name| !name.is_empty() && !seen.insert(*name)).collect();
         ensure!(
-            twice.is_empty(),
+            duplicates.is_empty(),
             "the header names columns more than once: {}; give each column a unique name",
-            quoted(twice)
+            quoted(duplicates)
         );
         Ok(header)
     }

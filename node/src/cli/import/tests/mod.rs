@@ -70,8 +70,8 @@ fn column(cells: &[&str], flags: &str) -> anyhow::Result<Value> {
 #[track_caller]
 fn assert_refused(read: anyhow::Result<Value>, words: &[&str]) {
     let faults = |lines: Value| lines.as_array().into_iter().flatten().filter_map(Value::as_str).collect::<String>();
-    let said = read.map_or_else(|error| format!("{error:#}"), faults);
-    assert!(words.iter().all(|word| said.contains(word)), "{said}");
+    let output = read.map_or_else(|error| format!("{error:#}"), faults);
+    assert!(words.iter().all(|word| output.contains(word)), "{output}");
 }
 
 #[test]
