@@ -89,7 +89,7 @@ fn options(matches: &ArgMatches, file: Option<&Path>) -> Vec<[String; 3]> {
 /// A usage error to show to the user, or a request for help.
 pub fn parse(arguments: Vec<OsString>) -> Result<(Cli, ArgMatches), clap::Error> {
     let read_with = |file: &Table| with_layers(help::command(), file).try_get_matches_from(&arguments);
-    let mut matches = read_with(&Table::new())?;
+    let mut matches = read_with(&Table::new()).map_err(|error| help::with_suggestions(error, &arguments))?;
     let file = innermost(&matches).try_get_one::<PathBuf>(FILE).ok().flatten().cloned();
     if let Some(file) = file {
         let refused = |why: String| Cli::command().error(ErrorKind::ValueValidation, why);

@@ -2,6 +2,9 @@
 //!
 //! A command's summary is the first paragraph of its doc comment.
 
+use std::ffi::OsString;
+
+use clap::error::ErrorKind;
 use clap::{Arg, Command, CommandFactory};
 
 use crate::cli::Cli;
@@ -95,6 +98,19 @@ pub fn command() -> Command {
     let mut root = Cli::command().mut_subcommand("ready", |ready| ready.mut_args(hide_credential));
     describe(&mut root, "proffer", &[]);
     with_groups(root)
+}
+
+/// Makes `proffer help imprt` fail like `proffer imprt`, because clap suggests similar commands only without `help`.
+pub(super) fn with_suggestions(error: clap::Error, arguments: &[OsString]) -> clap::Error {
+    if error.kind() != ErrorKind::InvalidSubcommand {
+        return error;
+    }
+
+    let without_help = arguments.iter().filter(|argument| argument.to_str() != Some("help"));
+    match command().try_get_matches_from(without_help) {
+        Err(direct) if direct.kind() == ErrorKind::InvalidSubcommand => direct,
+        _ => error,
+    }
 }
 
 /// Hides `option` if it belongs to the API key.

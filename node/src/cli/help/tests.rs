@@ -67,6 +67,21 @@ fn the_help_command_prints_the_same_as_the_help_option() {
 }
 
 #[test]
+fn the_help_command_suggests_a_command_for_a_misspelled_name() {
+    for (line, expected) in [
+        ("proffer help imprt", "'import'"),
+        ("proffer help cluster stats", "'status'"),
+        ("proffer cluster help stats", "'status'"),
+        // Without `help`, this line is a valid command, which must not run.
+        ("proffer help import offers.csv", "'offers.csv'"),
+    ] {
+        let error = config::parse(line.split(' ').map(OsString::from).collect()).expect_err(line);
+        assert_eq!(error.kind(), ErrorKind::InvalidSubcommand, "{line}: {error}");
+        assert!(error.to_string().contains(expected), "{line}: {error}");
+    }
+}
+
+#[test]
 fn every_command_is_listed_in_one_group_with_demo_and_serve_first() {
     let text = help("proffer help");
     let mut listed = Vec::new();
