@@ -132,7 +132,7 @@ pub(crate) async fn answer(app: &Arc<App>, request: Request) -> Response {
     let (parts, mut body) = request.into_parts();
     let has_expect_continue = expects_continue(&parts);
     let mut origin = parts.headers.get(header::ORIGIN).cloned();
-    let refusal = if tracking::has_path(parts.uri.path()) { tracking::refusal } else { Problem::into_response };
+    let is_tracking = tracking::has_path(parts.uri.path());
 
     let answered = match over_rate {
         _ if parts.method == Method::OPTIONS => Ok(preflight(&parts.headers)),
@@ -141,13 +141,18 @@ pub(crate) async fn answer(app: &Arc<App>, request: Request) -> Response {
     };
     discard(app, has_expect_continue, &mut body).await;
 
-    let mut response =
-        answered.inspect_err(|_| app.site_meters.faults[Fault::Error as usize].add(1)).unwrap_or_else(refusal);
+    let mut response = answered.unwrap_or_else(|problem| refuse(app, is_tracking, problem));
     if response.status() == StatusCode::TOO_MANY_REQUESTS {
         response.extensions_mut().insert(Pause(BUSY_PAUSE));
     }
     add_cors(&mut response, origin);
     response
+}
+
+/// Counts a refused call, and returns its response. Tracking SDKs expect their own form of errors.
+fn refuse(app: &App, is_tracking: bool, problem: Problem) -> Response {
+    app.site_meters.faults[Fault::Error as usize].add(1);
+    if is_tracking { tracking::refusal(problem) } else { problem.into_response() }
 }
 
 /// Adds the CORS headers that let pages from `origin` read the response.
@@ -184,7 +189,8 @@ async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option
 
     let is_head = parts.method == Method::HEAD && endpoint.method() == Method::GET;
     if parts.method != endpoint.method() && !is_head {
-        return Err(Problem::MethodNotAllowed);
+        let allowed = [(header::ALLOW, endpoint.method().to_string())];
+        return Ok((allowed, refuse(app, tracking::has_path(path), Problem::MethodNotAllowed)).into_response());
     }
 
     if let Endpoint::Tracking(action) = endpoint {

@@ -41,6 +41,7 @@ async fn errors_of_public_routes_have_cors_headers_and_other_routes_none() {
             [ORIGIN, "true"]
         );
     }
+    assert_eq!(shop.post("/kevel/23/i.gif", json!({})).await.header("allow"), "GET");
     for method in ["OPTIONS", "POST"] {
         let reply = browse(&shop.node, method, "/api/v1/decisions", &[], &json!({})).await;
         assert!(reply.status.is_client_error() && !reply.headers.contains_key("access-control-allow-origin"));
