@@ -142,7 +142,10 @@ impl Problem {
 
     /// Returns the text of the error. A gateway's body may have only the standard fields of RFC 9457.
     fn message(&self) -> &str {
-        self.problem["detail"].as_str().or(self.problem["title"].as_str()).unwrap_or("no problem document")
+        let text = self.problem["detail"].as_str().or(self.problem["title"].as_str());
+        text.unwrap_or(
+            "the response gives no reason; check that --url leads to a Proffer node, and any proxy on the way",
+        )
     }
 
     /// Returns true if the same call may succeed later.

@@ -72,7 +72,7 @@ impl Issuer {
     /// A message if the key set cannot verify any token.
     pub fn read(keys: &[u8], name: &str, audience: &str, mapping: ClaimMapping) -> Result<Self, String> {
         let set: JwkSet = serde_json::from_slice(keys).map_err(|error| {
-            format!("no valid JSON Web Key Set: {error}; download the set from your identity provider")
+            format!("the file is not a valid JSON Web Key Set: {error}; download the set from your identity provider")
         })?;
         let mut known = BTreeMap::new();
         for key in set.keys {
@@ -84,13 +84,13 @@ impl Issuer {
             validation.set_required_spec_claims(&["iss", "aud"]);
             // `Claims::identity` does that, by the cluster's time.
             validation.validate_exp = false;
-            let read = DecodingKey::from_jwk(&key).map_err(|error| format!("an invalid key {id:?}: {error}"))?;
+            let read = DecodingKey::from_jwk(&key).map_err(|error| format!("the key {id:?} is invalid: {error}"))?;
             if known.insert(id.clone(), (read, validation)).is_some() {
-                return Err(format!("two keys with the id {id:?}; remove one of them"));
+                return Err(format!("two keys have the id {id:?}; remove one of them"));
             }
         }
         if known.is_empty() {
-            return Err("no key that has an id (kid) and signs with RS256, ES256 or EdDSA; add such a key from your \
+            return Err("no key has an id (kid) and signs with RS256, ES256 or EdDSA; add such a key from your \
                 identity provider"
                 .to_owned());
         }

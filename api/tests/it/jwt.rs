@@ -264,11 +264,11 @@ fn a_set_of_keys_is_taken_for_those_that_sign() {
         json!({"kty": "oct", "alg": "HS256", "kid": "secret", "k": "c2VjcmV0"}),
         json!({"kty": "of tomorrow", "kid": "new"}),
     ];
-    assert!(read(json!(others)).unwrap_err().contains("no key that has an id"));
+    assert!(read(json!(others)).unwrap_err().contains("no key has an id"));
     assert_eq!(read(json!([others.as_slice(), &[key(2, json!({"use": "sig", "alg": null}))]].concat())), Ok(()));
     assert!(read(json!([key(1, json!({})), key(2, json!({"kid": "ES256"}))])).unwrap_err().contains("two keys"));
     assert!(read(json!([key(0, json!({"n": "?"}))])).unwrap_err().contains("RS256"));
-    assert!(read(json!({})).unwrap_err().contains("no valid JSON Web Key Set"));
+    assert!(read(json!({})).unwrap_err().contains("not a valid JSON Web Key Set"));
 }
 
 #[test]

@@ -7,6 +7,7 @@ use anyhow::{Context, bail};
 use proffer_api::answers::traces::{Difference, Entry, Replayed};
 use serde_json::{Value, json};
 
+use crate::cli::import::segment;
 use crate::client::{Client, Target, typed};
 
 /// Arguments of `proffer replay`.
@@ -40,7 +41,8 @@ pub async fn run(args: ReplayArgs) -> anyhow::Result<()> {
     } else if path.exists() {
         trace_in(&std::fs::read_to_string(&path).with_context(|| args.trace.clone())?)
     } else {
-        let kept = client.get(&format!("/traces/{}", args.trace)).await?;
+        let kept = client.get(&format!("/traces/{}", segment(&args.trace))).await;
+        let kept = kept.with_context(|| format!("{:?} is not a file, and cannot be read as a trace id", args.trace))?;
         Some(typed::<Entry<'_>>(&kept)?.trace)
     };
     let Some(trace) = trace else {

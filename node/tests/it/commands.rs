@@ -268,6 +268,8 @@ async fn a_saved_trace_replays_to_the_same_bytes_and_one_that_was_altered_is_ref
     let mut altered = record.to_owned().into_bytes();
     altered[40] = if altered[40] == b'A' { b'B' } else { b'A' };
     std::fs::write(path("trace"), altered).expect("written");
+    let missing = run(&node, &["replay", "no such file.json"]);
+    assert!(String::from_utf8_lossy(&missing.stderr).contains("is not a file"), "{missing:?}");
     let output = run(&node, &["replay", &path("trace")]);
     assert!(!output.status.success());
     assert!(text(&output.stderr).contains("is not a trace that this cluster signed"), "{}", text(&output.stderr));
