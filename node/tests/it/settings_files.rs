@@ -21,7 +21,9 @@ async fn shop() -> Shop {
     let caps = json!([{"scope": "profile", "limit": 2, "countOn": "booked"}]);
     let catalog = json!({
         "channels": [{"name": "web"}, {"name": "app"}],
-        "offers": [{"name": "A", "status": "active", "caps": caps}, {"name": "B", "status": "active"}],
+        // The number 1 stays free for an offer that a copy already has.
+        "offers": [{"id": "A", "numericId": 2, "name": "A", "status": "active", "caps": caps},
+            {"name": "B", "status": "active"}],
         "decision-flows": [{"key": "a", "name": "a", "draftConfig": only("A")}, {"key": "b", "name": "b", "draftConfig": only("B")}],
     });
     client.post("/import?publish=true", &catalog).await.expect("the catalog is valid");
