@@ -94,7 +94,10 @@ impl Shapes {
             "revision": {"type": "integer", "description": "The revision of the last change, as in the `ETag` header."},
             "warnings": warnings(),
         });
-
+        if kind.has_numeric_id() {
+            let description = "The entity's number in answers to Kevel's SDKs. Export and import keep it.";
+            added["numericId"] = json!({"type": "integer", "description": description});
+        }
         match kind {
             EntityKind::Category => {
                 added["subCategories"] = json!({"type": "array", "items": self.entity(EntityKind::SubCategory)});

@@ -94,8 +94,8 @@ async fn a_fault_in_one_kind_keeps_all_from_being_written_and_is_told_by_kind_an
     assert_eq!((no_list.status, no_list.pointers()), (StatusCode::BAD_REQUEST, vec!["/offers".to_owned()]));
 }
 
-/// Imports the entities of these kinds into an empty node, as `proffer catalog export` and `apply --publish` do.
-async fn copy(node: &Node, kinds: &[&str]) -> Node {
+/// Returns the entities of these kinds as the body of an import.
+pub async fn export(node: &Node, kinds: &[&str]) -> Value {
     let mut export = json!({});
     for kind in kinds {
         export[kind] = node.ok("GET", &format!("/api/v1/{kind}"), "").await["items"].take();
@@ -105,6 +105,12 @@ async fn copy(node: &Node, kinds: &[&str]) -> Node {
             }
         }
     }
+    export
+}
+
+/// Imports the entities of these kinds into an empty node, as `proffer catalog export` and `apply --publish` do.
+async fn copy(node: &Node, kinds: &[&str]) -> Node {
+    let export = export(node, kinds).await;
     let copy = Node::start().await;
     copy.ok("POST", "/api/v1/import?replace=true&publish=true", &export.to_string()).await;
     copy

@@ -8,6 +8,7 @@ import { Cursor } from "../lib/controls.js";
 /** The members that the node maintains. */
 export const SYSTEM_MEMBERS = [
   "id",
+  "numericId",
   "revision",
   "createdAt",
   "updatedAt",

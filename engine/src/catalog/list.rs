@@ -9,6 +9,7 @@ use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tables::table::{Resolved, Table, TableKey};
 use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::catalog::write::delete::id_of;
+use crate::catalog::write::numeric_ids::NUMERIC_ID;
 use crate::fields::record::Field;
 use crate::fields::shape::Shape;
 use crate::limits;
@@ -174,6 +175,9 @@ impl TenantCatalog {
         add("createdAt", Value::text(iso(row.created_at)));
         add("updatedAt", Value::text(iso(row.updated_at)));
         add("revision", Value::Number(row.revision.0 as f64));
+        if T::KIND.has_numeric_id() {
+            add(NUMERIC_ID, Value::Number(f64::from(row.key.index()) + 1.0));
+        }
         T::computed_members(row, self).into_iter().for_each(|(name, value)| add(name, value));
         Value::Map(Arc::new(members))
     }

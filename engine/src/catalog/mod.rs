@@ -66,6 +66,7 @@ pub(crate) use validate::common::formula::is_of_offer;
 pub(crate) use validate::rule::names_read;
 pub use write::codes::CodePiece;
 pub use write::model_files::FilePiece;
+pub use write::numeric_ids::NUMERIC_ID;
 
 use crate::keys::TenantId;
 

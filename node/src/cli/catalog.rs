@@ -8,7 +8,7 @@ use anyhow::{Context, bail};
 use clap::Subcommand;
 use hyper::{Method, StatusCode};
 use proffer_api::answers::{BadLine, Change, ImportedCatalog, Opaque, PUBLISHED_CONFIG, PageOf, SETTINGS};
-use proffer_engine::catalog::EntityKind;
+use proffer_engine::catalog::{EntityKind, NUMERIC_ID};
 use proffer_engine::model::Status;
 use proffer_engine::model::category::SubCategory;
 use proffer_engine::model::creative::Creative;
@@ -148,7 +148,7 @@ fn read(file: &Path) -> anyhow::Result<CatalogFile> {
     }
 }
 
-/// Fetches the current authored catalog, without the fields that the system adds.
+/// Fetches the current authored catalog, without the fields that the system adds, except for the ids.
 async fn authored(client: &Client) -> anyhow::Result<Catalog> {
     let mut all = Catalog::new();
     let mut keep = |kind: EntityKind, entity: &Value| {
@@ -157,7 +157,7 @@ async fn authored(client: &Client) -> anyhow::Result<Catalog> {
         // A flow is active because it was published: nobody writes that.
         let is_kept = |(name, value): &(&String, &Value)| {
             let is_published = kind == EntityKind::Flow && *name == "status" && *value == "active";
-            (*name == "id" || authored.contains(&name.as_str())) && !is_published
+            (*name == "id" || *name == NUMERIC_ID || authored.contains(&name.as_str())) && !is_published
         };
         let kept = members.filter(is_kept).map(|(name, value)| (name.clone(), value.clone()));
         all.entry(kind.as_str().to_owned()).or_default().push(kept.collect());

@@ -297,7 +297,8 @@ async fn a_catalog_is_exported_compared_and_brought_to_another_node() {
     let written = json!({
         "categories": [{"name": "Cards", "customFields": [{"name": "fee", "type": "number"}]}],
         "sub-categories": [{"name": "Gold", "categoryId": "Cards"}],
-        "offers": [{"name": "Card", "status": "active", "categoryId": "Cards", "priority": 40, "customFields": {"fee": 3.5}}],
+        "offers": [{"id": "card", "numericId": 7, "name": "Card", "status": "active", "categoryId": "Cards",
+            "priority": 40, "customFields": {"fee": 3.5}}],
         "channels": [{"name": "web"}],
         "decision-flows": [{"name": "Home", "key": "home", "draftConfig": {"version": 2, "nodes": [
             {"id": "inventory", "type": "inventory", "phase": 1, "position": 0, "config": {"scope": "all"}},
@@ -313,6 +314,7 @@ async fn a_catalog_is_exported_compared_and_brought_to_another_node() {
     let output = ok(&second, &["apply", &file, "--publish"]);
     assert!(output.contains("+ offers \"Card\"") && output.contains("+ sub-categories \"Gold\""), "{output}");
     assert_eq!(ok(&second, &["export"]), ok(&first, &["export"]));
+    assert_eq!(second.client().get("/offers/card").await.expect("the offer")["numericId"], 7);
     let flows = second.client().get("/decision-flows").await.expect("flows");
     let home = flows["items"].as_array().into_iter().flatten().find(|flow| flow["key"] == "home");
     assert_eq!(home.map(|flow| &flow["decisionFlowVersion"]), Some(&json!(1)), "{flows}");

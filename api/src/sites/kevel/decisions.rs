@@ -159,7 +159,7 @@ fn pixel_base(visit: &Visit) -> String {
 }
 
 /// Renders an offer as a Kevel ad. The ad's ids are Proffer's keys plus one, because the SDKs need whole numbers and
-/// pages treat 0 as no ad.
+/// pages treat 0 as no ad. The catalog shows them as `numericId`.
 fn ad(visit: &Visit, offers: &Offers, item: &Item<'_>, placement: &Value, base: &str) -> serde_json::Value {
     let token = visit.seal(offers, std::slice::from_ref(item), click_target(visit, item, placement));
 

@@ -16,7 +16,7 @@ impl Shop {
         let mut body = self.get(path).await;
         body.as_object_mut()
             .unwrap()
-            .retain(|name, _| !["id", "revision", "createdAt", "updatedAt"].contains(&&**name));
+            .retain(|name, _| !["id", "numericId", "revision", "createdAt", "updatedAt"].contains(&&**name));
         body
     }
 }

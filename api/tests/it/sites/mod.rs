@@ -10,6 +10,7 @@ mod floods;
 mod identity;
 mod limits;
 mod narrowing;
+mod numeric_ids;
 mod placeholders;
 mod protocols;
 mod ranking;

@@ -11,7 +11,7 @@ use crate::catalog::tables::by_key::ByKey;
 use crate::expr::compare::fold_case;
 use crate::model::{Entity, Ref};
 
-/// The key of an entity in its table: a number counted up from 0, never reused.
+/// The key of an entity in its table: a number counted up from 0, never reused. An import may skip numbers.
 pub trait TableKey: Copy + Ord + std::fmt::Debug {
     /// Returns the key with this number, or `None` if the key type has no room for it.
     fn from_index(index: u32) -> Option<Self>;
@@ -199,7 +199,12 @@ impl<K: TableKey, T> Table<K, T> {
         self.ids.get(id).is_some() || self.retired.get(id).is_some()
     }
 
-    /// Returns true if the row with this key was deleted. Returns false for a key that has not been assigned yet.
+    /// Returns the number of rows, including the deleted ones. O(1).
+    pub(crate) fn ids_used(&self) -> usize {
+        self.rows.len() + self.retired.len()
+    }
+
+    /// Returns true if this key's row was deleted, or the key was skipped. Returns false for a key that is yet to come.
     pub(crate) fn was_deleted(&self, key: K) -> bool {
         self.get(key).is_none() && self.next_key().is_none_or(|next| key < next)
     }
@@ -269,17 +274,23 @@ impl<K: TableKey, T> Table<K, T> {
     /// Builds a table from decoded rows.
     ///
     /// # Errors
-    /// Fails if a key or id is used twice, or if `next` does not match the number of rows and retired ids.
+    /// Fails if a key or id is used twice, or if `next` is less than the number of rows and retired ids.
     pub(crate) fn rebuild(
         rows: Vec<Arc<Entity<K, T>>>,
         next: u32,
         retired: BTreeMap<u32, String>,
         name: impl Fn(&T) -> &str,
     ) -> Result<Self, String> {
-        // Each key ever given is a row's or was a retired id's.
-        if next as usize != rows.len() + retired.len() {
+        // Each key below `next` belongs to a row or a retired id, or was skipped by an import.
+        if (next as usize) < rows.len() + retired.len() {
             return Err(format!("{next} keys were given to {} rows and {} that are gone", rows.len(), retired.len()));
         }
+        // Keys are skipped only before a new row.
+        let highest = rows.iter().map(|row| row.key.index()).chain(retired.keys().copied()).max();
+        if highest != next.checked_sub(1) {
+            return Err(format!("the next key of a table is {next}, which does not follow its highest key"));
+        }
+
         let mut table = Table { next, ..Self::default() };
         for (number, id) in retired {
             table.retire(number, id);

@@ -15,6 +15,7 @@ use crate::catalog::slug::slug;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
 use crate::catalog::validate::site;
+use crate::catalog::write::numeric_ids::{NUMERIC_ID, requested_key};
 use crate::catalog::write::{audit, delete, mandatory, publish, reference, tenancy};
 use crate::codec::decoded_size;
 use crate::fields::fault::{Fault, Faults};
@@ -124,7 +125,8 @@ impl Catalog {
 }
 
 /// Read-only members that responses add to an entity. Writes ignore them.
-pub(crate) const READ_ONLY: [&str; 7] = ["id", "createdAt", "updatedAt", "revision", "warnings", "newCaps", "overBy"];
+pub(crate) const READ_ONLY: [&str; 8] =
+    ["id", NUMERIC_ID, "createdAt", "updatedAt", "revision", "warnings", "newCaps", "overBy"];
 
 /// Returns the members of a write, without those in [`READ_ONLY`] and in the kind's own list `read_only`.
 fn writable(body: &Value, read_only: &[&str]) -> Result<Members, Refusal> {
@@ -143,6 +145,11 @@ fn is_exported(body: &Value, members: &[&str]) -> bool {
     has(&"id") && members.iter().all(has)
 }
 
+/// Returns true if a new entity keeps the id in its `body`. Otherwise the body may be a copy of another entity.
+fn keeps_id(body: &Value, id: &str) -> bool {
+    body.as_map().and_then(|sent| sent.get("id")?.as_text()) == Some(id)
+}
+
 fn create<T: Authored>(
     tenant: &mut TenantCatalog,
     id: &str,
@@ -151,6 +158,7 @@ fn create<T: Authored>(
 ) -> Result<Changed, Refusal> {
     let members = writable(body, T::READ_ONLY)?;
     let table = T::table(tenant);
+    let wanted_key = if keeps_id(body, id) { requested_key::<T>(tenant, body)? } else { None };
     let is_exported = is_exported(body, T::MEMBERS);
     let context = Context { tenant, actor: stamp.actor, before: None, is_exported };
     let (body, new_category) = check::<T>(&context, &Value::Map(Arc::new(members)), Faults::new())?;
@@ -163,6 +171,7 @@ fn create<T: Authored>(
     let Some(key) = table.next_key() else {
         return Err(Refusal::conflict("all keys of this kind were given"));
     };
+    let key = wanted_key.unwrap_or(key);
     if selects_channel(T::KIND) && table.is_name_taken(id, None) {
         return Err(Refusal::conflict(format!("the id {id:?} is the name of another {}", T::KIND.noun())));
     }

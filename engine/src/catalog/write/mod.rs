@@ -7,6 +7,7 @@ pub(super) mod compile_cost;
 pub(super) mod delete;
 pub(super) mod mandatory;
 pub(super) mod model_files;
+pub(super) mod numeric_ids;
 pub mod probes;
 pub(super) mod publish;
 pub(super) mod quotas;

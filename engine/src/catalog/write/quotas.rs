@@ -53,7 +53,7 @@ impl TenantCatalog {
 
     /// Returns the bytes that count toward `catalogBytes`, including the ids of deleted entities.
     fn bytes(&self) -> u64 {
-        let ids = EntityKind::ALL.iter().map(|kind| for_kind!(*kind, Body => Body::table(self).memory().0 as usize));
+        let ids = EntityKind::ALL.iter().map(|kind| for_kind!(*kind, Body => Body::table(self).ids_used()));
         (self.index.bytes + self.code_bytes() + ids.sum::<usize>() * ID_BYTES_MAX) as u64
     }
 

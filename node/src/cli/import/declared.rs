@@ -192,7 +192,7 @@ fn entity_member(kind: EntityKind, column: &str) -> Result<Declared, String> {
     let path: Vec<&str> = column.split('.').collect();
     match column {
         "id" | "createdAt" | "updatedAt" => return Ok(Declared::fixed(&path, Type::Text)),
-        "revision" => return Ok(Declared::fixed(&path, Type::Number)),
+        "revision" | "numericId" => return Ok(Declared::fixed(&path, Type::Number)),
         // Each rule compares with a value of its own type.
         "config.value" => {
             return Ok(Declared {

@@ -4,6 +4,7 @@
 //! updates that entity, so repeating an import is harmless.
 
 mod history;
+mod numeric_ids;
 mod profile_lines;
 mod publishing;
 mod settings;
@@ -123,6 +124,9 @@ pub struct Imported {
     /// Ids of the entities that the import changes.
     #[serde(skip)]
     ids: Vec<String>,
+    /// True if a new entity has an id but no numeric id, or an existing entity has another numeric id than its line.
+    #[serde(skip)]
+    has_other_numbers: bool,
 }
 
 /// The change that one line of an import would make to an entity.
@@ -325,6 +329,9 @@ impl Plan {
         }
         let last = settings.map_or(Ok(None), |settings| settings.finish(&mut plan, &mut scratch, &mut bad))?;
         bad.into_result()?;
+        for tried in &mut plan.imported {
+            scratch.warn_of_other_numbers(tried);
+        }
         plan.activate_last(ctx, scratch.tenant());
         plan.batches.extend(last);
         Ok(plan)
@@ -453,6 +460,7 @@ impl<'a> DryRun<'a> {
     fn plan(&mut self, batch: &mut Batch, tried: &mut Imported, bad: &mut BadLines) -> Result<Writes, Problem> {
         Ok(match &batch.kind {
             Kind::Entity(kind) => {
+                self.sort_by_numeric_id(*kind, &mut batch.lines);
                 let mut commands = self.plan_entities(*kind, &mut batch.lines, tried, bad);
                 if *kind == EntityKind::Flow && self.publish {
                     commands.extend(self.plan_publishing(&mut batch.lines, tried, bad));
@@ -553,12 +561,13 @@ impl<'a> DryRun<'a> {
         tried.all_warnings.extend(text("category").and_then(|name| warnings::of_category(self.tenant(), name)));
         let op = match existing {
             Some(id) => {
+                tried.has_other_numbers |= self.has_other_number(kind, &id, line);
                 Op::Update { kind, patch: patch_of(self.tenant(), kind, &id, line, self.replace), id, expected: None }
             }
             None => {
                 tried.created += 1;
                 let fresh = || new_id(self.ctx, kind);
-                Op::Create { kind, id: id.map_or_else(fresh, str::to_owned), body: line.value.clone() }
+                Op::Create { kind, id: id.map_or_else(fresh, str::to_owned), body: self.new_body(kind, line, tried) }
             }
         };
         let command = self.ctx.command(op);
