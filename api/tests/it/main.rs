@@ -44,6 +44,7 @@ mod references;
 mod releases;
 mod remote_leader;
 mod retries;
+mod round_trips;
 mod scrape;
 mod security;
 mod sites;

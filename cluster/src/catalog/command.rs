@@ -167,6 +167,7 @@ pub(crate) fn is_exclusion(command: &catalog::Command) -> bool {
         | Op::Create { .. }
         | Op::Delete { .. }
         | Op::PublishFlow { .. }
+        | Op::RestoreFlow { .. }
         | Op::RollbackFlow { .. }
         | Op::PutRows { .. }
         | Op::PutModelFile { .. }

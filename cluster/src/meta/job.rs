@@ -51,6 +51,7 @@ impl Space {
             | Op::Create { .. }
             | Op::Delete { .. }
             | Op::PublishFlow { .. }
+            | Op::RestoreFlow { .. }
             | Op::RollbackFlow { .. }
             | Op::PutRows { .. }
             | Op::PutModelFile { .. }

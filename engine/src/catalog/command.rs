@@ -189,6 +189,11 @@ pub enum Op {
         /// The piece.
         piece: CodePiece,
     },
+    /// Publishes the draft of an exported flow. The flow may be archived, and may read fields that no longer exist.
+    RestoreFlow {
+        /// Id or key of the flow.
+        id: String,
+    },
 }
 
 impl Op {

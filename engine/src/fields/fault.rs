@@ -31,6 +31,8 @@ pub struct Faults {
     found: Vec<Fault>,
     /// Faults that are not reported.
     ignored: BTreeSet<Fault>,
+    /// True if the input comes from an export. See [`Faults::allows_stale`].
+    allows_stale: bool,
 }
 
 /// The maximum number of faults reported for one input.
@@ -47,6 +49,19 @@ impl Faults {
     /// Returns an empty collector that does not report the faults in `ignored`.
     pub(crate) fn ignoring(ignored: BTreeSet<Fault>) -> Self {
         Faults { ignored, ..Self::default() }
+    }
+
+    /// Returns an empty collector for an input that may be [stale](Faults::allows_stale).
+    pub(crate) fn allowing_stale(allows_stale: bool) -> Self {
+        Faults { allows_stale, ..Self::default() }
+    }
+
+    /// Returns true if the input may be stale, for example read a custom field that was deleted.
+    ///
+    /// Every export must import. So if a write to one entity can make a check of another entity fail, either that write
+    /// is refused, or the check is skipped when this is true.
+    pub(crate) fn allows_stale(&self) -> bool {
+        self.allows_stale
     }
 
     /// Adds a fault at the current position.

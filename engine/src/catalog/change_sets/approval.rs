@@ -46,7 +46,11 @@ impl TenantCatalog {
                 let patch = exempt_part(patch, &self.settings_value(), |member, _| member == "requireApproval");
                 patch.map(|patch| Op::UpdateSettings { patch, expected })
             }
-            Op::Create { .. } | Op::Delete { .. } | Op::PublishFlow { .. } | Op::RollbackFlow { .. } => None,
+            Op::Create { .. }
+            | Op::Delete { .. }
+            | Op::PublishFlow { .. }
+            | Op::RestoreFlow { .. }
+            | Op::RollbackFlow { .. } => None,
             Op::ChangeSet { .. }
             | Op::CreateTenant
             | Op::CreateApiKey(_)

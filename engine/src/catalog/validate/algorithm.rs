@@ -394,7 +394,7 @@ fn complete_trees(tenant: &TenantCatalog, config: &mut BoostedTrees, faults: &mu
 }
 
 fn check_uplift_model(tenant: &TenantCatalog, config: &UpliftModel, faults: &mut Faults) {
-    if tenant.outcomes().get(&config.outcome).is_none_or(|outcome| outcome.key == IMPRESSION) {
+    if tenant.outcomes().get(&config.outcome).map_or(!faults.allows_stale(), |outcome| outcome.key == IMPRESSION) {
         faults.add_at(
             "outcome",
             "must be an outcome of this tenant that customers can come to without the offer, such as conversion",

@@ -67,7 +67,9 @@ impl Authored for Creative {
             if context.before.is_none_or(|row| row.body.content != self.content || row.body.offer_id != self.offer_id) {
                 faults.within("content", |faults| self.check_content(tenant, offer, faults));
             }
-            self.check_personalization(offer, context, findings);
+            if !faults.allows_stale() {
+                self.check_personalization(offer, context, findings);
+            }
         }
         if let Some(before) = context.before
             && let Some(activity) = fallback::activity_unserved(tenant, before.key, &before.body, Some(self))

@@ -77,7 +77,7 @@ fn check_outcomes(tenant: &TenantCatalog, outcomes: &[String], faults: &mut Faul
     text::check_distinct("outcomes", outcomes, faults);
     faults.within("outcomes", |faults| {
         for (index, word) in outcomes.iter().enumerate().take(limits::LIST_ITEMS_MAX) {
-            if tenant.outcomes().get(word).is_none() {
+            if tenant.outcomes().get(word).is_none() && !faults.allows_stale() {
                 faults.add_at_with(&index.to_string(), || tenant.outcomes().unknown(word));
             }
         }

@@ -42,6 +42,7 @@ impl Authored for Placement {
         }
         if let Some(before) = context.before {
             if before.body.channel_id != self.channel_id {
+                settings::check_unrouted(context.tenant, &before.id, &mut findings.conflicts);
                 let this = EntityRef::new(EntityKind::Placement, before.key);
                 findings.forbidden =
                     site::refuse_move(context, context.tenant.index.users_of_kind(this, EntityKind::Activity));

@@ -169,7 +169,7 @@ fn check_config(config: &RuleConfig, tenant: &TenantCatalog, faults: &mut Faults
         RuleConfig::OfferAttribute(config) => {
             check_attribute("field", &config.field, faults);
             let name = config.field.strip_prefix("offer.").unwrap_or(&config.field);
-            match condition::kind_of_offer_field(tenant, name) {
+            match condition::kind_of_offer_field(tenant, name, faults.allows_stale()) {
                 Some(kind) => condition::check(config.operator, &config.value, kind, faults),
                 None => faults.add_at("field", format!("no offer has a field {:?}", shown(name))),
             }
@@ -186,7 +186,8 @@ fn check_test(attribute: &str, test: &Condition, tenant: &TenantCatalog, faults:
     if let Some(why) = name.strip_prefix("metric.").and_then(|path| metric::misread(tenant, path)) {
         faults.add_at("attribute", why);
     }
-    condition::check(test.operator, &test.expected, Lookups::new(tenant).kind_of_attribute(attribute), faults);
+    let kind = if faults.allows_stale() { Kind::Any } else { Lookups::new(tenant).kind_of_attribute(attribute) };
+    condition::check(test.operator, &test.expected, kind, faults);
 }
 
 /// Checks a name: `age`, `customer.age`, `Postal Code` or `customer["Postal Code"]`.

@@ -88,7 +88,7 @@ impl Authored for Site {
         let mut names = Vec::new();
         faults.each_in("slots", self.slots.iter_mut().take(SITE_ITEMS_MAX), |slot, faults| {
             let Some(name) = check_slot(self.kind, slot, tenant, faults) else { return };
-            if names.contains(&name) {
+            if names.contains(&name) && !faults.allows_stale() {
                 faults.add("is asked for in the same way as an earlier slot");
             }
             names.push(name);
@@ -173,6 +173,7 @@ fn check_events(site: &Site, tenant: &TenantCatalog, faults: &mut Faults) {
     faults.each_in("events", &site.events, |event, faults| {
         text::check_range("maxValue", event.max_value, 0.0, 1e9, faults);
         match tenant.outcomes().get(&event.outcome).map(|outcome| outcome.key) {
+            None if faults.allows_stale() => {}
             None => faults.add_at("outcome", tenant.outcomes().unknown(&event.outcome)),
             Some(OPT_OUT) => faults.add_at("outcome", "must not be opt_out: use Kevel's optOut call"),
             Some(_) => {}

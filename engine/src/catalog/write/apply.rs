@@ -66,7 +66,7 @@ impl Catalog {
         let known = self.tenants.get(tenant_id).filter(|tenant| tenant.state.content_revision != revision);
         let before = known.map(TenantCatalog::counters);
         let seen = self.tenants.get(tenant_id).map_or(Value::Null, |tenant| audit::current_value(tenant, op));
-        if matches!(op, Op::PublishFlow { .. } | Op::RollbackFlow { .. }) {
+        if matches!(op, Op::PublishFlow { .. } | Op::RestoreFlow { .. } | Op::RollbackFlow { .. }) {
             self.tenant_mut(tenant_id)?.check_room()?;
         }
         if let Some(tenant) = self.tenants.get(tenant_id) {
@@ -96,6 +96,7 @@ impl Catalog {
                 for_kind!(*kind, Body => delete::delete::<Body>(tenant, id, wish, stamp))?
             }
             Op::PublishFlow { id } => publish::publish(tenant, id, stamp)?,
+            Op::RestoreFlow { id } => publish::restore(tenant, id, stamp)?,
             Op::RollbackFlow { id, version } => publish::roll_back(tenant, id, *version, stamp)?,
             Op::UpdateSettings { patch, expected } => tenancy::update_settings(tenant, patch, *expected, stamp)?,
             Op::UpdateQuotas { patch } => tenant.update_quotas(patch)?,
@@ -160,8 +161,9 @@ fn create<T: Authored>(
     let table = T::table(tenant);
     let wanted_key = if keeps_id(body, id) { requested_key::<T>(tenant, body)? } else { None };
     let is_exported = is_exported(body, T::MEMBERS);
+    let faults = Faults::allowing_stale(is_exported && keeps_id(body, id));
     let context = Context { tenant, actor: stamp.actor, before: None, is_exported };
-    let (body, new_category) = check::<T>(&context, &Value::Map(Arc::new(members)), Faults::new())?;
+    let (body, new_category) = check::<T>(&context, &Value::Map(Arc::new(members)), faults)?;
     mandatory::check_write(tenant, stamp, id, None, Some(&body))?;
     tenant.check_room()?;
     tenant.check_cells(T::KIND)?;

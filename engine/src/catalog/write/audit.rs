@@ -25,7 +25,7 @@ pub(crate) fn current_value(tenant: &TenantCatalog, op: &Op) -> Value {
         Op::Update { id, .. } | Op::Delete { id, .. } | Op::RotateApiKey { id, .. } | Op::RevokeApiKey { id } => {
             audited(tenant, op, id)
         }
-        Op::PublishFlow { id } | Op::RollbackFlow { id, .. } => {
+        Op::PublishFlow { id } | Op::RestoreFlow { id } | Op::RollbackFlow { id, .. } => {
             tenant.find(EntityKind::Flow, id).map_or(Value::Null, |id| audited(tenant, op, &id))
         }
         Op::UpdateSettings { .. } | Op::UpdateQuotas { .. } | Op::RevokeAdminKeys => audited(tenant, op, ""),
@@ -37,7 +37,7 @@ pub(crate) fn current_value(tenant: &TenantCatalog, op: &Op) -> Value {
 fn audited(tenant: &TenantCatalog, op: &Op, id: &str) -> Value {
     let found = match op {
         Op::Create { kind, .. } | Op::Update { kind, .. } | Op::Delete { kind, .. } => tenant.get(*kind, id),
-        Op::PublishFlow { .. } | Op::RollbackFlow { .. } => tenant.get(EntityKind::Flow, id),
+        Op::PublishFlow { .. } | Op::RestoreFlow { .. } | Op::RollbackFlow { .. } => tenant.get(EntityKind::Flow, id),
         Op::PutCodes { .. } => tenant.get(EntityKind::CodePool, id),
         Op::UpdateSettings { .. } => Some(tenant.settings_value()),
         Op::CreateApiKey(_) | Op::RotateApiKey { .. } | Op::RevokeApiKey { .. } => tenant.api_key(id).map(key_audited),
@@ -84,7 +84,7 @@ impl TenantCatalog {
             Op::Create { kind, .. } => (Action::Create, kind.as_str()),
             Op::Update { kind, .. } => (Action::Update, kind.as_str()),
             Op::Delete { kind, .. } => (Action::Delete, kind.as_str()),
-            Op::PublishFlow { .. } => (Action::Publish, EntityKind::Flow.as_str()),
+            Op::PublishFlow { .. } | Op::RestoreFlow { .. } => (Action::Publish, EntityKind::Flow.as_str()),
             Op::RollbackFlow { .. } => (Action::Rollback, EntityKind::Flow.as_str()),
             Op::UpdateSettings { .. } => (Action::Update, "settings"),
             Op::UpdateQuotas { .. } => (Action::Update, "quotas"),

@@ -14,5 +14,6 @@ pub(super) mod quotas;
 pub(super) mod reference;
 pub(super) mod revocations;
 pub(super) mod spenders;
+pub(super) mod stale;
 pub(super) mod tenancy;
 pub(super) mod warnings;

@@ -32,7 +32,14 @@ use crate::value::Value;
 pub(crate) fn publish(tenant: &mut TenantCatalog, id: &str, stamp: &Stamp<'_>) -> Result<Changed, Refusal> {
     let row = find(tenant, id)?;
     let source = row.body.draft_config.clone();
-    append(tenant, &row, source, stamp)
+    append(tenant, &row, source, false, stamp)
+}
+
+/// Like [`publish`], for an exported flow, which may be [stale](Faults::allows_stale) or archived.
+pub(crate) fn restore(tenant: &mut TenantCatalog, id: &str, stamp: &Stamp<'_>) -> Result<Changed, Refusal> {
+    let row = find(tenant, id)?;
+    let source = row.body.draft_config.clone();
+    append(tenant, &row, source, true, stamp)
 }
 
 /// Appends an earlier version as the newest, if its references are still valid.
@@ -48,7 +55,7 @@ pub(crate) fn roll_back(
         return Err(Refusal::NotFound(format!("version {number} of decision flow {:?}", row.id)));
     };
     let source = with_ids(&version.source, &version.config.write());
-    append(tenant, &row, source, stamp)
+    append(tenant, &row, source, false, stamp)
 }
 
 /// Validates a draft, and checks that all published flows together would stay within their limits.
@@ -229,13 +236,14 @@ fn append(
     tenant: &mut TenantCatalog,
     row: &Entity<FlowKey, DecisionFlow>,
     source: Value,
+    is_exported: bool,
     stamp: &Stamp<'_>,
 ) -> Result<Changed, Refusal> {
-    let mut faults = Faults::new();
+    let mut faults = Faults::allowing_stale(is_exported);
     let config = faults.within("draftConfig", |faults| check_for(tenant, row.key, &source, faults));
     Refusal::from_findings(faults, Faults::new())?;
     let config = config.expect("a draft without faults was read");
-    if row.body.status == Status::Archived {
+    if row.body.status == Status::Archived && !is_exported {
         return Err(Refusal::conflict("an archived decision flow cannot be published"));
     }
     let number = tenant.current_version(row.key).map_or(1, |version| version.number + 1);
@@ -249,7 +257,11 @@ fn append(
     let is_draft = body.draft_config == source;
     let source = with_ids(&source, &config.write());
     #[cfg(any(test, debug_assertions))]
-    assert_eq!(check(tenant, &source, &mut Faults::new()).as_ref(), Some(&config), "ids say the same as names");
+    assert_eq!(
+        check(tenant, &source, &mut Faults::allowing_stale(is_exported)).as_ref(),
+        Some(&config),
+        "ids say the same as names"
+    );
     if is_draft {
         body.draft_config = source.clone();
     }
@@ -288,7 +300,7 @@ fn count_patterns(value: &Value) -> usize {
 }
 
 /// Validates a draft and reports all faults. Returns the config, with references resolved to ids, if it is readable.
-fn check(tenant: &TenantCatalog, draft: &Value, faults: &mut Faults) -> Option<FlowConfig> {
+pub(super) fn check(tenant: &TenantCatalog, draft: &Value, faults: &mut Faults) -> Option<FlowConfig> {
     let Some(members) = draft.as_map() else {
         faults.add("there is no draft to publish");
         return None;

@@ -7,6 +7,7 @@ use crate::catalog::tenant::{TenantCatalog, TenantState};
 use crate::catalog::validate::algorithm::training_names;
 use crate::catalog::validate::common::text;
 use crate::catalog::validate::settings;
+use crate::catalog::write::stale::FROM_EXPORT;
 use crate::fields::fault::Faults;
 use crate::fields::record::Field;
 use crate::keys::{Revision, TenantId};
@@ -64,8 +65,8 @@ pub(crate) fn update_settings(
     let Value::Map(stored) = tenant.settings().write() else { unreachable!("records write maps") };
     let mut members = Members::clone(&stored);
     members.extend(patch.iter().map(|(name, value)| (name.clone(), value.clone())));
-    members.retain(|name, _| !["revision", "updatedAt", "warnings"].contains(&&**name));
-    let mut faults = Faults::new();
+    members.retain(|name, _| !["revision", "updatedAt", "warnings", FROM_EXPORT].contains(&&**name));
+    let mut faults = Faults::allowing_stale(patch.contains_key(FROM_EXPORT));
     let mut conflicts = Faults::new();
     let read = Settings::read(&Value::Map(std::sync::Arc::new(members.clone())), &mut faults);
     let Some(mut after) = read else {

@@ -44,7 +44,7 @@ impl<'a> RequestFacts<'a> {
             return Some((Stratum { model: None, number: 0, outcome: CONVERSION }, Learner::T));
         };
         let Model { active: true, kind: ModelKind::Uplift(strata), .. } = self.models.get(key)? else { return None };
-        Some((Stratum { model: Some(key), number: strata.number(self), outcome: strata.outcome }, strata.learner))
+        Some((Stratum { model: Some(key), number: strata.number(self), outcome: strata.outcome? }, strata.learner))
     }
 
     /// Returns the customer's uplift stratum.

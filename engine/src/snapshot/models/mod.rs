@@ -103,7 +103,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, names: &mut Names, computed: &[Co
                     percent: config.percent,
                 },
                 ModelConfig::OnlineLearner(config) => ModelKind::Learner(Parting::new(names, &config.features)),
-                ModelConfig::Uplift(config) => ModelKind::Uplift(strata::strata(catalog, names, config)?),
+                ModelConfig::Uplift(config) => ModelKind::Uplift(strata::strata(catalog, names, config)),
             })
         });
 

@@ -12,14 +12,15 @@ use crate::snapshot::slots::Names;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Strata {
     pub(super) learner: Learner,
-    pub(super) outcome: OutcomeKey,
+    /// `None` for an imported model whose outcome this tenant never had. Such a model acts as an inactive one.
+    pub(super) outcome: Option<OutcomeKey>,
     parting: Parting,
 }
 
-/// Compiles an uplift model. Returns `None` if its outcome is unknown.
-pub(super) fn strata(catalog: &TenantCatalog, names: &mut Names, config: &UpliftModel) -> Option<Strata> {
+/// Compiles an uplift model.
+pub(super) fn strata(catalog: &TenantCatalog, names: &mut Names, config: &UpliftModel) -> Strata {
     let parting = Parting::new(names, &config.features);
-    Some(Strata { learner: config.learner, outcome: catalog.outcomes().ever(&config.outcome)?, parting })
+    Strata { learner: config.learner, outcome: catalog.outcomes().ever(&config.outcome), parting }
 }
 
 impl Strata {

@@ -127,6 +127,9 @@ pub struct Imported {
     /// True if a new entity has an id but no numeric id, or an existing entity has another numeric id than its line.
     #[serde(skip)]
     has_other_numbers: bool,
+    /// Ids of the new entities and published flows that may come from an export, and so may be stale.
+    #[serde(skip)]
+    restored: Vec<String>,
 }
 
 /// The change that one line of an import would make to an entity.
@@ -331,6 +334,7 @@ impl Plan {
         bad.into_result()?;
         for tried in &mut plan.imported {
             scratch.warn_of_other_numbers(tried);
+            scratch.warn_of_stale(tried);
         }
         plan.activate_last(ctx, scratch.tenant());
         plan.batches.extend(last);
@@ -443,6 +447,14 @@ impl<'a> DryRun<'a> {
 
     fn tenant(&self) -> &TenantCatalog {
         self.catalog.tenant(self.ctx.tenant()).expect("the copy is of this tenant")
+    }
+
+    /// Warns about stale entities. Runs after all kinds, because a creative may read rows that a later flow loads.
+    fn warn_of_stale(&self, tried: &mut Imported) {
+        let Some(kind) = EntityKind::parse(&tried.kind) else { return };
+        let ids = tried.restored.iter().inspect(|_| (self.pace)());
+        let found = ids.filter_map(|id| self.tenant().stale_warning(kind, id)).collect();
+        tried.warnings.extend(warnings::first_of(found));
     }
 
     /// Returns true if the line is a `champion_challenger` model, which must be written after the models that it names.
@@ -566,6 +578,7 @@ impl<'a> DryRun<'a> {
             }
             None => {
                 tried.created += 1;
+                tried.restored.extend(id.map(str::to_owned));
                 let fresh = || new_id(self.ctx, kind);
                 Op::Create { kind, id: id.map_or_else(fresh, str::to_owned), body: self.new_body(kind, line, tried) }
             }

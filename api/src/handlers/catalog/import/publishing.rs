@@ -28,6 +28,16 @@ fn published_config(line: &Line) -> Option<&Value> {
     line.members().get(PUBLISHED_CONFIG).filter(|config| !config.is_null())
 }
 
+/// Adds the keys of the flows that a config calls to `keys`.
+fn add_called_flows<'a>(config: &'a Value, keys: &mut BTreeSet<&'a str>) {
+    keys.extend(config.as_map().and_then(|fields| fields.get("flowKey")?.as_text()));
+
+    let fields = config.as_map().into_iter().flat_map(|fields| fields.values());
+    for inner in fields.chain(config.as_list().unwrap_or_default()) {
+        add_called_flows(inner, keys);
+    }
+}
+
 impl DryRun<'_> {
     /// Plans the publishing of the flows. Adds a line to `lines` for each command, so that the two stay paired.
     pub(super) fn plan_publishing(
@@ -37,7 +47,7 @@ impl DryRun<'_> {
         bad: &mut BadLines,
     ) -> Vec<Command> {
         let flows = std::mem::take(&mut self.flows);
-        let mut waiting: Vec<_> = flows.iter().filter(|(id, line)| self.is_to_publish(id, line)).collect();
+        let mut waiting = self.flows_to_publish(&flows);
         let warnings = |plan: &Self| -> BTreeSet<String> {
             let of = |id| plan.tenant().warnings(EntityKind::Flow, id, &Value::Null, plan.ctx.now());
             flows.iter().flat_map(|(id, _)| of(id.as_str())).collect()
@@ -48,9 +58,10 @@ impl DryRun<'_> {
         loop {
             let mut refused = Vec::new();
             let count = waiting.len();
-            waiting.retain(|(id, line)| match self.plan_publish(id, published_config(line)) {
+            waiting.retain(|(id, line)| match self.plan_publish(id, line) {
                 Ok(planned) => {
                     self.report_version(id, line, tried);
+                    tried.restored.push(id.clone());
                     lines.extend(planned.iter().map(|_| line.clone()));
                     commands.extend(planned);
                     false
@@ -70,6 +81,41 @@ impl DryRun<'_> {
         commands
     }
 
+    /// Returns the flows to publish. They include the archived flows and drafts that a restored flow calls, because a
+    /// flow can be published only if the flows that it calls have a version.
+    fn flows_to_publish<'f>(&self, flows: &'f [(String, Line)]) -> Vec<&'f (String, Line)> {
+        let (mut chosen, mut skipped): (Vec<&(String, Line)>, Vec<&(String, Line)>) =
+            flows.iter().partition(|(id, line)| self.is_to_publish(id, line));
+        skipped.retain(|(id, line)| self.is_restored(id, line));
+
+        let mut visited = 0;
+        while let Some((id, line)) = chosen.get(visited).copied() {
+            visited += 1;
+            let config = published_config(line).or(line.members().get("draftConfig"));
+            let Some(config) = config.filter(|_| self.is_restored(id, line)) else { continue };
+
+            let mut keys = BTreeSet::new();
+            add_called_flows(config, &mut keys);
+            for called in keys.into_iter().filter_map(|key| self.tenant().flow_by_key(key)) {
+                if let Some(place) = skipped.iter().position(|(id, _)| *id == called.id) {
+                    chosen.push(skipped.remove(place));
+                }
+            }
+        }
+        chosen
+    }
+
+    /// Returns true if the line has the flow's id and every field, as in an export, and the flow has no version here.
+    fn is_restored(&self, id: &str, line: &Line) -> bool {
+        let tenant = self.tenant();
+        let fields = line.members();
+        // The export of an active flow has no status.
+        let is_present = |name: &str| name == "status" || fields.contains_key(name);
+        fields.get("id").and_then(Value::as_text) == Some(id)
+            && EntityKind::Flow.authored_members().into_iter().all(is_present)
+            && tenant.flows().key_of(id).is_some_and(|flow| tenant.current_version(flow).is_none())
+    }
+
     /// Returns true if the line holds a config that is not published yet, unless the flow is archived or an exported draft.
     fn is_to_publish(&self, id: &str, line: &Line) -> bool {
         let Some(flow) = self.tenant().flows().by_id(id) else { return false };
@@ -87,9 +133,11 @@ impl DryRun<'_> {
         is_wanted && flow.body.status != Status::Archived
     }
 
-    /// Publishes `config` or else the flow's draft. The draft stays, and so does a pause. Returns the commands.
-    fn plan_publish(&mut self, id: &str, config: Option<&Value>) -> Result<Vec<Command>, Problem> {
+    /// Publishes the line's published config or else the flow's draft, and returns the commands. The draft stays, and
+    /// so do a pause and the status of a flow that is published only for its callers.
+    fn plan_publish(&mut self, id: &str, line: &Line) -> Result<Vec<Command>, Problem> {
         (self.pace)();
+        let config = published_config(line);
         let set = |member: &str, value: Value| {
             let patch = Value::map([(member, value)]);
             self.ctx.command(Op::Update { kind: EntityKind::Flow, id: id.to_owned(), patch, expected: None })
@@ -97,9 +145,14 @@ impl DryRun<'_> {
         let flow = self.tenant().flows().by_id(id).ok_or_else(|| Problem::not_found(format!("flow {id:?}")))?;
         // Only a draft can be published, so `config` is the draft for a moment.
         let mut commands = Vec::from_iter(config.map(|config| set("draftConfig", config.clone())));
-        commands.push(self.ctx.command(Op::PublishFlow { id: id.to_owned() }));
-        if flow.body.status == Status::Paused {
-            commands.push(set("status", Value::text(Status::Paused.as_str())));
+        let publish = if self.is_restored(id, line) {
+            Op::RestoreFlow { id: id.to_owned() }
+        } else {
+            Op::PublishFlow { id: id.to_owned() }
+        };
+        commands.push(self.ctx.command(publish));
+        if flow.body.status == Status::Paused || !self.is_to_publish(id, line) {
+            commands.push(set("status", Value::text(flow.body.status.as_str())));
         }
         let restore = config.map(|_| set("draftConfig", flow.body.draft_config.clone()));
         let published = commands.iter().try_for_each(|command| self.catalog.rehearse(self.revision, command).map(drop));

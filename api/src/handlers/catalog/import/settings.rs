@@ -2,9 +2,10 @@
 //!
 //! Entities and settings refer to each other: a site names a custom outcome, and a route names a flow. So the settings are written in parts.
 
-use proffer_engine::catalog::{Command, Op};
+use proffer_engine::catalog::{Command, FROM_EXPORT, Op};
 use proffer_engine::collections::CollectByInsert;
-use proffer_engine::fields::record::Field;
+use proffer_engine::fields::record::{Field, Record};
+use proffer_engine::model::settings::Settings;
 use proffer_engine::value::{Members, Value};
 
 use crate::auth::access::{ADMIN, allows};
@@ -58,7 +59,12 @@ impl SettingsImport {
     ) -> Result<Option<(Batch, Writes)>, Problem> {
         let ctx = scratch.ctx;
         let mut tried = Imported { dry_run: plan.dry_run, lines: 1, ..Imported::default() };
-        let rest = self.part(|name| name != APPROVAL);
+        let mut rest = self.part(|name| name != APPROVAL);
+        let is_exported = Settings::MEMBERS.iter().all(|name| *name == APPROVAL || rest.contains_key(*name));
+        if is_exported && scratch.tenant().settings().training_data.is_none() {
+            rest.insert(FROM_EXPORT.into(), Value::Bool(true));
+        }
+
         let mut approval = self.part(|name| name == APPROVAL);
         let is_off = |value: &Value| matches!(value, Value::Bool(false) | Value::Null);
         if ctx.view.catalog.settings().require_approval && approval.get(APPROVAL).is_some_and(is_off) {
@@ -88,6 +94,7 @@ impl SettingsImport {
                 checked?;
             }
         }
+        tried.warnings.extend(scratch.tenant().stale_settings_warning());
         plan.imported.push(tried);
         if let Some(first) = self.first.take() {
             plan.batches.insert(0, self.batch(first));

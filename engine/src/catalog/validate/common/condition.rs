@@ -22,13 +22,15 @@ pub(crate) fn columns(tenant: &TenantCatalog) -> impl Iterator<Item = (&str, Kin
 }
 
 /// Returns the kind of an offer's field: a built-in field, or else a custom field of any category.
-pub(crate) fn kind_of_offer_field(tenant: &TenantCatalog, field: &str) -> Option<Kind> {
+/// With `allows_stale`, a custom field may have had any kind.
+pub(crate) fn kind_of_offer_field(tenant: &TenantCatalog, field: &str, allows_stale: bool) -> Option<Kind> {
     match field {
         "id" | "name" | "description" | "status" | "kind" | "categoryId" | "category" | "subCategoryId"
         | "productType" | "shortDesc" => Some(Kind::Text),
         "priority" | "businessValue" | "margin" | "revenueValue" => Some(Kind::Number),
         "mandatory" => Some(Kind::Boolean),
         "tags" | "preferredSegments" => Some(Kind::Texts),
+        _ if allows_stale => Some(Kind::Any),
         _ => tenant.index.kinds_of_field(field).reduce(Kind::join),
     }
 }

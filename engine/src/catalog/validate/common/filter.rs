@@ -40,8 +40,9 @@ fn check_condition(lookups: &Lookups<'_>, condition: &FilterCondition, faults: &
     rule::check_attribute("field", &condition.field, faults);
     let tenant = lookups.tenant;
     let name = condition.name();
+    let allows_stale = faults.allows_stale();
     let kind = match &name.namespace {
-        Namespace::Offer | Namespace::Bare => match condition::kind_of_offer_field(tenant, &name.path) {
+        Namespace::Offer | Namespace::Bare => match condition::kind_of_offer_field(tenant, &name.path, allows_stale) {
             Some(kind) => kind,
             None => return faults.add_at("field", format!("no offer has a field {:?}", shown(&name.path))),
         },
@@ -49,6 +50,7 @@ fn check_condition(lookups: &Lookups<'_>, condition: &FilterCondition, faults: &
             Some(why) => return faults.add_at("field", why),
             None => Kind::Number,
         },
+        _ if allows_stale => Kind::Any,
         _ => lookups.kind_of_attribute(&name.to_string()),
     };
     check_comparison(condition, kind, faults);

@@ -94,15 +94,20 @@ pub(crate) fn check_value(tenant: &TenantCatalog, member: &str, source: &str, fa
 /// Checks the expression of a placeholder. `fields` name the custom fields of the creative's offer. O(source · log n).
 pub(crate) fn check_placeholder(lookups: &Lookups<'_>, source: &str, fields: &BTreeSet<&str>, faults: &mut Faults) {
     let mut found = Faults::new();
+    let is_strict = !faults.allows_stale();
     if let Some((ast, _)) = read(source, &|_: &Name| Type::Any, &mut found) {
         for name @ Name { namespace, path } in ast.names() {
             match namespace {
-                Namespace::Bare | Namespace::Offer if !is_built_in_of(name) && !fields.contains(path.as_str()) => {
+                Namespace::Bare | Namespace::Offer
+                    if is_strict && !is_built_in_of(name) && !fields.contains(path.as_str()) =>
+                {
                     found.add(format!(
                         "the offer's category has no custom field {path:?}; an attribute is customer.{path}"
                     ));
                 }
-                Namespace::Other(prefix) if !lookups.is_loaded(prefix) => {
+                Namespace::Other(prefix)
+                    if (is_strict || namespace.prefix() == Some(MODEL_PREFIX)) && !lookups.is_loaded(prefix) =>
+                {
                     found.add(format!("{prefix:?} is none of customer, offer, attributes, context and metric, and no published flow loads it"));
                 }
                 _ => {}
@@ -207,7 +212,7 @@ fn check_names(tenant: &TenantCatalog, ast: &Ast, words: &[&str], faults: &mut F
         faults.add("reads a model, which only the formula of a score node can do");
     }
     for name in fields_read(ast).filter(|name| !words.contains(&name.to_string().as_str())) {
-        if tenant.index.kinds_of_field(&name.path).next().is_some() {
+        if faults.allows_stale() || tenant.index.kinds_of_field(&name.path).next().is_some() {
             continue;
         }
         if !is_built_in(&name.path) && name.path != "category" {

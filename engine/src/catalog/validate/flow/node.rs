@@ -272,7 +272,7 @@ fn check_properties(tenant: &TenantCatalog, config: &SetProperties, faults: &mut
 fn check_compute(lookups: &Lookups<'_>, fields: &[String], faults: &mut Faults) {
     text::check_count("fields", fields, limits::CUSTOM_FIELDS_MAX, faults);
     faults.each_in("fields", fields, |name, faults| {
-        if !lookups.is_computed(name) {
+        if !lookups.is_computed(name) && !faults.allows_stale() {
             faults.add(format!("no category has a computed field {:?}", shown(name)));
         }
     });

@@ -329,7 +329,7 @@ fn check_schedule(schedule: &Schedule, tenant: &TenantCatalog, faults: &mut Faul
         }
         if let (Some(start), Some(end)) = (&schedule.start_date, &schedule.end_date) {
             let calendar = Calendar::of(tenant.settings());
-            if calendar.resolve(start) >= calendar.resolve_end(end) {
+            if calendar.resolve(start) >= calendar.resolve_end(end) && !faults.allows_stale() {
                 faults.add_at("endDate", "must be after startDate");
             }
         }

@@ -1,0 +1,165 @@
+//! An export imports into an empty node and means the same there, whatever writes came before it.
+
+use serde_json::{Value, json};
+
+use crate::imports::export;
+use crate::node::Node;
+
+const IMPORT: &str = "/api/v1/import?replace=true&publish=true&wait=all";
+const KINDS: [&str; 12] = [
+    "channels",
+    "placements",
+    "categories",
+    "schemas",
+    "offers",
+    "creatives",
+    "qualification-rules",
+    "guardrails",
+    "behavioral-metrics",
+    "algorithm-models",
+    "decision-flows",
+    "sites",
+];
+
+/// A catalog whose entities read custom fields, a column and a custom outcome.
+const CATALOG: &str = r#"{
+    "settings": {"outcomes": [{"key": "liked", "sentiment": "positive"}], "trainingData": {"features": ["offer.p"]},
+        "defaultFlowKey": "main", "routes": [{"channelId": "web", "placementId": "top", "decisionFlowKey": "main"}]},
+    "channels": [{"name": "web"}, {"name": "mail"}],
+    "placements": [{"name": "top", "channelId": "web"}],
+    "categories": [{"name": "Other"}, {"name": "C", "customFields": [{"name": "p", "type": "number"},
+        {"name": "twice", "type": "computed", "outputType": "number", "formula": "p * 2"}]}],
+    "schemas": [{"name": "S", "fields": [{"name": "id", "dataType": "text", "isUnique": true},
+        {"name": "age", "dataType": "integer"}]}],
+    "offers": [{"name": "A", "status": "active", "categoryId": "C", "customFields": {"p": 1}}],
+    "creatives": [{"name": "Banner", "offerId": "A", "channelId": "web", "status": "active", "content": "{{p|none}}",
+        "personalization": ["p"]}],
+    "qualification-rules": [
+        {"name": "Formula", "ruleType": "expression", "config": {"expression": "p > 0"}},
+        {"name": "Field", "ruleType": "offer_attribute", "config": {"field": "p", "operator": "gt", "value": 0}},
+        {"name": "Age", "ruleType": "attribute_condition", "config": {"attribute": "age", "operator": "gt", "value": 17}}],
+    "guardrails": [{"name": "Guard", "expression": "offer.p > 0"}],
+    "behavioral-metrics": [{"name": "likes", "outcomes": ["liked"]}],
+    "algorithm-models": [{"name": "Lift", "modelType": "uplift", "config": {"outcome": "liked"}}],
+    "sites": [{"name": "Ads", "kind": "kevel", "siteKey": "23", "events": [{"id": 2, "outcome": "liked"}]}],
+    "decision-flows": [
+        {"key": "main", "name": "main", "draftConfig": {"version": 2, "nodes": [
+            {"id": "i", "type": "inventory", "phase": 1, "position": 0},
+            {"id": "e", "type": "enrich", "phase": 1, "position": 1,
+                "config": {"sources": [{"schemaId": "S", "lookupKey": "id", "prefix": "row"}]}},
+            {"id": "c", "type": "call_flow", "phase": 1, "position": 2, "config": {"flowKey": "called"}}]}},
+        {"key": "called", "name": "called", "draftConfig": {"version": 2, "nodes": [
+            {"id": "i", "type": "inventory", "phase": 1, "position": 0},
+            {"id": "f", "type": "filter", "phase": 1, "position": 1, "config": {"conditions": [
+                {"field": "p", "operator": "gt", "value": 0}, {"field": "customer.age", "operator": "gt", "value": 17}]}},
+            {"id": "s", "type": "score", "phase": 2, "position": 2, "config": {"upliftModelKey": "lift"}},
+            {"id": "c", "type": "compute", "phase": 3, "position": 3, "config": {"fields": ["twice"]}}]}}]
+}"#;
+
+async fn source() -> Node {
+    let node = Node::start().await;
+    node.ok("POST", IMPORT, CATALOG).await;
+    node
+}
+
+/// Returns the catalog with its settings, without times and revisions.
+async fn file_of(node: &Node) -> Value {
+    let strip = |entity: &mut Value| {
+        for field in ["createdAt", "updatedAt", "publishedAt", "revision"] {
+            entity.as_object_mut().unwrap().remove(field);
+        }
+    };
+
+    let mut file = export(node, &KINDS).await;
+    for kind in KINDS {
+        file[kind].as_array_mut().unwrap().iter_mut().for_each(strip);
+    }
+    file["settings"] = node.ok("GET", "/api/v1/settings", "").await;
+    strip(&mut file["settings"]);
+    file
+}
+
+async fn decisions(node: &Node) -> Vec<Value> {
+    node.ok("PUT", "/api/v1/profiles/ann", r#"{"attributes": {"age": 41}}"#).await;
+    let answer = node.ok("POST", "/api/v1/simulate", r#"{"customerId": "ann", "channel": "web"}"#).await;
+    let decisions = answer["decisions"].as_array().unwrap();
+    decisions.iter().map(|one| json!([one["offerId"], one["creative"]["content"]])).collect()
+}
+
+/// Makes one write, and checks that a copy equals the source. The import must warn about exactly the names in `stale`.
+async fn assert_round_trip(method: &str, path: &str, body: &str, stale: &[&str]) {
+    let source = source().await;
+    source.ok(method, &format!("/api/v1/{path}"), body).await;
+    let file = file_of(&source).await;
+
+    let copy = Node::start().await;
+    let answer = copy.ok("POST", IMPORT, &file.to_string()).await;
+    assert_eq!(file_of(&copy).await, file, "{path}");
+    assert_eq!(decisions(&copy).await, decisions(&source).await, "{path}");
+    copy.ok("POST", IMPORT, &file.to_string()).await;
+
+    let warnings = answer["kinds"].as_array().unwrap().iter().filter_map(|kind| kind["warnings"].as_array()).flatten();
+    let warnings = warnings.filter_map(Value::as_str).filter(|warning| warning.contains("is imported as it is"));
+    let names: Vec<&str> = warnings.filter_map(|warning| warning.split('"').nth(1)).collect();
+    assert_eq!(names, stale, "{path}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn readers_of_a_removed_custom_field_are_imported() {
+    let stale = ["Banner", "Field", "Formula", "Guard", "called", "trainingData"];
+    assert_round_trip("DELETE", "categories/C?force=true", "", &stale).await;
+    assert_round_trip("PUT", "categories/C", r#"{"customFields": []}"#, &stale).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_creative_of_an_offer_that_left_its_category_is_imported() {
+    assert_round_trip("PUT", "offers/A", r#"{"categoryId": null}"#, &["Banner"]).await;
+    assert_round_trip("PUT", "offers/A", r#"{"categoryId": "Other", "customFields": {}}"#, &["Banner"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn readers_of_a_retyped_field_or_column_are_imported() {
+    let category = r#"{"customFields": [{"name": "p", "type": "text"}]}"#;
+    assert_round_trip("PUT", "categories/C", category, &["Field", "called"]).await;
+
+    let schema = r#"{"fields": [{"name": "id", "dataType": "text", "isUnique": true},
+        {"name": "age", "dataType": "text"}]}"#;
+    assert_round_trip("PUT", "schemas/S", schema, &["Age", "called"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn users_of_a_removed_outcome_are_imported() {
+    assert_round_trip("PUT", "settings", r#"{"outcomes": []}"#, &["likes", "Lift", "Ads"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_creative_is_imported_before_the_flow_that_loads_its_rows() {
+    assert_round_trip("PUT", "creatives/Banner", r#"{"content": "{{row.age|none}}"}"#, &[]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_called_flow_is_published_with_any_status() {
+    assert_round_trip("PUT", "decision-flows/called", r#"{"status": "archived"}"#, &[]).await;
+    assert_round_trip("PUT", "decision-flows/called", r#"{"status": "draft"}"#, &[]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_routed_placement_cannot_move_to_another_channel() {
+    let node = source().await;
+    assert_eq!(node.call("PUT", "/api/v1/placements/top", r#"{"channelId": "mail"}"#).await.status, 409);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unknown_field_is_refused_unless_the_entity_is_new_and_exported() {
+    let node = source().await;
+    let mut edited = node.ok("GET", "/api/v1/guardrails/Guard", "").await;
+    edited["name"] = json!("Typo");
+    edited["expression"] = json!("offer.pp > 0");
+    let partial = json!({"id": "new", "name": "Typo", "expression": "offer.pp > 0"});
+    for (path, body) in [("guardrails", &edited), ("import/guardrails", &edited), ("import/guardrails", &partial)] {
+        assert_eq!(node.call("POST", &format!("/api/v1/{path}"), &body.to_string()).await.status, 400, "{path} {body}");
+    }
+
+    node.ok("DELETE", "/api/v1/categories/C?force=true", "").await;
+    assert_eq!(node.call("POST", "/api/v1/decision-flows/called/publish", "").await.status, 400);
+}
