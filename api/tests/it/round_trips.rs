@@ -163,3 +163,11 @@ async fn an_unknown_field_is_refused_unless_the_entity_is_new_and_exported() {
     node.ok("DELETE", "/api/v1/categories/C?force=true", "").await;
     assert_eq!(node.call("POST", "/api/v1/decision-flows/called/publish", "").await.status, 400);
 }
+
+#[tokio::test(start_paused = true)]
+async fn entities_that_share_a_name_stay_separate() {
+    assert_round_trip("POST", "creatives", r#"{"name": "Banner", "offerId": "A", "channelId": "mail"}"#, &[]).await;
+
+    let rule = r#"{"name": "Age", "ruleType": "expression", "config": {"expression": "customer.age < 99"}}"#;
+    assert_round_trip("POST", "qualification-rules", rule, &[]).await;
+}

@@ -564,6 +564,9 @@ impl<'a> DryRun<'a> {
             ))]);
         }
         let existing = existing(self.tenant(), kind, id, name).map_err(|message| vec![whole(&message)])?;
+        // Lines with different ids are different entities, even if they share a name.
+        let is_namesake = |found: &str| id.is_some_and(|id| id != found) && seen.contains(&(true, found.to_owned()));
+        let existing = existing.filter(|found| !is_namesake(found));
         let new_name = text("name").filter(|_| id.is_none() && existing.is_none() && kind != EntityKind::Flow);
         let twin = new_name.and_then(|name| check_spelling(self.tenant(), kind, "name", name));
         let category = || check_spelling(self.tenant(), EntityKind::Category, "category", text("category")?);
