@@ -232,7 +232,10 @@ impl Learning {
             let begun = Instant::now();
             let own = Arc::clone(&self);
             if offload::call(&*offload, offload::Pool::Bulk, move || own.merge()).await.is_err() {
-                tracing::error!("could not merge the shards' tallies; decisions use the previous ones");
+                tracing::error!(
+                    "merging the shards' learning data panicked, so decisions use the previous data; \
+                     report this as a bug"
+                );
             }
             // Where much is learned this takes a quarter of a thread's time, and not all of it.
             tokio::time::sleep(Duration::from_millis(LEARN_MERGE_MS).max(3 * begun.elapsed())).await;

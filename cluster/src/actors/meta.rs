@@ -106,7 +106,9 @@ impl Actor for MetaActor {
         task::spawn_in(&mut tasks, async move {
             // Only a panic ends it. The actor's successor starts another.
             let _panic = AssertUnwindSafe(granting).catch_unwind().await;
-            let _ = actor.cast(MetaMsg::Log(LogMsg::Abandon("granting leases panicked".to_owned())));
+            let _ = actor.cast(MetaMsg::Log(LogMsg::Abandon(
+                "the task that grants catalog leases panicked; report this as a bug".to_owned(),
+            )));
         });
         Ok(MetaBody {
             leader: Some(Box::new(leader)),
@@ -236,7 +238,7 @@ impl MetaBody {
                         }
                     }
                     // The compiler has panicked: no later catalog can be put in force.
-                    Err(error) => fatal.stop(&format!("compiling the catalog: {error}")),
+                    Err(error) => fatal.stop(&format!("could not compile the catalog: {error}")),
                 }
             });
         }

@@ -141,7 +141,7 @@ pub(crate) async fn recover(
             let context = shards.get(usize::from(shard.0)).cloned();
             let context = context.ok_or_else(|| StartError::Recovery {
                 what: group.to_string(),
-                reason: "the cluster has no such shard".to_owned(),
+                reason: "the shard number is out of range; report this as a bug".to_owned(),
             })?;
             let (state, at) = groups.recover_shard(shard).await?;
             Ok(Recovered::Shard(context, Box::new(state), at))
@@ -201,7 +201,9 @@ impl Actor for Root {
                     && !body.hosts(group)
                     && let Err(error) = body.revive(myself.get_cell(), *recovered).await
                 {
-                    body.start.fatal.stop(&format!("an actor that died cannot be started again: {error}"));
+                    body.start.fatal.stop(&format!(
+                        "could not restart a failed replica: {error}; restart the node, and replace it if this repeats"
+                    ));
                 }
             }
             RootMsg::Unhost(group, done) => {
@@ -244,7 +246,9 @@ impl Actor for Root {
         body: &mut RootBody,
     ) -> Result<(), ActorProcessingErr> {
         let (who, why) = match event {
-            SupervisionEvent::ActorTerminated(who, _, why) => (who, why.unwrap_or_else(|| "it stopped".to_owned())),
+            SupervisionEvent::ActorTerminated(who, _, why) => {
+                (who, why.unwrap_or_else(|| "the replica stopped unexpectedly".to_owned()))
+            }
             SupervisionEvent::ActorFailed(who, why) => (who, why.to_string()),
             SupervisionEvent::ActorStarted(_) | SupervisionEvent::ProcessGroupChanged(_) => return Ok(()),
         };
@@ -292,7 +296,7 @@ impl RootBody {
 
     /// Restarts a failed actor, with a growing delay. Too many failures end the process.
     fn died(&mut self, group: Group, why: &str, myself: ActorRef<RootMsg>) {
-        tracing::error!(%group, why, "an actor died; it is recovered from snapshot and log");
+        tracing::error!(%group, why, "a replica failed; the node restarts it from its snapshot and log");
         self.close_inbox(group);
         self.forget(group);
         if !self.start.groups.holds(group) {
@@ -304,7 +308,10 @@ impl RootBody {
         deaths.push(now);
         let count = deaths.len();
         if count >= ACTOR_DEATHS_MAX {
-            self.start.fatal.stop(&format!("{group} died {count} times within a minute, last because: {why}"));
+            self.start.fatal.stop(&format!(
+                "the replica of {group} failed {count} times within a minute (last error: {why}); \
+                 restart the node, and replace it if this repeats"
+            ));
             return;
         }
         let back_off = Duration::from_millis(ACTOR_BACK_OFF_MS << (count - 1));
@@ -357,7 +364,7 @@ impl RootBody {
                 Ok(Err(error)) if left.give_up(group, &error).await => {}
                 Ok(Err(error)) => fatal.stop(&error.to_string()),
                 // What cannot be read now cannot be read after a back-off either.
-                Err(panicked) => fatal.stop(&format!("recovering {group} from its log: {panicked}")),
+                Err(panicked) => fatal.stop(&format!("could not recover {group} from its log: {panicked}")),
             }
         });
     }
@@ -372,7 +379,12 @@ impl RootBody {
         async move {
             for group in due {
                 if let Err(error) = groups.keep(group).await {
-                    tracing::error!(%group, %error, "could not save a snapshot; the log keeps growing");
+                    tracing::error!(
+                        %group,
+                        %error,
+                        "could not save a snapshot, so the write-ahead log keeps growing; \
+                         check the disk for free space and errors"
+                    );
                 }
             }
         }

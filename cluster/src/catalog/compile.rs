@@ -182,7 +182,12 @@ impl Compile {
         let snapshot = catch_unwind(AssertUnwindSafe(|| Arc::new(compile(&self)))).ok();
         if snapshot.is_none() {
             let revision = self.catalog.revision();
-            tracing::error!(tenant = %self.tenant, %revision, "compiling the catalog panicked; the previous revision stays in force");
+            tracing::error!(
+                tenant = %self.tenant,
+                %revision,
+                "compiling the catalog panicked, so the previous revision stays in use; \
+                 undo the tenant's last change, and report this bug"
+            );
         }
         Compiled { compile: self, snapshot }
     }

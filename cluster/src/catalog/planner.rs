@@ -133,7 +133,9 @@ pub fn scale(roster: &Roster, count: u16, gone: &BTreeSet<u64>) -> Result<MetaOp
     roster.check_scale(count)?;
     let new = shards(&roster.with_unplaced(count), gone).split_off(&Group::Shard(ShardId(roster.shards())));
     let is_alive = |voter: u64| !gone.contains(&voter);
-    check_quorums(&new, is_alive, |group| format!("too few nodes are up: {group} would have no quorum"))?;
+    check_quorums(&new, is_alive, |group| {
+        format!("too few nodes are up, so {group} would have no quorum; start the stopped nodes first")
+    })?;
     Ok(MetaOp::Scale {
         shards: count,
         placed: new.into_values().map(|placed| (placed.voters, placed.leader)).collect(),
@@ -279,22 +281,34 @@ fn meta(roster: &Roster, silent: &BTreeSet<u64>) -> Option<Placed> {
 /// # Errors
 /// The reason why the node cannot be drained.
 pub fn check_drain(roster: &Roster, node: u64, gone: &BTreeSet<u64>) -> Result<String, String> {
-    let record = roster.node(node).ok_or_else(|| format!("there is no node n{node}"))?;
+    let record = roster
+        .node(node)
+        .ok_or_else(|| format!("node n{node} does not exist; `proffer cluster status` lists the nodes"))?;
     match record.standing {
-        NodeStanding::Removing => return Err(format!("node n{node} is being removed")),
+        NodeStanding::Removing => {
+            return Err(format!(
+                "node n{node} is being removed, so it cannot be drained; \
+                 `proffer cluster wait` returns when the removal is done"
+            ));
+        }
         NodeStanding::Draining | NodeStanding::Up => {}
     }
     check_company(roster, node, gone)?;
     let is_alive = |voter: u64| !gone.contains(&voter);
-    check_quorums(&now(roster), is_alive, |group| format!("{group} has no quorum: nothing of it can be moved"))?;
+    check_quorums(&now(roster), is_alive, |group| {
+        format!("{group} has no quorum, so its replicas cannot move; start the stopped nodes first")
+    })?;
     let after = predict_placement(roster, node, NodeStanding::Draining, gone);
     let without = |voter: u64| is_alive(voter) && voter != node;
-    check_quorums(&after, without, |group| format!("without node n{node}, {group} would lose its quorum"))?;
+    check_quorums(&after, without, |group| {
+        format!("without node n{node}, {group} would lose its quorum; start the stopped nodes or add a node first")
+    })?;
     let holds = |wanted: &Wanted| shards_with(wanted, |placed| placed.holds(node));
     let leads = roster.groups().filter(|(_, record)| record.leader == Some(node)).count();
     Ok(match (holds(&now(roster)), holds(&after)) {
         (_, 1..) => format!(
-            "there is nowhere to move the replicas of node n{node}: it gives up {leads} leaderships, and nothing else"
+            "node n{node} gives up {leads} leaderships, but there is nowhere to move its replicas; \
+             add a node to move them"
         ),
         (replicas, 0) => format!("node n{node} gives up {leads} leaderships and {replicas} replicas"),
     })
@@ -310,11 +324,15 @@ pub fn check_removal(
     gone: &BTreeSet<u64>,
     reduce_redundancy: bool,
 ) -> Result<String, String> {
-    let record = roster.node(node).ok_or_else(|| format!("there is no node n{node}"))?;
+    let record = roster
+        .node(node)
+        .ok_or_else(|| format!("node n{node} does not exist; `proffer cluster status` lists the nodes"))?;
     let is_dead = gone.contains(&node);
     match record.standing {
-        NodeStanding::Removing => return Ok(format!("node n{node} is being removed already")),
-        NodeStanding::Up if !is_dead => return Err(format!("node n{node} is up: drain it first")),
+        NodeStanding::Removing => return Ok(format!("node n{node} is already being removed")),
+        NodeStanding::Up if !is_dead => {
+            return Err(format!("node n{node} is up; drain it first with `proffer cluster drain n{node}`"));
+        }
         NodeStanding::Up | NodeStanding::Draining => {}
     }
     check_company(roster, node, gone)?;
@@ -330,19 +348,26 @@ pub fn check_removal(
     let held = shards_with(&before, |placed| placed.holds(node));
     if fewer > 0 && !reduce_redundancy {
         return Err(format!(
-            "{fewer} shards would have fewer replicas than now: add a node first, or accept that with --reduce-redundancy"
+            "{fewer} shards would have fewer replicas than now; \
+             add a node first, or accept that with --reduce-redundancy"
         ));
     }
     // With others drained too, it may have to keep some until it is removed: waiting for them to go would never end.
     let kept = shards_with(&predict_placement(roster, node, NodeStanding::Draining, gone), |placed| placed.holds(node));
     if fewer == 0 && held > kept && !is_dead {
-        return Err(format!("node n{node} is being drained still: {} replicas are to move", held - kept));
+        return Err(format!(
+            "node n{node} is still being drained, with {} replicas left to move; \
+             run `proffer cluster wait`, then retry",
+            held - kept
+        ));
     }
     let is_alive = |voter: u64| !gone.contains(&voter);
-    let words = |group: Group| format!("without node n{node}, {group} would lose its quorum");
+    let words = |group: Group| {
+        format!("without node n{node}, {group} would lose its quorum; start the stopped nodes or add a node first")
+    };
     check_quorums(&before, is_alive, words)?;
     check_quorums(&after, |voter| is_alive(voter) && voter != node, words)?;
-    Ok(format!("node n{node} is removed, with {held} replicas"))
+    Ok(format!("removing node n{node} and its {held} replicas"))
 }
 
 /// Checks that a node may be made a group's leader. `gone` lists the unreachable nodes.
@@ -350,16 +375,25 @@ pub fn check_removal(
 /// # Errors
 /// The reason why the node cannot lead the group.
 pub fn check_transfer(roster: &Roster, group: Group, node: u64, gone: &BTreeSet<u64>) -> Result<(), String> {
-    let record = roster.group(group).ok_or_else(|| format!("there is no {group}"))?;
-    roster.node(node).ok_or_else(|| format!("there is no node n{node}"))?;
+    let record = roster
+        .group(group)
+        .ok_or_else(|| format!("{group} does not exist; `proffer cluster shards` lists the shards"))?;
+    roster
+        .node(node)
+        .ok_or_else(|| format!("node n{node} does not exist; `proffer cluster status` lists the nodes"))?;
     if !takes(roster, gone, node) {
-        return Err(format!("node n{node} is not fit to lead: it is drained, removed, not heard or cannot write"));
+        return Err(format!(
+            "node n{node} cannot lead, because it is drained, being removed, unreachable or out of disk space; \
+             choose another node"
+        ));
     }
     let votes = |members: &Members| roster.nodes_of(&members.voters).contains(&node);
     if votes(&record.now) && votes(record.meant()) {
         Ok(())
     } else {
-        Err(format!("node n{node} has no voter of {group}"))
+        Err(format!(
+            "node n{node} is not a voter of {group}; choose one of the voters that `proffer cluster shards` lists"
+        ))
     }
 }
 
@@ -375,8 +409,8 @@ pub fn outlook(roster: &Roster, silent: &BTreeSet<u64>) -> String {
         led += usize::from(record.leader != placed.leader);
     }
     match (moving, led) {
-        (0, 0) => "everything is even".to_owned(),
-        (moving, led) => format!("replicas of {moving} shards move, and the leaderships of {led}"),
+        (0, 0) => "the cluster is already balanced".to_owned(),
+        (moving, led) => format!("moving the replicas of {moving} shards and the leaderships of {led} shards"),
     }
 }
 
@@ -384,7 +418,11 @@ pub fn outlook(roster: &Roster, silent: &BTreeSet<u64>) -> String {
 fn check_company(roster: &Roster, node: u64, gone: &BTreeSet<u64>) -> Result<(), String> {
     let is_company =
         |(other, record): (u64, &NodeRecord)| other != node && !is_removing(record) && !gone.contains(&other);
-    if roster.nodes().any(is_company) { Ok(()) } else { Err(format!("node n{node} is the only one that is there")) }
+    if roster.nodes().any(is_company) {
+        Ok(())
+    } else {
+        Err(format!("node n{node} is the only node left that is up; start or add another node first"))
+    }
 }
 
 fn check_quorums(

@@ -95,7 +95,11 @@ pub(super) fn encode_rows<T: Encode + Decode<()>>(
 /// Decodes the rows of one piece from [`encode_rows`]. A missing or empty piece is an error.
 pub(super) fn decode_rows<T: Decode<()>>(what: &'static str, piece: Option<Vec<u8>>) -> Result<Vec<T>, DecodeError> {
     let rows: Vec<T> = codec::decode(what, &piece.unwrap_or_default())?;
-    if rows.is_empty() { Err(DecodeError::new(what, "a piece of it is empty".to_owned())) } else { Ok(rows) }
+    if rows.is_empty() {
+        Err(DecodeError::new(what, "a chunk of the snapshot is empty; report this as a bug".to_owned()))
+    } else {
+        Ok(rows)
+    }
 }
 
 #[cfg(test)]

@@ -79,7 +79,9 @@ impl Handle {
             self.scan_all(Scan::Audience { tenant, revision, rules, include_visitors, now }, deadline).await
         {
             let ShardAnswer::Audience(count) = answer? else { return Err(Error::Unknown) };
-            all.add(&count.ok_or_else(|| Error::unavailable("the catalog is changing"))?);
+            all.add(&count.ok_or_else(|| {
+                Error::unavailable("the catalog changed while the audience was counted; retry the call")
+            })?);
         }
         Ok(all)
     }

@@ -91,7 +91,12 @@ impl Handle {
                 self.change(command, soon()).await
             };
             if let Err(error) = publish.await {
-                tracing::warn!(tenant = %view.tenant, change_set = set.id, %error, "a due change set was not published yet");
+                tracing::warn!(
+                    tenant = %view.tenant,
+                    change_set = set.id,
+                    %error,
+                    "could not publish a scheduled change set; the node retries automatically"
+                );
             }
         }
     }

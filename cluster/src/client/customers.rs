@@ -182,7 +182,7 @@ impl Handle {
         self.leased(call.deadline).await?;
         let view = self.known(event.tenant())?;
         if call.idempotency.is_none() {
-            return Err(Error::Invalid("what happened needs an idempotency key".to_owned()));
+            return Err(Error::Invalid("an outcome or event requires an idempotency key".to_owned()));
         }
         let erasure_digest = self.local().slot_key.digest(event.tenant(), &event.customer().0);
         let record = Arc::new(RecordRequest { event, call, erasure_digest });

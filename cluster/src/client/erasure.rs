@@ -32,13 +32,22 @@ pub(crate) async fn scrub(groups: Arc<RaftGroups>, within: Duration) {
     loop {
         let next = sleep(within / ROUNDS);
         if let Err(error) = groups.roll_log().await {
-            tracing::error!(%error, "could not start a log segment; erased data stays on the disk");
+            tracing::error!(
+                %error,
+                "could not start a new segment of the write-ahead log, so erased data stays on the disk; \
+                 check the disk for free space and errors"
+            );
         }
         for group in groups.assigned().into_keys() {
             if let Some(replica) = groups.replica(group)
                 && let Err(error) = replica.scrub().await
             {
-                tracing::error!(%group, %error, "could not save a snapshot; erased data stays on the disk");
+                tracing::error!(
+                    %group,
+                    %error,
+                    "could not save a snapshot, so erased data stays on the disk; \
+                     check the disk for free space and errors"
+                );
             }
         }
         next.await;

@@ -292,9 +292,9 @@ impl Handle {
         deadline: Instant,
     ) -> Result<(), Error> {
         let reached = self.local().views.wait_until(|views| views.revision_of(tenant) >= revision);
-        timeout_at(deadline, reached)
-            .await
-            .map_err(|_late| Error::unavailable(format!("catalog revision {revision} is not in force here yet")))
+        timeout_at(deadline, reached).await.map_err(|_late| {
+            Error::unavailable(format!("catalog revision {revision} has not reached this node yet; retry shortly"))
+        })
     }
 
     /// Waits until [`Handle::revision`] is newer than `revision`.
@@ -317,9 +317,10 @@ impl Handle {
         self.open()?;
         match self.inner.leader_client.call(Group::Meta, &MetaRequest::Everywhere(revision, tenants), deadline).await {
             Ok(_) => Ok(()),
-            Err(Error::Unknown | Error::Expired) => {
-                Err(Error::unavailable(format!("catalog revision {revision} is not in force on every node yet")))
-            }
+            Err(Error::Unknown | Error::Expired) => Err(Error::unavailable(format!(
+                "catalog revision {revision} is stored, but has not reached every node yet; \
+                 check `proffer cluster status` if this persists"
+            ))),
             Err(error) => Err(error),
         }
     }
@@ -416,14 +417,14 @@ impl Handle {
             torn = sides.torn();
             if has_unreachable && sides.straddles_handover() {
                 return Err(Error::unavailable(
-                    "units have moved between shards, and a shard has not reported that yet",
+                    "the budget cannot be totaled, because a shard is unreachable after scaling; retry shortly",
                 ));
             }
             if torn.is_empty() {
                 return Ok(sides.report());
             }
         }
-        Err(Error::unavailable("units move between ledger and shards faster than they can be read"))
+        Err(Error::unavailable("the budget is changing too fast to read a consistent total; retry the call"))
     }
 
     /// Returns the state of this node's replica of a group, leader or not; `None` if none runs here. O(state), on a
@@ -461,7 +462,7 @@ impl Handle {
 
     pub(crate) fn open(&self) -> Result<(), Error> {
         if self.inner.closing.load(Ordering::Acquire) {
-            return Err(Error::unavailable("the node is shutting down"));
+            return Err(Error::unavailable("the node is shutting down; retry on another node"));
         }
         Ok(())
     }

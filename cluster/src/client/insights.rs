@@ -30,7 +30,7 @@ impl Handle {
         self.gather(ToNode::Days(tenant.clone()), read, deadline).await
     }
 
-    /// Returns the URL of each node's console, if it serves one.
+    /// Returns the URL of each node's Studio, if it serves one.
     pub async fn consoles(&self, deadline: Instant) -> Gathered<Option<String>> {
         let read = |answer| if let Answer::Console(url) = answer { Some(url) } else { None };
         self.gather(ToNode::Console, read, deadline).await

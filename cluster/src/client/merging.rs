@@ -86,11 +86,14 @@ impl Merging {
         match moved {
             // It came by an earlier merge.
             Err(Error::Moved { into }) if into == *of.target => Ok(()),
-            Err(Error::Moved { into }) => {
-                Err(Error::Unmergeable(format!("{:?} was merged into {:?} already", of.source.0, into.0)))
-            }
+            Err(Error::Moved { into }) => Err(Error::Unmergeable(format!(
+                "the profile {:?} was already merged into {:?}; merge that profile instead",
+                of.source.0, into.0
+            ))),
             Err(Error::Invalid(_)) => Err(Error::Unmergeable(
-                "together they exceed a profile's limit on attributes, segments, rows, orders or opt-outs".to_owned(),
+                "the merged profile would exceed the limit on attributes, segments, rows, orders or opt-outs; \
+                 remove data from one of the two profiles first"
+                    .to_owned(),
             )),
             moved => moved,
         }
@@ -192,7 +195,7 @@ impl Merging {
             }
         };
         if let Err(error) = went_on {
-            tracing::debug!(%error, "a merge of two profiles is incomplete");
+            tracing::debug!(%error, "could not finish a merge of two profiles; the node retries automatically");
         }
     }
 }
@@ -316,7 +319,10 @@ impl Handle {
             brought?;
         }
         if let Err(error) = merging.part(of, deadline).await {
-            tracing::debug!(%error, "the source profile of a merge is still sealed");
+            tracing::debug!(
+                %error,
+                "the source profile of a merge is still locked; the cluster finishes the merge in the background"
+            );
         }
         Ok(true)
     }

@@ -102,7 +102,10 @@ impl Handle {
         let mut reasons = Vec::new();
         for (tenant, catalog) in &self.local().views.load().broken {
             let revision = catalog.revision();
-            reasons.push(format!("the catalog of tenant {tenant} at revision {revision} cannot be compiled"));
+            reasons.push(format!(
+                "the catalog of tenant {tenant} at revision {revision} cannot be compiled; \
+                 undo the tenant's last change, and report this bug"
+            ));
         }
         reasons
     }
@@ -114,11 +117,15 @@ impl Handle {
 fn joining_faults(roster: &Roster, own: u64) -> Vec<String> {
     // One log entry admits a node and names its predecessor. The catalog can be current before that entry is applied.
     if own != FOUNDER && roster.node(own).is_none() {
-        return vec!["this node has not loaded the cluster's membership yet".to_owned()];
+        return vec!["this node has not loaded the cluster's membership yet; wait for it to catch up".to_owned()];
     }
     let has_votes = |node: u64| roster.groups().any(|(_, group)| roster.nodes_of(&group.now.voters).contains(&node));
     let replaced = roster.successions().filter(|(old, new)| *new == own && has_votes(*old));
-    replaced.map(|(old, _)| format!("this node is still taking over the replicas of n{old}")).collect()
+    replaced
+        .map(|(old, _)| {
+            format!("this node is still taking over the replicas of n{old}; wait before you stop another node")
+        })
+        .collect()
 }
 
 #[cfg(test)]
@@ -138,8 +145,17 @@ mod tests {
         let before = roster.clone();
         let (own, _) = roster.enroll(&at_same_address(2), 1, 10).unwrap();
 
-        assert_eq!(joining_faults(&Roster::default(), own), ["this node has not loaded the cluster's membership yet"]);
-        assert_eq!(joining_faults(&before, own), ["this node has not loaded the cluster's membership yet"]);
-        assert_eq!(joining_faults(&roster, own), ["this node is still taking over the replicas of n1"]);
+        assert_eq!(
+            joining_faults(&Roster::default(), own),
+            ["this node has not loaded the cluster's membership yet; wait for it to catch up"]
+        );
+        assert_eq!(
+            joining_faults(&before, own),
+            ["this node has not loaded the cluster's membership yet; wait for it to catch up"]
+        );
+        assert_eq!(
+            joining_faults(&roster, own),
+            ["this node is still taking over the replicas of n1; wait before you stop another node"]
+        );
     }
 }

@@ -97,7 +97,9 @@ impl Handle {
                 return Ok(Ok(accepted));
             }
             if sold_out.is_empty() && Instant::now() + Duration::from_millis(2 * CODE_WAIT_MS) >= deadline {
-                return Err(Error::unavailable("the offer has free units, but none could be fetched in time"));
+                return Err(Error::unavailable(
+                    "the offer's cap is not used up, but a unit of it could not be reserved in time; retry the call",
+                ));
             }
             Arc::make_mut(&mut code).expects_unit = sold_out.is_empty();
         }
@@ -116,7 +118,8 @@ impl Handle {
             Arc::clone(reads.entry((tenant.clone(), offer)).or_default())
         };
         let too_early = shared.begun.load(Ordering::SeqCst);
-        let late = |_| Error::unavailable("the offer's free units could not be counted in time");
+        let late =
+            |_| Error::unavailable("timed out while checking how much of the offer's cap is left; retry the call");
         let mut last = timeout_at(deadline, shared.last.lock()).await.map_err(late)?;
         if let Some((_, report)) = last.as_ref().filter(|(number, _)| *number > too_early) {
             return Ok(Arc::clone(report));
@@ -136,7 +139,7 @@ impl Handle {
         let has_codes = |views: &InForce| {
             views.tenants.get(tenant).is_some_and(|view| !codes.iter().any(|code| code.is_newer_than(&view.catalog)))
         };
-        let late = |_| Error::unavailable("this node lags behind the catalog");
+        let late = |_| Error::unavailable("this node has not received the latest promotion codes yet; retry shortly");
         timeout_at(call.deadline, local.views.wait_until(has_codes)).await.map_err(late)?;
         let catalog = &self.known(tenant)?.catalog;
         for proposition in &mut decided.decision.propositions {

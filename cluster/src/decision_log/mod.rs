@@ -274,7 +274,11 @@ impl DecisionLog {
             });
             let error = written.await.ok().flatten();
             if let Some(error) = error.as_ref().filter(|_| !was_failing) {
-                tracing::error!(%error, "the decision log cannot be written; records are dropped once its queue is full");
+                tracing::error!(
+                    %error,
+                    "the decision log cannot be written, and drops records once its queue is full; \
+                     check the disk for free space and errors"
+                );
             }
             (trimmed, was_failing) = (Instant::now(), error.is_some());
         }
@@ -308,7 +312,13 @@ impl DecisionLog {
         });
         match closed.await {
             Ok(Ok(()) | Err(DiskError::NotFound { .. })) | Err(_) => {}
-            Ok(Err(error)) => tracing::error!(%error, "the end of the decision log could not be written"),
+            Ok(Err(error)) => {
+                tracing::error!(
+                    %error,
+                    "could not write the last records of the decision log at shutdown, so they may be lost; \
+                     check the disk for free space and errors"
+                )
+            }
         }
     }
 

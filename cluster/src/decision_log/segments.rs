@@ -168,7 +168,10 @@ impl Segments {
         let Some(place) = self.place_of(at) else { return Ok(()) };
         let segment = self.take(place);
         let name = self.name(&segment);
-        tracing::error!(name, "a segment of the decision log is damaged; its valid blocks are kept");
+        tracing::error!(
+            name,
+            "a segment of the decision log is damaged, and only its valid blocks are kept; check the disk for errors"
+        );
         self.keep_valid_blocks(&name, segment.from)
     }
 
@@ -191,7 +194,11 @@ impl Segments {
 
     /// Ends the node if a sync has failed, as [`Disk`] requires.
     fn check_synced(&self, synced: Result<(), DiskError>) -> Result<(), DiskError> {
-        synced.inspect_err(|error| self.fatal.stop(&format!("the decision log cannot be synced: {error}")))
+        synced.inspect_err(|error| {
+            self.fatal.stop(&format!(
+                "the decision log cannot be synced: {error}; check the disk for errors, then restart the node"
+            ))
+        })
     }
 
     /// Writes blocks up to the first failure, and returns the number of written ones. A node's own streams are synced, because

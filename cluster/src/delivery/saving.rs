@@ -42,7 +42,10 @@ impl Delivery {
         disk.close(FILE);
         let Some((checksum, mut rest)) = bytes.split_first_chunk() else { return delivery };
         if crc32c::crc32c(rest) != u32::from_le_bytes(*checksum) {
-            tracing::warn!("the saved delivery statistics are damaged; they begin again");
+            tracing::warn!(
+                "the saved delivery statistics are damaged, so counting restarts from zero; \
+                 check the disk if this repeats"
+            );
             return delivery;
         }
         let mut own = Arc::<TenantDelivery>::default();
@@ -86,7 +89,7 @@ impl Delivery {
         let checksum = crc32c::crc32c(&bytes[4..]);
         bytes[..4].copy_from_slice(&checksum.to_le_bytes());
         if let Err(error) = replace_file(disk, FILE, &bytes) {
-            tracing::warn!(%error, "the delivery statistics could not be saved");
+            tracing::warn!(%error, "could not save the delivery statistics; check the disk for free space and errors");
             self.has_changed.store(true, Ordering::Relaxed);
         }
         bytes.len()

@@ -186,9 +186,9 @@ impl Inputs {
             caller: Default::default(),
         };
         match self.overlay.apply(&self.state, position, &command) {
-            (_, Outcome::Refused(_)) => {
-                Err(Error::Invalid("the profile has no room for the assumed attributes".to_owned()))
-            }
+            (_, Outcome::Refused(_)) => Err(Error::Invalid(
+                "the assumed attributes would exceed the profile's limits; send fewer or smaller attributes".to_owned(),
+            )),
             _ => Ok(()),
         }
     }

@@ -108,7 +108,7 @@ pub(crate) enum LeaseRequest {
 }
 
 fn not_led() -> Error {
-    Error::NotLed { reason: "the catalog".to_owned() }
+    Error::no_leader("the catalog")
 }
 
 impl Default for MetaInbox {
@@ -169,7 +169,11 @@ impl MetaInbox {
                 return grant.await.map(MetaAnswer::Granted).map_err(|_dropped| not_led());
             }
             // A slot must not change hands between the snapshots of its two shards.
-            MetaRequest::Handover(..) if self.is_held() => return Err(Error::unavailable("a backup is being taken")),
+            MetaRequest::Handover(..) if self.is_held() => {
+                return Err(Error::unavailable(
+                    "scaling is paused while a backup is being taken; it resumes automatically",
+                ));
+            }
             MetaRequest::Able { .. } | MetaRequest::Configured(_) => drop(self.send(request, deadline)?),
             _ => return answered(deadline, self.send(request, deadline)?).await,
         }

@@ -293,7 +293,7 @@ impl ShardInbox {
 
 /// Returns the error of a call to a replica that does not lead.
 pub(crate) fn not_led() -> Error {
-    Error::NotLed { reason: "the customer's shard".to_owned() }
+    Error::no_leader("the customer's shard")
 }
 
 impl Waiting {

@@ -96,7 +96,7 @@ impl LeaseHolder {
         self.held(deadline).await?;
         let until = deadline.min(Instant::now() + Duration::from_millis(LEASE_WAIT_MS));
         Box::pin(timeout_at(until, self.views.wait_until(|views| !views.is_held(tenant)))).await.map_err(|_late| {
-            let reason = "the tenant's catalog is being compiled, and the older one must not decide".to_owned();
+            let reason = "the tenant's latest catalog is still being compiled; retry shortly".to_owned();
             Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_BUSY_MS }
         })
     }
@@ -115,8 +115,13 @@ impl LeaseHolder {
     pub(crate) fn refusal(&self) -> Error {
         let reason = match self.lost_for() {
             _ if self.is_removed() => format!("this node {REMOVED}"),
-            Some(lost) => format!("no catalog lease for {} ms", lost.as_millis()),
-            None => "no catalog lease: this node's catalog is out of date".to_owned(),
+            Some(lost) => format!(
+                "no catalog lease for {} ms, because this node has lost contact with the catalog's leader; \
+                 retry on another node, and check that a majority of the nodes is up and connected",
+                lost.as_millis()
+            ),
+            None => "no catalog lease, because this node's catalog is out of date; retry shortly, or on another node"
+                .to_owned(),
         };
         Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_BUSY_MS }
     }

@@ -71,42 +71,64 @@ impl Diagnosis {
         let mut findings = Vec::new();
         for (node, condition) in &self.nodes {
             let Some(condition) = condition else {
-                findings.push(format!("n{node} does not answer"));
+                findings.push(format!("n{node} does not answer; check that the node is running and reachable"));
                 continue;
             };
             findings.extend(condition.trouble.iter().map(|trouble| format!("n{node}: {trouble}")));
             if let Some(ahead) = condition.clock_ahead_ms.filter(|ahead| ahead.abs() > CLOCK_OFF_MS) {
-                findings.push(format!("the clock of n{node} is {ahead} ms ahead of cluster time"));
+                findings.push(format!(
+                    "the clock of n{node} is {ahead} ms ahead of cluster time; fix its time synchronization"
+                ));
             }
             if let Some(free) = condition.free_bytes.filter(|free| *free < DISK_LOW_BYTES) {
-                findings.push(format!("the disk of n{node} has {} MiB left", free >> 20));
+                findings.push(format!(
+                    "the disk of n{node} has {} MiB left; enlarge the volume, or free space outside the data directory",
+                    free >> 20
+                ));
             }
         }
         for comparison in &self.groups {
             let group = comparison.group.in_words();
             let Comparison { index, hashes, .. } = comparison;
             let Some(index) = index else {
-                findings.push(format!("{group} cannot be written"));
+                findings.push(format!(
+                    "{group} cannot be written; check that a majority of its nodes is up and has disk space"
+                ));
                 continue;
             };
             let deviating = comparison.deviating().into_iter();
-            findings.extend(
-                deviating.map(|node| format!("n{node} differs from the other replicas of {group} after entry {index}")),
-            );
+            findings.extend(deviating.map(|node| {
+                format!(
+                    "n{node} differs from the other replicas of {group} after entry {index}; \
+                     replace that node, and report this as a bug"
+                )
+            }));
             // A node that answers nothing is named once.
             let silent = hashes.iter().filter(|(node, hash)| hash.is_none() && self.nodes.get(node) != Some(&None));
-            findings.extend(silent.map(|(node, _)| format!("n{node} did not reach entry {index} of {group} in time")));
+            findings.extend(silent.map(|(node, _)| {
+                format!("n{node} did not reach entry {index} of {group} in time; run `proffer cluster doctor` again")
+            }));
         }
         findings.extend(self.unlike_flows.iter().cloned());
         let Some(stranded) = &self.stranded else {
-            findings.push("the units of global caps were not checked: the meta leader does not answer".to_owned());
+            findings.push(
+                "global caps were not checked, because the catalog's leader does not answer; \
+                 check that a majority of the nodes is up"
+                    .to_owned(),
+            );
             return findings;
         };
         findings.extend(stranded.iter().map(|Stranded { shard, actions, is_unled }| {
             let group = Group::Shard(*shard).in_words();
             match is_unled {
-                true => format!("{actions} actions of global caps are stranded in {group}, which has no leader"),
-                false => format!("{actions} actions of global caps were granted to {group} but have not arrived"),
+                true => format!(
+                    "{actions} actions of global caps are stranded in {group}, which has no leader; \
+                     start its stopped nodes to make them usable again"
+                ),
+                false => format!(
+                    "{actions} actions of global caps were granted to {group} but have not arrived; \
+                     check its leader's load and network, and report this if it persists"
+                ),
             }
         }));
         findings
@@ -252,14 +274,17 @@ mod tests {
             ill.findings(),
             [
                 "n1: the disk is full",
-                "the clock of n1 is -1001 ms ahead of cluster time",
-                "the disk of n1 has 5 MiB left",
-                "n4 does not answer",
-                "n2 differs from the other replicas of shard 3 after entry 9",
-                "n2 did not reach entry 9 of shard 5 in time",
-                "the catalog cannot be written",
-                "12 actions of global caps are stranded in shard 3, which has no leader",
-                "12 actions of global caps were granted to shard 3 but have not arrived",
+                "the clock of n1 is -1001 ms ahead of cluster time; fix its time synchronization",
+                "the disk of n1 has 5 MiB left; enlarge the volume, or free space outside the data directory",
+                "n4 does not answer; check that the node is running and reachable",
+                "n2 differs from the other replicas of shard 3 after entry 9; \
+                 replace that node, and report this as a bug",
+                "n2 did not reach entry 9 of shard 5 in time; run `proffer cluster doctor` again",
+                "the catalog cannot be written; check that a majority of its nodes is up and has disk space",
+                "12 actions of global caps are stranded in shard 3, which has no leader; \
+                 start its stopped nodes to make them usable again",
+                "12 actions of global caps were granted to shard 3 but have not arrived; \
+                 check its leader's load and network, and report this if it persists",
             ]
         );
     }

@@ -34,7 +34,9 @@ pub async fn begin_alone(ports: Ports, accept_loss: bool, by: String) -> Result<
     let disk = Arc::clone(&ports.disk);
     let found = offload::try_call(&*ports.offload, move || identity::read_if_present(&*disk)).await.map_err(unread)?;
     check_level(found.as_ref().map_or(Level::FIRST, |identity| identity.notes.level))?;
-    let belonging = found.and_then(|identity| identity.cluster).ok_or_else(|| refused("this disk is of no cluster"))?;
+    let belonging = found
+        .and_then(|identity| identity.cluster)
+        .ok_or_else(|| refused("this data directory does not belong to a cluster; check --data"))?;
     // The roster may know of more shards. `MetaState::begin_alone` checks for those.
     let shards = belonging.founding.shards;
     let groups = std::iter::once(Group::Meta).chain((0..shards).map(ShardId).map(Group::Shard));
@@ -42,7 +44,8 @@ pub async fn begin_alone(ports: Ports, accept_loss: bool, by: String) -> Result<
         groups.filter(|group| !belonging.assigned.contains_key(group)).map(|group| group.to_string()).collect();
     if !missing.is_empty() {
         return Err(refused(&format!(
-            "{} of {} groups do not lie on this disk ({}): it cannot be all that is left",
+            "this data directory lacks {} of {} replicas ({}); \
+             use a node that has the catalog and every shard, or restore a backup",
             missing.len(),
             usize::from(shards) + 1,
             missing.join(", ")
@@ -51,8 +54,9 @@ pub async fn begin_alone(ports: Ports, accept_loss: bool, by: String) -> Result<
     if !accept_loss {
         let shards = belonging.assigned.len() - 1;
         return Err(refused(&format!(
-            "node n{} would be the only one, with the catalog and {shards} shards as they lie here; what only other nodes knew is lost, and \
-             none of their disks may ever run again. Nothing was done: accept that with --accept-loss",
+            "node n{} would become the only node, with its copy of the catalog and {shards} shards. Writes that only \
+             other nodes have would be lost, and their data directories must never be used again. Nothing was done; to \
+             proceed, add --accept-loss",
             belonging.node
         )));
     }
@@ -84,7 +88,12 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
         found.extend(last.map(|last| (*group, (*replica, last))));
     }
     let now = ports.clock.wall();
-    let (survivor, last) = *found.get(&Group::Meta).ok_or_else(|| refused("nothing of meta lies here but its name"))?;
+    let (survivor, last) = *found.get(&Group::Meta).ok_or_else(|| {
+        refused(
+            "the catalog's replica in this data directory is empty; \
+             use another node's data directory, or restore a backup",
+        )
+    })?;
     let (source, mut catalog) = groups.catalog_of(survivor).await.map_err(unread)?;
     check_level(catalog.roster().level())?;
     catalog
@@ -130,5 +139,7 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
     });
     settled.await.map_err(unread)?;
     replicas.log.close().await.map_err(unread)?;
-    Ok(format!("node n{node} is all there is of the cluster: start it, and let others join with empty disks"))
+    Ok(format!(
+        "node n{node} is now the cluster's only node; start it, and let other nodes join with empty data directories"
+    ))
 }

@@ -10,7 +10,7 @@ use crate::types::error::StartError;
 use crate::types::timing::Timing;
 
 pub(crate) fn unread(reason: impl ToString) -> StartError {
-    StartError::recovery("what lies on the disk", reason)
+    StartError::recovery("the data directory", reason)
 }
 
 /// Opens the log and snapshots for offline access to replicas. `log` identifies the expected log, if one is known.

@@ -49,8 +49,8 @@ fn describe(view: &TenantView, day: &Day) -> Vec<String> {
         let is_paced = catalog.caps(offer).iter().any(|cap| cap.pacing != Pacing::Asap);
         (is_paced && means.len() > 1 && high >= UNLIKE_FACTOR * low).then_some(())?;
         Some(format!(
-            "tenant {}: the paced offer {:?} scores {high:.3} in {} but {low:.3} in {}, which will hardly get it; \
-             score both in one unit, or give each its own offer",
+            "tenant {}: the paced offer {:?} scores {high:.3} in {} but {low:.3} in {}, which will rarely show it; \
+             use the same score scale in both flows, or give each flow its own offer",
             view.tenant,
             catalog.offers().get(offer)?.body.name,
             name(highest)?,

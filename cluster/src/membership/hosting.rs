@@ -44,7 +44,11 @@ impl Hosting {
             let patience = match self.follow(&newest).await {
                 Ok(patience) => patience,
                 Err(reason) => {
-                    tracing::error!(%reason, "this node's replicas differ from the roster; retrying");
+                    tracing::error!(
+                        %reason,
+                        "could not start or remove the replicas that the cluster assigned to this node; \
+                         the node retries automatically"
+                    );
                     HOSTING_RETRY_MS
                 }
             };
@@ -76,7 +80,7 @@ impl Hosting {
             if let Err(error) =
                 self.leader_client.call(Group::Meta, &ask, Instant::now() + Duration::from_millis(DELIVERY_MS)).await
             {
-                tracing::debug!(%error, "could not report this node's feature level");
+                tracing::debug!(%error, "could not report this node's feature level; the node retries automatically");
             }
             patience = HOSTING_RETRY_MS;
         }
@@ -130,10 +134,17 @@ impl Hosting {
                 }
                 Ok(true)
             }
-            Ok(MetaAnswer::Barred(reason)) => Err(format!("the cluster has no other replicas for this node: {reason}")),
-            Ok(_) => Err("the cluster did not say which replicas this node is to hold".to_owned()),
+            Ok(MetaAnswer::Barred(reason)) => {
+                Err(format!("the cluster refused to replace this node's discarded replicas: {reason}"))
+            }
+            Ok(_) => Err("the catalog's leader sent an unexpected answer to a request for new replicas; \
+                          report this as a bug"
+                .to_owned()),
             Err(error) => {
-                tracing::debug!(%error, "could not report this node's removed replicas");
+                tracing::debug!(
+                    %error,
+                    "could not report this node's removed replicas; the node retries automatically"
+                );
                 Ok(false)
             }
         }
@@ -185,14 +196,20 @@ impl Hosting {
             if roster.node_of(heir) != Some(self.node) || held != Some(survivor) {
                 continue;
             }
-            tracing::warn!(%group, survivor, heir, by = recovery.of.by, "force-recovering the group from this node's replica");
+            tracing::warn!(
+                %group,
+                survivor,
+                heir,
+                by = recovery.of.by,
+                "force-recovering a shard from this node's replica, as an operator requested"
+            );
             self.groups.unassign(group).await;
             self.supervisor.unhost(group).await;
             self.unbegun.remove(&group);
-            let catalog = self.supervisor.catalog().await.ok_or("the catalog is being recovered here")?;
+            let catalog = self.supervisor.catalog().await.ok_or("this node's replica of the catalog is restarting")?;
             if catalog.roster().recovery(group) != Some(recovery) {
                 // What is applied here was read from the disk anew, and is older than what was heard before.
-                return Err(format!("the catalog here does not know that {group} begins anew"));
+                return Err(format!("this node's catalog has not caught up with the forced recovery of {group} yet"));
             }
             let spent_by = catalog.log_time().max(recovery.at).plus_ms(GENERATION_GRACE_MS);
             let amend_state = |state: &mut ShardState| {

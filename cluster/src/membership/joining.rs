@@ -104,7 +104,11 @@ impl Admission {
         }
         // Before it is a node: one that found out later and left would be missed by those that stay.
         match (is_open, self.is_open()) {
-            (Some(_), None) => return Reply::Later("nobody has a key of this cluster yet".to_owned()),
+            (Some(_), None) => {
+                return Reply::Later(
+                    "the cluster has no API key yet; wait for its first node to finish starting".to_owned(),
+                );
+            }
             (Some(false), Some(true)) => return Reply::Barred(OPEN.to_owned()),
             (Some(true), Some(false)) => return Reply::Barred(CLOSED.to_owned()),
             _ => {}
@@ -118,17 +122,20 @@ impl Admission {
                 Reply::Admitted(Admitted { founding: self.founding, node, replica, peers, seen })
             }
             Ok(MetaAnswer::Barred(reason)) => Reply::Barred(reason),
-            Ok(answer) => Reply::Later(format!("the meta group answered {answer:?}")),
+            Ok(answer) => Reply::Later(format!(
+                "the catalog's leader sent an unexpected answer to a join request: {answer:?}; report this as a bug"
+            )),
             Err(error) => Reply::Later(error.to_string()),
         }
     }
 }
 
 /// The refusal for a node without `--dev` that asks to join a cluster that accepts the well-known key.
-const OPEN: &str = "this cluster lets everyone in who knows the well-known key of --dev: start the node with --dev, or with --admin-key-file FILE to close the cluster";
+const OPEN: &str = "this cluster accepts the well-known key of --dev; \
+                    start the node with --dev, or with --admin-key-file FILE to disable that key";
 /// The refusal for a node with `--dev` that asks to join a cluster with its own API keys.
 const CLOSED: &str =
-    "this cluster has keys of its own, and --dev would open it to everybody: start the node without it";
+    "this cluster has its own API keys, and --dev would open it to everybody; start the node without --dev";
 
 /// The peer admission of a node that has not joined yet, and so has no roster to check peers against.
 struct Stranger;
@@ -186,19 +193,31 @@ pub(crate) async fn join(
                     };
                     return Ok((belonging, seen));
                 }
-                Reply::Barred(reason) => return Err(failed(format!("the node at {address} says: {reason}"))),
+                Reply::Barred(reason) => return Err(failed(format!("the node at {address} refused: {reason}"))),
                 Reply::Later(reason) => {
-                    tracing::info!(%address, %reason, "not admitted to the cluster yet");
+                    tracing::info!(
+                        %address,
+                        %reason,
+                        "not admitted to the cluster yet; the node retries automatically"
+                    );
                     last = format!("{address}: {reason}");
                 }
             }
         }
         if warn_at.take_if(|at| *at <= Instant::now()).is_some() {
-            tracing::warn!(last, "this node has not joined yet, and keeps trying");
+            tracing::warn!(
+                last,
+                "this node has not joined yet, and keeps trying; \
+                 check that the nodes in --join or --nodes are up and reachable"
+            );
         }
         tokio::time::sleep(Duration::from_millis(JOIN_RETRY_MS)).await;
     }
-    Err(failed(format!("nobody let this node in for {} s, last {last}", JOIN_MS_MAX / 1_000)))
+    Err(failed(format!(
+        "no node admitted this one within {} s (last attempt: {last}); \
+         check that the nodes in --join or --nodes are up and reachable",
+        JOIN_MS_MAX / 1_000
+    )))
 }
 
 /// Reports this start of the node and its addresses, retrying until the cluster has recorded them.
@@ -206,9 +225,19 @@ pub(crate) async fn enroll(leader_client: LeaderClient, info: NodeInfo) {
     loop {
         let deadline = Instant::now() + Duration::from_millis(DELIVERY_MS);
         match leader_client.call(Group::Meta, &MetaRequest::Enroll(info.clone()), deadline).await {
-            Ok(MetaAnswer::Barred(reason)) => tracing::error!(%reason, "the cluster refused to readmit this node"),
+            Ok(MetaAnswer::Barred(reason)) => {
+                tracing::error!(
+                    %reason,
+                    "the cluster refused to readmit this node; fix the given reason, and restart the node"
+                )
+            }
             Ok(_) => return,
-            Err(error) => tracing::debug!(%error, "the cluster has not recorded this start yet"),
+            Err(error) => {
+                tracing::debug!(
+                    %error,
+                    "the cluster has not registered this node's start yet; the node retries automatically"
+                )
+            }
         }
         tokio::time::sleep(Duration::from_millis(JOIN_RETRY_MS)).await;
     }

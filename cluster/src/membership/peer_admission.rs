@@ -60,7 +60,11 @@ impl RosterAdmission {
         let Ports { disk, offload, fatal, .. } = self.ports.clone();
         task::spawn(async move {
             if let Err(error) = offload::try_call(&*offload, move || identity::mark_stale(&*disk)).await {
-                tracing::error!(error, "could not mark the data directory as an older copy: do not start a node on it");
+                tracing::error!(
+                    error,
+                    "could not mark the data directory as an older copy; \
+                     do not start a node on it, and use an empty directory instead"
+                );
             }
             fatal.stop(&IdentityError::Stale.to_string());
         });
@@ -72,9 +76,11 @@ impl RosterAdmission {
             return Err(format!("node n{} {REMOVED}", hello.node));
         }
         match roster.node(hello.node) {
-            Some(known) if known.info.disk != hello.disk => {
-                Err(format!("node n{} has another disk than this one, which lost what that one promised", hello.node))
-            }
+            Some(known) if known.info.disk != hello.disk => Err(format!(
+                "node n{} is registered with a different data directory; \
+                 start it on that directory, or on an empty one to join as a new node",
+                hello.node
+            )),
             Some(known) if known.info.boots > hello.boots => Err(fewer_starts(hello.node)),
             // This node may not have heard of its joining yet.
             Some(_) | None => Ok(()),
@@ -99,20 +105,29 @@ impl PeerAdmission for RosterAdmission {
 
     fn judge(&self, hello: &Hello, is_met: bool) -> Result<(), String> {
         if self.is_stale.load(Ordering::Relaxed) {
-            return Err(format!("node n{} is stopping: it runs on an older copy of its disk", self.node));
+            return Err(format!(
+                "node n{} is stopping, because it runs on an older copy of its disk; \
+                 start it on an empty data directory",
+                self.node
+            ));
         }
         if hello.node == 0 {
             return Ok(());
         }
         self.judge_disk(hello)?;
-        let About { reaches, can, at, timing } = codec::decode("what a node says of itself", &hello.about)
-            .map_err(|error| format!("node n{} cannot be understood: {error}", hello.node))?;
+        let About { reaches, can, at, timing } =
+            codec::decode("a peer's handshake details", &hello.about).map_err(|error| {
+                format!(
+                    "node n{} sent an unreadable handshake: {error}; check that all nodes run compatible releases",
+                    hello.node
+                )
+            })?;
         let level = self.roster.borrow().level();
         if can < level {
             return Err(format!("node n{}: {}", hello.node, too_old(can, level)));
         }
         if at > self.can {
-            return Err(format!("node n{} is ahead of this one: {}", hello.node, too_old(self.can, at)));
+            return Err(format!("node n{} uses a newer feature level: {}", hello.node, too_old(self.can, at)));
         }
         if timing != self.timing {
             return Err(format!("node n{}: {}", hello.node, self.timing.unlike(timing)));

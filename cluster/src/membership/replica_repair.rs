@@ -67,7 +67,7 @@ pub(crate) async fn open_log(
             hurt.keys().for_each(|group| cluster.give_up(*group));
         }
     });
-    kept.await.map_err(|error| StartError::recovery("the disk's identity", error))?;
+    kept.await.map_err(|error| StartError::recovery("the data directory's identity", error))?;
     let options = if can_report {
         LogOptions { on_corruption: OnCorruption::Isolate, ..options }
     } else {
@@ -88,7 +88,7 @@ fn hurt(identity: &DiskIdentity, corruptions: &[Corruption]) -> Option<GivenUp> 
     for (group, replica) in &cluster.assigned {
         let is_of = |corruption: &&Corruption| corruption.group.is_none_or(|whose| whose.0 == *replica);
         if let Some(corruption) = corruptions.iter().find(is_of) {
-            hurt.insert(*group, format!("its log is rotten: {corruption}"));
+            hurt.insert(*group, format!("the replica's write-ahead log is corrupt: {corruption}"));
         }
     }
     hurt.keys().all(|group| !identity.notes.alone.contains(group)).then_some(hurt)
@@ -117,13 +117,26 @@ pub(crate) async fn give_up_unsynced(
     let shards = assigned.into_iter().filter(|(group, _)| identity.notes.unsynced && *group != Group::Meta);
     for (group, replica) in shards {
         match is_indispensable(replica, ports).await {
-            Ok(true) => tracing::warn!(%group, "the group's only voter continues with the data on its disk"),
-            Ok(false) => drop(given_up.insert(group, "its log was not synced".to_owned())),
+            Ok(true) => {
+                tracing::warn!(
+                    %group,
+                    "the last run used --durability memory, and this node is the shard's only voter; \
+                     it continues from its disk, which may lack the last writes after a power loss"
+                )
+            }
+            Ok(false) => drop(
+                given_up.insert(group, "the last run used --durability memory, so the log was not synced".to_owned()),
+            ),
             Err(error) if identity.notes.alone.contains(&group) => return Err(StartError::recovery(group, error)),
-            Err(error) => drop(given_up.insert(group, format!("its log was not synced, and cannot be read: {error}"))),
+            Err(error) => drop(given_up.insert(
+                group,
+                format!(
+                    "the last run used --durability memory, so the log was not synced, and it cannot be read: {error}"
+                ),
+            )),
         }
     }
     let kept = identity_store.change_belonging(|cluster| given_up.keys().for_each(|group| cluster.give_up(*group)));
-    kept.await.map_err(|error| StartError::recovery("the disk's identity", error))?;
+    kept.await.map_err(|error| StartError::recovery("the data directory's identity", error))?;
     Ok(given_up)
 }

@@ -32,7 +32,12 @@ pub(crate) async fn drive_handovers(client: LeaderClient) {
         let map = client.local.shard_map();
         let meta = &client.local.meta;
         let may_step = meta.is_up() && (map.handover().is_some() || !meta.is_held());
-        let log = |error: &Error| tracing::debug!(%error, "a step of a handover failed");
+        let log = |error: &Error| {
+            tracing::debug!(
+                %error,
+                "could not move hash slots to another shard; the node retries automatically"
+            )
+        };
         if !may_step || client.step_handover(&map).await.inspect_err(log).is_err() {
             sleep(Duration::from_millis(HANDOVER_RETRY_MS)).await;
         }

@@ -66,15 +66,19 @@ impl LeaderClient {
     /// Performs the forced recovery of a shard. Must run on the node that leads the meta group.
     async fn recover_here(&self, ask: ToRecover, deadline: Instant) -> Result<MetaAnswer, Error> {
         if !self.local.meta.is_up() {
-            return Err(crate::routing::not_led("the catalog"));
+            return Err(Error::no_leader("the catalog"));
         }
         let group = Group::Shard(ask.shard);
         let roster = self.local.roster.borrow().clone();
         if roster.group(group).is_none() {
-            return Ok(MetaAnswer::Barred(format!("there is no {group}")));
+            return Ok(MetaAnswer::Barred(format!(
+                "{group} does not exist; `proffer cluster shards` lists the shards"
+            )));
         }
         if let Some((leader, _)) = self.leader(group) {
-            return Ok(MetaAnswer::Barred(format!("{group} is led by node {leader}: it has its majority")));
+            return Ok(MetaAnswer::Barred(format!(
+                "{group} is led by node n{leader}, so it has its majority and needs no recovery"
+            )));
         }
         let survey = self.survey(group, &roster, deadline).await;
         let (survivor, loss) = match survey.judge() {
@@ -82,7 +86,7 @@ impl LeaderClient {
             Err(words) => return Ok(MetaAnswer::Barred(words)),
         };
         if !ask.accept_loss {
-            return Ok(MetaAnswer::Barred(format!("{loss}. Nothing was done: accept that with --accept-loss")));
+            return Ok(MetaAnswer::Barred(format!("{loss}. Nothing was done; to proceed, add --accept-loss")));
         }
         let Survivor { replica, last, .. } = survivor;
         let generation = roster.generation(group) + 1;
@@ -107,7 +111,7 @@ impl LeaderClient {
         let later = if is_fenced {
             ""
         } else {
-            "; a node that does not answer may decide by what was before for two seconds more"
+            "; an unreachable node may keep deciding with the old data for two more seconds"
         };
         Ok(MetaAnswer::Operated(format!("{words}. {loss}{later}")))
     }
@@ -142,31 +146,35 @@ impl Survey {
     fn judge(&self) -> Result<(Survivor, String), String> {
         let Survey { group, placed, found } = self;
         if let Some((node, _)) = found.iter().find(|(_, remains)| remains.leads) {
-            return Err(format!("{group} is led by node {node}: it has its majority"));
+            return Err(format!("{group} is led by node n{node}, so it has its majority and needs no recovery"));
         }
         let answer: BTreeSet<u64> = found.values().map(|remains| remains.replica).collect();
         let fresh = found.iter().filter_map(|(node, remains)| Some((remains.last?, *node, remains)));
         let Some((last, node, freshest)) = fresh.max_by_key(|(last, node, _)| (*last, *node)) else {
             let nodes = in_words(placed.keys());
-            return Err(format!("nothing is left of {group}: none of {nodes} answers that has anything of it"));
+            return Err(format!(
+                "no reachable node has data of {group}; start one of its nodes ({nodes}), or restore a backup"
+            ));
         };
         let has_majority = |voters: &BTreeSet<u64>| 2 * voters.intersection(&answer).count() > voters.len();
         if freshest.voters.iter().all(has_majority) {
             let nodes = in_words(found.keys());
             return Err(format!(
-                "a majority of the voters of {group} answers, on {nodes}: it elects a leader by itself, and loses nothing"
+                "a majority of the voters of {group} is reachable ({nodes}), so it needs no recovery; \
+                 wait for it to elect a leader"
             ));
         }
         let silent: Vec<&u64> = placed.keys().filter(|node| !found.contains_key(node)).collect();
         let behind: Vec<&u64> = found.keys().filter(|found| **found != node).collect();
         let mut loss = format!(
-            "{group} goes on from node {node}, whose log ends at entry {} of term {}; what was acknowledged after that and is only on {} is lost",
+            "{group} continues from node n{node}, whose log ends at entry {} of term {}; \
+             later writes that are stored only on {} are lost",
             last.index,
             last.leader.term,
             in_words(silent.into_iter()),
         );
         if !behind.is_empty() {
-            loss.push_str(&format!(" ({} answer, and know no more)", in_words(behind.into_iter())));
+            loss.push_str(&format!(" (also reachable, but without newer data: {})", in_words(behind.into_iter())));
         }
         Ok((Survivor { node, replica: freshest.replica, last }, loss))
     }
@@ -182,8 +190,8 @@ fn without_meta(error: Error) -> Error {
     if !matches!(error, Error::NotLed { .. }) {
         return error;
     }
-    let reason = "the catalog, without which no shard is begun anew; if its majority too is lost for good, see \
-                  recover-meta in docs/operations/recovery.md";
+    let reason = "a shard cannot be recovered while the catalog has no leader; if the catalog's majority is also \
+                  permanently lost, see recover-meta in docs/operations/recovery.md";
     Error::NotLed { reason: reason.to_owned() }
 }
 
@@ -213,7 +221,7 @@ mod tests {
             vec![(1, replica_survey(11, Some((3, 90)), voters)), (2, replica_survey(12, Some((4, 80)), voters))];
         let (survivor, loss) = survey(found).judge().unwrap();
         assert_eq!((survivor.node, survivor.replica, survivor.last.index), (2, 12, 80));
-        for part in ["shard-04", "node 2", "entry 80 of term 4", "only on n3 is lost", "n1 answer"] {
+        for part in ["shard-04", "node n2", "entry 80 of term 4", "only on n3 are lost", "without newer data: n1"] {
             assert!(loss.contains(part), "{part}: {loss}");
         }
     }
@@ -228,10 +236,10 @@ mod tests {
         ]);
         assert!(words.contains("majority") && words.contains("n1, n2"), "{words}");
         let leads = ReplicaSurvey { leads: true, ..replica_survey(11, Some((3, 90)), voters) };
-        assert!(refused(vec![(1, leads)]).contains("led by node 1"));
+        assert!(refused(vec![(1, leads)]).contains("led by node n1"));
         for nothing in [vec![], vec![(3, replica_survey(13, None, &[]))]] {
             let words = refused(nothing);
-            assert!(words.contains("nothing is left") && words.contains("n1, n2, n3"), "{words}");
+            assert!(words.contains("no reachable node has data") && words.contains("n1, n2, n3"), "{words}");
         }
     }
 
@@ -246,7 +254,7 @@ mod tests {
 
     #[test]
     fn an_error_for_want_of_the_catalogs_majority_says_what_to_do() {
-        let Error::NotLed { reason } = without_meta(crate::routing::not_led("the catalog")) else { panic!() };
+        let Error::NotLed { reason } = without_meta(Error::no_leader("the catalog")) else { panic!() };
         assert!(reason.contains("docs/operations/recovery.md"), "{reason}");
     }
 }

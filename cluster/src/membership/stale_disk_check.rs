@@ -61,8 +61,8 @@ impl StaleDiskCheck {
         let behind = |(replica, reach): &&(u64, Reach)| seen.get(replica).is_some_and(|before| reach.is_behind(before));
         let Some((replica, reach)) = reaches.iter().find(behind) else { return Ok(()) };
         Err(format!(
-            "{} {} before: this is an older copy of its disk, or one that lost its end; \
-             begin with an empty directory, and remove the node that it was",
+            "{} {} before: the node runs on an older copy of its disk, or has lost its latest writes; \
+             start it on an empty data directory, and remove its old name with `proffer cluster remove`",
             refusal_prefix(*replica, reach),
             in_words(&seen[replica])
         ))
@@ -128,7 +128,10 @@ pub(crate) async fn testify(
         if let Err(error) = &stored
             && !is_failing
         {
-            tracing::warn!(%error, "could not persist the progress of other nodes' replicas");
+            tracing::warn!(
+                %error,
+                "could not save the progress of other nodes' replicas; check the disk for free space and errors"
+            );
         }
         is_failing = stored.is_err();
     }

@@ -65,7 +65,10 @@ impl StepDown {
             self.directory.is_unfit(is_unfit);
             let is_full = !self.groups.can_write();
             match (std::mem::replace(&mut was_full, is_full), is_full) {
-                (false, true) => tracing::error!("the disk is full: this node cannot write until space is freed"),
+                (false, true) => tracing::error!(
+                    "the disk is full, so this node cannot write; \
+                     enlarge the volume, or free space outside the data directory"
+                ),
                 (true, false) => tracing::info!("the disk has space again"),
                 (true, true) | (false, false) => {}
             }
@@ -78,7 +81,13 @@ impl StepDown {
                         // When all nodes start together none has a lease yet, and none could lead better.
                         let has_heir = node.hand_over(group).await;
                         if (has_heir && is_unfit) || is_wrong {
-                            tracing::warn!(%group, is_unfit, is_wrong, "this node should not lead: it has no catalog lease, an outdated catalog or a wrong clock");
+                            tracing::warn!(
+                                %group,
+                                is_unfit,
+                                is_wrong,
+                                "this node should not lead, because it has no catalog lease, an outdated catalog or a \
+                                 wrong clock; check its network, load and time synchronization"
+                            );
                         }
                     });
                     // Transfers run one at a time, because many elections at once would add to an overload. On a full disk a transfer

@@ -158,7 +158,7 @@ impl Leases {
             round.clear();
         }
         for (.., reply) in self.everywhere.drain(..) {
-            reply.send(Err(Error::NotLed { reason: "the catalog".to_owned() }));
+            reply.send(Err(Error::no_leader("the catalog")));
         }
     }
 
@@ -219,7 +219,11 @@ impl Leases {
         let is_news = self.warned_at.is_none_or(|at| at.elapsed() >= Duration::from_millis(CLOCK_WARNING_MS));
         if is_news {
             self.warned_at = Some(Instant::now());
-            tracing::error!(off_ms, "this node leads the catalog, and its clock differs from the majority's");
+            tracing::error!(
+                off_ms,
+                "this node leads the catalog, and its clock differs from the majority's; \
+                 check its time synchronization"
+            );
         }
     }
 

@@ -141,7 +141,9 @@ impl MembershipCoordinator {
             && let Some(node) = planner::live_member_at(roster, info, &self.failure_detector.gone())
         {
             let address = &info.peer_address;
-            reply.send(Err(Error::Invalid(format!("node n{node} is still up at {address}: check --advertise-peer"))));
+            reply.send(Err(Error::Invalid(format!(
+                "node n{node} is still up at {address}; give the new node its own address with --advertise-peer"
+            ))));
             return Some(Vec::new());
         }
         let planned = match request {
@@ -152,7 +154,7 @@ impl MembershipCoordinator {
             }
             Queued::Recover(recover) => roster.check_recover(&recover).map(|node| {
                 let Recover { group, generation, .. } = &recover;
-                let effect = format!("{group} begins anew on node n{node}, as generation {generation}");
+                let effect = format!("{group} is recovered on node n{node}, as generation {generation}");
                 (MetaAnswer::Operated(effect), vec![MetaOp::Recover(recover)])
             }),
             Queued::Operate(operation) => {
@@ -180,9 +182,14 @@ impl MembershipCoordinator {
                 Ok((words, stand(node, NodeStanding::Draining)))
             }
             Operation::Undrain { node } => {
-                let record = roster.node(node).ok_or_else(|| format!("there is no node n{node}"))?;
+                let record = roster
+                    .node(node)
+                    .ok_or_else(|| format!("node n{node} does not exist; `proffer cluster status` lists the nodes"))?;
                 if record.standing == NodeStanding::Removing {
-                    return Err(format!("node n{node} is being removed"));
+                    return Err(format!(
+                        "node n{node} is being removed, which cannot be undone; \
+                         to join again, start it on an empty data directory"
+                    ));
                 }
                 Ok((format!("node n{node} is up"), stand(node, NodeStanding::Up)))
             }
@@ -192,9 +199,11 @@ impl MembershipCoordinator {
             }
             Operation::Transfer { group, node } => {
                 planner::check_transfer(roster, group, node, &gone)?;
-                let record = roster.group(group).ok_or_else(|| format!("there is no {group}"))?;
+                let record = roster
+                    .group(group)
+                    .ok_or_else(|| format!("{group} does not exist; `proffer cluster shards` lists the shards"))?;
                 let transfer = led_by(roster, group, record, Some(node), true);
-                Ok((format!("node n{node} is to lead {group}"), vec![transfer]))
+                Ok((format!("transferring the leadership of {group} to node n{node}"), vec![transfer]))
             }
             Operation::Scale { shards } => {
                 let words = format!(
@@ -207,7 +216,10 @@ impl MembershipCoordinator {
                 let words = match max_shards {
                     0 => "automatic scaling is off".to_owned(),
                     _ if max_shards <= roster.shards() => {
-                        format!("the cluster adds no more shards by itself: it has {}", roster.shards())
+                        format!(
+                            "automatic scaling adds no more shards, because the cluster already has {}",
+                            roster.shards()
+                        )
                     }
                     _ => format!("the cluster adds shards by itself, up to {max_shards}"),
                 };
@@ -258,7 +270,7 @@ impl MembershipCoordinator {
     /// Handles the outcome of a command.
     pub(super) fn handle_outcome(&mut self, change: PendingMembershipChange, outcome: MetaOutcome) {
         if let MetaOutcome::Barred(reason) = &outcome {
-            tracing::debug!(reason, "a change of the roster was refused");
+            tracing::debug!(reason, "a change of the cluster's membership was refused");
         }
         let PendingMembershipChange::Caller(reply, answer) = change else { return };
         reply.send(match outcome {
@@ -270,8 +282,11 @@ impl MembershipCoordinator {
     }
 
     /// Records and logs that the roster refused to register this run of the node.
-    pub(super) fn barred(&mut self, words: &str) {
-        tracing::error!(words, "the cluster refused to register this start of the node");
+    pub(super) fn barred(&mut self, reason: &str) {
+        tracing::error!(
+            reason,
+            "the cluster refused to register this start of the node; fix the given reason, and restart the node"
+        );
         self.is_barred = true;
     }
 

@@ -54,7 +54,9 @@ impl PeerService {
                 LeaderLocation::At(node) => {
                     return self.leader_client.pass_on(node, (lane, class), relayed, deadline).await;
                 }
-                LeaderLocation::Nowhere => return Err(not_led("the relay knows no leader")),
+                LeaderLocation::Nowhere => {
+                    return Err(not_led("the node that relayed the call knows no leader; retry shortly"));
+                }
             };
         }
         let local = &self.leader_client.local;
@@ -104,9 +106,9 @@ impl PeerService {
             Message::Leader(group, request) => request.serve(client, group, deadline).await,
             Message::Node(request) => request.serve(client, deadline).await,
             Message::Call(shard, call) => call.serve(client, shard, deadline).await,
-            Message::Relay { .. } | Message::Fetch(_) => {
-                Err(Error::Invalid("a message passes through one relay at most".to_owned()))
-            }
+            Message::Relay { .. } | Message::Fetch(_) => Err(Error::Invalid(
+                "a message between nodes was relayed more than once; report this as a bug".to_owned(),
+            )),
         }
     }
 }

@@ -79,13 +79,13 @@ pub async fn start(config: Config, ports: Ports) -> Result<Handle, StartError> {
 /// See [`StartError`]; nothing is running then.
 pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> {
     config.check()?;
-    let identity_failed = |error: IdentityError| StartError::recovery("the disk's identity", error);
+    let identity_failed = |error: IdentityError| StartError::recovery("the data directory's identity", error);
     let disk = Arc::clone(&ports.disk);
     let entropy = Arc::clone(&ports.entropy);
     let identity = match offload::call(&*ports.offload, Pool::Bulk, move || identity::start(&*disk, &*entropy)).await {
         Ok(Err(IdentityError::Disk(DiskError::Full { .. }))) => return Err(StartError::DiskFull),
         Ok(identity) => identity.map_err(identity_failed)?,
-        Err(lost) => return Err(StartError::recovery("the disk's identity", lost)),
+        Err(lost) => return Err(StartError::recovery("the data directory's identity", lost)),
     };
     if identity.notes.level > config.level {
         return Err(StartError::Config(too_old(config.level, identity.notes.level)));
@@ -119,7 +119,11 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
     });
     settled.await.map_err(identity_failed)?;
     if let Some(dropped) = recovery.dropped.filter(|dropped| !dropped.is_padding) {
-        tracing::warn!(?dropped, "the log ended in the middle of a write that was never acknowledged");
+        tracing::warn!(
+            ?dropped,
+            "dropped an incomplete write at the end of the write-ahead log; \
+             this is normal after a crash, and the write was never acknowledged"
+        );
     }
     let peer_links = PeerLinks::default();
     let carrier = Arc::new(PeerCarrier(Arc::clone(&peer_links)));
@@ -174,7 +178,7 @@ async fn begin(
             joining::join(addresses, newcomer, Arc::clone(&ports.network), Arc::clone(&ports.entropy)).await
         }
         Begin::Neither => Err(StartError::Config(
-            "the data directory is empty, and nothing says what to begin with: found a cluster, or join one".to_owned(),
+            "the data directory is empty; use --bootstrap to create a cluster, or --join to join one".to_owned(),
         )),
     }
 }
@@ -482,7 +486,10 @@ impl Handle {
         tokio::select! {
             biased;
             () = all_led => {}
-            () = stays_degraded => tracing::error!("the node started, but cannot write: some groups have no leader"),
+            () = stays_degraded => tracing::error!(
+                "the node started, but cannot write to its disk, and some shards or the catalog have no leader; \
+                 check the disk for free space and errors"
+            ),
         }
         inner.leader_client.directory.take_leads(true);
         self.finish_startup();

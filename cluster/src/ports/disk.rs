@@ -78,25 +78,27 @@ pub trait Disk: Send + Sync + 'static {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DiskError {
     /// There is no such file.
-    #[error("there is no file {name}")]
+    #[error("the file {name} is missing from the data directory")]
     NotFound {
         /// The file's name.
         name: String,
     },
     /// A file with this name already exists.
-    #[error("file {name} exists already")]
+    #[error("the file {name} already exists in the data directory")]
     Exists {
         /// The file's name.
         name: String,
     },
     /// The disk (or a quota) is full.
-    #[error("the disk is full: no space to write {name}")]
+    #[error(
+        "the disk is full, so {name} cannot be written; enlarge the volume, or free space outside the data directory"
+    )]
     Full {
         /// The file that was written.
         name: String,
     },
     /// The file name is not valid (see [`check_name`]).
-    #[error("{name:?} cannot be a file's name")]
+    #[error("{name:?} is not a valid name for a data file; report this as a bug")]
     Name {
         /// The invalid name.
         name: String,
@@ -158,7 +160,10 @@ pub fn read_all_into(disk: &dyn Disk, name: &str, bytes_max: u64, bytes: &mut Ve
     let failed = |reason: String| DiskError::Io { operation: "read", name: name.to_owned(), reason };
     let len = disk.len(name)?;
     if len > bytes_max {
-        return Err(failed(format!("it is {len} bytes long, at most {bytes_max} are expected")));
+        return Err(failed(format!(
+            "the file has {len} bytes, but the maximum is {bytes_max}; \
+             see the steps for damaged files in docs/operations/storage.md"
+        )));
     }
     let len = usize::try_from(len).map_err(|error| failed(error.to_string()))?;
     if len > bytes.capacity() {

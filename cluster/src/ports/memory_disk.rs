@@ -258,7 +258,7 @@ impl Disk for MemoryDisk {
         let file = inner.file(name)?;
         let len = usize::try_from(len).unwrap_or(usize::MAX);
         if len > file.written.len() {
-            let reason = format!("it is only {} bytes long", file.written.len());
+            let reason = format!("the file has only {} bytes", file.written.len());
             return Err(DiskError::Io { operation: "truncate", name: name.to_owned(), reason });
         }
         if len < file.written.len() && file.cut.is_empty() && file.cut_unsynced.is_empty() {

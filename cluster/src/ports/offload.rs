@@ -56,7 +56,7 @@ pub trait Offload: Send + Sync + 'static {
 
 /// The error of an offloaded job that panicked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("off-thread work ended without a result")]
+#[error("a background task panicked; report this as a bug")]
 pub struct Lost;
 
 /// Runs a closure in a thread pool, and returns its result.

@@ -78,7 +78,7 @@ pub trait Machine<C, R>: Send + Sync + 'static {
 
 /// The state machine has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the state machine is gone")]
+#[error("the replica has stopped; the node restarts it if it is still needed")]
 pub struct Gone;
 
 /// A state that can be encoded as byte chunks.

@@ -73,14 +73,22 @@ impl Appender {
 
     /// Submits an operation. Waits while the queue is full.
     pub(super) async fn hand_over(&self, op: Op) -> io::Result<()> {
-        self.queue.send(op).await.map_err(|_| io::Error::other("the replica's writer has ended"))
+        self.queue.send(op).await.map_err(|_| {
+            io::Error::other(
+                "the replica's log writer has stopped; the node restarts the replica if it is still needed",
+            )
+        })
     }
 
     /// Submits an operation and waits until it is done.
     pub(super) async fn finish(&self, op: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Op) -> io::Result<()> {
         let (done, answer) = oneshot::channel();
         self.hand_over(op(done)).await?;
-        answer.await.map_err(|_| io::Error::other("the replica's writer has ended"))?
+        answer.await.map_err(|_| {
+            io::Error::other(
+                "the replica's log writer has stopped; the node restarts the replica if it is still needed",
+            )
+        })?
     }
 }
 

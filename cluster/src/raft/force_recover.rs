@@ -59,7 +59,9 @@ impl RecoverySource {
         let head = read_head(log, group).map_err(|error| error.to_string())?;
         let last = snapshot.as_ref().and_then(|meta| meta.last_log_id);
         if head.purged > last {
-            return Err("its newest sound snapshot ends before its log begins".to_owned());
+            return Err("entries are missing between the newest valid snapshot and the write-ahead log; \
+                        see the steps for damaged files in docs/operations/storage.md"
+                .to_owned());
         }
         let (first, end) = log.bounds(group).and_then(|bounds| Some((bounds.first, bounds.next?))).unwrap_or((0, 0));
         let next = last.map_or(first, |last| last.index + 1);
@@ -125,7 +127,9 @@ impl RecoverySource {
         state: Pieces,
         ports: &ReplicaPorts,
     ) -> Result<(), String> {
-        let last = self.last.ok_or("its log is empty: there is nothing to begin anew with")?;
+        let last = self.last.ok_or(
+            "the replica's log is empty, so there is nothing to recover; use another node, or restore a backup",
+        )?;
         let term = term_floor.max(self.term).max(last.leader_id.term);
         begin_with((heir, host), last, term, state, ports).await
     }

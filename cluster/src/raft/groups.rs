@@ -226,7 +226,7 @@ impl RaftGroups {
         let mut state = self.shard_state(shard, source.pieces())?;
         while let Some((position, commands)) = source.next_commands().await? {
             let Commands::Shard(commands) = commands else {
-                return Err("an entry of another kind of group".to_owned());
+                return Err("a shard's log contains a catalog entry; report this as a bug".to_owned());
             };
             for command in &commands {
                 apply(&mut state, position, command);
@@ -243,7 +243,9 @@ impl RaftGroups {
         let mut source = RecoverySource::of(survivor, Kind::Meta, &self.ports).await?;
         let mut state = meta_state(source.pieces())?;
         while let Some((position, commands)) = source.next_commands().await? {
-            let Commands::Meta(commands) = commands else { return Err("an entry of another kind of group".to_owned()) };
+            let Commands::Meta(commands) = commands else {
+                return Err("the catalog's log contains a shard entry; report this as a bug".to_owned());
+            };
             for command in &commands {
                 state.apply(position, command);
             }
@@ -286,7 +288,9 @@ impl RaftGroups {
         let replica = self.hosted().values().filter_map(Hosted::running).find(|replica| replica.id() == to).cloned();
         match replica {
             Some(replica) => replica.answer(message).await,
-            None => RaftAnswer::Failed(format!("replica {to} does not run here")),
+            None => RaftAnswer::Failed(format!(
+                "replica {to} is not running on this node; the sender retries automatically"
+            )),
         }
     }
 
@@ -305,7 +309,9 @@ impl RaftGroups {
     }
 
     fn replica_id(&self, group: Group) -> Result<u64, String> {
-        self.lock_assigned().get(&group).copied().ok_or_else(|| format!("no replica of {group} belongs here"))
+        self.lock_assigned().get(&group).copied().ok_or_else(|| {
+            format!("this node has no replica of {group}; `proffer cluster shards` lists the nodes that have one")
+        })
     }
 
     fn hosted(&self) -> MutexGuard<'_, BTreeMap<Group, Hosted>> {
@@ -413,7 +419,11 @@ impl Groups for RaftGroups {
                 return false;
             }
             if let Err(error) = identity_store.change_belonging(|cluster| cluster.give_up(group)).await {
-                tracing::error!(%group, %error, "could not discard an unrecoverable replica");
+                tracing::error!(
+                    %group,
+                    %error,
+                    "could not discard an unrecoverable replica; check the disk for free space and errors"
+                );
                 return false;
             }
             tracing::error!(%group, %reason, "discarding an unrecoverable replica; it will be rebuilt from other nodes");
@@ -500,8 +510,16 @@ impl Groups for RaftGroups {
 
     fn trouble(&self) -> Option<String> {
         let status = self.ports.log.status();
-        let full = status.disk_full.then(|| "the disk is full: nothing can be written".to_owned());
-        status.failed.map(|reason| format!("the log has failed: {reason}")).or(full)
+        let full = status.disk_full.then(|| {
+            "the disk is full, so nothing can be written; enlarge the volume, or free space outside the data directory"
+                .to_owned()
+        });
+        status
+            .failed
+            .map(|reason| {
+                format!("the write-ahead log has failed: {reason}; check the disk for errors, then restart the node")
+            })
+            .or(full)
     }
 
     fn remarks(&self) -> Vec<String> {
@@ -512,8 +530,9 @@ impl Groups for RaftGroups {
             }
         };
         let given_up = self.given_up.lock().expect("no holder panics");
-        let renewed =
-            given_up.iter().map(|(group, why)| format!("the replica of {group} here is being renewed: {why}"));
+        let renewed = given_up
+            .iter()
+            .map(|(group, why)| format!("this node's replica of {group} is being rebuilt from other nodes: {why}"));
         std::iter::once(promise.to_owned()).chain(renewed).collect()
     }
 
@@ -526,7 +545,10 @@ impl Groups for RaftGroups {
                 }
             }
             if let Err(error) = self.ports.log.close().await {
-                tracing::error!(%error, "the log was not closed cleanly");
+                tracing::error!(
+                    %error,
+                    "could not close the write-ahead log cleanly; check the disk for free space and errors"
+                );
             }
         })
     }

@@ -16,13 +16,13 @@ use crate::types::limits::HAND_OVER_ENTRIES_MAX;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HandOver {
     /// This replica is not the leader.
-    #[error("this replica does not lead")]
+    #[error("cannot transfer the leadership, because this replica is not the leader")]
     NotLeading,
     /// The target is not a voter, or still lacks entries.
-    #[error("the other replica has not everything yet")]
+    #[error("the target of the leadership transfer has not caught up yet; the node retries automatically")]
     Behind,
     /// The transfer started but did not finish. The replica must be restarted.
-    #[error("leadership was neither taken nor kept")]
+    #[error("the leadership transfer did not finish; the node restarts its replica automatically")]
     Stuck,
 }
 

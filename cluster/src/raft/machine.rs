@@ -54,7 +54,9 @@ impl AnyStateMachine {
                 machine.apply(position, commands).await.map(Results::Shard).map_err(io::Error::other)
             }
             (AnyStateMachine::Meta(_), Commands::Shard(_)) | (AnyStateMachine::Shard(_), Commands::Meta(_)) => {
-                Err(io::Error::other("an entry of another kind of group"))
+                Err(io::Error::other(
+                    "a shard received a catalog entry, or the catalog a shard entry; report this as a bug",
+                ))
             }
         }
     }
@@ -148,7 +150,12 @@ impl SnapshotStore {
         let load = move || -> io::Result<Option<(SnapshotMeta, Vec<Vec<u8>>)>> {
             let loaded = snapshots.load(group).map_err(io::Error::other)?;
             for rejected in &loaded.rejected {
-                tracing::error!(%group, %rejected, "a snapshot is corrupt and was set aside");
+                tracing::error!(
+                    %group,
+                    %rejected,
+                    "a snapshot is corrupt and was set aside, so the node tries an older snapshot or the log; \
+                     check the disk for errors"
+                );
             }
             let Some(snapshot) = loaded.snapshot else { return Ok(None) };
             let meta = decode_meta(&snapshot.info.meta).map_err(io::Error::other)?;
@@ -268,7 +275,8 @@ impl RaftSnapshotBuilder<Types> for Build {
             return Ok(self.snapshot_store.kept(&current));
         }
         let pieces = self.pieces.lock().expect("no holder panics").take();
-        let (pieces, prepared) = pieces.ok_or_else(|| io::Error::other("a snapshot is built once"))?;
+        let (pieces, prepared) =
+            pieces.ok_or_else(|| io::Error::other("the same snapshot was built twice; report this as a bug"))?;
         prepared.await;
         if let Err(error) = self.snapshot_store.write(&self.meta, pieces.map_err(io::Error::other)?).await {
             // An error would end the replica, and all that is wrong is that the log keeps growing: the one there was stays the newest.
@@ -304,7 +312,11 @@ impl RaftStateMachine<Types> for RaftMachine {
                     let commands = match proposal.commands(self.machine.kind()) {
                         Ok(commands) => commands,
                         Err(error) => {
-                            let reason = format!("entry {} is of another release, or rotten: {error}", log_id.index);
+                            let reason = format!(
+                                "log entry {} is corrupt or comes from a different release: {error}; \
+                                 run the release that wrote it, or replace the node",
+                                log_id.index
+                            );
                             self.machine.abandon(&reason);
                             return Err(io::Error::other(reason));
                         }

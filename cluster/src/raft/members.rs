@@ -50,13 +50,13 @@ pub enum Step {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StepError {
     /// Nothing changed, because the leader or the configuration changed after the step was planned.
-    #[error("the group has changed meanwhile: {0}")]
+    #[error("the group's leader or members changed after this step was planned: {0}")]
     Overtaken(String),
     /// The group refused the step.
     #[error("{0}")]
     Refused(String),
     /// The step may have taken effect, or may still do so.
-    #[error("it is not known whether the members were changed")]
+    #[error("the membership change was interrupted, and may or may not have taken effect")]
     Unknown,
 }
 

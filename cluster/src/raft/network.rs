@@ -49,7 +49,7 @@ pub(crate) enum Unreached {
     #[error("{0}")]
     Broken(String),
     /// The request timed out.
-    #[error("no answer in time")]
+    #[error("the peer did not answer in time; check its load and the network if this persists")]
     TimedOut,
 }
 
@@ -105,7 +105,7 @@ fn broken(reason: String) -> RPCError<Types> {
 }
 
 fn senseless(answer: &RaftAnswer) -> RPCError<Types> {
-    broken(format!("an answer to something else: {answer:?}"))
+    broken(format!("a replica sent an unexpected answer: {answer:?}; report this as a bug"))
 }
 
 impl RaftNetworkV2<Types> for ReplicaClient {
@@ -199,7 +199,9 @@ impl ReplicaClient {
         let meta = encode_meta(&snapshot.meta);
         let SnapshotFile { group, index, snapshots } = snapshot.snapshot;
         let open = move || snapshots.chunks(group, index);
-        let unread = |error: &dyn std::fmt::Display| broken(format!("the snapshot cannot be read: {error}"));
+        let unread = |error: &dyn std::fmt::Display| {
+            broken(format!("cannot read the snapshot to send to another replica: {error}"))
+        };
         let offload = &*self.network.offload;
         let mut packer = Packer::new(offload::try_call(offload, open).await.map_err(|error| unread(&error))?);
         for number in 0.. {
@@ -208,7 +210,9 @@ impl ReplicaClient {
             packer = rest;
             let fragments = packed.map_err(|error| unread(&error))?;
             if fragments.list.is_empty() {
-                return Err(broken("the snapshot is empty".to_owned()));
+                return Err(broken(
+                    "the snapshot to send to another replica is empty; report this as a bug".to_owned(),
+                ));
             }
             let is_last = fragments.is_last;
             self.network.pace.take(fragments.bytes()).await;
@@ -224,6 +228,9 @@ impl ReplicaClient {
                 break;
             }
         }
-        Err(broken("the snapshot was sent and is not installed".to_owned()))
+        Err(broken(
+            "the other replica received the snapshot, but did not install it; the node retries automatically"
+                .to_owned(),
+        ))
     }
 }

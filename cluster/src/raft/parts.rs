@@ -34,16 +34,18 @@ impl Fragments {
         let mut pieces = self.list;
         if let Some(first) = pieces.first_mut() {
             if begun.len() + first.len() > SNAPSHOT_CHUNK_BYTES_MAX {
-                return Err("a piece of the snapshot is too large");
+                return Err("a chunk of the received snapshot exceeds the maximum size; report this as a bug");
             }
             begun.append(first);
             std::mem::swap(begun, first);
         }
         if self.is_cut {
-            *begun = pieces.pop().ok_or("an empty part of the snapshot is cut")?;
+            *begun = pieces
+                .pop()
+                .ok_or("a part of the received snapshot is empty, but marked as continued; report this as a bug")?;
         }
         if self.is_last && !begun.is_empty() {
-            return Err("the snapshot ends within a piece");
+            return Err("the received snapshot ends in the middle of a chunk; report this as a bug");
         }
         Ok(pieces)
     }
@@ -124,10 +126,13 @@ mod tests {
     #[test]
     fn a_piece_without_an_end_is_refused() {
         let cut = |is_last| Fragments { list: vec![vec![1]], is_cut: true, is_last };
-        assert_eq!(cut(true).join(&mut Vec::new()), Err("the snapshot ends within a piece"));
+        assert_eq!(
+            cut(true).join(&mut Vec::new()),
+            Err("the received snapshot ends in the middle of a chunk; report this as a bug")
+        );
         assert_eq!(
             cut(false).join(&mut vec![1; SNAPSHOT_CHUNK_BYTES_MAX]),
-            Err("a piece of the snapshot is too large")
+            Err("a chunk of the received snapshot exceeds the maximum size; report this as a bug")
         );
     }
 }

@@ -24,10 +24,15 @@ pub(super) struct Receiving {
 impl Replica {
     /// Handles a message from another replica.
     pub(crate) async fn answer(&self, message: RaftMessage) -> RaftAnswer {
-        let Some(raft) = self.raft() else { return RaftAnswer::Failed("the replica is starting".to_owned()) };
+        let Some(raft) = self.raft() else {
+            return RaftAnswer::Failed("the replica is starting; the sender retries automatically".to_owned());
+        };
         if self.waits_for_room() {
             // openraft would keep every message in memory until the disk has space.
-            return RaftAnswer::Failed("the disk is full".to_owned());
+            return RaftAnswer::Failed(
+                "the disk is full on the receiving node; enlarge the volume, or free space outside the data directory"
+                    .to_owned(),
+            );
         }
         let result = match message {
             RaftMessage::Append(append) => match append.read() {
@@ -35,7 +40,8 @@ impl Replica {
                 Err(error) => Err(error.to_string()),
             },
             RaftMessage::Vote(_) | RaftMessage::PreVote(_) if Instant::now() < self.silent_until => {
-                Err("the replica has just started, and does not vote yet".to_owned())
+                Err("the replica has just started, and does not vote yet; the election is retried automatically"
+                    .to_owned())
             }
             RaftMessage::Vote(ballot) => {
                 raft.vote(ballot.read()).await.map(|vote| RaftAnswer::of_vote(&vote)).map_err(|error| error.to_string())
@@ -73,7 +79,7 @@ impl Replica {
         let mut receiving = self.receiving.lock().await;
         let vote = Vote::from(part.vote);
         if receiving.as_ref().is_some_and(|current| vote < Vote::from(current.from.0)) {
-            return Err("a later leader sends another snapshot".to_owned());
+            return Err("ignored a snapshot, because a newer leader is sending another one".to_owned());
         }
         if part.number == 0 {
             let meta = decode_meta(&part.meta).map_err(|error| error.to_string())?;
@@ -84,13 +90,18 @@ impl Replica {
             let from = (part.vote, part.meta.clone());
             *receiving = Some(Receiving { meta, from, next: 0, piece: Vec::new(), draft });
         }
-        let mut current = receiving.take().ok_or("no such snapshot is coming in")?;
+        let mut current = receiving.take().ok_or(
+            "received a part of a snapshot whose transfer is not in progress; the leader sends the snapshot again",
+        )?;
         if current.from.0 != part.vote || current.from.1 != part.meta {
             *receiving = Some(current);
-            return Err("it is a part of another snapshot".to_owned());
+            return Err("ignored a part of a snapshot, because another snapshot is being received".to_owned());
         }
         if current.next != part.number {
-            return Err(format!("part {} of a snapshot came where {} was next", part.number, current.next));
+            return Err(format!(
+                "received part {} of a snapshot, but expected part {}; the leader sends the snapshot again",
+                part.number, current.next
+            ));
         }
         current.next += 1;
         let is_last = part.fragments.is_last;

@@ -48,7 +48,12 @@ impl Applied {
     pub(super) fn breach(&self) -> Option<String> {
         let next = self.next.load(Ordering::SeqCst);
         let is_broken = self.broken.load(Ordering::SeqCst);
-        is_broken.then(|| format!("its leader has forgotten what this replica had applied, before entry {next}"))
+        is_broken.then(|| {
+            format!(
+                "the leader lacks entries before {next} that this replica has already applied; \
+                 check whether a node runs on an older copy of its disk (see docs/operations/storage.md)"
+            )
+        })
     }
 }
 
@@ -90,7 +95,11 @@ impl Store {
         let first = bounds.map_or(0, |bounds| bounds.first);
         let after_purged = head.purged.map_or(0, |purged| purged.index + 1);
         if first > after_purged && bounds.is_some_and(|bounds| bounds.next.is_some()) && after_purged > 0 {
-            return Err(io::Error::other(format!("entries {after_purged} to {} are missing", first - 1)));
+            return Err(io::Error::other(format!(
+                "entries {after_purged} to {} are missing from the write-ahead log; \
+                 see the steps for damaged files in docs/operations/storage.md",
+                first - 1
+            )));
         }
         let next = bounds.and_then(|bounds| bounds.next).unwrap_or(0);
         let last =

@@ -111,7 +111,7 @@ impl Members {
             return Ok(Membership::default());
         }
         let Members { voters, nodes } = self;
-        Membership::new(voters, nodes).map_err(|error| DecodeError::new("a configuration", error.to_string()))
+        Membership::new(voters, nodes).map_err(|error| DecodeError::new("a group's membership", error.to_string()))
     }
 }
 

@@ -18,7 +18,12 @@ pub(super) fn read_head(log: &Log, group: GroupId) -> io::Result<Head> {
 /// Reads the id of a replica's entry at `index`.
 pub(super) async fn read_log_id(log: &Log, group: GroupId, index: u64) -> io::Result<LogId> {
     let read = log.read(group, index, index + 1).await.map_err(io::Error::other)?;
-    let entry = read.first().ok_or_else(|| io::Error::other("the last entry is not there"))?;
+    let entry = read.first().ok_or_else(|| {
+        io::Error::other(
+            "an expected entry is missing from the write-ahead log; \
+             see the steps for damaged files in docs/operations/storage.md",
+        )
+    })?;
     Ok(decode_entry(entry.index, &entry.payload).map_err(io::Error::other)?.log_id)
 }
 

@@ -105,7 +105,7 @@ impl Append {
         let wrong = |reason: &str| Err(DecodeError::new("entries from another replica", reason.to_owned()));
         let expected = self.previous.map_or(0, |previous| previous.index.saturating_add(1));
         if !self.entries.is_empty() && self.first != expected {
-            return wrong("they do not follow the entry before them");
+            return wrong("the entries do not continue from the previous index; report this as a bug");
         }
         let entries = (self.first..).zip(&self.entries).map(|(index, bytes)| decode_entry(index, bytes));
         let entries: Vec<Entry> = entries.collect::<Result<_, _>>()?;
@@ -114,7 +114,7 @@ impl Append {
         for entry in &entries {
             let leader = Some(entry.log_id.leader_id);
             if leader < before || leader > Some(vote.leader_id) {
-                return wrong("their leaders are not in order");
+                return wrong("the entries' leader terms are out of order; report this as a bug");
             }
             before = leader;
         }

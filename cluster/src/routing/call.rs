@@ -8,7 +8,7 @@ use proffer_engine::profile::slots::Slot;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{Instrument, debug_span};
 
-use super::{Answer, LeaderClient, Message, not_led};
+use super::{Answer, LeaderClient, Message};
 use crate::requests::LeaderLocation;
 use crate::types::error::Error;
 use crate::types::group::Group;
@@ -212,7 +212,7 @@ impl LeaderClient {
                     let answer = asking.instrument(span).await;
                     answer.and_then(|answer| answer.try_into().map_err(|_unexpected| Error::Unknown))
                 }
-                LeaderLocation::Nowhere => Err(not_led(&group.into().in_words())),
+                LeaderLocation::Nowhere => Err(Error::no_leader(&group.into().in_words())),
             };
             let error = match result {
                 Ok(answer) => return Ok(answer),
@@ -269,7 +269,9 @@ mod tests {
             (Retry::Idempotent, true, true),
             (Retry::Read, true, true),
         ] {
-            for (error, is_retried) in [(not_led("x"), if_not_led), (Error::Unknown, if_unknown), (BUSY, false)] {
+            for (error, is_retried) in
+                [(Error::no_leader("x"), if_not_led), (Error::Unknown, if_unknown), (BUSY, false)]
+            {
                 let expected = if is_retried { Ok(Wait::Leader) } else { Err(error.clone()) };
                 assert_eq!(attempts(retry).failed(error.clone(), LONG), expected, "{retry:?} after {error:?}");
                 assert_eq!(attempts(retry).failed(error.clone(), SHORT), Err(error), "{retry:?} near the deadline");
@@ -282,10 +284,10 @@ mod tests {
         let after_loss = |retry, error| {
             let mut attempts = attempts(retry);
             assert_eq!(attempts.failed(Error::Unknown, LONG), Ok(Wait::Leader));
-            assert_eq!(attempts.failed(not_led("x"), LONG), Ok(Wait::Leader));
+            assert_eq!(attempts.failed(Error::no_leader("x"), LONG), Ok(Wait::Leader));
             attempts.failed(error, SHORT).unwrap_err()
         };
-        for error in [not_led("x"), BUSY, Error::Expired, Error::Moved { into: CustomerId::new("ann") }] {
+        for error in [Error::no_leader("x"), BUSY, Error::Expired, Error::Moved { into: CustomerId::new("ann") }] {
             assert_eq!(after_loss(Retry::Idempotent, error.clone()), Error::Unknown);
             assert_eq!(after_loss(Retry::Read, error.clone()), error);
         }

@@ -21,7 +21,11 @@ impl Carrier for PeerCarrier {
         within: Duration,
     ) -> BoxFuture<'_, Result<RaftAnswer, Unreached>> {
         Box::pin(async move {
-            let no_way = || Unreached::Unreachable(format!("this node has no way to replica {to}"));
+            let no_way = || {
+                Unreached::Unreachable(format!(
+                    "this node is not connected to replica {to} yet; the node retries automatically"
+                ))
+            };
             let peers = self.0.load_full().ok_or_else(no_way)?;
             let body = codec::encode(&(to, message));
             let answer = peers.ask(host.node, Class::Raft, body, within).await;

@@ -129,13 +129,15 @@ impl Local {
         revision: Revision,
         deadline: Instant,
     ) -> Result<Arc<TenantView>, Error> {
-        let tenant = request.tenant().ok_or_else(|| Error::Invalid("a call needs a tenant".to_owned()))?;
+        let tenant = request
+            .tenant()
+            .ok_or_else(|| Error::Invalid("a forwarded call has no tenant; report this as a bug".to_owned()))?;
         if !self.inbox(shard)?.is_up() {
-            return Err(not_led("the customer's shard"));
+            return Err(Error::no_leader("the customer's shard"));
         }
         let arrival = self.views.wait_until(|views| views.revision_of(tenant) >= revision);
         if timeout_at(deadline.min(Instant::now() + REVISION_WAIT), arrival).await.is_err() {
-            return Err(not_led("the shard's leader lags behind the catalog"));
+            return Err(not_led("the shard's leader has not received the latest catalog yet; retry shortly"));
         }
         self.lease_holder.held_for(tenant, deadline).await?;
         self.views.tenant(tenant).ok_or_else(|| Error::UnknownTenant(tenant.to_string()))
@@ -262,7 +264,9 @@ impl Local {
         };
         task::spawn(async move {
             if offload::call(&*offload, Pool::Background, count).await.is_err() {
-                tracing::error!("could not explain a sampled decision");
+                tracing::error!(
+                    "explaining a sampled decision panicked, so the delivery statistics omit it; report this as a bug"
+                );
             }
         });
     }

@@ -65,7 +65,7 @@ pub(crate) struct Local {
     pub(crate) log: Arc<DecisionLog>,
     /// The delivery statistics of the decisions that this node made.
     pub(crate) delivery: Arc<Delivery>,
-    /// The configured console URL. See [`Config::console_url`](crate::types::config::Config::console_url).
+    /// The configured Studio URL. See [`Config::console_url`](crate::types::config::Config::console_url).
     pub(crate) console_url: Option<String>,
     pub(crate) large_answers: LargeAnswers,
     /// The last notice for the operator that the HTTP interface posted, with its time.
@@ -160,9 +160,9 @@ impl Local {
         let inbox = self.inbox(shard)?;
         match request {
             ShardRequest::Scan(scan, portion) => self.scan(inbox, scan, portion, deadline).await,
-            ShardRequest::Decide(_) | ShardRequest::State => {
-                Err(Error::Invalid("this is no request of the cluster to a shard".to_owned()))
-            }
+            ShardRequest::Decide(_) | ShardRequest::State => Err(Error::Invalid(
+                "a shard received an internal request of the wrong kind; report this as a bug".to_owned(),
+            )),
             _ => inbox.call(request, deadline).await?.into_answer(),
         }
     }

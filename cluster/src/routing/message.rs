@@ -106,7 +106,7 @@ pub(crate) enum Answer {
     /// The node's delivery statistics: the results of sampled decisions, by offer.
     Delivery(DeliveryReport),
     Days(DaysReport),
-    /// The URL of the node's console, if it serves one.
+    /// The URL of the node's Studio, if it serves one.
     Console(Option<String>),
     /// The progress of a group's replicas.
     Progress(Progress),
@@ -144,7 +144,7 @@ pub(crate) fn encode_answer(answer: Result<Answer, Error>) -> Vec<u8> {
 /// Decodes another node's answer or error. Unreadable bytes give [`Error::Unknown`].
 pub(super) fn decode_answer(bytes: &[u8]) -> Result<Answer, Error> {
     codec::decode("an answer of another node", bytes).unwrap_or_else(|error| {
-        tracing::warn!(%error, "another node's answer cannot be read");
+        tracing::warn!(%error, "could not decode another node's answer; check that all nodes run compatible releases");
         Err(Error::Unknown)
     })
 }

@@ -127,7 +127,9 @@ impl LeaderClient {
         body: Vec<u8>,
         deadline: Instant,
     ) -> Result<Vec<u8>, Error> {
-        let Some(peers) = self.peers.load_full() else { return Err(not_led("this node knows no others")) };
+        let Some(peers) = self.peers.load_full() else {
+            return Err(not_led("this node is not connected to other nodes yet; retry shortly"));
+        };
         // A large message takes the bulk lane, whatever its kind.
         let lane = lane.max(Lane::of(body.len()));
         let answer = peers.ask_on(node, lane, class, body, left(deadline)?).await;
@@ -192,10 +194,12 @@ fn left(deadline: Instant) -> Result<Duration, Error> {
 
 fn failed(unreached: Unreached) -> Error {
     match unreached {
-        Unreached::Unreachable(_) | Unreached::Busy => not_led("the node that leads cannot be reached"),
-        Unreached::TooLarge { bytes, max } => {
-            Error::Invalid(format!("the request of {bytes} bytes cannot be sent to another node: at most {max}"))
-        }
+        Unreached::Unreachable(_) | Unreached::Busy => not_led(
+            "the leader's node is unreachable or busy; retry, and check `proffer cluster status` if this persists",
+        ),
+        Unreached::TooLarge { bytes, max } => Error::Invalid(format!(
+            "the request has {bytes} bytes, but at most {max} can be forwarded to another node; send a smaller request"
+        )),
         Unreached::AnswerTooLarge | Unreached::Broken(_) | Unreached::TimedOut => Error::Unknown,
     }
 }

@@ -12,7 +12,7 @@ use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
 use super::message::Condition;
-use super::{Answer, LeaderClient, Message, Request, Retry, not_led};
+use super::{Answer, LeaderClient, Message, Request, Retry};
 use crate::catalog::planner;
 use crate::decision_log::Stream;
 use crate::decision_log::reading::{StreamRead, WantedTraces};
@@ -59,7 +59,7 @@ pub(crate) enum ToNode {
     Delivery(DeliveryQuery),
     /// Return the node's daily decision counts for a tenant.
     Days(TenantId),
-    /// Return the URL of the node's console.
+    /// Return the URL of the node's Studio.
     Console,
     /// Return the next records of one of the node's streams in the decision log.
     ReadLog(StreamRead),
@@ -85,7 +85,7 @@ impl Request for ToLeader {
 
     async fn serve(&self, client: &LeaderClient, group: Group, _deadline: Instant) -> Result<Answer, Error> {
         let local = &client.local;
-        let not_led = || not_led(&group.in_words());
+        let not_led = || Error::no_leader(&group.in_words());
         if !local.leads(group)? {
             return Err(not_led());
         }
@@ -98,7 +98,9 @@ impl Request for ToLeader {
                 let cut = local.groups.take_consistent_snapshot(group).await.ok_or_else(not_led)?;
                 // Reports are booked again only after the ledger was cut.
                 if group == Group::Meta && !local.meta.let_reports_go(backup, cut.term) {
-                    return Err(Error::unavailable("the backup took too long, or the catalog's leader changed"));
+                    return Err(Error::unavailable(
+                        "the backup took too long, or the catalog's leader changed; take the backup again",
+                    ));
                 }
                 local.snapshots.keep(backup, group, cut.pieces);
                 Ok(Answer::Cut { node: client.directory.own(), position: cut.position })
@@ -163,8 +165,9 @@ impl ToNode {
             ToNode::ReadLog(request) => {
                 let log = Arc::clone(&local.log);
                 let now = local.time();
-                let tenant =
-                    request.filter.tenant.clone().ok_or_else(|| Error::Invalid("a read needs a tenant".to_owned()))?;
+                let tenant = request.filter.tenant.clone().ok_or_else(|| {
+                    Error::Invalid("a request to read the decision log has no tenant; report this as a bug".to_owned())
+                })?;
                 let answer = local.background.run(&tenant, move || log.read(&request, now)).await?;
                 Ok(Answer::Log(answer, local.views.revision()))
             }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use proffer_engine::keys::ShardId;
 use tokio::sync::Notify;
 
-use super::{LeaderClient, not_led, soon};
+use super::{LeaderClient, soon};
 use crate::inbox::meta_request::MetaRequest;
 use crate::inbox::pending::{Pending, Served};
 use crate::inbox::shard_request::ShardRequest;
+use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::task;
 
@@ -46,7 +47,7 @@ async fn forward(leader_client: LeaderClient, shard: ShardId, pending: Box<Pendi
         leader_client.call(shard, &pending.request, soon()).await
     } else {
         // The sender of a read wants this node's own state.
-        Err(not_led("the shard"))
+        Err(Error::no_leader("the shard"))
     };
     pending.answer(result.map(Served::Answer));
 }

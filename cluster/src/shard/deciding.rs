@@ -140,7 +140,9 @@ impl ShardLeader {
             }
             // The answer to a call with an idempotency key is kept, so no retry could get the code. Batches make such calls.
             if awaits_code && call.trust == Trust::Key && call.idempotency.is_some() {
-                return Err(Error::unavailable("a personal code is free, but could not be fetched in time"));
+                return Err(Error::unavailable(
+                    "a personal promotion code is available, but could not be fetched in time; retry the call",
+                ));
             }
         }
         let Some(take) = take else {
@@ -181,7 +183,11 @@ impl ShardLeader {
 
     /// Logs a panic and resets the caches, which may be half written.
     pub(super) fn panicked(&mut self, what: &str) {
-        tracing::error!(shard = self.context.shard.0, what, "a request caused a panic; it is refused");
+        tracing::error!(
+            shard = self.context.shard.0,
+            what,
+            "a request caused a panic, and is refused; report this as a bug"
+        );
         self.caches = Caches::default();
     }
 }

@@ -53,8 +53,9 @@ impl ShardLeader {
         let in_force = self.context.views.load();
         let view = in_force.tenants.get(event.tenant());
         let view = view.ok_or_else(|| Error::UnknownTenant(event.tenant().to_string()))?;
-        let key =
-            call.idempotency.ok_or_else(|| Error::Invalid("what happened needs an idempotency key".to_owned()))?;
+        let key = call
+            .idempotency
+            .ok_or_else(|| Error::Invalid("an outcome or event requires an idempotency key".to_owned()))?;
         let id = ProfileId { tenant: view.tenant.clone(), customer: event.customer().clone() };
         let opt_out;
         let event = match event {
@@ -78,7 +79,7 @@ impl ShardLeader {
         let key = stored_key(key, leader, self.state.share());
         let op = guarded(|| self.plan_event(event, key, call.provenance(), view));
         if matches!(op, Err(Error::Poisonous)) {
-            self.panicked("planning what happened");
+            self.panicked("recording an outcome or event");
         }
         let (op, missed) = op?;
         self.escrow_client.want(&missed);
@@ -157,7 +158,10 @@ impl ShardLeader {
             CustomerEvent::Outcome(request) => request,
         };
         if request.outcome == REDEMPTION {
-            return Err(Error::Invalid("only the routes below /api/v1/redemptions record a redemption".to_owned()));
+            return Err(Error::Invalid(
+                "a redemption cannot be recorded as an ordinary outcome; use the routes under /api/v1/redemptions"
+                    .to_owned(),
+            ));
         }
         let word = view.catalog.outcomes().word(request.outcome);
         let Some(outcome) = word.and_then(|word| view.catalog.outcomes().get(word)) else {

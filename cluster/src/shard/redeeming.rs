@@ -46,7 +46,7 @@ impl ShardLeader {
         let at = &Moment { now, frame };
         let situation = Situation { snapshot: &view.snapshot, subject, escrow, learned, request, at };
         let planned = guarded(|| Ok(situation.plan_code(&call, (&view.catalog, &secret), binding)));
-        let answer = match planned.inspect_err(|_| self.panicked("judging a code"))? {
+        let answer = match planned.inspect_err(|_| self.panicked("checking a promotion code"))? {
             Ok((accepted, Some(op))) => return Ok(Step::Code(op, in_force.revision, Box::new(accepted))),
             Ok((accepted, None)) => ShardAnswer::Code(Box::new(Ok(accepted))),
             Err(Obstacle::Rejected(rejection)) => {
@@ -63,7 +63,9 @@ impl ShardLeader {
                 }
             }
             Err(Obstacle::CatalogBehind) => {
-                return Err(Error::unavailable("the shard's leader lags behind the catalog"));
+                return Err(Error::unavailable(
+                    "the shard's leader has not received the latest catalog yet; retry shortly",
+                ));
             }
             Err(Obstacle::OverBudget(spender)) => return Err(view.over_budget(spender)),
         };

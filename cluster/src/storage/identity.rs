@@ -111,16 +111,19 @@ pub fn first_replicas(shards: u16) -> impl Iterator<Item = (Group, u64)> {
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The disk failed.
-    #[error("cannot keep the disk's identity: {0}")]
+    #[error("cannot read or write the identity file: {0}")]
     Disk(#[from] DiskError),
     /// The offloaded disk operation was lost.
-    #[error("cannot keep the disk's identity: {0}")]
+    #[error("cannot read or write the identity file: {0}")]
     Lost(String),
     /// The identity file is corrupt.
-    #[error("the file {NAME} is corrupt: it does not say which disk this is")]
+    #[error(
+        "the file {NAME} is corrupt; \
+         start the node on an empty directory with --join, or restore a backup if no other node has the data"
+    )]
     Corrupt,
     /// The identity file is from another release or another program.
-    #[error("the file {NAME} cannot be read: {0}")]
+    #[error("the file {NAME} cannot be read: {0}; start the release that wrote this data directory")]
     Unreadable(#[from] DecodeError),
     /// An older build wrote the data directory. Holds its format number. Nothing was changed.
     #[error("the data has format {0}, and this build reads format {FORMAT}. Nothing was changed. {MIGRATION}")]
@@ -129,12 +132,16 @@ pub enum IdentityError {
     #[error("the data has format {0}, and this build reads format {FORMAT}: start the newer build that wrote it")]
     Newer(u8),
     /// The directory holds data but no identity file.
-    #[error("the file {NAME} is missing although {0} is there: this is not a whole data directory")]
+    #[error(
+        "the file {NAME} is missing, but the data directory contains {0}; check --data, or else start the node on an \
+         empty directory with --join, or restore a backup if no other node has the data"
+    )]
     Missing(String),
     /// Another node has seen a newer state of this disk.
     #[error(
-        "this data directory is an older copy, and would undo acknowledged writes: start the node on an empty directory, with --join or --nodes. \
-         Only if no node has newer data any more, delete the file `{STALE}` from this one"
+        "this data directory is an older copy, and would undo acknowledged writes; start the node on an empty \
+         directory, with --join or --nodes. If all newer data is permanently lost, delete the file `{STALE}` to use \
+         this copy"
     )]
     Stale,
 }
@@ -172,7 +179,7 @@ pub(crate) fn mark_stale(disk: &dyn Disk) -> Result<(), DiskError> {
 /// # Errors
 /// If the disk reports an error.
 pub fn remember(disk: &dyn Disk, identity: &DiskIdentity) -> Result<(), IdentityError> {
-    let encoded = codec::encode_stored("the disk's identity", &(FORMAT, identity.clone()));
+    let encoded = codec::encode_stored("the data directory's identity", &(FORMAT, identity.clone()));
     let crc = crc32c::crc32c(&encoded).to_le_bytes();
     match disk.create(TEMPORARY) {
         // A crash or a full disk has interrupted an earlier write.
@@ -210,7 +217,7 @@ fn read(disk: &dyn Disk) -> Result<DiskIdentity, IdentityError> {
         return Err(IdentityError::Corrupt);
     }
     match encoded {
-        [FORMAT, identity @ ..] => Ok(codec::decode("the disk's identity", identity)?),
+        [FORMAT, identity @ ..] => Ok(codec::decode("the data directory's identity", identity)?),
         [format @ ..FORMAT, ..] => Err(IdentityError::Older(*format)),
         [format, ..] => Err(IdentityError::Newer(*format)),
         [] => Err(IdentityError::Corrupt),
@@ -320,6 +327,6 @@ mod tests {
         disk.create("wal-00000000000000000001.log").unwrap();
         disk.remove(NAME).unwrap();
         let error = start(&disk, &SeededEntropy::new(1)).unwrap_err();
-        assert!(error.to_string().contains("missing although wal-"), "{error}");
+        assert!(error.to_string().contains("missing, but the data directory contains wal-"), "{error}");
     }
 }

@@ -14,16 +14,16 @@ use crate::types::limits::PEER_STEP_BYTES;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Ended {
     /// The peer closed the connection.
-    #[error("the other side closed the connection")]
+    #[error("the peer closed the connection")]
     Closed,
     /// A read or write failed.
     #[error("the connection broke: {0}")]
     Broken(#[from] io::Error),
     /// No data could be read or written for the given duration.
-    #[error("nothing was heard for {0:?}")]
+    #[error("the peer was silent for {0:?}")]
     Silent(Duration),
     /// The peer sent a frame that violates the protocol.
-    #[error("broken protocol: {0}")]
+    #[error("protocol error: {0}")]
     Breach(String),
     /// One of the two sides refused the connection.
     #[error("refused: {0}")]
@@ -50,7 +50,10 @@ impl FrameReader {
         self.exactly(&mut length).await?;
         let length = usize::try_from(u32::from_le_bytes(length)).unwrap_or(usize::MAX);
         if length > max {
-            return Err(Ended::Breach(format!("a frame of {length} bytes where {max} are allowed")));
+            return Err(Ended::Breach(format!(
+                "the peer sent a frame of {length} bytes, but the maximum is {max}; \
+                 check that all nodes run compatible releases"
+            )));
         }
         let mut frame = Vec::with_capacity(length.min(PEER_STEP_BYTES));
         while frame.len() < length {

@@ -42,7 +42,11 @@ pub(super) async fn introduce(
     let mut magic = [0; MAGIC.len()];
     reader.exactly(&mut magic).await?;
     if magic != MAGIC {
-        return Err(Ended::Breach("this is no port of proffer's nodes".to_owned()));
+        return Err(Ended::Breach(
+            "the address is not the peer port of a Proffer node; \
+             use the node's --peer address, and enable peer TLS on all nodes or on none"
+                .to_owned(),
+        ));
     }
     let mut answer = read_greeting(&mut reader).await?;
     if answer.0 == Greeting::Again {
@@ -52,8 +56,14 @@ pub(super) async fn introduce(
     }
     let hello = hello_of(answer)?;
     let judged = match expected {
-        Some(expected) if hello.node != expected => Err(format!("this is node {}, not {expected}", hello.node)),
-        Some(_) | None if hello.lane != lane => Err("this is the answer of another lane".to_owned()),
+        Some(expected) if hello.node != expected => Err(format!(
+            "the address belongs to node n{}, not n{expected}; \
+             check --advertise-peer, unless that node was just replaced",
+            hello.node
+        )),
+        Some(_) | None if hello.lane != lane => {
+            Err("the peer answered for the wrong kind of connection; report this as a bug".to_owned())
+        }
         Some(_) | None => check_identity(common, &hello)
             .and_then(|()| admit(common, &hello))
             .and_then(|()| common.registry.enter(&hello, Side::Ours)),
@@ -99,10 +109,18 @@ async fn meet(
         writer.write(NOT_HTTP.as_bytes()).await?;
         writer.flush().await?;
         writer.close().await?;
-        return Err(Ended::Breach("not a node of ours, perhaps a browser".to_owned()));
+        return Err(Ended::Breach(
+            "the client does not speak Proffer's peer protocol; \
+             send HTTP to the --listen address, and enable peer TLS on all nodes or on none"
+                .to_owned(),
+        ));
     }
     let check = |hello: &Hello| match &proof {
-        Some(proof) if !proof(&hello.address) => Err("its certificate is not for this address".to_owned()),
+        Some(proof) if !proof(&hello.address) => {
+            Err("the connecting node's certificate is not for its advertised address; \
+                 give it a --peer-cert that names that host"
+                .to_owned())
+        }
         Some(_) | None => check_identity(common, hello),
     };
     let mut hello = hello_of(read_greeting(reader).await?)?;
@@ -128,8 +146,13 @@ async fn meet(
             Ok(ticket) => Ok((hello, ticket)),
             Err(reason) => Err(Ended::Refused(format!("node {}: {reason}", hello.node))),
         },
-        Greeting::Refused => Err(Ended::Refused(format!("node {} says: {}", hello.node, reason_of(&body)))),
-        Greeting::Hello(_) | Greeting::Again => Err(Ended::Breach("no verdict on the hello".to_owned())),
+        Greeting::Refused => {
+            Err(Ended::Refused(format!("node {} refused the connection: {}", hello.node, reason_of(&body))))
+        }
+        Greeting::Hello(_) | Greeting::Again => Err(Ended::Breach(
+            "the peer neither accepted nor refused the handshake; check that all nodes run compatible releases"
+                .to_owned(),
+        )),
     }
 }
 
@@ -142,8 +165,10 @@ fn hello_of((greeting, body): (Greeting, Vec<u8>)) -> Result<Hello, Ended> {
         Greeting::Hello(introduction) => {
             Hello::read(introduction, body).map_err(|error| Ended::Breach(error.to_string()))
         }
-        Greeting::Refused => Err(Ended::Refused(format!("the other side says: {}", reason_of(&body)))),
-        Greeting::Accepted | Greeting::Again => Err(Ended::Breach("a verdict in place of a hello".to_owned())),
+        Greeting::Refused => Err(Ended::Refused(format!("the peer refused the connection: {}", reason_of(&body)))),
+        Greeting::Accepted | Greeting::Again => Err(Ended::Breach(
+            "the peer sent handshake messages out of order; check that all nodes run compatible releases".to_owned(),
+        )),
     }
 }
 
@@ -155,7 +180,7 @@ async fn refuse(writer: &mut FrameWriter, bytes: &[u8], reason: String) -> Ended
     };
     match telling.await {
         Ok(()) => Ended::Refused(reason),
-        Err(ended) => Ended::Refused(format!("{reason} (and could not say so: {ended})")),
+        Err(ended) => Ended::Refused(format!("{reason} (could not notify the peer: {ended})")),
     }
 }
 
@@ -164,7 +189,8 @@ fn check_identity(common: &Common, hello: &Hello) -> Result<(), String> {
     let (lowest, highest) = PROTOCOLS;
     if hello.lowest > highest || hello.highest < lowest {
         return Err(format!(
-            "protocol {lowest} to {highest} is spoken here, {} to {} there: these builds cannot share a cluster. {MIGRATION}",
+            "one node uses protocol {lowest} to {highest}, and the other {} to {}, so these builds cannot share a \
+             cluster. {MIGRATION}",
             hello.lowest, hello.highest
         ));
     }
@@ -172,22 +198,28 @@ fn check_identity(common: &Common, hello: &Hello) -> Result<(), String> {
     if let (Some(here), Some(there)) = (config.cluster, hello.cluster)
         && here != there
     {
-        return Err("two different clusters".to_owned());
+        return Err(
+            "the nodes belong to two different clusters; check their peer addresses and data directories".to_owned()
+        );
     }
     if hello.cluster.is_none() && hello.node != 0 {
-        return Err(format!("node {} says no cluster: an id is given by one", hello.node));
+        return Err(format!("the peer claims to be node n{}, but names no cluster; report this as a bug", hello.node));
     }
     if hello.address.len() > PEER_ADDRESS_BYTES_MAX || hello.about.len() > PEER_ABOUT_BYTES_MAX {
-        return Err("the hello is too long".to_owned());
+        return Err("the peer's handshake is too long; check the length of its advertised address".to_owned());
     }
     if hello.nonce == common.nonce {
         return Err(format!(
-            "the address leads to node {} itself. That is expected while it replaces a member at the same address",
+            "the address leads to node {} itself; \
+             this is expected while it replaces a member at the same address, otherwise check --advertise-peer",
             config.node
         ));
     }
     if hello.node == config.node {
-        return Err(format!("both are node {}: an id is given once", config.node));
+        return Err(format!(
+            "both nodes claim to be n{}; if one runs on a copied data directory, start it on an empty one",
+            config.node
+        ));
     }
     Ok(())
 }

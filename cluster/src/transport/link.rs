@@ -88,8 +88,8 @@ impl Node {
             }
             match timeout_at(deadline, states.changed()).await {
                 Ok(Ok(())) => {}
-                Ok(Err(_)) => return Err(Unreached::Unreachable("the node is closing".to_owned())),
-                Err(_) => return Err(Unreached::Unreachable("not connected yet".to_owned())),
+                Ok(Err(_)) => return Err(Unreached::Unreachable("the node is closing the connection".to_owned())),
+                Err(_) => return Err(Unreached::Unreachable("the peer is not connected yet".to_owned())),
             }
         }
     }
@@ -114,12 +114,12 @@ impl Drop for Node {
     fn drop(&mut self) {
         for link in [&self.control, &self.bulk] {
             link.task.abort();
-            link.state.send_replace(State::Down("the node is closing".to_owned()));
+            link.state.send_replace(State::Down("the node is closing the connection".to_owned()));
         }
     }
 }
 
-pub(super) const NO_ADDRESS: &str = "its address is not known";
+pub(super) const NO_ADDRESS: &str = "the peer's address is not known yet";
 
 /// The task that keeps one link up.
 struct Dialer {
@@ -168,7 +168,14 @@ impl Dialer {
             let may_be_starting =
                 created.elapsed() < Duration::from_millis(PEER_START_GRACE_MS) && !matches!(ended, Ended::Refused(_));
             if was_up || logged != reason && !may_be_starting {
-                tracing::warn!(node = self.node, lane = ?self.lane, address, reason, "a peer is not connected");
+                tracing::warn!(
+                    node = self.node,
+                    lane = ?self.lane,
+                    address,
+                    reason,
+                    "a peer is not connected, and this node keeps trying; \
+                     check that the peer is up and its --peer port is reachable"
+                );
                 logged.clone_from(&reason);
             }
             // After a sound connection calls wait for the next; otherwise there is no reason to hope.
@@ -251,7 +258,7 @@ impl Up<'_> {
 
 impl Drop for Up<'_> {
     fn drop(&mut self) {
-        self.requests.end("the node is closing");
+        self.requests.end("the node is closing the connection");
         self.tell(false);
     }
 }
@@ -279,7 +286,7 @@ pub(super) async fn ask_address(
     let met = match timeout_at(deadline, opening).await {
         Ok(Ok(met)) => met,
         Ok(Err(ended)) => return Err(Unreached::Unreachable(ended.to_string())),
-        Err(_) => return Err(Unreached::Unreachable(format!("nothing was heard from {address}"))),
+        Err(_) => return Err(Unreached::Unreachable(format!("{address} did not answer in time"))),
     };
     let requests = Requests::default();
     let conversation =

@@ -204,10 +204,10 @@ pub enum Unreached {
     #[error("unreachable: {0}")]
     Unreachable(String),
     /// One of the two nodes has too many requests in flight. The request was not started.
-    #[error("too much is under way already")]
+    #[error("too many requests to the peer are in progress; retry shortly")]
     Busy,
     /// The request is larger than a frame, and was not sent.
-    #[error("{bytes} bytes where {max} are allowed")]
+    #[error("the request has {bytes} bytes, but the maximum between nodes is {max}; send a smaller request")]
     TooLarge {
         /// The size of the request in bytes.
         bytes: usize,
@@ -215,13 +215,13 @@ pub enum Unreached {
         max: usize,
     },
     /// The request was handled, but its answer does not fit into a frame of the lane.
-    #[error("the answer is too large for its lane")]
+    #[error("the peer's answer exceeds the size limit between nodes; ask for less data")]
     AnswerTooLarge,
     /// The connection broke. The request may or may not have been handled.
     #[error("{0}")]
     Broken(String),
     /// The request timed out. It may or may not have been handled.
-    #[error("no answer in time")]
+    #[error("the peer did not answer in time; check its load and the network if this persists")]
     TimedOut,
 }
 

@@ -56,7 +56,10 @@ impl Outbox {
     pub(super) fn refuse(&self, id: u64, class: Class, why: Failure) -> Result<(), Ended> {
         let mut queues = self.lock();
         if queues.refusals >= PEER_REFUSALS_WAITING_MAX {
-            return Err(Ended::Breach(format!("{} refusals are not read", queues.refusals)));
+            return Err(Ended::Breach(format!(
+                "the peer keeps sending requests, but has left {} refusals unread; check its load",
+                queues.refusals
+            )));
         }
         queues.refusals += 1;
         queues.by_class[class as usize].push_back((id, Outgoing::Failed { why, slot: None }));

@@ -104,7 +104,10 @@ impl Seen {
         if !self.nodes.contains_key(&node) && self.nodes.len() >= PEER_NODES_SEEN_MAX {
             self.nodes.retain(|_, process| process.is_connected());
             if self.nodes.len() >= PEER_NODES_SEEN_MAX {
-                return Err(format!("{PEER_NODES_SEEN_MAX} nodes are connected"));
+                return Err(format!(
+                    "the maximum of {PEER_NODES_SEEN_MAX} nodes is already connected; \
+                     stop the nodes that are not members of the cluster"
+                ));
             }
         }
         let fresh =
@@ -118,10 +121,15 @@ impl Seen {
         }
         if process.is_connected() {
             if process.disk != hello.disk {
-                return Err(format!("node {node} is connected with another disk"));
+                return Err(format!(
+                    "node n{node} is already connected with a different data directory; stop one of the two processes"
+                ));
             }
             if process.boots == hello.boots {
-                return Err(format!("node {node} runs twice: its disk was doubled"));
+                return Err(format!(
+                    "node n{node} is running twice, because its data directory was copied; \
+                     stop the copy, and start it on an empty directory"
+                ));
             }
         }
         process.disconnect();
@@ -182,11 +190,11 @@ mod tests {
         assert!(is_replaced(&first));
         drop(first);
         let doubled = registry.enter(&hello(7, 3, 200), Side::Theirs).err().unwrap();
-        assert!(doubled.contains("doubled"), "{doubled}");
+        assert!(doubled.contains("running twice"), "{doubled}");
         let ours = registry.enter(&hello(7, 3, 200), Side::Ours).err().unwrap();
-        assert!(ours.contains("doubled"), "{ours}");
+        assert!(ours.contains("running twice"), "{ours}");
         let other = registry.enter(&hello(8, 9, 200), Side::Theirs).err().unwrap();
-        assert!(other.contains("another disk"), "{other}");
+        assert!(other.contains("different data directory"), "{other}");
         assert!(!is_replaced(&again));
         drop(again);
         registry.enter(&hello(7, 3, 200), Side::Theirs).expect("nobody is connected as this node");

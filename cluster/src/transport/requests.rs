@@ -40,7 +40,7 @@ impl Requests {
     /// Sends a request and waits for the answer. Dropping the future cancels the request on both nodes.
     pub(super) async fn ask(&self, class: Class, body: Vec<u8>, deadline: Instant) -> Result<Vec<u8>, Unreached> {
         let slot = self.load.take(class, body.len()).ok_or_else(|| match class {
-            Class::Raft => Unreached::Broken("too much is under way already".to_owned()),
+            Class::Raft => Unreached::Broken("too many requests to the peer are in progress; retry shortly".to_owned()),
             Class::Own | Class::Call => Unreached::Busy,
         })?;
         let (sender, answer) = oneshot::channel();
@@ -62,10 +62,14 @@ impl Requests {
             Ok(Ok(Err(Failure::Busy))) => Err(Unreached::Busy),
             Ok(Ok(Err(Failure::Late))) => Err(Unreached::TimedOut),
             Ok(Ok(Err(Failure::TooLarge))) => Err(Unreached::AnswerTooLarge),
-            Ok(Ok(Err(Failure::Lost))) => Err(Unreached::Broken("the other side lost the request".to_owned())),
+            Ok(Ok(Err(Failure::Lost))) => Err(Unreached::Broken(
+                "the peer dropped the request without an answer; check the peer's log".to_owned(),
+            )),
             Ok(Err(_)) => {
                 let reason = self.open().ended.clone();
-                Err(Unreached::Broken(reason.unwrap_or_else(|| "the connection ended".to_owned())))
+                Err(Unreached::Broken(
+                    reason.unwrap_or_else(|| "the connection ended before the peer answered".to_owned()),
+                ))
             }
         }
     }
@@ -77,7 +81,9 @@ impl Requests {
             Message::Failed { id, why } => (id, Err(why)),
             Message::Alive => return Ok(()),
             Message::Request { .. } | Message::Cancel { .. } => {
-                return Err(Ended::Breach("a request from the side that answers".to_owned()));
+                return Err(Ended::Breach(
+                    "the peer sent a request where only answers are allowed; report this as a bug".to_owned(),
+                ));
             }
         };
         if let Some(waiting) = self.open().waiting.remove(&id) {

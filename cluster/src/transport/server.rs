@@ -35,18 +35,29 @@ pub(super) async fn accept(common: Arc<Common>, service: Arc<dyn Service>, nodes
         let Caller { stream, from, proof } = match accepted {
             Ok(caller) => caller,
             Err(error) => {
-                tracing::warn!(%error, "a peer's connection was not accepted");
+                tracing::warn!(
+                    %error,
+                    "could not accept a peer's connection; \
+                     the node retries, but check its limit of open files if this persists"
+                );
                 tokio::time::sleep(Duration::from_millis(PEER_ACCEPT_PAUSE_MS)).await;
                 continue;
             }
         };
         let is_full = connections.len() >= PEER_CONNECTIONS_MAX;
         let Ok(stranger) = Arc::clone(&strangers).try_acquire_owned() else {
-            refusals.note(from, "too many connections do not say who they are");
+            refusals.note(
+                from,
+                "too many connections to the peer port have not finished their handshake; \
+                 allow only the cluster's nodes to reach that port",
+            );
             continue;
         };
         if is_full {
-            refusals.note(from, "too many connections are open");
+            refusals.note(
+                from,
+                "too many connections to the peer port are open; allow only the cluster's nodes to reach that port",
+            );
             continue;
         }
         let common = Arc::clone(&common);

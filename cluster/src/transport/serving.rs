@@ -76,9 +76,9 @@ impl Serving {
                 Ok(())
             }
             Message::Alive => Ok(()),
-            Message::Answer { .. } | Message::Failed { .. } => {
-                Err(Ended::Breach("an answer from the side that asks".to_owned()))
-            }
+            Message::Answer { .. } | Message::Failed { .. } => Err(Ended::Breach(
+                "the peer sent an answer where only requests are allowed; report this as a bug".to_owned(),
+            )),
         }
     }
 
@@ -92,7 +92,11 @@ impl Serving {
         };
         let (handle, registration) = AbortHandle::new_pair();
         match self.working().entry(id) {
-            Entry::Occupied(_) => return Err(Ended::Breach(format!("request {id} is under way already"))),
+            Entry::Occupied(_) => {
+                return Err(Ended::Breach(format!(
+                    "the peer reused the id {id} of a request in progress; report this as a bug"
+                )));
+            }
             Entry::Vacant(place) => {
                 place.insert(Work { class, slot, handle });
             }

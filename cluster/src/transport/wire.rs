@@ -91,8 +91,13 @@ pub(super) fn pack<H: Encode>(head: &H, body: &[u8]) -> Vec<u8> {
 
 /// Splits a frame, without its length prefix, into the decoded head and the body.
 pub(super) fn unpack<H: Decode<()>>(mut frame: Vec<u8>) -> Result<(H, Vec<u8>), DecodeError> {
-    const WHAT: &str = "a frame of another node";
-    let short = || DecodeError::new(WHAT, "it ends in its head".to_owned());
+    const WHAT: &str = "a peer's frame";
+    let short = || {
+        DecodeError::new(
+            WHAT,
+            "the frame's header is truncated; check that all nodes run compatible releases".to_owned(),
+        )
+    };
     let end = 1 + usize::from(*frame.first().ok_or_else(short)?);
     let head = codec::decode(WHAT, frame.get(1..end).ok_or_else(short)?)?;
     frame.drain(..end);
@@ -118,10 +123,14 @@ impl Hello {
 
     /// Decodes a hello from an introduction and the body that follows it.
     pub(super) fn read(introduction: Introduction, mut body: Vec<u8>) -> Result<Hello, DecodeError> {
-        let wrong = |reason: &str| DecodeError::new("a hello", reason.to_owned());
+        let wrong = |reason: &str| DecodeError::new("a peer's handshake", reason.to_owned());
         let address_bytes = usize::from(introduction.address_bytes);
-        let address = body.get(..address_bytes).ok_or_else(|| wrong("it ends in its address"))?;
-        let address = str::from_utf8(address).map_err(|_| wrong("its address is no text"))?.to_owned();
+        let address = body
+            .get(..address_bytes)
+            .ok_or_else(|| wrong("the peer's address is truncated; check that all nodes run compatible releases"))?;
+        let address = str::from_utf8(address)
+            .map_err(|_| wrong("the peer's address is not valid UTF-8; check that all nodes run compatible releases"))?
+            .to_owned();
         body.drain(..address_bytes);
         Ok(Hello {
             lowest: introduction.lowest,

@@ -42,7 +42,7 @@ pub struct Config {
     pub peer_address: String,
     /// The address of this node's HTTP interface, given to callers that ask where a node is.
     pub http_address: String,
-    /// The URL of this node's console, if it serves one.
+    /// The URL of this node's Studio, if it serves one.
     pub console_url: Option<String>,
     /// The node's failure zone. The replicas of a shard are spread across zones.
     pub zone: String,
@@ -104,11 +104,11 @@ impl Config {
     pub(crate) fn check(&self) -> Result<(), StartError> {
         match &self.begin {
             Begin::Bootstrap { shards } if !(1..=SHARDS_MAX).contains(shards) => {
-                Err(StartError::Config(format!("shards must be from 1 to {SHARDS_MAX}, not {shards}")))
+                Err(StartError::Config(format!("--shards must be from 1 to {SHARDS_MAX}, but is {shards}")))
             }
-            Begin::Join(addresses) if addresses.is_empty() => {
-                Err(StartError::Config("to join a cluster takes the address of one of its nodes".to_owned()))
-            }
+            Begin::Join(addresses) if addresses.is_empty() => Err(StartError::Config(
+                "--join requires the peer address of at least one node of the cluster".to_owned(),
+            )),
             Begin::Bootstrap { .. } | Begin::Join(_) | Begin::Neither => Ok(()),
         }
     }

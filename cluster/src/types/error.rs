@@ -38,13 +38,16 @@ pub enum Error {
     #[error("{0}")]
     Invalid(String),
     /// The idempotency key was used with another body.
-    #[error("the idempotency key was used for another request")]
+    #[error("the idempotency key was used for another request; use a new key for each new request")]
     KeyReused,
     /// The profile holds the maximum number of idempotency keys. Keys are never evicted before they expire.
-    #[error("too many idempotency keys of decisions are remembered for this customer")]
+    #[error("this customer has too many recent decisions with an idempotency key; retry after older keys have expired")]
     KeysFull,
     /// The tenant's share of a table is full.
-    #[error("the quota {} has no room for this: see GET /api/v1/usage, and ask an operator to raise it", .0.as_str())]
+    #[error(
+        "this call would exceed the tenant's quota {}; see GET /api/v1/usage, and ask an operator to raise it",
+        .0.as_str()
+    )]
     QuotaExceeded(ShardTable),
     /// The call needs more steps than its work budget has.
     #[error("{message}")]
@@ -69,16 +72,19 @@ pub enum Error {
         retry_after_ms: u64,
     },
     /// This node does not lead the group that the call needs. The call had no effect.
-    #[error("not led here: {reason}")]
+    #[error("temporarily unavailable: {reason}")]
     NotLed {
-        /// A description of what this node does not lead.
+        /// The reason why no leader served the call, and the remedy.
         reason: String,
     },
     /// The deadline passed before the call started.
-    #[error("the deadline passed before the call was begun")]
+    #[error("the call timed out before it started, and had no effect; retry it")]
     Expired,
     /// The deadline passed, or the leader was lost, while the call was under way.
-    #[error("it is not known whether the call took effect")]
+    #[error(
+        "the call timed out or was interrupted, and may have taken effect; \
+         retry with the same idempotency key, or check the result before you retry"
+    )]
     Unknown,
     /// A bulk write was not applied completely.
     #[error("applied {applied} of {asked}: {cause}")]
@@ -94,7 +100,7 @@ pub enum Error {
         cause: Box<Error>,
     },
     /// The customer's profile was merged into another. The call had no effect; repeat it for the other customer.
-    #[error("the profile was merged into {:?}", into.0)]
+    #[error("the profile was merged into {:?}; use that customer id instead", into.0)]
     Moved {
         /// The customer whose profile now holds the merged data.
         into: CustomerId,
@@ -103,16 +109,16 @@ pub enum Error {
     #[error("{0}")]
     Unmergeable(String),
     /// Applying the command panics, so the command was not written to the log.
-    #[error("the command cannot be applied (a fault of this program, reported in its log)")]
+    #[error("the call failed because of a bug in Proffer; report it with the node's log")]
     Poisonous,
     /// The call was served, but its result is larger than a node can send to another.
-    #[error("the answer is too large to come from another node")]
+    #[error("the call was processed, but its response is too large to send between nodes; ask for less data")]
     AnswerTooLarge,
     /// An order or refund does not fit the customer's earlier orders.
     #[error(transparent)]
     Order(OrderError),
     /// The shard does not hold a slot that the call needs, because slots are moving. The call had no effect.
-    #[error("the customer's data is moving to another shard (epoch {epoch})")]
+    #[error("the customer's data is moving to another shard (epoch {epoch}); retry shortly")]
     WrongShard {
         /// The epoch of the shard's last handover.
         epoch: u64,
@@ -125,10 +131,17 @@ impl Error {
         Error::Unavailable { reason: reason.into(), retry_after_ms: RETRY_AFTER_START_MS }
     }
 
+    /// Returns an [`Error::NotLed`] for the group that `group` describes, such as "the catalog".
+    pub(crate) fn no_leader(group: &str) -> Error {
+        let advice = "retry, and check that a majority of its nodes is up if this persists";
+        Error::NotLed { reason: format!("{group} has no reachable leader; {advice}") }
+    }
+
     pub(crate) fn over_budget(catalog: &TenantCatalog, spender: Spender, steps: u32) -> Error {
         let (rule, words) = catalog.describe_spender(spender);
         let message = format!(
-            "this takes more than its work budget of {steps} steps, mostly for {words} ({rule}): simplify that, or send shorter lists and texts"
+            "the call exceeds its work budget of {steps} steps, mostly for {words} ({rule}); \
+             simplify that, or send shorter lists and texts"
         );
         Error::OverBudget { rule, message }
     }
@@ -233,7 +246,11 @@ fn decode_error<D: Decoder>(from: &mut D, may_be_partial: bool) -> Result<Error,
         17 => Error::AnswerTooLarge,
         18 => Error::Order(Decode::decode(from)?),
         19 => Error::WrongShard { epoch: Decode::decode(from)? },
-        _ => return Err(DecodeError::Other("an unknown kind of error, or a partial failure inside another")),
+        _ => {
+            return Err(DecodeError::Other(
+                "a peer sent an unknown or nested kind of error; check that all nodes run compatible releases",
+            ));
+        }
     })
 }
 
@@ -252,7 +269,10 @@ pub enum StartError {
         reason: String,
     },
     /// A snapshot has valid checksums, but this release cannot decode it. The data is left as it is.
-    #[error("cannot recover {what}, perhaps because a newer release wrote it: {reason}")]
+    #[error(
+        "cannot recover {what}, perhaps because a newer release wrote it: {reason}; \
+         start the release that wrote this data directory"
+    )]
     Undecodable {
         /// The group whose snapshot cannot be decoded.
         what: String,
@@ -265,7 +285,7 @@ pub enum StartError {
     )]
     DiskFull,
     /// The cluster did not admit the node.
-    #[error("cannot join: {reason}")]
+    #[error("cannot join the cluster: {reason}")]
     Join {
         /// The reason why the node was not admitted.
         reason: String,

@@ -49,7 +49,14 @@ pub struct Violation {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the {} invariant is violated in {}: {}", self.invariant.name(), self.group.in_words(), self.details)
+        write!(
+            f,
+            "the {} invariant is violated in {}: {}; \
+             see ProfferInvariantViolated in docs/operations/runbooks.md, and report this bug",
+            self.invariant.name(),
+            self.group.in_words(),
+            self.details
+        )
     }
 }
 
@@ -132,8 +139,10 @@ mod tests {
         assert_eq!(
             violations.findings(),
             [
-                "the escrow invariant is violated in shard 1: first",
-                "the escrow invariant is violated in shard 2: third"
+                "the escrow invariant is violated in shard 1: first; \
+                 see ProfferInvariantViolated in docs/operations/runbooks.md, and report this bug",
+                "the escrow invariant is violated in shard 2: third; \
+                 see ProfferInvariantViolated in docs/operations/runbooks.md, and report this bug"
             ]
         );
     }

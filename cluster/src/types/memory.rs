@@ -37,7 +37,9 @@ impl Memory {
 
     /// Returns a sentence for operators if memory is low.
     pub(crate) fn trouble(&self) -> Option<String> {
-        (self.pressure() == Pressure::Low)
-            .then(|| "low on memory: the shards that this node leads accept no new customers or data".to_owned())
+        (self.pressure() == Pressure::Low).then(|| {
+            "low on memory: the shards that this node leads accept no new customers or data; add memory or nodes"
+                .to_owned()
+        })
     }
 }

@@ -196,7 +196,11 @@ impl ShardMap {
             (MapStep::Finish, Some(Handover { is_received: true, .. }), _) if epoch == self.epoch => {
                 self.handover = None
             }
-            _ => return Err(format!("this is not the next step of handover {epoch}")),
+            _ => {
+                return Err(format!(
+                    "a step of the hash slot move {epoch} is outdated or out of order; the node retries automatically"
+                ));
+            }
         }
         Ok(())
     }

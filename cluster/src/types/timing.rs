@@ -61,7 +61,7 @@ impl Timing {
     /// Returns the message that explains why a node with the profile `other` cannot join nodes with this profile.
     pub(crate) fn unlike(self, other: Timing) -> String {
         format!(
-            "it runs with timing profile {other}, this cluster's nodes with {self}: start all with the same --timing"
+            "the node uses timing profile {other}, but the cluster uses {self}; start all nodes with the same --timing"
         )
     }
 }

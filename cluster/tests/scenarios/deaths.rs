@@ -127,7 +127,7 @@ async fn three_deaths_within_a_minute_end_the_node() {
     }
     let reasons = node.fatal.reasons();
     assert_eq!(reasons.len(), 1);
-    assert!(reasons[0].contains("shard-00 died 3 times"), "{reasons:?}");
+    assert!(reasons[0].contains("shard-00 failed 3 times"), "{reasons:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -138,7 +138,7 @@ async fn a_recovery_that_panics_ends_the_node() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     let reasons = node.fatal.reasons();
     assert_eq!(reasons.len(), 1);
-    assert!(reasons[0].contains("recovering shard-00"), "{reasons:?}");
+    assert!(reasons[0].contains("could not recover shard-00"), "{reasons:?}");
 }
 
 #[tokio::test(start_paused = true)]

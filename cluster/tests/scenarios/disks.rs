@@ -115,7 +115,7 @@ async fn what_no_sound_snapshot_and_no_log_holds_is_missed_at_every_start() {
     }
     for name in ["first", "second"] {
         let error = try_node(&disk, name).await.unwrap_err().to_string();
-        assert!(error.contains("there is no sound snapshot"), "{error}");
+        assert!(error.contains("no valid snapshot"), "{error}");
     }
 }
 
@@ -321,7 +321,7 @@ async fn a_snapshot_ahead_of_its_log_is_gone_on_from_in_memory_only() {
     disk.cut_power(|_, _| 0);
     let strict = Kept::on(&Arc::new(disk.copy()), LogOptions::default()).await;
     let error = strict.shard(0).await.err().unwrap().to_string();
-    assert!(error.contains("a part of it is missing"), "{error}");
+    assert!(error.contains("a part of the write-ahead log is missing"), "{error}");
     for lives in 0..3 {
         let node = Kept::on(&disk, memory).await;
         let (bare, propose) = node.shard(0).await.unwrap();

@@ -52,7 +52,10 @@ async fn replicas_are_compared_while_calls_go_on_and_a_node_that_is_gone_is_told
     let gone = cluster.node(3).report().node;
     cluster.crash(3, false).await;
     let findings = cluster.node(1).diagnose(later()).await.findings();
-    assert!(findings.contains(&format!("n{gone} does not answer")), "{findings:?}");
+    assert!(
+        findings.contains(&format!("n{gone} does not answer; check that the node is running and reachable")),
+        "{findings:?}"
+    );
     assert!(!findings.iter().any(|finding| finding.contains("differs from the other replicas")), "{findings:?}");
 }
 

@@ -351,7 +351,7 @@ async fn a_node_knows_of_itself_and_of_each_of_its_starts() {
     assert_eq!(first.node(1).unwrap().info.boots, 1);
     assert_eq!(first.replicas_of(1).count(), 3);
     let refused = handle.operate(Operation::Drain { node: 1 }, soon()).await.unwrap().unwrap_err();
-    assert!(refused.contains("only one"), "{refused}");
+    assert!(refused.contains("only node left"), "{refused}");
     handle.shutdown().await;
     let handle = node(&disk, 2, "roster-again").await;
     while handle.roster().node(1).is_none_or(|record| record.info.boots < 2) {

@@ -158,7 +158,7 @@ async fn a_shard_goes_on_from_what_is_left_of_it_and_its_lost_majority_serves_no
         }
     });
     let refused = refused.await.expect("it says what is lost");
-    assert!(refused.contains("is lost"), "{refused}");
+    assert!(refused.contains("are lost"), "{refused}");
     assert_eq!(entry.roster().generation(Group::Shard(loss.shard)), 0, "nothing was done");
     let read = entry.budget(&tenant(), key_of(entry, "one"), false, soon()).await.unwrap();
     let account = &read.accounts[0];
@@ -168,7 +168,7 @@ async fn a_shard_goes_on_from_what_is_left_of_it_and_its_lost_majority_serves_no
     let linearizable = entry.budget(&tenant(), key_of(entry, "one"), true, soon()).await;
     assert!(linearizable.is_err_and(|error| error.retryable()), "nobody knows what it would say");
     let words = cluster.recover(loss.lost).await;
-    assert!(words.iter().any(|words| words.contains("begins anew")), "{words:?}");
+    assert!(words.iter().any(|words| words.contains("is recovered on")), "{words:?}");
     let again = entry.recover(loss.shard, true, "me".to_owned(), soon()).await;
     assert!(!matches!(again, Ok(Ok(_))), "it has its majority: {again:?}");
 
@@ -366,7 +366,7 @@ async fn one_disk_of_three_is_made_all_there_is_of_the_cluster_and_sells_nothing
     let node = cluster.node(2).report().node;
     let disk = Arc::new(disk);
     let refused = alone(&disk, false).await.unwrap_err().to_string();
-    assert!(refused.contains("--accept-loss") && refused.contains("is lost"), "{refused}");
+    assert!(refused.contains("--accept-loss") && refused.contains("would be lost"), "{refused}");
     // However often the power goes before it is done, it is done over.
     let mut disk = disk;
     for calls in (0..).step_by(7) {
@@ -405,5 +405,5 @@ async fn one_disk_of_three_is_made_all_there_is_of_the_cluster_and_sells_nothing
     let held: u64 = account.shards.iter().map(|shard| shard.free + shard.reserved + shard.spent as u64).sum();
     assert_eq!((account.pool, account.in_flight, held), (0, 0, LIMIT), "{report:?}");
     let stranger = Arc::new(MemoryDisk::new());
-    assert!(alone(&stranger, true).await.unwrap_err().to_string().contains("no cluster"));
+    assert!(alone(&stranger, true).await.unwrap_err().to_string().contains("does not belong to a cluster"));
 }

@@ -211,7 +211,7 @@ async fn nodes_that_join_get_replicas_and_leaderships_and_give_them_back_when_dr
     bench.operate(Operation::Drain { node: three }).unwrap();
     bench.pass(5, &[]).await;
     let words = bench.operate(Operation::Remove { node: three, reduce_redundancy: false }).unwrap();
-    assert!(words.contains("removed"), "{words}");
+    assert!(words.contains("removing node"), "{words}");
     bench.pass(2, &[]).await;
     assert_eq!(bench.roster().nodes().map(|(node, _)| node).collect::<Vec<_>>(), [1, two, four]);
     let mut back = bench.ask_to_join(says(103, 2));
@@ -259,8 +259,8 @@ async fn a_leadership_that_was_transferred_stays_until_all_is_leveled() {
     assert!(words.contains("leaderships"), "{words}");
     bench.pass(1, &[]).await;
     assert!(bench.led_by(two).len() <= 2);
-    assert!(bench.operate(Operation::Rebalance).unwrap().contains("even"));
-    assert!(bench.operate(transfer(99)).unwrap_err().contains("no shard-99"));
+    assert!(bench.operate(Operation::Rebalance).unwrap().contains("already balanced"));
+    assert!(bench.operate(transfer(99)).unwrap_err().contains("shard-99 does not exist"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -125,7 +125,14 @@ async fn a_log_that_goes_back_is_a_violation_and_changes_nothing() {
         bench.leader.install(state, at(0)).unwrap_err().details,
         "the applied index must be at least 1, but is 0"
     );
-    assert!(bench.leader.install(ShardState::new(), at(9)).unwrap_err().details.starts_with("the fence"));
+    assert!(
+        bench
+            .leader
+            .install(ShardState::new(), at(9))
+            .unwrap_err()
+            .details
+            .starts_with("the shard's minimum catalog revision")
+    );
     assert_eq!((bench.leader.state().fence(), bench.leader.state().profile_count()), (fence, 0));
 }
 
@@ -136,6 +143,6 @@ async fn an_entry_without_its_outcomes_is_a_violation_and_answers_nobody() {
     bench.run_batch();
     let committed = Committed { position: Position { leader: LED, index: 1 }, results: Vec::new() };
     let violation = bench.leader.proposed(Proposed::Applied(committed)).unwrap_err();
-    assert_eq!(violation.details, "an entry of 1 commands has 0 outcomes");
+    assert_eq!(violation.details, "a log entry with 1 commands produced 0 results");
     assert!(effects(&mut bench).is_empty());
 }

@@ -468,7 +468,7 @@ async fn a_decision_waits_for_a_personal_code_for_as_long_as_grants_arrive() {
     }
     let got = callers.map(|caller| caller.decided().decision.propositions.len());
     assert_eq!(got, [1, 1, 1, 0]);
-    assert!(mailed.error().to_string().contains("personal code"), "a kept answer must not lack a free code");
+    assert!(mailed.error().to_string().contains("personal promotion code"), "a kept answer must not lack a free code");
 }
 
 #[tokio::test(start_paused = true)]

@@ -63,7 +63,7 @@ fn a_restore_says_what_it_undoes_and_why_it_refuses_a_directory() {
     run_in(root.path(), &node, "create backup");
     for (directory, words) in [
         ("new", &["WARNING: keys that were revoked", "WARNING: emergency exclusions"][..]),
-        ("new", &["cannot restore into new: the directory is not empty"]),
+        ("new", &["cannot restore into new: the data directory is not empty"]),
         ("live", &["cannot restore into live: live is in use", "stop the node"]),
     ] {
         let output = run_in(root.path(), &node, &format!("restore backup --data {directory}"));

@@ -94,7 +94,7 @@ fn whoever_would_open_or_close_a_cluster_by_entering_it_does_not_get_in() {
     let open = &["--dev"][..];
     let closed = &["--bootstrap", "--admin-key-file", &file][..];
     for (name, founded, entered, expected) in
-        [("a", open, &[][..], "--admin-key-file"), ("b", closed, open, "without it")]
+        [("a", open, &[][..], "--admin-key-file"), ("b", closed, open, "without --dev")]
     {
         let port = ReservedPort::new().expect("there is a port");
         let peer = port.address.to_string();

@@ -85,10 +85,10 @@ async fn shards_whose_majority_is_gone_with_its_disks_go_on_from_what_is_left_an
     cluster(&entry, &["wait", "--timeout", "2"], Some(&format!("{} is down", lost[0]))).await;
     for shard in &gone {
         let output = cluster(&entry, &["recover", "--shard", shard], Some("--accept-loss")).await;
-        assert!(output.contains("is lost"), "{output}");
+        assert!(output.contains("are lost"), "{output}");
         let output = cluster(&entry, &["recover", "--shard", shard, "--accept-loss", "--output", "json"], None).await;
         let output: Value = serde_json::from_str(&output).expect("it is JSON");
-        assert!(output["message"].as_str().is_some_and(|words| words.contains("begins anew")), "{output}");
+        assert!(output["message"].as_str().is_some_and(|words| words.contains("is recovered on")), "{output}");
     }
     let output = cluster(&entry, &["shards"], None).await;
     assert!(output.contains("was force-recovered by"), "{output}");

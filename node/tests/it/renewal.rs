@@ -79,7 +79,7 @@ async fn renewed(cluster: &Nodes) {
         for number in cluster.running() {
             remarks.insert(number, cluster.remarks(number).await);
         }
-        let is_renewing = remarks.values().flatten().any(|remark| remark.contains("being renewed"));
+        let is_renewing = remarks.values().flatten().any(|remark| remark.contains("being rebuilt"));
         let groups = cluster.cluster(0, "/cluster/shards").await;
         let rows = groups["shards"].as_array().expect("rows").clone();
         let is_whole = |row: &Value| row["voters"].as_array().map(Vec::len) == Some(NODES) && row["target"].is_null();

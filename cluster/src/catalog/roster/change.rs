@@ -35,24 +35,35 @@ impl Roster {
     /// Admits a new node, or records the restart of a known one. Returns its node id and the id of its meta replica.
     pub(crate) fn enroll(&mut self, info: &NodeInfo, shards: u16, index: u64) -> Result<(u64, u64), String> {
         if let Some((node, _)) = self.removed.iter().find(|(_, disk)| **disk == info.disk) {
-            return Err(format!("this disk was node n{node}, which was removed: begin with an empty directory"));
+            return Err(format!(
+                "this data directory belongs to node n{node}, which was removed; \
+                 start the node on an empty directory to join as a new node"
+            ));
         }
         let Some(node) = self.node_of_disk(info.disk) else {
             return self.admit(info, shards, index);
         };
         check(info, self.nodes.len() == 1)?;
         let replica = self.replica_on(Group::Meta, node);
-        let replica = replica.ok_or_else(|| format!("node n{node} is being removed"))?;
+        let replica = replica.ok_or_else(|| {
+            format!(
+                "node n{node} is being removed from the cluster; to join again, start it on an empty data directory"
+            )
+        })?;
         let record = self.nodes.get_mut(&node).expect("found by its disk");
         let last = record.info.boots;
         if info.boots < last {
             return Err(format!(
-                "this is an older copy of the disk of node n{node}: it says start {}, and start {last} is known",
+                "this data directory is an older copy of the disk of node n{node}: it records {} starts, but the \
+                 cluster has seen {last}; start the node on an empty directory to join as a new node",
                 info.boots
             ));
         }
         if info.boots == last && record.info != *info {
-            return Err(format!("start {last} of node n{node} is known with other addresses: its disk was copied"));
+            return Err(format!(
+                "start {last} of node n{node} is already registered with other addresses, so its data directory was \
+                 copied; start the node on an empty directory to join as a new node"
+            ));
         }
         if info.boots > last {
             self.successors.remove(&node);
@@ -68,7 +79,7 @@ impl Roster {
         let record = NodeRecord { info: info.clone(), standing: NodeStanding::Up };
         if self.nodes.is_empty() && self.last_id == 0 {
             if shards == 0 {
-                return Err("the cluster is not founded yet".to_owned());
+                return Err("the cluster has not been created yet; retry once its first node has started".to_owned());
             }
             self.nodes.insert(FOUNDER, record);
             for (group, replica) in first_replicas(shards) {
@@ -81,7 +92,7 @@ impl Roster {
             return Ok((FOUNDER, FIRST_REPLICA));
         }
         if self.nodes.len() >= NODES_MAX {
-            return Err(format!("there are {NODES_MAX} nodes, which is the most"));
+            return Err(format!("the cluster already has the maximum of {NODES_MAX} nodes; remove a node first"));
         }
         let node = self.next_node_id();
         let replica = self.next_id(index);
@@ -106,16 +117,22 @@ impl Roster {
         index: u64,
     ) -> Result<(), String> {
         if !self.groups.contains_key(&group) {
-            return Err(format!("there is no {group}"));
+            return Err(format!("{group} does not exist; `proffer cluster shards` lists the shards"));
         }
         if let Some(unknown) = voters.iter().chain(learners).find(|node| !self.nodes.contains_key(node)) {
-            return Err(format!("there is no node n{unknown}"));
+            return Err(format!("node n{unknown} does not exist; `proffer cluster status` lists the nodes"));
         }
         if voters.is_empty() || !voters.is_disjoint(learners) {
-            return Err(format!("{group} cannot have voters on {voters:?} and learners on {learners:?}"));
+            return Err(format!(
+                "invalid placement for {group}: the voters {voters:?} are empty or overlap the learners {learners:?}; \
+                 report this as a bug"
+            ));
         }
         if let Some(leader) = leader.filter(|leader| !voters.contains(leader)) {
-            return Err(format!("node n{leader} has no voter of {group}"));
+            return Err(format!(
+                "node n{leader} is not a voter of {group}; \
+                 choose one of the voters that `proffer cluster shards` lists"
+            ));
         }
         let mut replicas = |nodes: &BTreeSet<u64>| nodes.iter().map(|node| self.place(group, *node, index)).collect();
         let target = Members { voters: replicas(voters), learners: replicas(learners) };
@@ -146,7 +163,10 @@ impl Roster {
         given_up: &BTreeMap<Group, u64>,
         index: u64,
     ) -> Result<(u64, u64), String> {
-        let node = self.node_of_disk(disk).ok_or("no node of the cluster has this disk")?;
+        let node = self.node_of_disk(disk).ok_or(
+            "this data directory does not belong to any node of the cluster; \
+             start the node on an empty directory to join as a new node",
+        )?;
         let mut replaced = 0;
         let mut alone = None;
         for (old, group) in self.given_up(node, given_up).collect::<Vec<_>>() {
@@ -168,10 +188,21 @@ impl Roster {
             replaced += 1;
         }
         match (replaced, alone) {
-            (0, Some((group, old))) => Err(format!("{group} has no voter but replica {old}, which was given up")),
+            (0, Some((group, old))) => Err(format!(
+                "the discarded replica {old} was the only voter of {group}, so it cannot be rebuilt; \
+                 see docs/operations/recovery.md"
+            )),
             (_, _) => {
                 let replica = self.replica_on(Group::Meta, node);
-                Ok((node, replica.ok_or_else(|| format!("node n{node} is being removed"))?))
+                Ok((
+                    node,
+                    replica.ok_or_else(|| {
+                        format!(
+                            "node n{node} is being removed from the cluster; \
+                             to join again, start it on an empty data directory"
+                        )
+                    })?,
+                ))
             }
         }
     }
@@ -182,15 +213,24 @@ impl Roster {
         let Configured { group, members, at, targets } = report;
         let founder = self.recovery(*group).map_or(0, |recovery| recovery.founder);
         if let Some(lost) = members.all().find(|replica| *replica < founder) {
-            return Err(format!("replica {lost} is of {group} before it was begun anew"));
+            return Err(format!(
+                "ignored an outdated membership report: replica {lost} predates the forced recovery of {group}"
+            ));
         }
-        let Some(record) = self.groups.get_mut(group) else { return Err(format!("there is no {group}")) };
+        let Some(record) = self.groups.get_mut(group) else {
+            return Err(format!("{group} does not exist; `proffer cluster shards` lists the shards"));
+        };
         let is_later = record.at < Some(*at) || (record.at == Some(*at) && record.heard < *targets);
         if !is_later || *targets > record.targets {
-            return Err(format!("{group} is known at {:?} already", record.at));
+            return Err(format!(
+                "ignored an outdated membership report: the members of {group} are already recorded at {:?}",
+                record.at
+            ));
         }
         if members.voters.is_empty() || members.all().count() > 2 * NODES_MAX {
-            return Err(format!("{group} cannot have these members"));
+            return Err(format!(
+                "the membership report of {group} has no voters or too many members; report this as a bug"
+            ));
         }
         (record.now, record.at) = (members.clone(), Some(*at));
         record.heard = record.heard.max(*targets);
@@ -223,7 +263,10 @@ impl Roster {
     /// # Errors
     /// If the cluster is already at a higher level.
     pub(crate) fn enable(&mut self, disk: u128, level: Level) -> Result<(), String> {
-        let node = self.node_of_disk(disk).ok_or("no node of the cluster has this disk")?;
+        let node = self.node_of_disk(disk).ok_or(
+            "this data directory does not belong to any node of the cluster; \
+             start the node on an empty directory to join as a new node",
+        )?;
         if level < self.level {
             return Err(too_old(level, self.level));
         }
@@ -254,9 +297,14 @@ impl Roster {
 
     /// Sets a node's intended state. A removal cannot be undone.
     pub(in crate::catalog) fn set_standing(&mut self, node: u64, standing: NodeStanding) -> Result<(), String> {
-        let Some(record) = self.nodes.get_mut(&node) else { return Err(format!("there is no node n{node}")) };
+        let Some(record) = self.nodes.get_mut(&node) else {
+            return Err(format!("node n{node} does not exist; `proffer cluster status` lists the nodes"));
+        };
         if record.standing == NodeStanding::Removing && standing != NodeStanding::Removing {
-            return Err(format!("node n{node} is being removed"));
+            return Err(format!(
+                "node n{node} is being removed, which cannot be undone; \
+                 to join again, start it on an empty data directory"
+            ));
         }
         record.standing = standing;
         Ok(())
@@ -264,12 +312,18 @@ impl Roster {
 
     /// Deletes a node that is being removed and holds no replicas. Its disk can never rejoin.
     pub(in crate::catalog) fn forget(&mut self, node: u64) -> Result<(), String> {
-        let Some(record) = self.nodes.get(&node) else { return Err(format!("there is no node n{node}")) };
+        let Some(record) = self.nodes.get(&node) else {
+            return Err(format!("node n{node} does not exist; `proffer cluster status` lists the nodes"));
+        };
         if record.standing != NodeStanding::Removing {
-            return Err(format!("node n{node} is not being removed"));
+            return Err(format!(
+                "cannot finish the removal of node n{node}, because no removal was requested; report this as a bug"
+            ));
         }
         if let Some((replica, group)) = self.replicas_of(node).next() {
-            return Err(format!("node n{node} holds replica {replica} of {group}"));
+            return Err(format!(
+                "node n{node} still has replica {replica} of {group}; its removal finishes once that replica has moved"
+            ));
         }
         self.removed.insert(node, record.info.disk);
         self.nodes.remove(&node);
@@ -304,7 +358,9 @@ pub(crate) fn too_old(can: Level, at: Level) -> String {
 fn check(info: &NodeInfo, is_alone: bool) -> Result<(), String> {
     for (what, address) in [("peer", &info.peer_address), ("http", &info.http_address)] {
         if address.len() > PEER_ADDRESS_BYTES_MAX {
-            return Err(format!("the {what} address is longer than {PEER_ADDRESS_BYTES_MAX} bytes"));
+            return Err(format!(
+                "the node's {what} address is longer than {PEER_ADDRESS_BYTES_MAX} bytes; use a shorter host name"
+            ));
         }
         if is_alone && address.is_empty() {
             continue;
@@ -312,11 +368,11 @@ fn check(info: &NodeInfo, is_alone: bool) -> Result<(), String> {
         let port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port.parse::<u16>());
         let is_address = address.chars().all(|char| char.is_ascii_graphic()) && matches!(port, Some(Ok(1..)));
         if !is_address {
-            return Err(format!("the {what} address {address:?} is not one: host:port is"));
+            return Err(format!("the node's {what} address must have the form host:port, but is {address:?}"));
         }
     }
     if info.zone.len() > ZONE_BYTES_MAX || info.zone.chars().any(char::is_control) {
-        return Err(format!("a zone is named by at most {ZONE_BYTES_MAX} bytes of text"));
+        return Err(format!("--zone must be at most {ZONE_BYTES_MAX} bytes long, without control characters"));
     }
     Ok(())
 }

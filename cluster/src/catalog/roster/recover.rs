@@ -14,7 +14,10 @@ impl Roster {
     /// Re-creates a group with one new replica on the survivor's node. All earlier replicas leave the group.
     pub(crate) fn recover(&mut self, recover: &Recover, at: Timestamp, revision: Revision) -> Result<(), String> {
         if recover.group == Group::Meta {
-            return Err("the catalog is not begun anew by an entry of its own".to_owned());
+            return Err(
+                "the catalog cannot be recovered on a running node; stop the node and use `proffer recover-meta`"
+                    .to_owned(),
+            );
         }
         let node = self.check_recover(recover)?;
         self.begin_anew(node, recover, at, revision);
@@ -43,7 +46,12 @@ impl Roster {
         revision: Revision,
     ) -> Result<(), String> {
         let SurvivingReplica { node, found, by } = surviving;
-        let record = self.nodes.get_mut(node).ok_or_else(|| format!("the catalog here knows no node n{node}"))?;
+        let record = self.nodes.get_mut(node).ok_or_else(|| {
+            format!(
+                "the catalog in this data directory does not list its own node n{node}; \
+                 use another node's data directory, or restore a backup"
+            )
+        })?;
         record.standing = NodeStanding::Up;
         let groups: Vec<Group> = self.groups.keys().copied().collect();
         let mut anew = Vec::new();
@@ -55,9 +63,17 @@ impl Roster {
             match (found.contains_key(&group), group) {
                 // A new shard has no data yet, and may not have reached this node.
                 (false, Group::Shard(shard)) if has_no_slots(shard) => {}
-                (false, _) => return Err(format!("nothing of {group} lies here")),
+                (false, _) => {
+                    return Err(format!(
+                        "this data directory has no data of {group}; \
+                         use another node's data directory, or restore a backup"
+                    ));
+                }
                 (true, _) if self.check_recover(&recover)? != *node => {
-                    return Err(format!("replica {survivor} of {group} is another node's"));
+                    return Err(format!(
+                        "replica {survivor} of {group} belongs to another node; \
+                         use another node's data directory, or restore a backup"
+                    ));
                 }
                 (true, _) => {}
             }
@@ -87,15 +103,21 @@ impl Roster {
     pub(crate) fn check_recover(&self, recover: &Recover) -> Result<u64, String> {
         let Recover { group, generation, survivor, by, .. } = recover;
         if !self.groups.contains_key(group) {
-            return Err(format!("there is no {group}"));
+            return Err(format!("{group} does not exist; `proffer cluster shards` lists the shards"));
         }
         if *generation != self.generation(*group) + 1 {
-            return Err(format!("{group} was begun anew meanwhile"));
+            return Err(format!(
+                "another request has just recovered {group}; check the result with `proffer cluster shards`"
+            ));
         }
         if by.len() > RECOVERED_BY_BYTES_MAX {
-            return Err(format!("who wants it is named by at most {RECOVERED_BY_BYTES_MAX} bytes"));
+            return Err(format!(
+                "the name of the caller who requests a recovery must be at most {RECOVERED_BY_BYTES_MAX} bytes long; \
+                 use an API key with a shorter name"
+            ));
         }
         let held = self.replica(*survivor).filter(|of| of.group == *group);
-        held.map(|of| of.node).ok_or_else(|| format!("replica {survivor} is none of {group}"))
+        held.map(|of| of.node)
+            .ok_or_else(|| format!("replica {survivor} is no longer a member of {group}; recover from another replica"))
     }
 }

@@ -23,7 +23,7 @@ impl Roster {
 
     pub(in crate::catalog) fn set_autoscale(&mut self, shards: u16) -> Result<(), String> {
         if shards > SHARDS_MAX {
-            return Err(format!("a cluster has at most {SHARDS_MAX} shards"));
+            return Err(format!("a cluster can have at most {SHARDS_MAX} shards, but {shards} were requested"));
         }
         self.autoscale = Some(shards);
         Ok(())
@@ -36,14 +36,16 @@ impl Roster {
     pub(crate) fn check_scale(&self, shards: u16) -> Result<(), String> {
         let now = self.shards();
         match self.scaled.as_ref().map_or(0, |map| map.slots_to_move()) {
-            1.. => Err(format!(
-                "the cluster is still scaling to {now} shards: `proffer cluster wait` returns when it is done"
-            )),
-            0 if shards == now => Err(format!("the number of shards is already {now}")),
+            1.. => Err(format!("the cluster is still scaling to {now} shards; run `proffer cluster wait`, then retry")),
+            0 if shards == now => {
+                Err(format!("the number of shards is already {now}; give a larger number to add shards"))
+            }
             0 if shards < now => Err(format!(
                 "the cluster has {now} shards: only `proffer backup restore --shards` can lower that number"
             )),
-            0 if shards > SHARDS_MAX => Err(format!("a cluster has at most {SHARDS_MAX} shards")),
+            0 if shards > SHARDS_MAX => {
+                Err(format!("a cluster can have at most {SHARDS_MAX} shards, but {shards} were requested"))
+            }
             0 => Ok(()),
         }
     }
@@ -61,7 +63,7 @@ impl Roster {
             !nodes.is_empty() && nodes.iter().all(|node| self.nodes.contains_key(node))
         };
         if placed.len() != usize::from(shards - before) || !placed.iter().all(is_possible) {
-            return Err("the cluster has changed meanwhile: try again".to_owned());
+            return Err("the cluster's nodes or shards changed while the scaling was planned; try again".to_owned());
         }
         for (shard, (nodes, leader)) in (before..shards).zip(placed) {
             let group = Group::Shard(ShardId(shard));
@@ -75,7 +77,11 @@ impl Roster {
 
     /// Applies a step of a handover to the shard map.
     pub(in crate::catalog) fn hand_over(&mut self, epoch: u64, step: &MapStep) -> Result<(), String> {
-        let mut map = ShardMap::clone(self.scaled.as_ref().ok_or("the cluster was never scaled")?);
+        let mut map = ShardMap::clone(
+            self.scaled
+                .as_ref()
+                .ok_or("received a step to move hash slots, but the cluster was never scaled; report this as a bug")?,
+        );
         map.advance(epoch, step, |shard| self.generation(Group::Shard(shard)))?;
         self.scaled = Some(Arc::new(map));
         Ok(())

@@ -76,7 +76,10 @@ impl Roster {
         while roster.len() < parts {
             for part in decode_rows("roster", pieces.next())? {
                 if !roster.restore(part) {
-                    return Err(DecodeError::new("roster", "a part of it comes twice".to_owned()));
+                    return Err(DecodeError::new(
+                        "roster",
+                        "the stored cluster membership has a duplicate record; report this as a bug".to_owned(),
+                    ));
                 }
             }
         }

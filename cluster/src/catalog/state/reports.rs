@@ -52,7 +52,11 @@ impl MetaState {
             | LedgerError::BrokenPlan => Invariant::Ledger,
         };
         let booked = self.ledger.given(id, shard).unwrap_or_default();
-        Some(Violation { invariant, group, details: format!("{error} ({report:?} against {booked:?})") })
+        Some(Violation {
+            invariant,
+            group,
+            details: format!("{error} (the shard reported {report:?}, and the ledger has {booked:?})"),
+        })
     }
 
     fn book_report(

@@ -120,7 +120,8 @@ impl Handle {
         keeps_replicas: bool,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let wait = |node, what| Error::unavailable(format!("n{node} {STILL_COPYING} of {what}"));
+        let wait =
+            |node, what| Error::unavailable(format!("n{node} {STILL_COPYING} of {what}; retry the removal shortly"));
         let read = |answer| if let Answer::IsCopyingLog(is_copying) = answer { Some(is_copying) } else { None };
         let answers = self.gather(ToNode::IsCopyingLog, read, deadline).await.answers;
         if let Some((node, _)) = answers.iter().find(|(_, is_copying)| keeps_replicas && *is_copying) {

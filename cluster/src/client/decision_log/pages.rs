@@ -253,7 +253,7 @@ impl Reader<'_> {
     /// Returns the error of a page that no reachable node has the next records for.
     fn blocked(&self) -> Error {
         if self.awaited.is_empty() {
-            return Error::unavailable("no node can read the next records yet");
+            return Error::unavailable("no node can read the next records of the decision log yet; retry shortly");
         }
         let nodes = self.awaited.iter().map(|node| format!("n{node}")).collect::<Vec<_>>().join(", ");
         let later = iso(self.awaited_through.plus_ms(1));
@@ -449,7 +449,11 @@ impl Reader<'_> {
             frames(&bytes).map(|(frame, _)| frame).filter(|frame| !frame.is_erased(&erased)).map(entry).collect()
         };
         let entries: Option<Vec<LogEntry>> = self.client.local.background.run(&self.tenant, decode).await?;
-        let entries = entries.ok_or_else(|| Error::unavailable("a newer release has written the next records"))?;
+        let entries = entries.ok_or_else(|| {
+            Error::unavailable(
+                "a newer release wrote the next records of the decision log; ask an upgraded node, or upgrade this one",
+            )
+        })?;
         self.room = self.room.saturating_sub(entries.iter().map(|entry| entry.items.len() as u32).sum());
         self.weight += weight;
         self.entries.extend(entries);

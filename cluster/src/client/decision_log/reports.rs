@@ -62,7 +62,7 @@ impl Handle {
                     if rows.count() > REPORT_ROWS_MAX {
                         let advice = "ask for fewer days, or group by fewer columns";
                         return Err(Error::Invalid(format!(
-                            "the report has more than {REPORT_ROWS_MAX} rows: {advice}"
+                            "the report has more than {REPORT_ROWS_MAX} rows; {advice}"
                         )));
                     }
                 }

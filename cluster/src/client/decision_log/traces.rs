@@ -64,7 +64,9 @@ impl Handle {
             match silent.first() {
                 _ if !traces.is_empty() => all.extend(traces),
                 Some(node) => {
-                    return Err(Error::unavailable(format!("n{node} may have the trace, and does not answer")));
+                    return Err(Error::unavailable(format!(
+                        "node n{node} may have the trace, but does not answer; retry when that node is up"
+                    )));
                 }
                 None => break,
             }
@@ -108,7 +110,10 @@ impl Handle {
         let forget = ToNode::ForgetTraces { tenant: tenant.clone(), customers: ids.to_vec() };
         let nodes = self.gather(forget, Some, deadline).await.unreachable;
         if !nodes.is_empty() {
-            tracing::info!(?nodes, "some nodes have not confirmed that they forgot traces");
+            tracing::info!(
+                ?nodes,
+                "some nodes did not confirm that they deleted a customer's traces; check that these nodes are up"
+            );
         }
     }
 }

@@ -101,12 +101,18 @@ impl LeaderClient {
                 marked = Some(Instant::now());
             }
             if let Err(error) = self.fold_spool(now).await {
-                tracing::debug!(%error, "the reports do not include this node's spool yet");
+                tracing::debug!(
+                    %error,
+                    "could not add this node's latest decisions to the reports; the node retries automatically"
+                );
             }
             if self.local.meta.is_up()
                 && let Err(error) = self.end_removed_spools(&mut ended, now).await
             {
-                tracing::debug!(%error, "the end of a removed node's spool is not recorded yet");
+                tracing::debug!(
+                    %error,
+                    "could not record where a removed node's decision log ends; the node retries automatically"
+                );
             }
         }
     }
@@ -145,7 +151,10 @@ impl LeaderClient {
             }
             let (Fold { rows, gaps }, to) = log.run_blocking(move |log| log.fold(from, now)).await?;
             if to.next == from.next {
-                return Err(Error::unavailable("the spool cannot be written"));
+                return Err(Error::unavailable(
+                    "this node's latest decisions cannot be written to the decision log; \
+                     check the disk for free space and errors",
+                ));
             }
             let rows = rows.into_iter().map(|(tenant, rows)| {
                 let quota = self.local.views.tenant(&tenant).map(|view| view.catalog.quotas().report_bytes);
@@ -176,7 +185,11 @@ impl LeaderClient {
             // An erased customer's decisions stay in the sums.
             self.local.wait_for_fold(soon()).await.ok();
             if let Ok(Err(error)) = log.run_blocking(DecisionLog::scrub).await {
-                tracing::error!(%error, "could not rewrite the decision log; erased data may stay on the disk");
+                tracing::error!(
+                    %error,
+                    "could not rewrite the decision log, so erased data may stay on the disk; \
+                     check the disk for free space and errors"
+                );
             }
         }
     }
@@ -239,7 +252,12 @@ impl LeaderClient {
             match self.call_node(*node, request.clone(), soon()).await {
                 Ok(Answer::LogSegment(Some((from, bytes)))) => {
                     let stored = log.run_blocking(move |log| log.adopt(own, from, &bytes)).await?;
-                    return stored.map(|()| true).map_err(|_| Error::unavailable("the decision log cannot be written"));
+                    return stored.map(|()| true).map_err(|_| {
+                        Error::unavailable(
+                            "could not store a copied segment of the decision log; \
+                             check the disk for free space and errors",
+                        )
+                    });
                 }
                 Ok(_) => {}
                 Err(error) => result = Err(error),

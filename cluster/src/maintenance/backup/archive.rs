@@ -52,10 +52,10 @@ pub enum ArchiveError {
     #[error("cannot read the backup: {0}")]
     Io(#[from] std::io::Error),
     /// The file was damaged after it was written.
-    #[error("this is no sound backup: {0}")]
+    #[error("the file is not a valid backup: {0}; use another copy, or take a new backup")]
     Corrupt(String),
     /// The groups' snapshots are inconsistent with each other: leaders changed, or a profile was being merged.
-    #[error("the parts of this backup do not fit together: {0}")]
+    #[error("the backup is inconsistent: {0}; take a new backup")]
     Torn(String),
     /// An older build wrote the file. Holds its format number.
     #[error(
@@ -67,10 +67,10 @@ pub enum ArchiveError {
     #[error("this backup has format {0}, and this build reads format {FORMAT}: use the newer build that wrote it")]
     NewerFormat(u8),
     /// The cluster had a higher feature level than this release supports.
-    #[error("this backup is of feature level {0}: restore it with the release that wrote it, or a newer one")]
+    #[error("this backup requires feature level {0}; restore it with the release that wrote it, or a newer one")]
     Newer(Level),
     /// A part cannot be decoded.
-    #[error("this backup cannot be read, perhaps because a newer release wrote it: {0}")]
+    #[error("this backup cannot be read, perhaps because a newer release wrote it: {0}; use the release that wrote it")]
     Unreadable(#[from] DecodeError),
 }
 
@@ -128,16 +128,16 @@ impl<R: Read> Reader<R> {
         let mut magic = [0; MAGIC.len()];
         let is_whole = read_whole(&mut from, &mut magic)?;
         if !is_whole || magic != MAGIC {
-            return Err(corrupt("it does not begin as a backup does"));
+            return Err(corrupt("the backup header is missing"));
         }
         let mut hash = Xxh3::new();
         hash.update(&magic);
-        let block = next_block(&mut from, &mut hash)?.ok_or_else(|| corrupt("it says nothing of itself"))?;
+        let block = next_block(&mut from, &mut hash)?.ok_or_else(|| corrupt("the backup's manifest is missing"))?;
         let manifest = match block.as_slice() {
             [FORMAT, manifest @ ..] => codec::decode("a backup's manifest", manifest)?,
             [format @ ..FORMAT, ..] => return Err(ArchiveError::OlderFormat(*format)),
             [format, ..] => return Err(ArchiveError::NewerFormat(*format)),
-            [] => return Err(corrupt("its first block is empty")),
+            [] => return Err(corrupt("the backup's manifest is empty")),
         };
         Ok(Reader { from, hash, manifest })
     }
@@ -147,10 +147,10 @@ impl<R: Read> Reader<R> {
         let Some(head) = next_block(&mut self.from, &mut self.hash)? else {
             let mut stated = [0; HASH_BYTES];
             if !read_whole(&mut self.from, &mut stated)? || stated != self.hash.digest128().to_le_bytes() {
-                return Err(corrupt("its hash is not the one it states"));
+                return Err(corrupt("the file's checksum does not match its data"));
             }
             if read_whole(&mut self.from, &mut [0])? {
-                return Err(corrupt("something comes after its end"));
+                return Err(corrupt("the file has extra data after the end of the backup"));
             }
             return Ok(None);
         };
@@ -158,7 +158,7 @@ impl<R: Read> Reader<R> {
         let mut pieces = Vec::new();
         for _ in 0..count {
             let piece = next_block(&mut self.from, &mut self.hash)?;
-            pieces.push(piece.ok_or_else(|| corrupt("pieces of a state are missing"))?);
+            pieces.push(piece.ok_or_else(|| corrupt("blocks of a shard or of the catalog are missing"))?);
         }
         Ok(Some(Part { group, position, pieces }))
     }
@@ -169,7 +169,7 @@ fn next_block(from: &mut impl Read, hash: &mut Xxh3) -> Result<Option<Vec<u8>>, 
     let mut prefix = [0; PREFIX_BYTES];
     let (length, crc) = prefix.split_at_mut(PREFIX_BYTES / 2);
     if !read_whole(from, length)? {
-        return Err(corrupt("it ends too early"));
+        return Err(corrupt("the file is truncated"));
     }
     hash.update(length);
     let length = u32::from_le_bytes(length.try_into().expect("half of eight")) as usize;
@@ -177,14 +177,14 @@ fn next_block(from: &mut impl Read, hash: &mut Xxh3) -> Result<Option<Vec<u8>>, 
         return Ok(None);
     }
     if length > SNAPSHOT_CHUNK_BYTES_MAX {
-        return Err(corrupt("a block is longer than any is"));
+        return Err(corrupt("a block exceeds the maximum size"));
     }
     let mut block = vec![0; length];
     if !read_whole(from, crc)? || !read_whole(from, &mut block)? {
-        return Err(corrupt("it ends too early"));
+        return Err(corrupt("the file is truncated"));
     }
     if crc != crc32c::crc32c(&block).to_le_bytes() {
-        return Err(corrupt("a block is not what was written"));
+        return Err(corrupt("a block has a wrong checksum"));
     }
     hash.update(crc);
     hash.update(&block);

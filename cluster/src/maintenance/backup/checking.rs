@@ -110,7 +110,7 @@ impl Checker {
             number => Group::Shard(ShardId(u16::try_from(number - 1).unwrap_or(u16::MAX))),
         };
         if group != expected {
-            return Err(torn(format!("{group} stands where {expected} should")));
+            return Err(torn(format!("expected {expected} next, but found {group}")));
         }
         let mut hash = Xxh3::new();
         pieces.iter().for_each(|piece| hash.update(piece));
@@ -119,7 +119,7 @@ impl Checker {
         let Some(shard) = shard else {
             let state = Box::new(MetaState::decode_chunks(pieces.into_iter())?);
             if state.founding() != Some(self.manifest.founding) {
-                return Err(torn("the catalog is another cluster's".to_owned()));
+                return Err(torn("the catalog belongs to a different cluster".to_owned()));
             }
             if state.roster().level() > Level::NEWEST {
                 return Err(ArchiveError::Newer(state.roster().level()));
@@ -131,7 +131,7 @@ impl Checker {
         let state = Box::new(state);
         self.compare(shard, &state)?;
         if !self.held.intersection(&state.share().slots).is_empty() {
-            return Err(torn("a slot that was moving is in two shards".to_owned()));
+            return Err(torn("a hash slot that was moving during the backup is in two shards".to_owned()));
         }
         self.held = self.held.union(&state.share().slots);
         self.note_profiles(&state);
@@ -144,10 +144,10 @@ impl Checker {
     fn compare(&self, shard: ShardId, state: &ShardState) -> Result<(), ArchiveError> {
         let catalog = self.catalog.as_ref().expect("it comes first");
         if state.generation() != catalog.roster().generation(Group::Shard(shard)) {
-            return Err(torn(format!("shard {} was begun anew meanwhile", shard.0)));
+            return Err(torn(format!("shard {} was force-recovered during the backup", shard.0)));
         }
         if state.fence() > catalog.revision() {
-            return Err(torn(format!("shard {} knows of a newer catalog", shard.0)));
+            return Err(torn(format!("shard {} refers to a newer catalog than the one in the backup", shard.0)));
         }
         // A shard forgets what is closed.
         let open = catalog.ledger().accounts().filter(|(_, account)| account.state() != AccountState::Closed);
@@ -159,7 +159,10 @@ impl Checker {
                 && of(EscrowAccount::returned) >= given.returned
                 && of(EscrowAccount::minted) >= given.minted;
             if !is_possible {
-                return Err(torn(format!("units of {id:?} are in shard {} and in the ledger", shard.0)));
+                return Err(torn(format!(
+                    "units of the budget account {id:?} are counted both in shard {} and in the catalog",
+                    shard.0
+                )));
             }
         }
         Ok(())
@@ -191,7 +194,10 @@ impl Checker {
         let expected =
             usize::from(self.catalog.as_ref().map_or(self.manifest.founding.shards, |catalog| catalog.shards())) + 1;
         if self.contents.groups.len() != expected {
-            return Err(torn(format!("it has {} of {expected} groups", self.contents.groups.len())));
+            return Err(torn(format!(
+                "the file has {} of {expected} parts (the catalog and each shard)",
+                self.contents.groups.len()
+            )));
         }
         for parcel in std::mem::take(&mut self.packed) {
             if !self.held.covers(&parcel.share().slots) {
@@ -200,7 +206,7 @@ impl Checker {
             }
         }
         if self.held != Slots::all() {
-            return Err(torn("a slot that was moving is in no shard".to_owned()));
+            return Err(torn("a hash slot that was moving during the backup is in no shard".to_owned()));
         }
         let has_come = |merge: &MergeId| self.targets.get(merge).is_some_and(|of| *of != Arriving::Expected);
         if !self.left.iter().all(has_come) {

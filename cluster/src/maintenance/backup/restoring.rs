@@ -85,13 +85,13 @@ pub async fn restore(
     shards: Option<u16>,
 ) -> Result<(Contents, Replayed), StartError> {
     if shards.is_some_and(|shards| !(1..=SHARDS_MAX).contains(&shards)) {
-        return Err(StartError::Config(format!("shards must be from 1 to {SHARDS_MAX}")));
+        return Err(StartError::Config(format!("--shards must be from 1 to {SHARDS_MAX}")));
     }
     let disk = Arc::clone(&ports.disk);
     let there = offload::try_call(&*ports.offload, move || disk.list()).await.map_err(unread)?;
     if let Some(name) = there.first() {
         return Err(StartError::Config(format!(
-            "the directory is not empty (it holds {name:?}): give a new or empty directory"
+            "the data directory is not empty (it contains {name:?}); give a new or empty directory"
         )));
     }
     let unsound = |error: ArchiveError| StartError::Config(error.to_string());
@@ -100,7 +100,11 @@ pub async fn restore(
     let Manifest { founding, taken_at } = reader.manifest;
     let key = founding.slot_key();
     if erased.as_ref().is_some_and(|list| list.key_id != key.fingerprint()) {
-        return Err(StartError::Config("the list of erasures is of another cluster than the backup".to_owned()));
+        return Err(StartError::Config(
+            "the --erasures file and the backup come from different clusters; \
+             use the file that `proffer backup erasures` wrote for the backup's cluster"
+                .to_owned(),
+        ));
     }
     let read = offload::call(&*ports.offload, Pool::Bulk, move || read_states(reader)).await;
     let (contents, mut catalog, mut states) = read.map_err(unread)?.map_err(unsound)?;

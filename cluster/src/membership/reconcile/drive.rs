@@ -121,7 +121,11 @@ impl Drive {
                 match replica.change_members(step, leader, members.at).await {
                     Ok(()) => Ok(0),
                     Err(error) => {
-                        tracing::debug!(group = %self.group, %error, "could not change the group's membership");
+                        tracing::debug!(
+                            group = %self.group,
+                            %error,
+                            "could not change the group's membership; the node retries automatically"
+                        );
                         Ok(RECONCILE_MS)
                     }
                 }
@@ -153,7 +157,11 @@ async fn hand_over(replica: &Replica, group: Group, to: u64) -> Result<u64, Stuc
             Err(HandOver::NotLeading) => return Ok(RECONCILE_MS),
             Err(HandOver::Behind) => tokio::time::sleep(Duration::from_millis(HAND_OVER_RETRY_MS)).await,
             Err(HandOver::Stuck) => {
-                tracing::warn!(%group, to, "a leadership transfer failed");
+                tracing::warn!(
+                    %group,
+                    to,
+                    "a leadership transfer did not finish; the node restarts its replica automatically"
+                );
                 return Err(Stuck);
             }
         }

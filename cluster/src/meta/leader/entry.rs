@@ -131,7 +131,10 @@ impl MetaLeader {
                 }
             }
             Proposed::NotApplied(reason) => {
-                tracing::warn!(%reason, "an entry of the catalog was not applied");
+                tracing::warn!(
+                    %reason,
+                    "could not commit a write to the catalog; fix the given reason, then retry the write"
+                );
                 self.back_off();
                 let retry_after_ms = RETRY_AFTER_START_MS;
                 self.fail_all(parts, &Error::Unavailable { reason, retry_after_ms });

@@ -34,7 +34,7 @@ impl MetaLeader {
     /// Fails the calls that wait to be proposed, because another replica leads now. They must not run if this one leads
     /// again. Calls that the log has committed are answered normally.
     pub(super) fn hand_back(&mut self) {
-        let error = Error::NotLed { reason: "the catalog".to_owned() };
+        let error = Error::no_leader("the catalog");
         for job in self.jobs.values_mut() {
             for (index, _) in std::mem::take(&mut job.todo) {
                 job.answers[index] = Some(Err(error.clone()));
@@ -101,7 +101,10 @@ impl MetaLeader {
             let job = self.jobs.get_mut(&id).expect("it was found above");
             match result {
                 Err(_) => {
-                    tracing::error!(?command, "changing the catalog panicked; the change is refused");
+                    tracing::error!(
+                        ?command,
+                        "changing the catalog panicked, so the change is refused; report this as a bug"
+                    );
                     job.answers[index] = Some(Err(Error::Poisonous));
                     self.try_again_from_committed(revision);
                     space.take(0);
@@ -211,7 +214,9 @@ impl MetaLeader {
                 self.lease_granter.update(|leases| leases.everywhere(revision, tenants, reply))
             }
             MetaRequest::Report { .. } | MetaRequest::Renew(_) | MetaRequest::InForce(_) => {
-                reply.send(Err(Error::Invalid("reports and leases have their own queues".to_owned())));
+                reply.send(Err(Error::Invalid(
+                    "a budget report or lease request reached the wrong queue; report this as a bug".to_owned(),
+                )));
             }
         }
     }
@@ -308,7 +313,7 @@ impl MetaLeader {
         let (command, id, index) = match (op, part) {
             (MetaOp::Change(command), Part::Change { job, index }) => (command, job, index),
             (_, Part::Roster(change)) => {
-                change.fail(&Error::NotLed { reason: "the catalog".to_owned() });
+                change.fail(&Error::no_leader("the catalog"));
                 return;
             }
             // Shards report again, periods fall due again, and so does this node's own start.
@@ -317,7 +322,9 @@ impl MetaLeader {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         job.tries = job.tries.saturating_add(1);
         if usize::from(job.tries) > usize::from(PROPOSE_TRIES) * job.answers.len() {
-            let reason = "the catalog's leader keeps changing".to_owned();
+            let reason = "the catalog's leader keeps changing; \
+                          retry, and check the nodes' load and network if this persists"
+                .to_owned();
             job.answers[index] = Some(Err(Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_START_MS }));
             return;
         }

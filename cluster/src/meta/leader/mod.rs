@@ -216,7 +216,7 @@ impl MetaLeader {
     /// Fails the calls that were admitted before the inbox closed.
     pub(crate) fn turn_away(&self) {
         while let Some(Admitted { reply, .. }) = self.context.inbox.next_call() {
-            reply.send(Err(Error::NotLed { reason: "the catalog".to_owned() }));
+            reply.send(Err(Error::no_leader("the catalog")));
         }
     }
 

@@ -107,7 +107,7 @@ impl Replica {
                 true
             };
             if let Ok(false) = tokio::time::timeout(patience, built).await {
-                return Err("the replica has ended".to_owned());
+                return Err("the replica stopped before its snapshot was saved".to_owned());
             }
         }
         let kept = self.ports.with_snapshots(move |snapshots| snapshots.kept(group)).await?;

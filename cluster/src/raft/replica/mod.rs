@@ -152,9 +152,16 @@ impl Replica {
         let (first, next) = bounds.map_or((0, 0), |bounds| (bounds.first, bounds.next.unwrap_or(0)));
         if last.map_or(0, |last| last.index + 1) < first {
             return Err(io::Error::other(match last {
-                None => format!("the log begins at entry {first}, and there is no sound snapshot of what was before"),
+                None => format!(
+                    "the log begins at entry {first}, and no valid snapshot covers the earlier entries; \
+                     see the steps for damaged files in docs/operations/storage.md"
+                ),
                 Some(last) => {
-                    format!("the log begins at entry {first}, the newest sound snapshot ends at {}", last.index)
+                    format!(
+                        "the log begins at entry {first}, but the newest valid snapshot ends at entry {}; \
+                         see the steps for damaged files in docs/operations/storage.md",
+                        last.index
+                    )
                 }
             }));
         }
@@ -166,7 +173,8 @@ impl Replica {
             match (log.durability(), ports.was_unsynced) {
                 (Durability::Fsync, false) if is_own => {
                     return Err(io::Error::other(format!(
-                        "the snapshot ends at entry {}, and the log before entry {next}: a part of it is missing",
+                        "a part of the write-ahead log is missing: the snapshot ends at entry {}, but the log ends \
+                         before entry {next}; restore a backup",
                         last.index
                     )));
                 }
@@ -175,7 +183,8 @@ impl Replica {
                     replica = id,
                     snapshot = last.index,
                     next,
-                    "a power loss truncated the log; the snapshot is newer"
+                    "a power loss truncated the unsynced log, so the replica continues from its snapshot; \
+                     use --durability fsync to prevent this"
                 ),
             }
         }
@@ -226,7 +235,7 @@ impl Replica {
         let raft = match self.build(machine.clone(), snapshot).await {
             Ok(raft) => raft,
             Err(error) => {
-                machine.abandon(&format!("its replica cannot be started: {error}"));
+                machine.abandon(&format!("could not start the replica: {error}"));
                 return;
             }
         };
@@ -257,7 +266,7 @@ impl Replica {
             () = self.follow(&raft) => {}
             _ = futures_util::future::join(campaign, self.keep_time(&raft)) => {}
         }
-        machine.abandon("its log has ended");
+        machine.abandon("replication has stopped for this replica");
     }
 
     async fn build(&self, machine: AnyStateMachine, snapshot: Option<SnapshotMeta>) -> Result<Running, String> {
@@ -269,7 +278,9 @@ impl Replica {
         let purged = store.purged();
         let found = snapshot.as_ref().and_then(|snapshot| snapshot.last_log_id);
         if purged > found {
-            return Err("its newest sound snapshot ends before its log begins".to_owned());
+            return Err("entries are missing between the newest valid snapshot and the write-ahead log; \
+                        see the steps for damaged files in docs/operations/storage.md"
+                .to_owned());
         }
         store.agree_with(found).await.map_err(|error| error.to_string())?;
         // Writers of the catalog wait until every node decides by what they wrote.
@@ -377,7 +388,11 @@ impl Replica {
         if let Some(raft) = self.raft.get()
             && let Err(error) = raft.shutdown().await
         {
-            tracing::error!(replica = self.id, %error, "a replica did not stop cleanly");
+            tracing::error!(
+                replica = self.id,
+                %error,
+                "a replica did not stop cleanly; report this as a bug if it repeats"
+            );
         }
         for task in tasks {
             // It is over, whichever way.
@@ -385,7 +400,7 @@ impl Replica {
         }
         // What its writer had handed over may still be on its way to the disk: whoever reads there next must find it.
         if let Err(error) = self.ports.log.wait_for_submitted().await {
-            tracing::debug!(replica = self.id, %error, "the log is closed already");
+            tracing::debug!(replica = self.id, %error, "the write-ahead log is already closed");
         }
     }
 
@@ -473,7 +488,10 @@ impl Replica {
 
     /// Returns the reason why nothing can be written at the moment, if any.
     pub(crate) fn stuck(&self) -> Option<String> {
-        self.ports.log.is_full().then(|| "the disk is full: nothing can be written".to_owned())
+        self.ports.log.is_full().then(|| {
+            "the disk is full, so nothing can be written; enlarge the volume, or free space outside the data directory"
+                .to_owned()
+        })
     }
 
     /// Returns true while one of this replica's own writes waits for space on a full disk.

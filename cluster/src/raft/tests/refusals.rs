@@ -20,7 +20,7 @@ async fn an_entry_that_cannot_be_read_ends_its_replica_and_that_is_said() {
     let after = Entry { log_id: at(2), payload: Payload::Blank };
     let entries = futures_util::stream::iter([unknown, after].map(|entry| Ok((entry, None))));
     let error = machine.apply(entries).await.unwrap_err().to_string();
-    assert!(error.contains("entry 1 is of another release"), "{error}");
+    assert!(error.contains("entry 1 is corrupt or comes from a different release"), "{error}");
     assert_eq!(*marks.abandoned.lock().unwrap(), [error]);
     assert_eq!(machine.applied_state().await.unwrap().0, None, "nothing after it is applied either");
 }
@@ -35,6 +35,6 @@ async fn what_was_applied_is_not_taken_back() {
     machine.apply(entries).await.unwrap();
     assert!(store.truncate_after(Some(at(5))).await.is_ok() && applied.breach().is_none());
     let error = store.truncate_after(Some(at(4))).await.unwrap_err().to_string();
-    assert!(error.contains("has forgotten"), "{error}");
+    assert!(error.contains("the leader lacks entries"), "{error}");
     assert_eq!(applied.breach(), Some(error));
 }

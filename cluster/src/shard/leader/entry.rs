@@ -153,7 +153,11 @@ impl ShardLeader {
             None => self.overlay.apply(&self.state, position, command),
         }));
         ran.map_err(|_| {
-            tracing::error!(shard = self.context.shard.0, command = ?command, "applying a command panicked; it is refused");
+            tracing::error!(
+                shard = self.context.shard.0,
+                command = ?command,
+                "applying a write to a shard panicked, so the write is refused; report this as a bug"
+            );
             // The overlay may be half written.
             self.start_over();
             Error::Poisonous
@@ -233,7 +237,7 @@ impl ShardLeader {
             Proposed::Applied(committed) if committed.results.len() != entry.len() => {
                 let commands = entry.len();
                 let outcomes = committed.results.len();
-                return Err(self.violation(format!("an entry of {commands} commands has {outcomes} outcomes")));
+                return Err(self.violation(format!("a log entry with {commands} commands produced {outcomes} results")));
             }
             Proposed::Applied(committed) => {
                 let is_current = self.in_flight_stage == EntryStage::Applied && !self.is_overlay_stale;
@@ -252,7 +256,11 @@ impl ShardLeader {
                 self.retry_entry(entry);
             }
             Proposed::NotApplied(reason) => {
-                tracing::warn!(shard = self.context.shard.0, %reason, "an entry was not applied");
+                tracing::warn!(
+                    shard = self.context.shard.0,
+                    %reason,
+                    "could not commit a write to a shard; fix the given reason, then retry the write"
+                );
                 self.fail_all(entry, &reason);
             }
             Proposed::Unknown => {
@@ -297,7 +305,11 @@ impl ShardLeader {
         let result = match (&pending.request, std::mem::take(&mut pending.stage), outcome) {
             (ShardRequest::Write { .. }, _, Outcome::Refused(refusal)) => {
                 if !pending.has_caller() && !matches!(refusal, Refusal::WrongShard { .. }) {
-                    tracing::warn!(shard = self.context.shard.0, %refusal, "the cluster's own command was refused");
+                    tracing::warn!(
+                        shard = self.context.shard.0,
+                        %refusal,
+                        "a shard refused an internal write; report this as a bug if it repeats"
+                    );
                 }
                 Err(refused(&refusal))
             }
@@ -354,7 +366,12 @@ impl ShardLeader {
     fn retry(&mut self, mut pending: Box<Pending>) {
         pending.attempts.proposed += 1;
         if pending.attempts.proposed > PROPOSE_TRIES {
-            self.answer(pending, Err(Error::unavailable("the shard's leader keeps changing")));
+            self.answer(
+                pending,
+                Err(Error::unavailable(
+                    "the shard's leader keeps changing; retry, and check the nodes' load and network if this persists",
+                )),
+            );
         } else {
             self.ready.push_front(pending);
         }

@@ -351,7 +351,7 @@ impl ShardLeader {
             self.is_overlay_stale = true;
             commands.iter().map(|command| self.run(position, command)).collect()
         };
-        self.check_growth("the fence", fence.0, self.state.fence().0)?;
+        self.check_growth("the shard's minimum catalog revision", fence.0, self.state.fence().0)?;
         (self.applied, self.due) = (position, self.state.next_due());
         if self.state.tenants().len() > tenants {
             self.review_evidence_soon();
@@ -388,7 +388,7 @@ impl ShardLeader {
     /// Replaces the state with a snapshot from another replica.
     pub(crate) fn install(&mut self, state: ShardState, applied: Position) -> Result<(), Violation> {
         self.check_growth("the applied index", self.applied.index, applied.index)?;
-        self.check_growth("the fence", self.state.fence().0, state.fence().0)?;
+        self.check_growth("the shard's minimum catalog revision", self.state.fence().0, state.fence().0)?;
         (self.due, self.state, self.applied) = (state.next_due(), state, applied);
         self.escrow_client = EscrowClient::new(self.now.instant);
         self.start_over();

@@ -24,7 +24,7 @@ impl fmt::Display for Corruption {
         write!(formatter, "{} at offset {}: {} (", recover::segment_name(self.segment), self.offset, self.what)?;
         match self.group {
             Some(group) => write!(formatter, "group {group})"),
-            None => formatter.write_str("of which group cannot be told: all are concerned)"),
+            None => formatter.write_str("any group may be affected)"),
         }
     }
 }
@@ -36,10 +36,14 @@ pub enum OpenError {
     #[error("cannot open the write-ahead log: {0}")]
     Disk(#[from] DiskError),
     /// Synced data is corrupt. Nothing was changed on the disk.
-    #[error("the write-ahead log is corrupt; acknowledged entries are lost, so it is not opened: {}", list(.0))]
+    #[error("the write-ahead log is corrupt, and has lost acknowledged entries: {}; \
+             restore a backup if no other node has the data", list(.0))]
     Corrupt(Vec<Corruption>),
     /// A segment has a format version from a later release.
-    #[error("segment {segment} of the write-ahead log has format version {version}, which this release does not know")]
+    #[error(
+        "segment {segment} of the write-ahead log has the unknown format version {version}; \
+         start the newer release that wrote it"
+    )]
     Version {
         /// The segment's number.
         segment: u64,
@@ -47,7 +51,10 @@ pub enum OpenError {
         version: u32,
     },
     /// A segment has a record kind from a later release.
-    #[error("segment {segment} of the write-ahead log has a record of kind {kind}, which this release does not know")]
+    #[error(
+        "segment {segment} of the write-ahead log has a record of the unknown kind {kind}; \
+         start the newer release that wrote it"
+    )]
     Kind {
         /// The segment's number.
         segment: u64,
@@ -56,8 +63,9 @@ pub enum OpenError {
     },
     /// The disk's write-ahead log is missing or was replaced. Nothing was changed on the disk.
     #[error(
-        "the write-ahead log is missing: the files of log {expected:016x} were here, {}; acknowledged entries would be lost",
-        .found.map_or("and none are now".to_owned(), |found| format!("and those of log {found:016x} are now"))
+        "the write-ahead log is missing: expected the files of log {expected:016x}, {}; \
+         start the node on an empty directory with --join, or restore a backup if no other node has the data",
+        .found.map_or("but found none".to_owned(), |found| format!("but found those of log {found:016x}"))
     )]
     Missing {
         /// The id of the log that the disk should hold.
@@ -78,10 +86,16 @@ fn list(corruptions: &[Corruption]) -> String {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogError {
     /// The disk is full. Reads still work, and writes resume when there is space.
-    #[error("the disk is full: the log takes no writes")]
+    #[error(
+        "the disk is full, so the write-ahead log accepts no writes; \
+         enlarge the volume, or free space outside the data directory"
+    )]
     Full,
     /// The index does not continue the group's entries.
-    #[error("the log of group {group} cannot go on at index {got}, it stands at {expected}")]
+    #[error(
+        "the log of group {group} expected index {expected}, but got {got}; \
+         the log is damaged, or this is a bug to report"
+    )]
     OutOfOrder {
         /// The group that was written to.
         group: GroupId,
@@ -91,7 +105,7 @@ pub enum LogError {
         got: u64,
     },
     /// The data exceeds the size limit of a record or batch.
-    #[error("{bytes} bytes are too many for the log, at most {bytes_max} are allowed")]
+    #[error("a write of {bytes} bytes exceeds the write-ahead log's limit of {bytes_max}; report this as a bug")]
     TooLarge {
         /// The size of the data in bytes.
         bytes: usize,
@@ -99,19 +113,19 @@ pub enum LogError {
         bytes_max: usize,
     },
     /// The log already holds the maximum number of groups.
-    #[error("the log has {0} groups already")]
+    #[error("the write-ahead log already has the maximum of {0} replicas; report this as a bug")]
     TooManyGroups(usize),
     /// The group's entries are corrupt. It accepts no writes until it is destroyed.
-    #[error("the log of group {0} is corrupt")]
+    #[error("the log of group {0} is corrupt; see the steps for damaged files in docs/operations/storage.md")]
     Locked(GroupId),
     /// The log was closed before the request.
-    #[error("the log is closed")]
+    #[error("the write-ahead log is closed, because the node is shutting down")]
     Closed,
     /// The log failed and ends the node. Whether the entry is durable is unknown.
-    #[error("the log has failed: {0}")]
+    #[error("the write-ahead log has failed: {0}; check the disk for errors, then restart the node")]
     Failed(String),
     /// The requested entry was purged, truncated or never written.
-    #[error("group {group} has no entry {index}")]
+    #[error("the log of group {group} has no entry {index}; report this as a bug if it repeats")]
     NoEntry {
         /// The group that was read.
         group: GroupId,
@@ -119,12 +133,12 @@ pub enum LogError {
         index: u64,
     },
     /// A stored entry is corrupt.
-    #[error("the write-ahead log is corrupt: {0}")]
+    #[error("the write-ahead log is corrupt: {0}; see the steps for damaged files in docs/operations/storage.md")]
     Corrupt(Corruption),
     /// A read failed.
-    #[error("cannot read the log: {0}")]
+    #[error("cannot read the write-ahead log: {0}; check the disk for errors")]
     Read(DiskError),
     /// The reading thread ended without a result.
-    #[error("cannot read the log: {0}")]
+    #[error("cannot read the write-ahead log: {0}")]
     Lost(#[from] Lost),
 }

@@ -487,7 +487,7 @@ impl Log {
         Ok(async move {
             let lost = |_| {
                 let failed = lock(&shared).failed.clone();
-                Err(LogError::Failed(failed.unwrap_or_else(|| "the writer ended".to_owned())))
+                Err(LogError::Failed(failed.unwrap_or_else(|| "the log's writer stopped unexpectedly".to_owned())))
             };
             outcome.await.unwrap_or_else(lost)
         })

@@ -103,7 +103,7 @@ impl Recovered {
             if previous + 1 != segment {
                 self.everyone(segment, 0, &format!("the segments after {previous} are missing"));
             } else if len != header.previous_len {
-                let what = format!("it is {len} bytes long, the next segment says {}", header.previous_len);
+                let what = format!("the segment has {len} bytes, but the next segment expects {}", header.previous_len);
                 self.everyone(previous, len, &what);
             }
         }
@@ -132,25 +132,27 @@ impl Recovered {
         match header.kind {
             Kind::Entry if sound => self.index.append(group, index, place)?,
             Kind::Entry => {
-                let rot = rot(format!("entry {index} is not what was written"));
+                let rot = rot(format!("entry {index} has a wrong checksum"));
                 self.index.note_rotten_entry(group, index, place, rot)?;
             }
             Kind::State if sound => self.index.set_state(group, payload.to_vec()),
-            Kind::State => self.index.note_rotten_state(group, rot("the state is not what was written".to_owned())),
+            Kind::State => {
+                self.index.note_rotten_state(group, rot("a replica's state record has a wrong checksum".to_owned()))
+            }
             Kind::Truncate => self.index.truncate(group, index)?,
             Kind::Purge => self.index.purge(group, index),
             Kind::Destroy => self.index.destroy(group),
             Kind::Checkpoint if sound => match Checkpoint::read(payload) {
                 Ok(checkpoint) => {
                     if !self.index.check_in(group, index, checkpoint) {
-                        let what = "the segments before tell otherwise than this checkpoint".to_owned();
+                        let what = "a checkpoint contradicts the earlier segments".to_owned();
                         self.index.note_rotten_checkpoint(group, rot(what));
                     }
                 }
                 Err(error) => self.index.note_rotten_checkpoint(group, rot(error.to_string())),
             },
             Kind::Checkpoint => {
-                self.index.note_rotten_checkpoint(group, rot("a checkpoint is not what was written".to_owned()));
+                self.index.note_rotten_checkpoint(group, rot("a checkpoint has a wrong checksum".to_owned()));
             }
         }
         Ok(())
@@ -188,7 +190,7 @@ pub(super) fn read_entry(
     {
         return Ok(frame.split_off(RECORD_HEADER_BYTES));
     }
-    let what = format!("entry {} is not what was written", expected.1);
+    let what = format!("entry {} is damaged", expected.1);
     let group = Some(expected.0);
     Err(LogError::Corrupt(Corruption { segment: place.segment, offset: place.offset, group, what }))
 }

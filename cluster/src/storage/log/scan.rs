@@ -43,7 +43,7 @@ pub(super) fn scan(bytes: &[u8], segment: u64, sealed: bool) -> Result<Scan, Unk
     let mut found = Scan { header: None, records: Vec::new(), end: 0, unreadable: None };
     let Some(header) = Header::read(bytes, segment) else {
         if sealed || format::highest_mark(bytes, segment, None) > 0 {
-            found.unreadable = Some(Unreadable { offset: 0, what: "the segment's header is not what was written" });
+            found.unreadable = Some(Unreadable { offset: 0, what: "the segment's header is damaged" });
         }
         return Ok(found);
     };
@@ -71,7 +71,7 @@ pub(super) fn scan(bytes: &[u8], segment: u64, sealed: bool) -> Result<Scan, Unk
             Frame::BadPayload(header) if was_synced(at) => {
                 let next = at + RECORD_HEADER_BYTES + header.payload_bytes;
                 if next > bytes.len() {
-                    let what = "the segment is shorter than what was written";
+                    let what = "the segment is truncated";
                     found.unreadable = Some(Unreadable { offset: at as u64, what });
                     break;
                 }
@@ -82,7 +82,7 @@ pub(super) fn scan(bytes: &[u8], segment: u64, sealed: bool) -> Result<Scan, Unk
             // No mark lies in padding, so the search for one is saved.
             Frame::Bad if !sealed && bytes[at..].iter().all(|byte| *byte == 0) => break,
             Frame::Bad if was_synced(at) => {
-                found.unreadable = Some(Unreadable { offset: at as u64, what: "a frame is not what was written" });
+                found.unreadable = Some(Unreadable { offset: at as u64, what: "a record's header is damaged" });
                 break;
             }
             Frame::BadPayload(_) | Frame::Bad => break,

@@ -220,7 +220,7 @@ impl Writer {
                 }
                 Err(failure) => {
                     let waiting = requests.into_iter().map(|request| request.done).collect();
-                    return Err(self.fail("cannot begin a log segment", &failure.error, waiting));
+                    return Err(self.fail("cannot create a log segment", &failure.error, waiting));
                 }
             }
         }
@@ -246,7 +246,11 @@ impl Writer {
                 return Err(self.fail("cannot write the log", &error, waiting));
             }
             if let Err(Failure { error, .. }) = self.cut_back().await {
-                return Err(self.fail("cannot take back what a full disk cut short", &error, waiting));
+                return Err(self.fail(
+                    "cannot undo a partial write to the log after the disk filled up",
+                    &error,
+                    waiting,
+                ));
             }
             lock(&self.shared).disk_full.store(true, Ordering::Release);
             waiting.into_iter().for_each(|done| answer(done, Err(LogError::Full)));
@@ -342,7 +346,7 @@ impl Writer {
                 self.active.marked = true;
                 Ok(())
             }
-            Err(Failure { error, .. }) => Err(self.fail("cannot mark the log", &error, Vec::new())),
+            Err(Failure { error, .. }) => Err(self.fail("cannot write a sync marker to the log", &error, Vec::new())),
         }
     }
 
@@ -356,7 +360,11 @@ impl Writer {
             Err(Failure { error, .. }) => return Err(self.fail("cannot write the log", error, Vec::new())),
         };
         if let Err(Failure { error, .. }) = self.cut_back().await {
-            return Err(self.fail("cannot take back what a full disk cut short", &error, Vec::new()));
+            return Err(self.fail(
+                "cannot undo a partial write to the log after the disk filled up",
+                &error,
+                Vec::new(),
+            ));
         }
         lock(&self.shared).disk_full.store(is_full, Ordering::Release);
         Ok(())
@@ -489,8 +497,11 @@ impl Writer {
 
     /// Runs disk calls in order on the log's thread, each as its own step.
     async fn attempt(&self, calls: Vec<DiskCall>) -> Result<(), Failure> {
-        let lost =
-            DiskError::Io { operation: "reach", name: "the disk".to_owned(), reason: "its thread is gone".to_owned() };
+        let lost = DiskError::Io {
+            operation: "reach",
+            name: "the disk".to_owned(),
+            reason: "the disk thread has stopped".to_owned(),
+        };
         let count = calls.len();
         let outcome = Arc::new(Mutex::new((0, None)));
         let step = |(number, call): (usize, DiskCall)| -> Step {

@@ -79,16 +79,16 @@ fn prefixed(bytes: &[u8]) -> Vec<u8> {
 pub(super) fn open(disk: &Arc<dyn Disk>, name: &str) -> Result<(Header, Chunks, u64), SnapshotError> {
     let corrupt = |what: &str| SnapshotError::Corrupt { name: name.to_owned(), what: what.to_owned() };
     let bytes = disk.len(name)?;
-    let hashed = bytes.checked_sub(HASH_BYTES as u64).ok_or_else(|| corrupt("it is too short"))?;
+    let hashed = bytes.checked_sub(HASH_BYTES as u64).ok_or_else(|| corrupt("the file is truncated"))?;
     let mut stated = [0; HASH_BYTES];
     disk.read_at(name, hashed, &mut stated)?;
     if hash(&**disk, name, hashed)? != u128::from_le_bytes(stated) {
-        return Err(corrupt("its hash is not the one it states"));
+        return Err(corrupt("the file's checksum does not match its data"));
     }
     let mut magic = [0; MAGIC.len()];
     disk.read_at(name, 0, &mut magic)?;
     if magic != MAGIC {
-        return Err(corrupt("it does not begin as a snapshot does"));
+        return Err(corrupt("the snapshot header is missing"));
     }
     let end = bytes.saturating_sub(FOOTER_BYTES as u64);
     let mut chunks = Chunks { disk: Arc::clone(disk), name: name.to_owned(), at: MAGIC.len() as u64, end };
@@ -137,12 +137,12 @@ impl Chunks {
         let length = u32::from_le_bytes([a, b, c, d]);
         let start = self.at + PREFIX_BYTES as u64;
         if read < PREFIX_BYTES || length as usize > bytes_max || start + u64::from(length) > self.end {
-            return Err(corrupt("a block is longer than what is there"));
+            return Err(corrupt("a block has an invalid length"));
         }
         let mut block = vec![0; length as usize];
         let read = self.disk.read_at(&self.name, start, &mut block)?;
         if read < block.len() || crc32c::crc32c(&block) != u32::from_le_bytes(crc) {
-            return Err(corrupt("a block is not what was written"));
+            return Err(corrupt("a block has a wrong checksum"));
         }
         self.at = start + u64::from(length);
         Ok(block)

@@ -80,7 +80,7 @@ pub enum SnapshotError {
     #[error("snapshot: {0}")]
     Disk(#[from] DiskError),
     /// A part of the snapshot exceeds its size limit.
-    #[error("snapshot: {bytes} bytes of {what} are too many, at most {bytes_max} are allowed")]
+    #[error("cannot save a snapshot: {what} has {bytes} bytes, but the maximum is {bytes_max}; report this as a bug")]
     TooLarge {
         /// The part that is too large.
         what: &'static str,
@@ -90,7 +90,7 @@ pub enum SnapshotError {
         bytes_max: usize,
     },
     /// A snapshot file is corrupt.
-    #[error("snapshot {name} is corrupt: {what}")]
+    #[error("snapshot {name} is corrupt: {what}; see the steps for damaged files in docs/operations/storage.md")]
     Corrupt {
         /// The file's name.
         name: String,
@@ -173,7 +173,10 @@ impl Snapshots {
         let name = name(group, last_index);
         let (header, chunks, bytes) = format::open(&self.disk, &name)?;
         if (header.group, header.last_index) != (group.0, last_index) {
-            let what = format!("it is of group {} up to entry {}", header.group, header.last_index);
+            let what = format!(
+                "the header names group {} and entry {}, which do not match the file name",
+                header.group, header.last_index
+            );
             return Err(SnapshotError::Corrupt { name, what });
         }
         Ok(Snapshot { info: SnapshotInfo { group, last_index, meta: header.meta, bytes }, chunks })
@@ -246,7 +249,8 @@ impl Snapshots {
 
     fn synced(&self, sync: Result<(), DiskError>) -> Result<(), SnapshotError> {
         sync.map_err(|error| {
-            self.fatal.stop(&format!("cannot sync a snapshot: {error}"));
+            self.fatal
+                .stop(&format!("cannot sync a snapshot: {error}; check the disk for errors, then restart the node"));
             SnapshotError::Disk(error)
         })
     }

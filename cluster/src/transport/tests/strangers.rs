@@ -36,15 +36,15 @@ async fn other_clusters_and_other_nodes_are_refused_on_both_sides() {
         assert!(reason.contains("two different clusters"), "{reason}");
     }
     let [clusterless, _] = dial_errors(|other| other.cluster = None).await;
-    assert!(clusterless.contains("node 2 says no cluster"), "{clusterless}");
+    assert!(clusterless.contains("node n2, but names no cluster"), "{clusterless}");
     let [is_other, _] = dial_errors(|other| other.node = 1).await;
-    assert!(is_other.contains("both are node 1"), "{is_other}");
+    assert!(is_other.contains("both nodes claim to be n1"), "{is_other}");
     let network = MemoryNetwork::new();
     let nodes = nodes(&network, 3);
     nodes[0].peers.set_route(2, "n3");
     sleep(ms(100)).await;
     let wrong = nodes[0].ask(2, Class::Own, "hello", 100).await.unwrap_err();
-    assert!(wrong.to_string().contains("this is node 3, not 2"), "{wrong}");
+    assert!(wrong.to_string().contains("belongs to node n3, not n2"), "{wrong}");
     nodes[0].peers.set_route(2, "n1");
     sleep(ms(100)).await;
     let own = nodes[0].ask(2, Class::Own, "hello", 100).await.unwrap_err();
@@ -61,7 +61,7 @@ async fn the_gatekeeper_has_the_last_word_and_both_sides_hear_it() {
     let second = Peers::start(config(2), host, Arc::new(SeededEntropy::new(2)), wiped, activity);
     second.set_route(1, "n1");
     let refused = second.ask(1, Class::Raft, Vec::new(), ms(100)).await.unwrap_err();
-    assert!(refused.to_string().contains("the other side says: its replicas were wiped"), "{refused}");
+    assert!(refused.to_string().contains("the peer refused the connection: its replicas were wiped"), "{refused}");
     first.peers.set_route(2, "n2");
     let refused = first.ask(2, Class::Raft, "", 100).await.unwrap_err();
     assert!(refused.to_string().contains("refused: its replicas were wiped"), "{refused}");
@@ -110,7 +110,7 @@ async fn a_doubled_disk_is_refused_while_the_first_is_there_and_a_restart_is_not
     let doubled = start(&network, copy.clone(), 99);
     doubled.peers.set_route(1, "n1");
     let refused = doubled.ask(1, Class::Own, "hello", 100).await.unwrap_err();
-    assert!(refused.to_string().contains("doubled"), "{refused}");
+    assert!(refused.to_string().contains("running twice"), "{refused}");
     nodes[1].ask(1, Class::Own, "hello", 100).await.expect("the first is not disturbed");
     drop(doubled);
     // A restart of the disk takes over, also while the old connections seem to stand; what runs on is then an older copy.
@@ -159,7 +159,8 @@ async fn another_protocol_is_refused_in_words() {
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).await.unwrap();
     let reason = &format!(
-        "protocol {FORMAT} to {FORMAT} is spoken here, 1 to 2 there: these builds cannot share a cluster. {MIGRATION}"
+        "one node uses protocol {FORMAT} to {FORMAT}, and the other 1 to 2, \
+         so these builds cannot share a cluster. {MIGRATION}"
     );
     assert_eq!(answer, [&MAGIC[..], &refusal(reason)].concat());
     assert!(answer.len() > MAGIC.len() + LENGTH_BYTES);

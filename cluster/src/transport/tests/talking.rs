@@ -20,7 +20,7 @@ async fn three_nodes_talk() {
         }
     }
     let unknown = nodes[0].ask(9, Class::Own, "hello", 100).await.unwrap_err();
-    assert_eq!(unknown, Unreached::Unreachable("its address is not known".to_owned()));
+    assert_eq!(unknown, Unreached::Unreachable("the peer's address is not known yet".to_owned()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -291,8 +291,8 @@ fn only_a_new_node_at_a_dead_members_address_replaces_it_and_only_with_a_majorit
 fn a_node_that_is_up_is_not_removed_and_nobody_costs_a_group_its_quorum() {
     let mut fixture = Fixture::of(4, 1, 9);
     let nobody = BTreeSet::new();
-    assert!(check_drain(&fixture.roster, 1, &nobody).unwrap_err().contains("only one"));
-    assert!(check_drain(&fixture.roster, 9, &nobody).unwrap_err().contains("no node n9"));
+    assert!(check_drain(&fixture.roster, 1, &nobody).unwrap_err().contains("only node left"));
+    assert!(check_drain(&fixture.roster, 9, &nobody).unwrap_err().contains("n9 does not exist"));
     let two = fixture.join(2);
     fixture.finish_moves();
     assert!(check_removal(&fixture.roster, two, &nobody, true).unwrap_err().contains("drain it first"));
@@ -304,7 +304,7 @@ fn a_node_that_is_up_is_not_removed_and_nobody_costs_a_group_its_quorum() {
     fixture.finish_moves();
     let refused = check_drain(&fixture.roster, 1, &[two].into()).unwrap_err();
     assert!(refused.contains("would lose its quorum"), "{refused}");
-    assert!(check_drain(&fixture.roster, 1, &[two, three].into()).unwrap_err().contains("only one"));
+    assert!(check_drain(&fixture.roster, 1, &[two, three].into()).unwrap_err().contains("only node left"));
     assert!(check_removal(&fixture.roster, two, &[two].into(), false).unwrap_err().contains("--reduce-redundancy"));
     check_removal(&fixture.roster, two, &[two].into(), true).unwrap();
     assert!(check_removal(&fixture.roster, two, &[two, three].into(), true).unwrap_err().contains("quorum"));
@@ -313,7 +313,7 @@ fn a_node_that_is_up_is_not_removed_and_nobody_costs_a_group_its_quorum() {
     check_removal(&fixture.roster, two, &[two].into(), false).unwrap();
     fixture.stand(four, NodeStanding::Draining);
     let busy = fixture.roster.replicas_of(four).count() > 1;
-    assert!(busy && check_removal(&fixture.roster, four, &nobody, false).unwrap_err().contains("drained still"));
+    assert!(busy && check_removal(&fixture.roster, four, &nobody, false).unwrap_err().contains("still being drained"));
 }
 
 #[test]

@@ -42,7 +42,7 @@ fn the_first_node_founds_with_a_replica_of_each_group() {
     assert_eq!(roster.replica_on(Group::Shard(ShardId(2)), 1), Some(4));
     assert_eq!(roster.group(SHARD).unwrap().now.voters, set([2]));
     assert_eq!(roster.group(SHARD).unwrap().leader, Some(1));
-    assert!(Roster::default().enroll(&says(1, 1), 0, 1).unwrap_err().contains("not founded"));
+    assert!(Roster::default().enroll(&says(1, 1), 0, 1).unwrap_err().contains("not been created"));
 }
 
 #[test]
@@ -113,11 +113,15 @@ fn addresses_that_are_none_are_barred() {
 fn a_target_places_replicas_and_the_leaders_report_ends_it() {
     let mut roster = founded(1);
     let (node, _) = roster.enroll(&says(102, 1), 1, 5).unwrap();
-    assert!(roster.retarget(SHARD, &set([1]), &set([77]), (None, false), 6).unwrap_err().contains("no node n77"));
+    assert!(
+        roster.retarget(SHARD, &set([1]), &set([77]), (None, false), 6).unwrap_err().contains("n77 does not exist")
+    );
     assert!(roster.retarget(SHARD, &set([]), &set([1]), (None, false), 6).is_err());
     assert!(roster.retarget(SHARD, &set([1]), &set([1]), (None, false), 6).is_err());
     assert!(roster.retarget(Group::Shard(ShardId(9)), &set([1]), &set([]), (None, false), 6).is_err());
-    assert!(roster.retarget(SHARD, &set([1]), &set([node]), (Some(node), false), 6).unwrap_err().contains("no voter"));
+    assert!(
+        roster.retarget(SHARD, &set([1]), &set([node]), (Some(node), false), 6).unwrap_err().contains("not a voter")
+    );
     roster.retarget(SHARD, &set([1, node]), &set([]), (Some(node), false), 7).unwrap();
     let placed = roster.replica_on(SHARD, node).unwrap();
     assert_eq!(placed, 7 * 65_536);
@@ -197,7 +201,7 @@ fn what_a_node_has_given_up_is_replaced_on_it_once_and_leaves_when_the_leader_sa
     let held = |roster: &Roster| roster.replicas_of(two).collect::<Vec<_>>();
     let olds = held(&roster);
     let given_up: BTreeMap<Group, u64> = olds.iter().map(|(replica, group)| (*group, *replica)).collect();
-    assert!(roster.replace(999, &given_up, 9).unwrap_err().contains("no node"));
+    assert!(roster.replace(999, &given_up, 9).unwrap_err().contains("not belong to any node"));
     assert_eq!(roster.replace(103, &given_up, 9).map(|(node, _)| node), Ok(three));
     assert_eq!(held(&roster), olds, "each node speaks for itself");
     let (node, new) = roster.replace(102, &given_up, 9).unwrap();
@@ -228,7 +232,7 @@ fn a_group_is_not_asked_to_go_on_without_its_only_voter() {
     roster.retarget(SHARD, &set([1]), &set([two]), (None, false), 6).unwrap();
     roster.configure(&as_meant(&roster, SHARD, 7)).unwrap();
     let before = roster.clone();
-    assert!(roster.replace(101, &[(SHARD, 2)].into(), 8).unwrap_err().contains("no voter but replica 2"));
+    assert!(roster.replace(101, &[(SHARD, 2)].into(), 8).unwrap_err().contains("replica 2 was the only voter"));
     assert_eq!(roster, before);
     let learner = roster.replica_on(SHARD, two).unwrap();
     roster.replace(102, &[(SHARD, learner)].into(), 9).unwrap();
@@ -240,11 +244,11 @@ fn a_removed_node_is_forgotten_when_it_holds_nothing_and_never_comes_back() {
     let mut roster = founded(1);
     let (node, replica) = roster.enroll(&says(102, 1), 1, 5).unwrap();
     roster.configure(&as_meant(&roster, Group::Meta, 4)).unwrap();
-    assert!(roster.forget(node).unwrap_err().contains("not being removed"));
+    assert!(roster.forget(node).unwrap_err().contains("no removal was requested"));
     roster.set_standing(node, NodeStanding::Draining).unwrap();
     roster.set_standing(node, NodeStanding::Removing).unwrap();
     assert!(roster.set_standing(node, NodeStanding::Up).is_err());
-    assert!(roster.forget(node).unwrap_err().contains("holds replica"));
+    assert!(roster.forget(node).unwrap_err().contains("still has replica"));
     roster.retarget(Group::Meta, &set([1]), &set([]), (None, false), 6).unwrap();
     assert!(roster.forget(node).is_err(), "the group's leader has not said that it is out");
     roster.configure(&as_meant(&roster, Group::Meta, 5)).unwrap();
@@ -341,8 +345,8 @@ fn a_group_begun_anew_has_one_new_replica_and_hears_nothing_of_those_before() {
         changed.recover(&recover, Timestamp(5), Revision(7)).unwrap_err()
     };
     assert!(refused(&roster, Recover { group: Group::Meta, ..recover.clone() }).contains("catalog"));
-    assert!(refused(&roster, Recover { generation: 2, ..recover.clone() }).contains("meanwhile"));
-    assert!(refused(&roster, Recover { survivor: FIRST_REPLICA, ..recover.clone() }).contains("none of"));
+    assert!(refused(&roster, Recover { generation: 2, ..recover.clone() }).contains("has just recovered"));
+    assert!(refused(&roster, Recover { survivor: FIRST_REPLICA, ..recover.clone() }).contains("no longer a member"));
     let targets = roster.group(SHARD).unwrap().targets;
     roster.recover(&recover, Timestamp(5), Revision(7)).unwrap();
     let recovery = roster.recovery(SHARD).unwrap().clone();
@@ -352,12 +356,17 @@ fn a_group_begun_anew_has_one_new_replica_and_hears_nothing_of_those_before() {
     let record = roster.group(SHARD).unwrap();
     assert_eq!((record.now.voters.clone(), &record.target), (set([recovery.founder]), &None));
     assert!(roster.is_unborn(SHARD));
-    assert!(refused(&roster, recover.clone()).contains("meanwhile"), "twice");
+    assert!(refused(&roster, recover.clone()).contains("has just recovered"), "twice");
     // The lost generation has a leader still, in however late a term; it knew of an earlier target, or of this one.
     for targets in [targets, targets + 1] {
         let members = Members { voters: set([survivor]), ..Members::default() };
         let at = Position { leader: Leader { term: 1 << 20, replica: survivor }, index: 90 };
-        assert!(roster.configure(&Configured { group: SHARD, members, at, targets }).unwrap_err().contains("anew"));
+        assert!(
+            roster
+                .configure(&Configured { group: SHARD, members, at, targets })
+                .unwrap_err()
+                .contains("predates the forced recovery")
+        );
     }
     let members = Members { voters: set([recovery.founder]), ..Members::default() };
     let at = Position { leader: Leader { term: (1 << 32) + 1, replica: recovery.founder }, index: 41 };

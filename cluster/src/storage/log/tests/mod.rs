@@ -214,11 +214,11 @@ async fn rot_below_the_mark_names_segment_offset_and_group_and_refuses_to_open()
     let before = host.bytes(&host.last());
     let error = host.try_open().await.unwrap_err();
     let offset = (at - format::RECORD_HEADER_BYTES) as u64;
-    let what = "entry 1 is not what was written".to_owned();
+    let what = "entry 1 has a wrong checksum".to_owned();
     assert_eq!(error, OpenError::Corrupt(vec![Corruption { segment: 1, offset, group: Some(B), what }]));
     let message = error.to_string();
     assert!(message.contains(&format!("wal-00000000000000000001.log at offset {offset}")), "{message}");
-    assert!(message.ends_with("(group 2)"), "{message}");
+    assert!(message.ends_with("(group 2); restore a backup if no other node has the data"), "{message}");
     assert_eq!(host.bytes(&host.last()), before, "the evidence is left alone");
 }
 
