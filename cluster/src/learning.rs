@@ -65,6 +65,7 @@ impl Counted {
         if size <= room {
             return counted;
         }
+
         let mut largest: Vec<&mut Tallies> = counted.tenants.values_mut().collect();
         largest.sort_dyn_by_key(|tallies| Reverse(size_of_groups(tallies)));
         for tallies in largest {
@@ -186,6 +187,7 @@ impl Learning {
         let marks: BTreeMap<ShardId, Mark> = marks.iter().copied().collect_by_insert();
         let is_later = |counted: &&Arc<Counted>| marks.get(&counted.shard).is_none_or(|mark| *mark < counted.mark);
         let later: Vec<Arc<Counted>> = self.board().shards.iter().flatten().filter(is_later).cloned().collect();
+
         let mut left = room;
         let fitting: Vec<Counted> = later
             .iter()
@@ -196,6 +198,7 @@ impl Learning {
             })
             .map(|counted| Counted::clone(counted))
             .collect();
+
         let has_more = fitting.len() < later.len();
         (fitting, has_more)
     }
@@ -209,6 +212,7 @@ impl Learning {
             let counted = Counted::new(shard, mark, tenants, LEARN_BULK_BYTES_MAX);
             self.board().put(counted);
         }
+
         let (changed, shards) = {
             let mut board = self.board();
             (std::mem::take(&mut board.changed), board.shards.clone())
@@ -216,6 +220,7 @@ impl Learning {
         if changed.is_empty() {
             return;
         }
+
         let mut learned = BTreeMap::clone(&self.learned.load());
         for tenant in changed {
             let of_tenant = shards.iter().flatten().filter_map(|counted| counted.tenants.get(&tenant));

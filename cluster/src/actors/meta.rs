@@ -86,9 +86,11 @@ impl Actor for MetaActor {
             replay_time: replay_time.clone(),
         });
         let propose = groups.meta(Arc::clone(&adapter) as _);
+
         let mut tasks = JoinSet::new();
         let leads = propose.leader();
         task::spawn_in(&mut tasks, async move { adapter.follow(leads).await });
+
         let views = Arc::clone(&context.views);
         let waker = myself.clone();
         task::spawn_in(&mut tasks, async move {
@@ -96,9 +98,11 @@ impl Actor for MetaActor {
             views.known().await;
             let _ = waker.cast(MetaMsg::Work);
         });
+
         let fences = Fences::new(&context, &mut tasks);
         let leader = MetaLeader::new(context.clone(), state, applied);
         check_level(leader.level(), context.can)?;
+
         let granter = Arc::clone(leader.lease_granter());
         let inbox = Arc::clone(&context.inbox);
         let granting = granter.run(inbox, Arc::clone(&propose), Arc::clone(&context.lease_holder));
@@ -110,6 +114,7 @@ impl Actor for MetaActor {
                 "the task that grants catalog leases panicked; report this as a bug".to_owned(),
             )));
         });
+
         Ok(MetaBody {
             leader: Some(Box::new(leader)),
             context,
@@ -221,6 +226,7 @@ impl MetaBody {
                 let begun = clock.thread_time();
                 (compile.run(), clock.thread_time().saturating_sub(begun))
             };
+
             let offload = Arc::clone(&self.offload);
             let fatal = Arc::clone(&self.fatal);
             let myself = myself.clone();
@@ -253,6 +259,7 @@ impl MetaBody {
             // Finished changes do not wait for the next check.
             self.acknowledge();
         }
+
         if let Some((commands, leader)) = self.run_step(is_long, MetaLeader::next_entry).await? {
             let propose = Arc::clone(&self.propose);
             let myself = myself.clone();
@@ -261,10 +268,12 @@ impl MetaBody {
                 let _ = myself.cast(MetaMsg::Proposed(proposed));
             });
         }
+
         if self.leader().wants_a_batch() && !self.is_work_queued {
             self.is_work_queued = true;
             let _ = myself.cast(MetaMsg::Work);
         }
+
         self.acknowledge();
         let ring = myself.clone();
         let next = self.leader().next_timer();

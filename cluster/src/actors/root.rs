@@ -302,6 +302,7 @@ impl RootBody {
         if !self.start.groups.holds(group) {
             return;
         }
+
         let now = Instant::now();
         let deaths = self.deaths.entry(group).or_default();
         deaths.retain(|at| now.duration_since(*at) < Duration::from_millis(ACTOR_DEATHS_WITHIN_MS));
@@ -314,6 +315,7 @@ impl RootBody {
             ));
             return;
         }
+
         let back_off = Duration::from_millis(ACTOR_BACK_OFF_MS << (count - 1));
         self.recover(group, back_off, myself);
     }
@@ -395,9 +397,11 @@ impl RootBody {
         while Instant::now() < until && !self.is_idle().await {
             tokio::time::sleep(Duration::from_millis(DRAIN_POLL_MS)).await;
         }
+
         self.keep(self.all().collect()).await;
         // First the logs, then the machines under them: a log that lost its machine would say so.
         self.start.groups.close().await;
+
         let patience = Some(Duration::from_millis(DRAIN_MS_MAX));
         for shard in self.shards.values() {
             // One that does not stop in time is dropped with the runtime.

@@ -155,6 +155,7 @@ impl Actor for ShardActor {
         let replay_time = ReplayTime::default();
         let records = context.log.of_shard(context.leader.shard);
         records.begin_after(applied, state.log_time());
+
         let adapter = Arc::new(LogAdapter {
             actor: myself.clone(),
             records: Some(records.clone()),
@@ -162,9 +163,11 @@ impl Actor for ShardActor {
             replay_time: replay_time.clone(),
         });
         let propose = groups.shard(context.leader.shard, Arc::clone(&adapter) as _);
+
         let mut proposals = JoinSet::new();
         let leads = propose.leader();
         task::spawn_in(&mut proposals, async move { adapter.follow(leads).await });
+
         let mut revisions = context.leader.views.watch();
         let actor = myself.clone();
         task::spawn_in(&mut proposals, async move {
@@ -172,6 +175,7 @@ impl Actor for ShardActor {
                 tokio::time::sleep(EVIDENCE_REVIEW_DELAY).await;
             }
         });
+
         let leader = ShardLeader::new(context.leader.clone(), state, applied, context.now());
         let (alarm, posting) = Default::default();
         let mut body = ShardBody {
@@ -200,6 +204,7 @@ impl Actor for ShardActor {
         let now = body.context.now();
         body.leader.set_time(now);
         let violated = |violation| body.context.violated(violation);
+
         match message {
             ShardMsg::Work => body.is_work_queued = false,
             ShardMsg::Log(LogMsg::Apply { position, commands, reply }) => {
@@ -251,6 +256,7 @@ impl Actor for ShardActor {
                 return Ok(());
             }
         }
+
         let mut begun = now.instant;
         body.run_batch(&myself);
         // Before the actor closes an entry, it lets the ready tasks run. Their calls then share the entry and its syncs.
@@ -263,6 +269,7 @@ impl Actor for ShardActor {
             begun = Instant::now();
             body.run_batch(&myself);
         }
+
         body.finish_turn(&myself);
         body.note_busy(begun);
         Ok(())
@@ -298,9 +305,11 @@ impl ShardBody {
         let payer = request.tenant().filter(|_| !request.is_bulk() && background.activity.is_shared());
         let charge = payer.map(|tenant| (background.throttle(tenant), clock.thread_time()));
         let seed = if request.needs_seed() { entropy.u64() } else { 0 };
+
         self.leader.set_time(now);
         self.leader.begin(pending, seed);
         self.perform_effects();
+
         if let Some((throttle, begun)) = charge {
             throttle.charge(self.context.clock.thread_time().saturating_sub(begun));
         }
@@ -342,12 +351,14 @@ impl ShardBody {
         if self.confirming || self.leader.is_held_up() {
             return;
         }
+
         let ready = self.leader.ready();
         let room = BATCH_REQUESTS_MAX.saturating_sub(ready.len());
         ready.extend(std::iter::from_fn(|| self.context.inbox.next()).take(room));
         if ready.is_empty() {
             return;
         }
+
         self.confirming = true;
         while self.proposals.try_join_next().is_some() {}
         let propose = Arc::clone(&self.propose);
@@ -387,6 +398,7 @@ impl ShardBody {
         if let Some(reason) = self.propose.stuck() {
             self.leader.refuse_queued(&reason);
         }
+
         if let Some((commands, leader)) = self.leader.next_entry() {
             self.context.inbox.meter.entries.add(1);
             self.context.inbox.meter.commands.add(commands.len() as u64);
@@ -400,12 +412,14 @@ impl ShardBody {
             });
         }
         self.perform_effects();
+
         // From here on, a new call wakes the actor again.
         let has_more = self.context.inbox.rearm() || !self.leader.ready().is_empty();
         if has_more && !self.is_work_queued && self.may_read && !self.leader.is_held_up() {
             self.is_work_queued = true;
             let _ = myself.cast(ShardMsg::Work);
         }
+
         let ring = myself.clone();
         let lacks_lease = !self.may_read && self.context.reads == Reads::Lease && self.leader.leads();
         let again = lacks_lease.then(|| Instant::now() + Duration::from_millis(LEASE_RETRY_MS));

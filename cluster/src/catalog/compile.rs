@@ -105,11 +105,13 @@ impl Compiler {
         if state.revision() == before.revision && self.finished.len() < self.queue.len().max(1) {
             return None;
         }
+
         let mut tenants = before.tenants.clone();
         let mut broken = before.broken.clone();
         let mut reached = BTreeMap::new();
         let mut held = before.held.clone();
         let mut have_sites_changed = false;
+
         for Compiled { compile, snapshot } in self.finished.drain(..) {
             let Compile { tenant, number, revision, catalog, .. } = compile;
             let Backlog { touched, exclusion } = &self.lagging[&tenant];
@@ -120,23 +122,27 @@ impl Compiler {
             } else {
                 self.lagging.remove(&tenant);
             }
+
             let Some(snapshot) = snapshot else {
                 held.extend((lacked_exclusion && tenants.contains_key(&tenant)).then(|| tenant.clone()));
                 broken.insert(tenant, catalog);
                 continue;
             };
+
             broken.remove(&tenant);
             let view = TenantView { tenant: tenant.clone(), number, revision: catalog.revision(), catalog, snapshot };
             let older = tenants.get(&tenant).into_iter().flat_map(|older| site_names(older));
             have_sites_changed |= !older.eq(site_names(&view));
             tenants.insert(tenant, Arc::new(view));
         }
+
         let mut lagging = BTreeMap::new();
         for (tenant, backlog) in &self.lagging {
             let revision = reached.get(tenant).copied().unwrap_or_else(|| before.revision_of(tenant));
             lagging.insert(tenant.clone(), revision);
             held.extend((backlog.exclusion > revision || !tenants.contains_key(tenant)).then(|| tenant.clone()));
         }
+
         // Every change of a key raises the fence.
         let keys = if state.fence() > before.revision {
             Arc::new(Keyring::of(state.catalog()))
@@ -144,6 +150,7 @@ impl Compiler {
             Arc::clone(&before.keys)
         };
         let sites = if have_sites_changed { Arc::new(index_sites(&tenants)) } else { Arc::clone(&before.sites) };
+
         let compiled = lagging.values().copied().min().unwrap_or(state.revision());
         let lagging_set = TenantSet::of(lagging.keys().filter_map(|tenant| state.number(tenant)));
         Some(InForce { revision: state.revision(), compiled, tenants, lagging, lagging_set, held, keys, sites, broken })

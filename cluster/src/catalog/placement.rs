@@ -169,6 +169,7 @@ fn lead(members: &Members<'_>, now: &Placement) -> Placement {
         placed.leader = placed.leader.filter(|leader| placed.voters.contains(leader));
         plan.insert(*group, placed);
     }
+
     let mut leaders: BTreeMap<u64, usize> =
         members.nodes.iter().map(|candidate| (candidate.node, 0)).collect_by_insert();
     for placed in plan.values() {
@@ -176,11 +177,13 @@ fn lead(members: &Members<'_>, now: &Placement) -> Placement {
             *leaders.entry(leader).or_default() += 1;
         }
     }
+
     for (group, placed) in plan.iter_mut().filter(|(_, placed)| placed.leader.is_none()) {
         let next = placed.voters.iter().copied().min_by_key(|node| (leaders[node], u64::MAX - weight(*group, *node)));
         placed.leader = next;
         *leaders.entry(next.unwrap_or_default()).or_default() += 1;
     }
+
     while let Some(chain) = chain(&plan, &leaders) {
         for (group, to) in chain {
             let Some(placed) = plan.get_mut(&group) else { continue };

@@ -27,6 +27,7 @@ pub fn next(roster: &Roster, silent: &BTreeSet<u64>) -> Vec<MetaOp> {
         .filter(|(node, record)| is_removing(record) && roster.replicas_of(*node).next().is_none())
         .map(|(node, _)| MetaOp::Forget { node })
         .collect();
+
     let mut differing = Vec::new();
     let mut led_otherwise = Vec::new();
     for (group, placed) in &wanted {
@@ -36,6 +37,7 @@ pub fn next(roster: &Roster, silent: &BTreeSet<u64>) -> Vec<MetaOp> {
             // Nobody could carry it out.
             continue;
         }
+
         if (&placed.voters, &placed.learners) != (&meant.voters, &meant.learners) {
             let is_open = record.target.is_some();
             let is_hurt = meant.voters.iter().any(|node| !takes(roster, silent, *node));
@@ -45,11 +47,13 @@ pub fn next(roster: &Roster, silent: &BTreeSet<u64>) -> Vec<MetaOp> {
             led_otherwise.push((is_led_by_unfit, *group, placed));
         }
     }
+
     // Targets that are open already need no room; then those that lack something go first.
     differing.sort_dyn_by_key(|(is_new, is_whole, group, _)| (*is_new, *is_whole, *group));
     let is_moving = !differing.iter().all(|(.., group, _)| *group == Group::Meta);
     let open = roster.groups().filter(|(group, record)| *group != Group::Meta && record.target.is_some()).count();
     let mut room = SHARDS_MOVING_MAX.saturating_sub(open);
+
     for (is_new, _, group, placed) in differing {
         if is_new && group != Group::Meta {
             if room == 0 {
@@ -59,6 +63,7 @@ pub fn next(roster: &Roster, silent: &BTreeSet<u64>) -> Vec<MetaOp> {
         }
         ops.push(retarget(roster, group, placed));
     }
+
     // Who leads is leveled once everybody is in place; only who should not lead at all goes before.
     let led = led_otherwise.into_iter().filter(|(is_led_by_unfit, ..)| *is_led_by_unfit || !is_moving && open == 0);
     ops.extend(led.take(LEADERS_MOVED_PER_ROUND).map(|(_, group, placed)| retarget(roster, group, placed)));
@@ -177,10 +182,12 @@ fn shards(roster: &Roster, silent: &BTreeSet<u64>) -> Wanted {
         let placed = Placed { leader: record.leader, ..on_nodes(roster, record.meant()) };
         now.insert(u64::from(shard.0), placed);
     }
+
     let mut held: BTreeMap<u64, usize> = BTreeMap::new();
     for node in now.values().flat_map(|placed| placed.voters.iter().chain(&placed.learners)) {
         *held.entry(*node).or_default() += 1;
     }
+
     // The fittest, and of the others only so many that no group gets fewer replicas for want of nodes.
     let mut holding: Vec<(u8, usize, u64)> = roster
         .nodes()
@@ -191,6 +198,7 @@ fn shards(roster: &Roster, silent: &BTreeSet<u64>) -> Wanted {
         })
         .collect();
     holding.sort_unstable();
+
     let needed = REPLICAS.min(holding.len());
     let chosen: BTreeSet<u64> = holding
         .iter()
@@ -202,6 +210,7 @@ fn shards(roster: &Roster, silent: &BTreeSet<u64>) -> Wanted {
         .nodes()
         .map(|(node, record)| Candidate { node, zone: record.info.zone.clone(), takes: chosen.contains(&node) })
         .collect();
+
     let mut plan = placement::plan(&candidates, &now);
     let is_fit = |node: &u64| takes(roster, silent, *node);
     for (group, record) in roster.groups().filter(|(_, record)| record.pinned) {
@@ -209,6 +218,7 @@ fn shards(roster: &Roster, silent: &BTreeSet<u64>) -> Wanted {
         let Some(placed) = plan.get_mut(&u64::from(shard.0)) else { continue };
         placed.leader = record.leader.filter(|leader| placed.voters.contains(leader)).or(placed.leader);
     }
+
     lead_by_fit(&mut plan, is_fit, |node| silent.contains(node));
     plan.into_iter()
         .filter_map(|(number, placed)| Some((Group::Shard(ShardId(u16::try_from(number).ok()?)), placed)))
@@ -252,6 +262,7 @@ fn meta(roster: &Roster, silent: &BTreeSet<u64>) -> Option<Placed> {
         3 | 4 => 3,
         _ => 5,
     };
+
     let unfitness_of =
         |node: u64| roster.node(node).map_or(u8::MAX, |record| unfitness(record, silent.contains(&node)));
     let zone_of = |node: u64| roster.node(node).map_or("", |record| record.info.zone.as_str());
@@ -261,6 +272,7 @@ fn meta(roster: &Roster, silent: &BTreeSet<u64>) -> Option<Placed> {
         .filter(|(node, record)| !is_removing(record) || holds_shards(*node))
         .map(|(node, _)| node)
         .collect();
+
     let mut voters = BTreeSet::new();
     while voters.len() < wanted {
         let neighbors = |node: u64| voters.iter().filter(|voter| zone_of(**voter) == zone_of(node)).count();
@@ -269,6 +281,7 @@ fn meta(roster: &Roster, silent: &BTreeSet<u64>) -> Option<Placed> {
         others.remove(&best);
         voters.insert(best);
     }
+
     let is_fit = |node: &u64| takes(roster, silent, *node);
     let kept = record.leader.filter(|leader| voters.contains(leader) && is_fit(leader));
     // Anybody may lead it, unless there are voters that should not.
@@ -294,6 +307,7 @@ pub fn check_drain(roster: &Roster, node: u64, gone: &BTreeSet<u64>) -> Result<S
         NodeStanding::Draining | NodeStanding::Up => {}
     }
     check_company(roster, node, gone)?;
+
     let is_alive = |voter: u64| !gone.contains(&voter);
     check_quorums(&now(roster), is_alive, |group| {
         format!("{group} has no quorum, so its replicas cannot move; start the stopped nodes first")
@@ -303,6 +317,7 @@ pub fn check_drain(roster: &Roster, node: u64, gone: &BTreeSet<u64>) -> Result<S
     check_quorums(&after, without, |group| {
         format!("without node n{node}, {group} would lose its quorum; start the stopped nodes or add a node first")
     })?;
+
     let holds = |wanted: &Wanted| shards_with(wanted, |placed| placed.holds(node));
     let leads = roster.groups().filter(|(_, record)| record.leader == Some(node)).count();
     Ok(match (holds(&now(roster)), holds(&after)) {
@@ -336,6 +351,7 @@ pub fn check_removal(
         NodeStanding::Up | NodeStanding::Draining => {}
     }
     check_company(roster, node, gone)?;
+
     let before = now(roster);
     let after = predict_placement(roster, node, NodeStanding::Removing, gone);
     let members = |placed: &Placed| placed.voters.len() + placed.learners.len();
@@ -346,12 +362,14 @@ pub fn check_removal(
         })
         .count();
     let held = shards_with(&before, |placed| placed.holds(node));
+
     if fewer > 0 && !reduce_redundancy {
         return Err(format!(
             "{fewer} shards would have fewer replicas than now; \
              add a node first, or accept that with --reduce-redundancy"
         ));
     }
+
     // With others drained too, it may have to keep some until it is removed: waiting for them to go would never end.
     let kept = shards_with(&predict_placement(roster, node, NodeStanding::Draining, gone), |placed| placed.holds(node));
     if fewer == 0 && held > kept && !is_dead {
@@ -361,6 +379,7 @@ pub fn check_removal(
             held - kept
         ));
     }
+
     let is_alive = |voter: u64| !gone.contains(&voter);
     let words = |group: Group| {
         format!("without node n{node}, {group} would lose its quorum; start the stopped nodes or add a node first")

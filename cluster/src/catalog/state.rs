@@ -155,6 +155,7 @@ impl MetaState {
         if *leader != position.leader {
             return MetaOutcome::WrongLeader;
         }
+
         self.log_time = self.log_time.max(*now);
         match op {
             MetaOp::Found(founding) => {
@@ -184,6 +185,7 @@ impl MetaState {
                     .filter(|(_, account)| account.state() == AccountState::Open && account.span().until <= now)
                     .map(|(id, _)| id)
                     .collect();
+
                 self.ledger.end_periods(now);
                 let mut notices = Vec::new();
                 for id in ended {
@@ -305,13 +307,16 @@ impl MetaState {
             Ok(changed) => changed,
             Err(refusal) => return MetaOutcome::Refused(refusal),
         };
+
         self.revision = revision;
         if is_exclusion(command) || changed.excludes {
             self.fence = revision;
         }
+
         let tenant = &command.tenant;
         let next = u32::try_from(self.numbers.len()).expect("fewer tenants than that");
         let number = *self.numbers.entry(tenant.clone()).or_insert(next);
+
         let mut notices = Vec::new();
         let mut over = Vec::new();
         for offer in self.catalog.tenant(tenant).map_or(Vec::new(), |catalog| touched_offers(catalog, &changed.effect))

@@ -84,6 +84,7 @@ impl Sides {
             let mut untold = 0;
             let shards = row.totals.keys().copied();
             let shards: BTreeSet<ShardId> = shards.chain(self.held_of(row.account).map(|(shard, _)| shard)).collect();
+
             for shard in shards {
                 let seen = row.totals.get(&shard).copied().unwrap_or_default();
                 let Some(held) = self.held.get(&(row.account, shard)) else {
@@ -97,6 +98,7 @@ impl Sides {
                     held_units.push(ShardReport { shard, free, reserved, spent, as_of });
                 }
             }
+
             // What a soft account counted is out of the pool at once, whether the ledger has heard of it or not.
             let pool = row.pool.saturating_sub(i64::try_from(untold).unwrap_or(i64::MAX));
             let cap = row.account.cap;

@@ -91,6 +91,7 @@ impl Handle {
             counts.push(rows.len());
             commands.push(command(Op::PutRows { schema: schema.to_owned(), columns: columns.to_vec(), rows }));
         }
+
         let mut written = Written::default();
         let mut next = 0;
         let mut revision = Revision(0);
@@ -104,6 +105,7 @@ impl Handle {
             }
             next += count;
         }
+
         written.into_result(asked).map(|_| revision)
     }
 
@@ -134,6 +136,7 @@ impl Handle {
         deadline: Instant,
     ) -> Result<usize, Error> {
         self.known(tenant)?;
+
         let mut asked = 0;
         let mut whole = Written::default();
         let slotted = |(customer, op): (CustomerId, ShardOp)| {
@@ -142,15 +145,18 @@ impl Handle {
             (first..asked, self.local().slot(tenant, &customer), op)
         };
         let mut ops: Vec<Item> = ops.into_iter().map(slotted).collect();
+
         while !ops.is_empty() {
             let map = self.local().shard_map();
             let mut by_shard = BTreeMap::<ShardId, Vec<Item>>::new();
             ops.drain(..).for_each(|item| by_shard.entry(map.owner(item.1)).or_default().push(item));
+
             // The writers end with this call. Otherwise a client could leave any number of them behind.
             let mut writers = JoinSet::new();
             for (shard, ops) in by_shard {
                 task::spawn_in(&mut writers, write_chunks(self.clone(), shard, tenant.clone(), ops, deadline));
             }
+
             while let Some(part) = writers.join_next().await {
                 let (part, postponed) =
                     part.unwrap_or((Written { stopped: Some(Error::Unknown), ..Written::default() }, Vec::new()));
@@ -162,6 +168,7 @@ impl Handle {
                 }
                 ops.extend(postponed);
             }
+
             if whole.stopped.is_none() && !ops.is_empty() {
                 whole.stopped = pause_before_rerouting(Error::Expired, deadline).await.err();
             }
@@ -169,6 +176,7 @@ impl Handle {
                 break;
             }
         }
+
         whole.into_result(asked)
     }
 }
@@ -211,8 +219,10 @@ impl Written {
                 return Vec::new();
             }
         };
+
         self.applied += places.iter().map(|(records, _)| records.len()).sum::<usize>();
         self.changed += changed;
+
         let mut postponed = Vec::new();
         for (at, error) in refused {
             self.applied -= places[at].0.len();
@@ -287,6 +297,7 @@ async fn write_chunks(
                 Err(error) => return (Written { stopped: Some(error), ..written }, Vec::new()),
             },
         };
+
         let deadline = deadline.min(Instant::now() + PART_TIMEOUT);
         let (places, chunk): (Vec<(Range<usize>, Slot)>, Vec<ShardOp>) =
             next_part(&mut ops, bytes).into_iter().map(|(records, slot, op)| ((records, slot), op)).unzip();
@@ -294,6 +305,7 @@ async fn write_chunks(
         let result = handle.inner.leader_client.call(shard, &request, deadline).await.and_then(|answer| {
             if let ShardAnswer::Applied(changed) = answer { Ok(changed) } else { Err(Error::Unknown) }
         });
+
         let postponed = written.count(&places, result);
         if written.stopped.is_some() {
             break;

@@ -50,6 +50,7 @@ impl Handle {
         request.withholds_codes = call.trust.is_anonymous();
         self.leased_for(&request.tenant, call.deadline).await?;
         let view = self.known(&request.tenant)?;
+
         let retry = match (call.dry_run, call.idempotency) {
             (true, _) => Retry::Read,
             (false, Some(_)) => Retry::Idempotent,
@@ -57,6 +58,7 @@ impl Handle {
         };
         // Once the shard has decided, its units are taken, whatever fails afterward.
         let doubt = |error: Error| if call.dry_run { error } else { error.in_doubt() };
+
         let mut decide = Arc::new(DecideRequest { request, call, assumed, alias_hash: None });
         let mut tries = 0;
         let local = self.local();
@@ -64,6 +66,7 @@ impl Handle {
         let shard = local.owner(slot);
         let revision = self.revision();
         let founder = local.inbox(shard)?.founder();
+
         loop {
             let request = |customer: &CustomerId| ShardRequest::Decide(decide_for(&decide, customer));
             let customer = &decide.request.customer;
@@ -72,6 +75,7 @@ impl Handle {
                 false => self.call_following_merges(&view, customer, retry, &request, call.deadline).await,
             };
             let (customer, result) = called.map_err(|error| if tries > 0 { doubt(error) } else { error })?;
+
             let mut decided = match result {
                 CallResult::Decided(draft) => draft.decided,
                 CallResult::DecidedElsewhere(decided) => {
@@ -80,6 +84,7 @@ impl Handle {
                 }
                 CallResult::Answered(..) => return Err(Error::Unknown),
             };
+
             // A node that was stopped meanwhile may not know what has been excluded or recovered since.
             self.leased_for(&view.tenant, call.deadline).await.map_err(doubt)?;
             local.inbox(shard)?.check_generation(founder)?;
@@ -90,6 +95,7 @@ impl Handle {
             {
                 return Err(Error::Unknown);
             }
+
             if tries == EXCLUDED_TRIES || !self.excludes(&decided) {
                 if let Some(decision) = decided.uncommitted.take() {
                     let at = decided.at;
@@ -102,6 +108,7 @@ impl Handle {
                 }
                 return Ok(decided);
             }
+
             // The next decision gives the units of this one back. A key leads to the first answer, without the offer.
             Arc::make_mut(&mut decide).call.supersedes = Some(decided.id);
             tries += 1;

@@ -30,6 +30,7 @@ impl Handle {
         let now = Instant::now();
         let patience = now + deadline.saturating_duration_since(now) * 4 / 5;
         let scan = Scan::Experiment { tenant: tenant.clone(), experiment, slice, contest };
+
         let mut report = ExperimentReport::default();
         for (shard, answer) in self.scan_all(scan, patience).await {
             match answer {
@@ -39,6 +40,7 @@ impl Handle {
                 Err(error) => return Err(error),
             }
         }
+
         report.unreachable.sort_unstable();
         report.unreachable.dedup();
         Ok(report)

@@ -76,6 +76,7 @@ impl Handle {
         let holdings = self.holdings().await;
         let usage = self.local_usage().await;
         let shards = local.inboxes().filter(|(_, inbox)| inbox.is_up());
+
         Gauges {
             status: self.status(),
             is_leased: local.lease_holder.is_held(),

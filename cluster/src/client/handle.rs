@@ -238,6 +238,7 @@ impl Handle {
         let tenants: BTreeSet<_> = commands.iter().map(|command| command.tenant.clone()).collect();
         let mut commands = commands.into_iter().peekable();
         let is_exempt = commands.len() == 1 && commands.peek().is_some_and(is_never_throttled);
+
         while let Some(Command { tenant, .. }) = commands.peek() {
             let throttle = self.throttle_in_force(tenant).filter(|_| !is_exempt);
             let part =
@@ -253,6 +254,7 @@ impl Handle {
                 }
             }
         }
+
         let newest = answers.iter().flatten().map(|changed: &Changed| changed.revision).max();
         if let Some(newest) = newest {
             // It is in force where the catalog is led. Whoever reads here next finds it here too, unless this node is far behind.
@@ -385,6 +387,7 @@ impl Handle {
         let holders: BTreeSet<ShardId> = map.holders().collect();
         let mut torn = holders.clone();
         let mut has_unreachable = false;
+
         for _ in 0..BUDGET_READS_MAX {
             let request = MetaRequest::Budget { tenant: tenant.clone(), offer };
             if let MetaAnswer::Rows(rows) = self.inner.leader_client.call(Group::Meta, &request, deadline).await? {
@@ -394,6 +397,7 @@ impl Handle {
                 // An earlier answer of a donor could be from before its handover.
                 torn.clone_from(&holders);
             }
+
             let accounts: Vec<_> = sides.ledger.iter().map(|row| row.account).collect();
             // There is to be time for another read after a shard that does not answer.
             let now = Instant::now();
@@ -402,6 +406,7 @@ impl Handle {
                 let request = ShardRequest::Lookup(tenant.clone(), Lookup::Held(accounts.clone(), map.slots_of(shard)));
                 async move { (shard, self.inner.leader_client.call(shard, &request, patience).await) }
             });
+
             for (shard, answer) in join_all(asks).await {
                 match answer {
                     Ok(ShardAnswer::Held(held)) => sides.put(shard, held),
@@ -414,6 +419,7 @@ impl Handle {
                     Err(error) => return Err(error),
                 }
             }
+
             torn = sides.torn();
             if has_unreachable && sides.straddles_handover() {
                 return Err(Error::unavailable(
@@ -424,6 +430,7 @@ impl Handle {
                 return Ok(sides.report());
             }
         }
+
         Err(Error::unavailable("the budget is changing too fast to read a consistent total; retry the call"))
     }
 

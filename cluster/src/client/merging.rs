@@ -128,6 +128,7 @@ impl Merging {
             .call_slot(self.leader_client.local.slot(of.tenant, of.target), &request, deadline)
             .await?;
         let ShardAnswer::Arriving(arriving) = answer else { return Err(Error::Unknown) };
+
         match arriving {
             None => self.step(of, of.source, MergeStep::Reopen, deadline).await,
             Some(Arriving::Settled) => self.step(of, of.source, MergeStep::Leave, deadline).await,
@@ -145,6 +146,7 @@ impl Merging {
         // Each for itself: one that asks a shard that nobody leads holds up no other.
         let mut going = FuturesUnordered::new();
         let mut driven = BTreeSet::new();
+
         loop {
             let mut round = pin!(sleep(Duration::from_millis(MERGES_ROUND_MS)));
             loop {
@@ -153,6 +155,7 @@ impl Merging {
                     Some(over) = going.next() => driven.remove(&over),
                 };
             }
+
             let mut open = Vec::new();
             for (shard, inbox) in self.leader_client.local.inboxes() {
                 if inbox.is_merging()
@@ -161,6 +164,7 @@ impl Merging {
                     open.extend(state.open_merges());
                 }
             }
+
             let found: BTreeSet<_> = open.iter().map(key).collect_by_insert();
             // What was not there a round ago is being driven by whoever began it.
             open.retain(|of| seen.contains(&key(of)) && !driven.contains(&key(of)));
@@ -186,6 +190,7 @@ impl Merging {
         let merge = *merge;
         let trust = *trust;
         let arrives = Pair { tenant, source: other, target: &id.customer, merge, trust };
+
         let went_on = match arriving {
             Some(Arriving::Expected) => self.bring(arrives, soon()).and_then(|()| self.part(arrives, soon())).await,
             Some(Arriving::Received | Arriving::Settled) => self.part(arrives, soon()).await,
@@ -194,6 +199,7 @@ impl Merging {
                 self.resume_merge(leaves, soon()).await
             }
         };
+
         if let Err(error) = went_on {
             tracing::debug!(%error, "could not finish a merge of two profiles; the node retries automatically");
         }
@@ -236,9 +242,11 @@ impl Handle {
             return Ok(false);
         }
         check_settled(&arrivals)?;
+
         // A later erasure of the customer would no longer find these traces.
         let visitors: Vec<_> = arrivals.iter().map(|arrival| arrival.from.clone()).collect();
         self.forget_traces(tenant, &visitors, call.deadline).await;
+
         let merging = &self.inner.merging();
         let ended = arrivals.iter().map(async |arrival| {
             let of = Pair::of(tenant, customer, arrival);
@@ -277,6 +285,7 @@ impl Handle {
             let expect = Box::new(Merge { tenant: tenant.clone(), customer: customer.clone(), merge, step });
             // A second merge could undo a sign-out. So the call never starts over after an unknown outcome.
             self.write_one(tenant, customer, ShardOp::Merge(expect), call).await.map_err(FailedStep::AtMostOnce)?;
+
             let of = Pair { tenant, source: from, target: customer, merge, trust: call.trust };
             let in_doubt = OnceLock::new();
             match repeat(deadline, || self.finish_merge(of, &in_doubt, deadline)).await {
@@ -309,6 +318,7 @@ impl Handle {
             // The merge was abandoned, or an erasure has removed it.
             return if in_doubt.get().is_some() { Err(FailedStep::AtMostOnce(Error::Unknown)) } else { Ok(false) };
         };
+
         let merging = self.inner.merging();
         let of = Pair { merge: arrival.merge, ..of };
         if arrival.arriving == Arriving::Expected {
@@ -318,6 +328,7 @@ impl Handle {
             }
             brought?;
         }
+
         if let Err(error) = merging.part(of, deadline).await {
             tracing::debug!(
                 %error,
@@ -346,6 +357,7 @@ impl Handle {
         };
         own.retain(|arrival| arrival.from == *customer);
         check_settled(&own).and(check_settled(&arrivals))?;
+
         let forgotten = arrivals.iter().map(async |arrival| {
             match self.list_erasure(tenant, &arrival.from, call).await {
                 // Anybody with a token can merge visitors into a customer. They must not block the customer's erasure.
@@ -355,6 +367,7 @@ impl Handle {
             merging.step(Pair::of(tenant, customer, arrival), &arrival.from, MergeStep::Forget, deadline).await
         });
         in_batches(forgotten.map(FutureExt::boxed).collect()).await?;
+
         // Of an id that came through another profile, only the hash is left. Most such ids are visitors.
         let direct: Vec<u64> = arrivals.iter().map(|arrival| self.customer_hash(tenant, &arrival.from)).collect();
         let indirect = merges.former_ids().iter().filter(|id| !direct.contains(&id.hash)).map(async |id| {
@@ -364,6 +377,7 @@ impl Handle {
             }
         });
         in_batches(indirect.map(FutureExt::boxed).collect()).await?;
+
         // A full list must refuse the erasure while the target can still end the alias.
         self.list_erasure(tenant, customer, call).await?;
         for (target, arrival) in into.iter().cycle().zip(&own) {

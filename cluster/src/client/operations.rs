@@ -37,6 +37,7 @@ impl Handle {
         let own = directory.own();
         let leads = directory.counts();
         let peers = inner.leader_client.peers.load_full();
+
         let nodes = roster.nodes().map(|(node, record)| NodeReport {
             node,
             peer_address: record.info.peer_address.clone(),
@@ -49,6 +50,7 @@ impl Handle {
             replicas: roster.replicas_of(node).count(),
             feature_level: roster.able(node).max(roster.level()).0,
         });
+
         let slots = self.local().shard_map().counts();
         let groups = roster.groups().map(|(group, record)| {
             let leader = inner.leader_client.leader(group);
@@ -76,6 +78,7 @@ impl Handle {
                 }),
             }
         });
+
         ClusterReport {
             cluster: inner.founding.cluster_id(),
             node: own,

@@ -82,10 +82,12 @@ impl Handle {
                 CallResult::Answered(ShardAnswer::Short(shortage), _) => *shortage,
                 _ => return Err(Error::Unknown),
             };
+
             // The shard was asked again after the read, because a twin of this call may have taken the last unit.
             if accounts.iter().any(|account| sold_out.contains(account)) {
                 return Ok(Err(Rejection::SoldOut));
             }
+
             let report = self.read_accounts(&view.tenant, offer, deadline).await?;
             let is_sold_out = |&(id, amount): &(AccountId, u64)| {
                 let mut read =
@@ -93,6 +95,7 @@ impl Handle {
                 read.any(|account| free_units(account) < amount.into())
             };
             sold_out = accounts.into_iter().filter(is_sold_out).collect();
+
             if code.call.step == CodeStep::Check && sold_out.is_empty() {
                 return Ok(Ok(accepted));
             }
@@ -117,6 +120,7 @@ impl Handle {
             reads.retain(|_, read| Arc::strong_count(read) > 1);
             Arc::clone(reads.entry((tenant.clone(), offer)).or_default())
         };
+
         let too_early = shared.begun.load(Ordering::SeqCst);
         let late =
             |_| Error::unavailable("timed out while checking how much of the offer's cap is left; retry the call");
@@ -124,6 +128,7 @@ impl Handle {
         if let Some((_, report)) = last.as_ref().filter(|(number, _)| *number > too_early) {
             return Ok(Arc::clone(report));
         }
+
         let number = shared.begun.fetch_add(1, Ordering::SeqCst) + 1;
         let report = Arc::new(self.budget(tenant, offer, true, deadline).await?);
         *last = Some((number, Arc::clone(&report)));
@@ -135,12 +140,14 @@ impl Handle {
         let local = self.local();
         let tenant = &decided.view.tenant;
         let codes = if call.trust.is_anonymous() { &[][..] } else { &decided.codes };
+
         // A shard can get the numbers of an import before this node has the list.
         let has_codes = |views: &InForce| {
             views.tenants.get(tenant).is_some_and(|view| !codes.iter().any(|code| code.is_newer_than(&view.catalog)))
         };
         let late = |_| Error::unavailable("this node has not received the latest promotion codes yet; retry shortly");
         timeout_at(call.deadline, local.views.wait_until(has_codes)).await.map_err(late)?;
+
         let catalog = &self.known(tenant)?.catalog;
         for proposition in &mut decided.decision.propositions {
             let Some(pool) = catalog.pool_of(proposition.offer).filter(|pool| pool.body.status == Status::Active)

@@ -26,10 +26,12 @@ impl Handle {
         let mut unread = Slots::all();
         let mut answered = BTreeSet::new();
         let mut results = Vec::new();
+
         while !unread.is_empty() {
             let map = self.local().shard_map();
             let mut by_shard = BTreeMap::<ShardId, Vec<Slot>>::new();
             unread.iter().for_each(|slot| by_shard.entry(map.owner(slot)).or_default().push(slot));
+
             let asks = by_shard.into_iter().map(|(shard, slots)| {
                 let slots: Slots = slots.into_iter().collect();
                 let portion = Portion { slots: slots.clone(), with_departed: !answered.contains(&shard) };
@@ -44,6 +46,7 @@ impl Handle {
                     }
                 }
             });
+
             for (shard, slots, result) in join_all(asks).await.into_iter().flatten() {
                 unread = unread.without(&slots);
                 answered.insert(shard);

@@ -266,12 +266,14 @@ impl DecisionLog {
             if due.is_empty() && trimmed.elapsed() < IDLE_TRIM_INTERVAL {
                 continue;
             }
+
             let now = time();
             let written = self.run_blocking(move |log| {
                 let errors: Vec<_> = due.iter().filter_map(|(_, stream)| log.flush(stream).err()).collect();
                 log.trim(now);
                 errors.into_iter().next()
             });
+
             let error = written.await.ok().flatten();
             if let Some(error) = error.as_ref().filter(|_| !was_failing) {
                 tracing::error!(

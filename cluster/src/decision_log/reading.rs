@@ -116,6 +116,7 @@ impl DecisionLog {
             }
             (queue.next, queue.time)
         };
+
         // What cannot be written stays in the queue, and counts as not yet there.
         let _unwritten = self.flush(&stream);
         let Ok(mut chunk) = self.scan(&stream, request) else { return StreamAnswer::NotYet };
@@ -125,6 +126,7 @@ impl DecisionLog {
         if chunk.is_end || chunk.next > request.from {
             return StreamAnswer::Found(chunk);
         }
+
         let segments = lock(&stream.segments);
         let queue = lock(&stream.queue);
         let unwritten = (queue.first_unwritten(), queue.time);
@@ -142,6 +144,7 @@ impl DecisionLog {
         let mut chunk = Chunk { next: *from, ..Chunk::default() };
         let mut room = *items;
         let mut scanned = 0;
+
         while scanned < SCAN_BYTES_MAX {
             let segments = lock(&stream.segments);
             let Some(segment) = segments.covering(chunk.next) else { break };
@@ -149,9 +152,11 @@ impl DecisionLog {
                 (chunk.next, chunk.time) = (segment.to, segment.newest);
                 continue;
             }
+
             let (bytes, start) = segments.load(&segment, chunk.next)?;
             drop(segments);
             scanned += bytes.len().max(1 << 16);
+
             let mut resume = 0;
             let is_full = blocks(&bytes).any(|block| {
                 let is_full = block.to > chunk.next && chunk.take(&block, filter, &mut room);
@@ -159,6 +164,7 @@ impl DecisionLog {
                 is_full
             });
             lock(&stream.segments).note_hint(&segment, chunk.next, start + resume as u64);
+
             if is_full {
                 break;
             } else if chunk.next < segment.to {
@@ -188,6 +194,7 @@ impl DecisionLog {
         let mut traces = Vec::new();
         let mut size = 0;
         let no_tenant = TenantId::new("");
+
         let mut starts: Vec<_> = lock(&stream.segments).ranges().into_iter().map(|range| range.start).collect();
         // A segment that was copied twice while it grew is read once.
         starts.dedup();
@@ -203,6 +210,7 @@ impl DecisionLog {
                 continue;
             };
             drop(segments);
+
             let all = blocks(&bytes).flat_map(|block| frames(block.frames)).map(|(frame, _)| frame);
             let selected: Vec<_> = all.filter(|frame| filter.selects(frame) && !frame.is_erased(&erased)).collect();
             let found = selected.iter().rev().filter_map(|frame| KeptTrace::of(frame.record(&no_tenant)?));

@@ -221,12 +221,14 @@ impl Segments {
         if self.open_place().is_some_and(|place| is_over(&self.all[place])) {
             self.close()?;
         }
+
         if self.open_place().is_none() {
             let open = Segment { is_open: true, ..Segment::empty(block.from, block.time) };
             self.disk.create(&self.name(&open))?;
             self.insert(open);
             self.has_unsynced_name = true;
         }
+
         let place = self.open_place().expect("opened above");
         let header = block_header(block.to, block.time, &block.frames);
         let name = self.name(&self.all[place]);
@@ -234,6 +236,7 @@ impl Segments {
         if let Err(error) = self.disk.append(&name, &header).and_then(|()| self.disk.append(&name, &block.frames)) {
             return self.disk.truncate(&name, open.bytes).and(Err(error));
         }
+
         (open.to, open.newest, open.scrubbed) = (block.to, block.time, 0);
         let bytes = (header.len() + block.frames.len()) as u64;
         open.bytes += bytes;
@@ -367,6 +370,7 @@ impl Segments {
         if version == Some(segment.scrubbed) {
             return Ok(());
         }
+
         let bytes = self.load_whole(&segment)?;
         let scrubbed = version.unwrap_or(segment.scrubbed);
         let mut rest = Vec::with_capacity(bytes.len());
@@ -377,10 +381,12 @@ impl Segments {
             rest.extend(block_header(block.to, block.time, &kept));
             rest.extend(&kept);
         }
+
         if rest.len() == bytes.len() {
             self.all[place].scrubbed = scrubbed;
             return Ok(());
         }
+
         if segment.is_open {
             self.close()?;
         }

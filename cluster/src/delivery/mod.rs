@@ -136,8 +136,10 @@ impl Delivery {
             // An offer in two slots counts once.
             fates.sort();
             fates.dedup_by_key(|(offer, _)| *offer);
+
             let own = self.of(&sample.tenant);
             lock(&own.history).add(at, sample.weight, &fates);
+
             let chosen = decision
                 .propositions
                 .iter()
@@ -152,6 +154,7 @@ impl Delivery {
                     .for_each(|day| day.add_scores((offer, decision.flow.key), (1, paced.before)));
             }
         }
+
         sample.cost = self.clock.thread_time().saturating_sub(begun);
     }
 

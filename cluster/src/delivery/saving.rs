@@ -48,6 +48,7 @@ impl Delivery {
             );
             return delivery;
         }
+
         let mut own = Arc::<TenantDelivery>::default();
         while let Some(piece) = codec::decode_next(&mut rest) {
             match piece {
@@ -67,6 +68,7 @@ impl Delivery {
         if !self.has_changed.swap(false, Ordering::Relaxed) {
             return 0;
         }
+
         let mut bytes = vec![0; 4];
         let mut write = |piece: Saved| codec::encode_onto(&piece, &mut bytes);
         write(Saved::Since(self.started_at));
@@ -86,6 +88,7 @@ impl Delivery {
                 .chain([Saved::LastProposed(last_proposed)])
                 .for_each(&mut write);
         }
+
         let checksum = crc32c::crc32c(&bytes[4..]);
         bytes[..4].copy_from_slice(&checksum.to_le_bytes());
         if let Err(error) = replace_file(disk, FILE, &bytes) {

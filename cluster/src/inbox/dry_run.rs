@@ -97,6 +97,7 @@ impl Inputs {
         if let Some(spender) = decision.remarks.over_budget {
             return Err(self.view.over_budget(spender));
         }
+
         let read = Read {
             at: self.at,
             seed: self.seed,
@@ -117,6 +118,7 @@ impl Inputs {
     pub(crate) fn explain(&self, answered: &Decision) -> Option<Box<Explanation>> {
         let Decision { propositions, explanation, .. } = self.decide_explained();
         let mut explanation = explanation?;
+
         let mut lost = self.masked.clone();
         let mut left = answered.propositions.iter().peekable();
         let mut factors = std::mem::take(&mut explanation.factors).into_iter();
@@ -129,6 +131,7 @@ impl Inputs {
                 lost.push(chosen.offer);
             }
         }
+
         let limit = match self.request.explain {
             Explain::Off => 0,
             Explain::Full { limit } => limit as usize,
@@ -206,6 +209,7 @@ impl Inputs {
         if call.spares_budgets {
             self.request.exclude_offers.extend(self.view.snapshot.capped_offers());
         }
+
         let (mut decision, trace) = self.decide(call.trace)?;
         if self.request.explain != Explain::Off {
             decision = self.decide_explained();
@@ -216,6 +220,7 @@ impl Inputs {
         if let Some((explanation, offer)) = decision.explanation.as_mut().zip(call.focus) {
             explanation.removed.retain(|removed| removed.offer == offer);
         }
+
         let decided = Decided {
             comparisons: self.comparisons(&decision),
             expires: vec![None; decision.propositions.len()],

@@ -185,6 +185,7 @@ impl MetaInbox {
         if !self.is_up() {
             return Err(not_led());
         }
+
         // One that is larger than all the room there is goes in alone.
         let bytes = u32::try_from(request.bytes().min(META_OPEN_BYTES_MAX)).unwrap_or(u32::MAX);
         let place = Arc::clone(&self.places).try_acquire_owned();
@@ -193,6 +194,7 @@ impl MetaInbox {
             self.shed.add(1);
             return Err(Error::Overloaded { retry_after_ms: RETRY_AFTER_BUSY_MS });
         };
+
         let (port, answer) = oneshot::channel();
         self.lock().calls.push_back(Admitted { request, deadline, reply: MetaReply { port, _room: [place, bytes] } });
         self.wake_signal.ring();
@@ -233,10 +235,12 @@ impl MetaInbox {
         if reports.is_empty() {
             return;
         }
+
         let mut waiting = self.lock();
         if !waiting.reports.contains_key(&shard) {
             waiting.reporting.push_back(shard);
         }
+
         let of_shard = waiting.reports.entry(shard).or_default();
         if generation > of_shard.generation {
             *of_shard = Reports { generation, ..Reports::default() };
@@ -245,6 +249,7 @@ impl MetaInbox {
             let kept = of_shard.by_account.entry(report.account).or_insert(report);
             *kept = EscrowReport { wish: report.wish.max(kept.wish), ..report };
         }
+
         drop(waiting);
         self.wake_signal.ring();
     }

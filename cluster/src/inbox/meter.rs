@@ -129,10 +129,12 @@ impl ShardMeter {
                 stage.note(*took);
             }
         }
+
         if decided.duplicate {
             self.repeated.add(1);
             return;
         }
+
         self.decided.add(1);
         let decision = &decided.decision;
         let funnel = &decision.funnel;
@@ -144,6 +146,7 @@ impl ShardMeter {
         ] {
             counter.add(u64::from(count));
         }
+
         for (counter, kind) in [
             (&self.regular, PropositionKind::Regular),
             (&self.mandatory, PropositionKind::Mandatory),
@@ -152,6 +155,7 @@ impl ShardMeter {
             let those = decision.propositions.iter().filter(|proposition| proposition.kind == kind);
             counter.add(those.count() as u64);
         }
+
         self.withheld.add(decision.ghosts.len() as u64);
         for reason in decision.slots.iter().filter_map(|slot| slot.empty).chain(decision.empty) {
             self.empty[reason as usize].add(1);

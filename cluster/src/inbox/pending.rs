@@ -188,6 +188,7 @@ impl SplitWrite {
         if let Some(whole) = &mut self.whole {
             whole.attempts.in_doubt |= in_doubt;
         }
+
         let Some(whole) = self.whole.take_if(|_| self.applied + self.refused.len() == self.count) else { return };
         let applied = self.changes;
         let mut refused = std::mem::take(&mut self.refused);

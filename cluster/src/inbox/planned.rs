@@ -84,6 +84,7 @@ impl<L: StateReader + ?Sized> EscrowView for Searched<'_, L> {
                 return Some(Free::unlimited(cap));
             }
         }
+
         let mut free = escrow.free(cap, now)?;
         if self.expects_codes && self.reader.account(free.account).is_some_and(EscrowAccount::may_get_code) {
             free.amount = free.amount.max(free.unit);
@@ -94,6 +95,7 @@ impl<L: StateReader + ?Sized> EscrowView for Searched<'_, L> {
         if is(InjectedFault::WorthAdded) {
             free.worth.0 = -free.worth.0;
         }
+
         let mut missed = self.missed.borrow_mut();
         // Of a soft cap nothing is to be had: what is left of it is left for all.
         if free.left.is_none() && missed.len() < MISSES_MAX {

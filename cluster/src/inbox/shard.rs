@@ -213,9 +213,11 @@ impl ShardInbox {
             self.push_internal(pending);
             return Ok(());
         };
+
         let request = &pending.request;
         let bulk = pending.request.is_bulk();
         let work_ns = self.command_ns.load(Ordering::Relaxed).saturating_mul(request.command_count() as u64);
+
         let mut waiting = self.lock();
         let place = waiting.has_room(&tenant, bulk, work_ns).then(|| Arc::clone(&self.places).try_acquire_owned());
         let Some(Ok(place)) = place else {
@@ -226,6 +228,7 @@ impl ShardInbox {
             }
             return Err(Error::Overloaded { retry_after_ms: RETRY_AFTER_BUSY_MS });
         };
+
         pending.place = Some(place);
         waiting.push(tenant, Waiter { pending, bulk, work_ns });
         drop(waiting);
@@ -248,6 +251,7 @@ impl ShardInbox {
         if let Some(internal) = waiting.internal.pop_front() {
             return Some(internal);
         }
+
         let (tenant, mut calls) = waiting.by_tenant.pop_front()?;
         let waiter = calls.pop_front().expect("a tenant is listed while it has calls");
         waiting.calls -= 1;
@@ -256,6 +260,7 @@ impl ShardInbox {
             waiting.bulk -= 1;
             waiting.bulk_ns = waiting.bulk_ns.saturating_sub(waiter.work_ns);
         }
+
         if calls.is_empty() {
             waiting.spare = calls;
         } else {
@@ -317,11 +322,13 @@ impl Waiting {
         if self.calls == 0 {
             return true;
         }
+
         let share = if bulk { BULK_SHARE_DIVISOR } else { 1 };
         let mine = self.by_tenant.iter().find(|(name, _)| name == tenant).map_or(0, |(_, calls)| calls.len());
         if mine == 0 && !bulk {
             return true;
         }
+
         let tenants = self.by_tenant.len() + usize::from(mine == 0);
         // A bulk write that was let in alone may exceed the whole limit. It must not shed the requests behind it.
         let waiting_ns = if bulk { self.work_ns } else { self.work_ns.saturating_sub(self.bulk_ns) };

@@ -80,12 +80,14 @@ impl Granter {
         if !self.leads {
             return None;
         }
+
         let window = self.window();
         let node = self.hear(renew.report)?;
         match node.named.back_mut() {
             Some((named, at)) if *named >= fence => *at = now,
             Some(_) | None => node.named.push_back((fence, now)),
         }
+
         while node.named.front().is_some_and(|(_, at)| *at + window <= now) {
             node.named.pop_front();
         }
@@ -94,6 +96,7 @@ impl Granter {
             let (named, _) = node.named.pop_front().expect("there are more");
             node.named.front_mut().expect("there are more").0 = named;
         }
+
         Some(Grant { fence, revision, wall, lease_ms: self.lease_ms })
     }
 
@@ -173,6 +176,7 @@ impl Granter {
         if ahead.len() * 2 <= voters.len() && !voters.is_empty() {
             return Clocks::TooFewHeard;
         }
+
         let most_show = |clock: i64| {
             let like_it = ahead.iter().filter(|other| clock.abs_diff(**other) <= CLOCK_OFF_MS.unsigned_abs());
             like_it.count() * 2 > voters.len()
@@ -183,6 +187,7 @@ impl Granter {
         if let Some(off_ms) = ahead.iter().copied().filter(|clock| most_show(*clock)).min_by_key(|clock| clock.abs()) {
             return Clocks::Off(off_ms);
         }
+
         let is_new = self.led_since.is_none_or(|since| since + self.window() > now);
         match ahead.len() == voters.len() {
             true => off_by(&ahead).map_or(Clocks::Right, Clocks::Off),

@@ -87,6 +87,7 @@ impl Diagnosis {
                 ));
             }
         }
+
         for comparison in &self.groups {
             let group = comparison.group.in_words();
             let Comparison { index, hashes, .. } = comparison;
@@ -96,6 +97,7 @@ impl Diagnosis {
                 ));
                 continue;
             };
+
             let deviating = comparison.deviating().into_iter();
             findings.extend(deviating.map(|node| {
                 format!(
@@ -109,6 +111,7 @@ impl Diagnosis {
                 format!("n{node} did not reach entry {index} of {group} in time; run `proffer cluster doctor` again")
             }));
         }
+
         findings.extend(self.unlike_flows.iter().cloned());
         let Some(stranded) = &self.stranded else {
             findings.push(
@@ -142,6 +145,7 @@ impl Handle {
         let begun = Instant::now();
         let report = self.report();
         let before = self.grants(deadline).await;
+
         let nodes = report.nodes.iter().map(|node| async move {
             let deadline = deadline.min(begun + Duration::from_millis(CONDITION_MS));
             let answer = self.inner.leader_client.call_node(node.node, ToNode::Condition, deadline).await;
@@ -152,9 +156,11 @@ impl Handle {
             (node.node, condition)
         });
         let nodes: BTreeMap<u64, Option<Condition>> = join_all(nodes).await.into_iter().collect_by_insert();
+
         let compared: Vec<_> = report.groups.iter().map(|group| self.compare(group, &nodes, deadline)).collect();
         let groups = stream::iter(compared).buffered(COMPARED_AT_ONCE).collect().await;
         let unlike_flows = self.unlike_flows(deadline).await;
+
         sleep_until(begun + Duration::from_millis(STRANDED_MS)).await;
         let stranded =
             before.zip(self.grants(deadline).await).map(|(before, after)| stranded(&report, &before, &after));
@@ -182,6 +188,7 @@ impl Handle {
             Ok(Answer::Marked(mark)) => mark,
             Ok(_) | Err(_) => return Comparison { group, index: None, hashes: BTreeMap::new() },
         };
+
         let members = report.voters.iter().chain(&report.learners).copied().collect::<BTreeSet<u64>>();
         let hashes = members.into_iter().map(|node| async move {
             let answers = nodes.get(&node).is_some_and(Option::is_some);
@@ -195,6 +202,7 @@ impl Handle {
             };
             (node, hash)
         });
+
         Comparison { group, index: Some(mark.index), hashes: join_all(hashes).await.into_iter().collect_by_insert() }
     }
 }
@@ -207,6 +215,7 @@ fn stranded(report: &ClusterReport, before: &Grants, after: &Grants) -> Vec<Stra
     let there = after.with.iter().filter(|(shard, actions)| unled.contains(*shard) && **actions > 0);
     let mut found: Vec<_> =
         there.map(|(shard, actions)| Stranded { shard: *shard, actions: *actions, is_unled: true }).collect();
+
     let mut under_way: BTreeMap<ShardId, u64> = BTreeMap::new();
     let is_old = |grant: &&Unseen| {
         let same = |earlier: &Unseen| {
@@ -217,6 +226,7 @@ fn stranded(report: &ClusterReport, before: &Grants, after: &Grants) -> Vec<Stra
     for grant in after.unseen.iter().filter(is_old) {
         *under_way.entry(grant.shard).or_default() += grant.actions;
     }
+
     found.extend(under_way.into_iter().map(|(shard, actions)| Stranded { shard, actions, is_unled: false }));
     found
 }

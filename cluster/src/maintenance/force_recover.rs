@@ -37,6 +37,7 @@ pub async fn begin_alone(ports: Ports, accept_loss: bool, by: String) -> Result<
     let belonging = found
         .and_then(|identity| identity.cluster)
         .ok_or_else(|| refused("this data directory does not belong to a cluster; check --data"))?;
+
     // The roster may know of more shards. `MetaState::begin_alone` checks for those.
     let shards = belonging.founding.shards;
     let groups = std::iter::once(Group::Meta).chain((0..shards).map(ShardId).map(Group::Shard));
@@ -51,6 +52,7 @@ pub async fn begin_alone(ports: Ports, accept_loss: bool, by: String) -> Result<
             missing.join(", ")
         )));
     }
+
     if !accept_loss {
         let shards = belonging.assigned.len() - 1;
         return Err(refused(&format!(
@@ -60,6 +62,7 @@ pub async fn begin_alone(ports: Ports, accept_loss: bool, by: String) -> Result<
             belonging.node
         )));
     }
+
     begin_generations(&ports, belonging, by).await
 }
 
@@ -80,6 +83,7 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
         offload::try_call(&*ports.offload, move || identity::start(&*disk, &*entropy)).await.map_err(unread)?;
     let replicas = replicas_of(ports, identity.log, identity.notes.unsynced).await?;
     let identity_store = NodeIdentityStore::new(identity, Arc::clone(&ports.disk), Arc::clone(&ports.offload));
+
     let Belonging { founding, node, assigned, .. } = belonging;
     let groups = RaftGroups::new(node, founding, assigned.clone(), replicas.clone());
     let mut found = BTreeMap::new();
@@ -87,6 +91,7 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
         let last = groups.last_of(*replica, *group).await.map_err(unread)?;
         found.extend(last.map(|last| (*group, (*replica, last))));
     }
+
     let now = ports.clock.wall();
     let (survivor, last) = *found.get(&Group::Meta).ok_or_else(|| {
         refused(
@@ -101,6 +106,7 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
         .map_err(|words| refused(&words))?;
     let roster = Arc::clone(catalog.roster());
     let spent_by = catalog.log_time().plus_ms(GENERATION_GRACE_MS);
+
     // Each replica may lag by another number of handovers, so a slot's newest data may not be where the map says.
     let map = catalog.shard_map();
     let mut states = Vec::new();
@@ -112,6 +118,7 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
     }
     states.iter().try_for_each(|state| check_level(state.level()))?;
     regroup(&mut states, &map.all().map(|shard| map.slots_of(shard)).collect::<Vec<_>>(), map.epoch());
+
     for (shard, mut state) in map.all().zip(states) {
         let recovery = roster.recovery(Group::Shard(shard)).expect("every group was begun anew just now");
         state.begin_generation(recovery.of.generation, (catalog.ledger(), shard), catalog.fence(), spent_by);
@@ -125,10 +132,12 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
         };
         begun.map_err(unread)?;
     }
+
     let recovery = roster.recovery(Group::Meta).expect("it was begun anew just now");
     let heir = recovery.founder;
     let term_floor = recovery.term_floor();
     groups.force_recover_catalog(source, heir, term_floor, catalog).await.map_err(unread)?;
+
     let heirs: BTreeMap<Group, u64> =
         roster.recoveries().map(|(group, recovery)| (group, recovery.founder)).collect_by_insert();
     let settled = identity_store.change_belonging(|belonging| {
@@ -138,6 +147,7 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
         belonging.peers.clear();
     });
     settled.await.map_err(unread)?;
+
     replicas.log.close().await.map_err(unread)?;
     Ok(format!(
         "node n{node} is now the cluster's only node; start it, and let other nodes join with empty data directories"

@@ -37,11 +37,13 @@ fn describe(view: &TenantView, day: &Day) -> Vec<String> {
     for ((offer, flow), (count, sum)) in day.paced_scores.iter().filter(|(_, (count, _))| *count >= SCORES_MIN) {
         by_offer.entry(*offer).or_default().push((sum / *count as f64, *flow));
     }
+
     let catalog = &view.catalog;
     let name = |flow: Option<FlowKey>| match flow {
         Some(flow) => catalog.flows().get(flow).map(|flow| format!("the flow {:?}", flow.body.key)),
         None => Some("the base flow".to_owned()),
     };
+
     let finding = |(offer, mut means): (OfferKey, Vec<(f64, Option<FlowKey>)>)| {
         means.sort_dyn_by(|left, right| left.0.total_cmp(&right.0));
         let (low, lowest) = *means.first()?;
@@ -57,5 +59,6 @@ fn describe(view: &TenantView, day: &Day) -> Vec<String> {
             name(lowest)?,
         ))
     };
+
     by_offer.into_iter().filter_map(finding).collect()
 }

@@ -53,6 +53,7 @@ impl History {
         let busy = round.led.iter().filter(|(_, (_, busy))| *busy >= BUSY_SHARE && has_idle_cores);
         self.busy =
             busy.map(|(shard, _)| (*shard, self.busy.get(shard).map_or(1, |rounds| rounds + 1))).collect_by_insert();
+
         let before = std::mem::replace(
             &mut self.bytes,
             round.led.iter().map(|(shard, (bytes, _))| (*shard, *bytes)).collect_by_insert(),
@@ -60,6 +61,7 @@ impl History {
         let large = || self.bytes.iter().filter(|(_, bytes)| **bytes >= AUTOSCALE_BYTES);
         let grows_fast = large()
             .any(|(shard, bytes)| before.get(shard).is_some_and(|was| was + AUTOSCALE_FAST_GROWTH_BYTES <= *bytes));
+
         let (factor, most, reason) = if grows_fast {
             // Two doublings in a row would move twice as many customers.
             (4, round.max_shards, "a shard is large and grows fast")
@@ -71,6 +73,7 @@ impl History {
         } else {
             return None;
         };
+
         self.busy.clear();
         Some(((factor * round.shards).min(most), reason)).filter(|(shards, _)| *shards > round.shards)
     }
@@ -86,6 +89,7 @@ pub(crate) async fn autoscale(client: LeaderClient, clock: Arc<dyn Clock>) {
         let process_time = clock.process_time();
         let was_busy = busy_us();
         sleep(AUTOSCALE_ROUND).await;
+
         let seconds = begun.elapsed().as_secs_f64();
         let roster = Arc::clone(&local.roster.borrow());
         let mut led = BTreeMap::new();
@@ -97,6 +101,7 @@ pub(crate) async fn autoscale(client: LeaderClient, clock: Arc<dyn Clock>) {
                 led.insert(shard, (bytes, (inbox.meter.busy_us.get() - was_busy) as f64 / 1e6 / seconds));
             }
         }
+
         let shards = roster.shards();
         let max_shards = roster.autoscale();
         let nodes = roster.nodes().count() as u16;

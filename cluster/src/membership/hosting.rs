@@ -63,6 +63,7 @@ impl Hosting {
         let noted =
             self.identity_store.change(|identity| identity.notes.level = identity.notes.level.max(roster.level()));
         noted.await.map_err(|error| error.to_string())?;
+
         let identity = self.identity_store.identity().await;
         if !self.groups.holds(Group::Meta) && !self.replace(&identity).await? {
             return Ok(HOSTING_RETRY_MS);
@@ -72,6 +73,7 @@ impl Hosting {
             // where it says that others are, they may not be any more.
             return Ok(HOSTING_ROUND_MS);
         }
+
         self.keep_links(roster).await?;
         let begun = self.begin_generations(roster).await;
         let mut patience = HOSTING_ROUND_MS;
@@ -84,11 +86,13 @@ impl Hosting {
             }
             patience = HOSTING_RETRY_MS;
         }
+
         for (group, replica) in self.groups.assigned() {
             if roster.has_left(replica) {
                 self.leave(group, replica).await?;
             }
         }
+
         let belonging = self.identity_store.identity().await.cluster;
         let (leaving, left) = belonging.map(|belonging| (belonging.leaving, belonging.left)).unwrap_or_default();
         // What was given up and is a member still may be all that is left of its group.
@@ -99,6 +103,7 @@ impl Hosting {
             })
             .await?;
         }
+
         for group in std::mem::take(&mut self.unbegun) {
             self.begin(group).await?;
         }
@@ -111,6 +116,7 @@ impl Hosting {
                 self.take_in(group, replica).await?;
             }
         }
+
         self.note_alone(roster).await?;
         if self.found_groups(roster).await {
             patience = HANDOVER_RETRY_MS;
@@ -196,6 +202,7 @@ impl Hosting {
             if roster.node_of(heir) != Some(self.node) || held != Some(survivor) {
                 continue;
             }
+
             tracing::warn!(
                 %group,
                 survivor,
@@ -206,11 +213,13 @@ impl Hosting {
             self.groups.unassign(group).await;
             self.supervisor.unhost(group).await;
             self.unbegun.remove(&group);
+
             let catalog = self.supervisor.catalog().await.ok_or("this node's replica of the catalog is restarting")?;
             if catalog.roster().recovery(group) != Some(recovery) {
                 // What is applied here was read from the disk anew, and is older than what was heard before.
                 return Err(format!("this node's catalog has not caught up with the forced recovery of {group} yet"));
             }
+
             let spent_by = catalog.log_time().max(recovery.at).plus_ms(GENERATION_GRACE_MS);
             let amend_state = |state: &mut ShardState| {
                 let fence = catalog.fence();
@@ -218,6 +227,7 @@ impl Hosting {
                 state.force_recover(&expected, recovery.of.generation, (catalog.ledger(), shard), fence, spent_by);
             };
             self.groups.force_recover_shard(shard, (survivor, heir), recovery.term_floor(), amend_state).await?;
+
             self.change_belonging(|belonging| {
                 belonging.retire(group, survivor);
                 belonging.assigned.insert(group, heir);

@@ -102,6 +102,7 @@ impl Admission {
         if timing != self.timing {
             return Reply::Barred(self.timing.unlike(timing));
         }
+
         // Before it is a node: one that found out later and left would be missed by those that stay.
         match (is_open, self.is_open()) {
             (Some(_), None) => {
@@ -113,6 +114,7 @@ impl Admission {
             (Some(true), Some(false)) => return Reply::Barred(CLOSED.to_owned()),
             _ => {}
         }
+
         match self.leader_client.call(Group::Meta, &MetaRequest::Enroll(info), deadline).await {
             Ok(MetaAnswer::Enrolled { node, replica }) => {
                 let roster = self.roster.borrow();
@@ -165,6 +167,7 @@ pub(crate) async fn join(
     let info = newcomer.info.clone();
     let timing = newcomer.timing;
     let body = codec::encode(&newcomer);
+
     let mut last = String::new();
     let mut warn_at = Some(Instant::now() + Duration::from_millis(PEER_START_GRACE_MS));
     while Instant::now() < until {
@@ -180,6 +183,7 @@ pub(crate) async fn join(
                 }
                 Err(unreached) => Reply::Later(unreached.to_string()),
             };
+
             match reply {
                 Reply::Admitted(Admitted { founding, node, replica, peers, seen }) => {
                     tracing::info!(node, "joined the cluster");
@@ -204,6 +208,7 @@ pub(crate) async fn join(
                 }
             }
         }
+
         if warn_at.take_if(|at| *at <= Instant::now()).is_some() {
             tracing::warn!(
                 last,
@@ -213,6 +218,7 @@ pub(crate) async fn join(
         }
         tokio::time::sleep(Duration::from_millis(JOIN_RETRY_MS)).await;
     }
+
     Err(failed(format!(
         "no node admitted this one within {} s (last attempt: {last}); \
          check that the nodes in --join or --nodes are up and reachable",

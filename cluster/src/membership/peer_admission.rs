@@ -114,6 +114,7 @@ impl PeerAdmission for RosterAdmission {
         if hello.node == 0 {
             return Ok(());
         }
+
         self.judge_disk(hello)?;
         let About { reaches, can, at, timing } =
             codec::decode("a peer's handshake details", &hello.about).map_err(|error| {
@@ -122,6 +123,7 @@ impl PeerAdmission for RosterAdmission {
                     hello.node
                 )
             })?;
+
         let level = self.roster.borrow().level();
         if can < level {
             return Err(format!("node n{}: {}", hello.node, too_old(can, level)));
@@ -132,6 +134,7 @@ impl PeerAdmission for RosterAdmission {
         if timing != self.timing {
             return Err(format!("node n{}: {}", hello.node, self.timing.unlike(timing)));
         }
+
         if !is_met {
             // One that is connected already may have gone on since it said this.
             self.stale_disk_check.judge(&reaches).map_err(|reason| format!("node n{}: {reason}", hello.node))?;

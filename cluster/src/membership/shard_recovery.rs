@@ -68,6 +68,7 @@ impl LeaderClient {
         if !self.local.meta.is_up() {
             return Err(Error::no_leader("the catalog"));
         }
+
         let group = Group::Shard(ask.shard);
         let roster = self.local.roster.borrow().clone();
         if roster.group(group).is_none() {
@@ -80,6 +81,7 @@ impl LeaderClient {
                 "{group} is led by node n{leader}, so it has its majority and needs no recovery"
             )));
         }
+
         let survey = self.survey(group, &roster, deadline).await;
         let (survivor, loss) = match survey.judge() {
             Ok(judged) => judged,
@@ -88,6 +90,7 @@ impl LeaderClient {
         if !ask.accept_loss {
             return Ok(MetaAnswer::Barred(format!("{loss}. Nothing was done; to proceed, add --accept-loss")));
         }
+
         let Survivor { replica, last, .. } = survivor;
         let generation = roster.generation(group) + 1;
         let recover = Recover { group, generation, survivor: replica, last, by: ask.by };
@@ -96,6 +99,7 @@ impl LeaderClient {
             Ok(words) => words,
             Err(reason) => return Ok(MetaAnswer::Barred(reason)),
         };
+
         // It is done. When no node can decide without knowing of it any more, what is lost is as much as it ever will be.
         let revision = self.local.roster.borrow().recovery(group).map(|recovery| recovery.revision);
         let everywhere = async {
@@ -108,6 +112,7 @@ impl LeaderClient {
         };
         let soon = deadline.checked_sub(Duration::from_millis(LEADER_POLL_MS)).unwrap_or(deadline);
         let is_fenced = timeout_at(soon, everywhere).await.unwrap_or(false);
+
         let later = if is_fenced {
             ""
         } else {
@@ -148,6 +153,7 @@ impl Survey {
         if let Some((node, _)) = found.iter().find(|(_, remains)| remains.leads) {
             return Err(format!("{group} is led by node n{node}, so it has its majority and needs no recovery"));
         }
+
         let answer: BTreeSet<u64> = found.values().map(|remains| remains.replica).collect();
         let fresh = found.iter().filter_map(|(node, remains)| Some((remains.last?, *node, remains)));
         let Some((last, node, freshest)) = fresh.max_by_key(|(last, node, _)| (*last, *node)) else {
@@ -156,6 +162,7 @@ impl Survey {
                 "no reachable node has data of {group}; start one of its nodes ({nodes}), or restore a backup"
             ));
         };
+
         let has_majority = |voters: &BTreeSet<u64>| 2 * voters.intersection(&answer).count() > voters.len();
         if freshest.voters.iter().all(has_majority) {
             let nodes = in_words(found.keys());
@@ -164,6 +171,7 @@ impl Survey {
                  wait for it to elect a leader"
             ));
         }
+
         let silent: Vec<&u64> = placed.keys().filter(|node| !found.contains_key(node)).collect();
         let behind: Vec<&u64> = found.keys().filter(|found| **found != node).collect();
         let mut loss = format!(

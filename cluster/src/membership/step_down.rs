@@ -49,6 +49,7 @@ impl StepDown {
         let mut newest = Lacking::default();
         let mut transfers = JoinSet::new();
         let mut was_full = false;
+
         loop {
             tokio::time::sleep(Duration::from_millis(STEP_DOWN_POLL_MS)).await;
             let lost = self.lease_holder.lost_for();
@@ -63,6 +64,7 @@ impl StepDown {
             let is_unleased = lost.is_some_and(|lost| lost >= Duration::from_millis(STEP_DOWN_AFTER_MS));
             let is_unfit = is_unleased || lacks.contains(&true);
             self.directory.is_unfit(is_unfit);
+
             let is_full = !self.groups.can_write();
             match (std::mem::replace(&mut was_full, is_full), is_full) {
                 (false, true) => tracing::error!(
@@ -72,6 +74,7 @@ impl StepDown {
                 (true, false) => tracing::info!("the disk has space again"),
                 (true, true) | (false, false) => {}
             }
+
             while transfers.try_join_next().is_some() {}
             for group in self.groups.led().into_keys() {
                 let is_wrong = group == Group::Meta && self.lease_holder.clock().off_by().is_some();

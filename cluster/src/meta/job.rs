@@ -44,6 +44,7 @@ impl Space {
             return false;
         }
         self.tenants.insert(tenant.clone(), is_change_set);
+
         let written = match op {
             Op::Update { kind, id, .. } => format!("{kind:?} {id}"),
             Op::UpdateSettings { .. } | Op::UpdateQuotas { .. } => "settings".to_owned(),
@@ -63,6 +64,7 @@ impl Space {
             | Op::RevokeAdminKeys
             | Op::ChangeSet { .. } => return true,
         };
+
         *self.written.entry((tenant.clone(), written)).or_insert(job) == job
     }
 

@@ -195,16 +195,19 @@ impl Leases {
         if !is_leader {
             return None;
         }
+
         let revisions = (self.applied.revision, self.applied.fence);
         let wall = self.clock.wall();
         let now = self.clock.boottime();
         for (renew, _) in round.values() {
             self.granter.showed(renew, now);
         }
+
         let clocks = self.granter.clocks(wall, &self.applied.voters(), now);
         if let Clocks::Off(off_ms) = clocks {
             self.warn(off_ms);
         }
+
         let known = known.or_else(|| self.granter.known(now));
         let Some(wall) = cluster_time(clocks, wall, known) else { return Some(clocks) };
         for (renew, reply) in round.into_values() {
@@ -244,6 +247,7 @@ impl Leases {
         if self.fences.is_empty() && self.everywhere.is_empty() {
             return;
         }
+
         let granter = &self.granter;
         let nodes = self.applied.nodes();
         let now = self.clock.boottime();
@@ -251,6 +255,7 @@ impl Leases {
         for (_, reply) in self.fences.extract_if(.., is_fenced) {
             let _ = reply.send(());
         }
+
         let is_everywhere = |(revision, tenants, reply): &mut (Revision, TenantSet, MetaReply)| {
             reply.is_closed() || granter.lacking(*revision, *tenants, &nodes, now).is_empty()
         };

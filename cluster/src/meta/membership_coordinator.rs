@@ -146,6 +146,7 @@ impl MembershipCoordinator {
             ))));
             return Some(Vec::new());
         }
+
         let planned = match request {
             Queued::Op(op) => Ok((MetaAnswer::Noted, vec![op])),
             Queued::Report(report) => {
@@ -161,6 +162,7 @@ impl MembershipCoordinator {
                 self.commands_of(operation, roster).map(|(effect, ops)| (MetaAnswer::Operated(effect), ops))
             }
         };
+
         let (answer, mut ops) = planned.unwrap_or_else(|reason| (MetaAnswer::Barred(reason), Vec::new()));
         let Some(last) = ops.pop() else {
             reply.send(Ok(answer));
@@ -240,26 +242,31 @@ impl MembershipCoordinator {
             return Vec::new();
         }
         self.next_round = now + Duration::from_millis(PLANNER_ROUND_MS);
+
         let own = roster.node_of_disk(self.context.info.disk);
         let others = roster.nodes().map(|(node, _)| node).filter(|node| Some(*node) != own);
         self.failure_detector.observe(&self.context.heartbeats, others, now);
         let absent = [self.failure_detector.silent(&self.context.heartbeats), self.failure_detector.gone()];
+
         // A node that is down may be on its way back to the older release. A new leader needs time to notice that it is.
         let can_rise = roster.able_all() > roster.level() && absent[1].is_empty();
         self.rises_at = can_rise.then(|| self.rises_at.unwrap_or(now + Duration::from_millis(2 * NODE_GONE_MS)));
         if self.rises_at.take_if(|at| *at <= now).is_some() {
             return vec![MetaOp::Level(roster.able_all())];
         }
+
         let is_settled =
             self.settled.as_ref().is_some_and(|(known, before)| Arc::ptr_eq(known, roster) && *before == absent);
         if is_settled {
             return Vec::new();
         }
+
         let [silent, gone] = &absent;
         if let Some((old, new)) = planner::replaceable(roster, gone) {
             tracing::warn!(old, new, "removing a dead node, because a new node has joined at its address");
             return vec![MetaOp::SetStanding { node: old, standing: NodeStanding::Removing }];
         }
+
         let ops = planner::next(roster, &planner::avoided(roster, silent.clone(), gone));
         if ops.is_empty() {
             self.settled = Some((Arc::clone(roster), absent));

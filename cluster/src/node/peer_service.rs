@@ -59,10 +59,12 @@ impl PeerService {
                 }
             };
         }
+
         let local = &self.leader_client.local;
         if let Message::Fetch(number) = message {
             return local.large_answers.take(number).ok_or(Error::Unknown);
         }
+
         let answer = encode_answer(self.answer(from, lane, message, deadline).await);
         match answer.len() {
             bytes if bytes <= lane.body_bytes_max() => Ok(answer),
@@ -121,11 +123,13 @@ impl Service for PeerService {
         if node != 0 && self.leader_client.directory.hear_start(node, from.boots) {
             self.meet_again(node, &from.address);
         }
+
         if node == 0 {
             // Who is of no cluster yet has one thing to ask.
             let admission = Arc::clone(&self.admission);
             return Box::pin(async move { admission.answer(&request.body, deadline).await });
         }
+
         match request.class {
             Class::Raft => {
                 let groups = Arc::clone(&self.groups);

@@ -385,6 +385,7 @@ fn meet(node: &mut Built, config: &Config, ports: &Ports, standing: Standing) {
     let cluster = belonging.founding.cluster_id();
     let config = PeersConfig::new(Some(cluster), own, info.disk, info.boots, &info.peer_address).with(timing);
     let roster = leader_client.local.roster.clone();
+
     let peer_admission = Arc::new(RosterAdmission {
         node: own,
         lease_holder: Arc::clone(&leader_client.local.lease_holder),
@@ -396,6 +397,7 @@ fn meet(node: &mut Built, config: &Config, ports: &Ports, standing: Standing) {
         ports: ports.clone(),
         is_stale: false.into(),
     });
+
     let admission = Arc::new(Admission {
         leader_client: leader_client.clone(),
         views: Arc::clone(&leader_client.local.views),
@@ -405,6 +407,7 @@ fn meet(node: &mut Built, config: &Config, ports: &Ports, standing: Standing) {
         groups: Arc::clone(&groups),
         stale_disk_check: Arc::clone(&stale_disk_check),
     });
+
     let service = Arc::new(PeerService {
         leader_client: leader_client.clone(),
         groups: Arc::clone(&groups),
@@ -413,12 +416,14 @@ fn meet(node: &mut Built, config: &Config, ports: &Ports, standing: Standing) {
         stale_disk_check: Arc::clone(&stale_disk_check),
         learning: Arc::clone(&node.inner.learning),
     });
+
     let peers = Peers::start(config, Arc::clone(&ports.network), Arc::clone(&ports.entropy), peer_admission, service);
     for (node, address) in &belonging.peers {
         peers.set_route(*node, address);
     }
     let peers = Arc::new(peers);
     leader_client.peers.store(Some(Arc::clone(&peers)));
+
     let hosting = Hosting {
         node: own,
         identity_store: Arc::clone(&identity_store),
@@ -429,6 +434,7 @@ fn meet(node: &mut Built, config: &Config, ports: &Ports, standing: Standing) {
         unbegun: BTreeSet::new(),
         can,
     };
+
     let step_down = StepDown {
         lease_holder: Arc::clone(&leader_client.local.lease_holder),
         directory: Arc::clone(&leader_client.directory),
@@ -437,6 +443,7 @@ fn meet(node: &mut Built, config: &Config, ports: &Ports, standing: Standing) {
     };
     let leader_client = leader_client.clone();
     node.inner.step_down = Some(step_down.clone());
+
     let mut tasks = node.inner.tasks.lock().expect("no holder panics");
     let reconcile = Reconcile {
         own: OwnStart { disk: info.disk, boots: info.boots },
@@ -445,6 +452,7 @@ fn meet(node: &mut Built, config: &Config, ports: &Ports, standing: Standing) {
         leader_client: leader_client.clone(),
         supervisor: node.supervisor.clone(),
     };
+
     task::spawn_in(&mut tasks, reconcile.run());
     task::spawn_in(&mut tasks, step_down.run());
     task::spawn_in(
@@ -475,6 +483,7 @@ impl Handle {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
+
         let stays_degraded = async {
             let mut patience = DEGRADED_START_MS;
             while patience > 0 {
@@ -483,6 +492,7 @@ impl Handle {
                     if local.groups.trouble().is_some() { patience.saturating_sub(10) } else { DEGRADED_START_MS };
             }
         };
+
         tokio::select! {
             biased;
             () = all_led => {}
@@ -491,6 +501,7 @@ impl Handle {
                  check the disk for free space and errors"
             ),
         }
+
         inner.leader_client.directory.take_leads(true);
         self.finish_startup();
     }

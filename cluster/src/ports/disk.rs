@@ -165,12 +165,14 @@ pub fn read_all_into(disk: &dyn Disk, name: &str, bytes_max: u64, bytes: &mut Ve
              see the steps for damaged files in docs/operations/storage.md"
         )));
     }
+
     let len = usize::try_from(len).map_err(|error| failed(error.to_string()))?;
     if len > bytes.capacity() {
         // Files of one kind differ a little in size.
         *bytes = vec![0; len + len / 16];
     }
     bytes.resize(len, 0);
+
     let read = disk.read_at(name, 0, bytes)?;
     bytes.truncate(read);
     Ok(())

@@ -261,6 +261,7 @@ impl Disk for MemoryDisk {
             let reason = format!("the file has only {} bytes", file.written.len());
             return Err(DiskError::Io { operation: "truncate", name: name.to_owned(), reason });
         }
+
         if len < file.written.len() && file.cut.is_empty() && file.cut_unsynced.is_empty() {
             file.cut_unsynced =
                 file.written.slices(len.max(file.synced)..file.written.len()).flatten().copied().collect();
@@ -269,6 +270,7 @@ impl Disk for MemoryDisk {
             file.cut.splice(0..0, file.written.slices(len..file.synced).flatten().copied());
             file.synced = len;
         }
+
         file.written.truncate(len);
         Ok(())
     }

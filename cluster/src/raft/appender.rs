@@ -137,16 +137,19 @@ impl Task {
                 self.next = Some(Op::Append { first: at, payloads: more, is_synced: also, flushed });
                 break;
             }
+
             bytes += more_bytes;
             is_synced |= also;
             payloads.extend(more);
             waiting.push(flushed);
         }
+
         let next = first + payloads.len() as u64;
         let result = self.write_when_room(Write::Append(first, payloads, is_synced)).await;
         if result.is_ok() {
             self.recent.lock().expect("no holder panics").durable(next);
         }
+
         for flushed in waiting {
             // An error ends the replica; its words are the same for all who wait.
             flushed.io_completed(result.as_ref().copied().map_err(|error| io::Error::other(error.to_string())));

@@ -75,6 +75,7 @@ impl<S: Stream<Item = Request> + Unpin> Follower<S> {
         {
             sleep(SPARE_PAUSE).await;
         }
+
         let mut request = self.requests.next().await?;
         // A request without entries only carries the commit index, which the next entries carry too.
         let until = Instant::now() + NEWS_WITHIN;
@@ -83,12 +84,14 @@ impl<S: Stream<Item = Request> + Unpin> Follower<S> {
         {
             request = next;
         }
+
         // The follower applies the entries of one interval together. News waits only if a later commit will repeat it.
         let has_uncommitted = request.entries.last().is_some_and(|last| Some(last.log_id) > request.leader_commit);
         if !has_uncommitted || Instant::now() >= self.news_due {
             (self.told, self.news_due) = (request.leader_commit, Instant::now() + NEWS_WITHIN);
         }
         request.leader_commit = self.told;
+
         let bytes: usize = request.entries.iter().map(payload_bytes).sum();
         let is_backlog = bytes >= APPEND_BYTES_MAX / 4 || request.entries.len() >= APPEND_ENTRIES_MAX;
         self.sent = request.entries.first().filter(|_| !is_backlog).map(|first| first.log_id.index);

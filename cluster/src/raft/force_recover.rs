@@ -63,11 +63,13 @@ impl RecoverySource {
                         see the steps for damaged files in docs/operations/storage.md"
                 .to_owned());
         }
+
         let (first, end) = log.bounds(group).and_then(|bounds| Some((bounds.first, bounds.next?))).unwrap_or((0, 0));
         let next = last.map_or(first, |last| last.index + 1);
         let term = head.vote.map_or(0, |vote| vote.leader_id.term);
         let mut source =
             RecoverySource { pieces, ports: ports.clone(), group, kind, term, last, ready: VecDeque::new(), next, end };
+
         if let Some(last) = last.filter(|last| (first..end).contains(&last.index)) {
             // A snapshot that was sent overrules entries before and after it, if these are of another log.
             if read_log_id(log, group, last.index).await.map_err(|error| error.to_string())? != last {

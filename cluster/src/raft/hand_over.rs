@@ -49,12 +49,14 @@ impl Replica {
         if to == self.id || !members.voters.contains(&to) || !is_near {
             return Err(HandOver::Behind);
         }
+
         let term = metrics.borrow_watched().current_term;
         if self.is_leaving.swap(true, Ordering::SeqCst) {
             // Somebody else hands it over already.
             return Err(HandOver::NotLeading);
         }
         self.leader.send_replace(None);
+
         // Nothing is proposed any more: what is under way still gets to the other, unless that has fallen silent.
         let until = Instant::now() + Duration::from_millis(self.ports.timing.election_min_ms());
         while lacks(&metrics.borrow_watched(), to) != Some(0) {
@@ -64,6 +66,7 @@ impl Replica {
                 return Err(HandOver::Behind);
             }
         }
+
         raft.trigger().transfer_leader(to).await.map_err(|_| HandOver::Stuck)?;
         let patience = 2 * self.ports.timing.longest_election();
         let mut until = Instant::now() + patience;
@@ -78,6 +81,7 @@ impl Replica {
                 Ok(Err(_)) | Err(_) => return Err(HandOver::Stuck),
             }
         }
+
         self.is_leaving.store(false, Ordering::SeqCst);
         Ok(())
     }

@@ -182,6 +182,7 @@ impl SnapshotStore {
             }
             Ok(pieces)
         };
+
         let pieces = offload::call(&*self.offload, Pool::Bulk, read).await.map_err(io::Error::other)??;
         self.bytes.store(size_of_pieces(&pieces), Ordering::Relaxed);
         Ok(pieces)
@@ -208,6 +209,7 @@ impl SnapshotStore {
             drop(pieces);
             draft.keep()
         };
+
         let written = offload::call(&*self.offload, Pool::Bulk, write)
             .await
             .map_err(io::Error::other)?
@@ -274,6 +276,7 @@ impl RaftSnapshotBuilder<Types> for Build {
         if let Some(current) = current.filter(|current| current.last_log_id == self.meta.last_log_id) {
             return Ok(self.snapshot_store.kept(&current));
         }
+
         let pieces = self.pieces.lock().expect("no holder panics").take();
         let (pieces, prepared) =
             pieces.ok_or_else(|| io::Error::other("the same snapshot was built twice; report this as a bug"))?;
@@ -284,6 +287,7 @@ impl RaftSnapshotBuilder<Types> for Build {
             let current = self.current.lock().expect("no holder panics").clone();
             return Ok(self.snapshot_store.kept(&current.unwrap_or_default()));
         }
+
         self.replay_time.subtract(self.covered);
         *self.current.lock().expect("no holder panics") = Some(self.meta.clone());
         Ok(self.snapshot_store.kept(&self.meta))
@@ -333,6 +337,7 @@ impl RaftStateMachine<Types> for RaftMachine {
                     Results::None
                 }
             };
+
             self.applied = Some(log_id);
             self.progress.note(self.applied);
             if let Some(responder) = responder {

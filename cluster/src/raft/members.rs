@@ -80,6 +80,7 @@ impl Replica {
         let stored = &metrics.membership_config;
         let replication = metrics.replication.as_ref()?;
         let answered = metrics.heartbeat.as_ref()?;
+
         let last = metrics.last_log_index.unwrap_or(0);
         let within = self.ports.timing.longest_election();
         let is_there = |replica: &u64| {
@@ -87,6 +88,7 @@ impl Replica {
             *replica == self.id || sent.is_some_and(|sent| sent.elapsed() < within)
         };
         let lacks = |matching: &Option<LogId>| matching.map_or(last + 1, |id| last.saturating_sub(id.index));
+
         Some(Members {
             at: stored.log_id().as_ref().map(position_of),
             is_committed: metrics.committed_membership_config.log_id() == stored.log_id(),
@@ -141,6 +143,7 @@ impl Replica {
             Precondition::CommittedLeaderId { committed_leader_id: leader_id(leader) },
             Precondition::LastMembershipLogId { last_membership_log_id: expected.map(log_id_of) },
         ];
+
         match raft.change_membership_if(change, retain, guards).await {
             Ok(_) => Ok(()),
             Err(RaftError::APIError(ClientWriteError::PreconditionFailed(error))) => {

@@ -204,6 +204,7 @@ impl ReplicaClient {
         };
         let offload = &*self.network.offload;
         let mut packer = Packer::new(offload::try_call(offload, open).await.map_err(|error| unread(&error))?);
+
         for number in 0.. {
             let pack = move || (packer.pack(SNAPSHOT_PART_BYTES_MAX), packer);
             let (packed, rest) = offload::call(offload, Pool::Bulk, pack).await.map_err(|lost| unread(&lost))?;
@@ -214,6 +215,7 @@ impl ReplicaClient {
                     "the snapshot to send to another replica is empty; report this as a bug".to_owned(),
                 ));
             }
+
             let is_last = fragments.is_last;
             self.network.pace.take(fragments.bytes()).await;
             let part = Part { vote: (&vote).into(), meta: meta.clone(), number, fragments };
@@ -228,6 +230,7 @@ impl ReplicaClient {
                 break;
             }
         }
+
         Err(broken(
             "the other replica received the snapshot, but did not install it; the node retries automatically"
                 .to_owned(),

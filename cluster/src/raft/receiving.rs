@@ -34,6 +34,7 @@ impl Replica {
                     .to_owned(),
             );
         }
+
         let result = match message {
             RaftMessage::Append(append) => match append.read() {
                 Ok(request) => self.append(raft, request).await,
@@ -81,6 +82,7 @@ impl Replica {
         if receiving.as_ref().is_some_and(|current| vote < Vote::from(current.from.0)) {
             return Err("ignored a snapshot, because a newer leader is sending another one".to_owned());
         }
+
         if part.number == 0 {
             let meta = decode_meta(&part.meta).map_err(|error| error.to_string())?;
             let group = self.snapshot_store.group;
@@ -90,6 +92,7 @@ impl Replica {
             let from = (part.vote, part.meta.clone());
             *receiving = Some(Receiving { meta, from, next: 0, piece: Vec::new(), draft });
         }
+
         let mut current = receiving.take().ok_or(
             "received a part of a snapshot whose transfer is not in progress; the leader sends the snapshot again",
         )?;
@@ -103,6 +106,7 @@ impl Replica {
                 part.number, current.next
             ));
         }
+
         current.next += 1;
         let is_last = part.fragments.is_last;
         let pieces = part.fragments.join(&mut current.piece)?;
@@ -116,6 +120,7 @@ impl Replica {
             }
             Ok(Ok(current))
         };
+
         match offload::try_call(&*self.ports.offload, write).await? {
             Ok(current) => {
                 *receiving = Some(current);

@@ -101,9 +101,11 @@ impl Store {
                 first - 1
             )));
         }
+
         let next = bounds.and_then(|bounds| bounds.next).unwrap_or(0);
         let last =
             if next > first.max(after_purged) { Some(read_log_id(&log, group, next - 1).await?) } else { head.purged };
+
         let recent = Arc::new(Mutex::new(Recent::new(RECENT_BYTES_MAX)));
         let (appender, writer) = Appender::start(log.clone(), group, Arc::clone(&recent));
         if let Some(purged) = head.purged.filter(|purged| first <= purged.index) {
@@ -111,6 +113,7 @@ impl Store {
             let bytes = head.encode();
             appender.finish(|done| Op::Purge { head: bytes, through: purged.index, done }).await?;
         }
+
         let known = Known { head, first: first.max(after_purged), last };
         Ok((Store { log, group, appender, recent, applied, is_synced, known: Arc::new(Mutex::new(known)) }, writer))
     }
@@ -132,6 +135,7 @@ impl Store {
                 self.purge(snapshot).await?;
             }
         }
+
         let newest = self.known().last.max(Some(snapshot)).map(|last| last.leader_id);
         let voted = self.known().head.vote.map(|vote| vote.leader_id);
         if let Some(leader_id) = newest.filter(|_| voted < newest) {

@@ -107,8 +107,10 @@ impl Append {
         if !self.entries.is_empty() && self.first != expected {
             return wrong("the entries do not continue from the previous index; report this as a bug");
         }
+
         let entries = (self.first..).zip(&self.entries).map(|(index, bytes)| decode_entry(index, bytes));
         let entries: Vec<Entry> = entries.collect::<Result<_, _>>()?;
+
         let vote = Vote::from(self.vote);
         let mut before = self.previous.map(log_id_of).map(|previous| previous.leader_id);
         for entry in &entries {
@@ -118,6 +120,7 @@ impl Append {
             }
             before = leader;
         }
+
         Ok(AppendEntriesRequest {
             vote,
             prev_log_id: self.previous.map(log_id_of),

@@ -92,6 +92,7 @@ impl Attempts {
             Retry::Idempotent | Retry::Read => is_lost || matches!(error, Error::NotLed { .. }),
         };
         self.in_doubt |= is_lost && self.retry == Retry::Idempotent;
+
         let is_moving = self.follows_slot && matches!(error, Error::WrongShard { .. });
         if is_moving && left > Duration::from_millis(LEADER_POLL_MS) {
             return Ok(Wait::Handover);
@@ -100,6 +101,7 @@ impl Attempts {
         if may_repeat && left > Duration::from_millis(LEADER_POLL_MS) {
             return Ok(Wait::Leader);
         }
+
         let error = match self.waits_for_room && matches!(error, Error::Overloaded { .. }) {
             true if left.is_zero() => Error::Expired,
             true => return Ok(Wait::Room),

@@ -53,6 +53,7 @@ impl ConsistentSnapshots {
                 Arc::new(offload::call(offload, Pool::Bulk, encode).await.map_err(|_lost| Error::Poisonous)?)
             }
         };
+
         let mut bytes = 0;
         let is_next = |piece: &&Vec<u8>| {
             let fits = bytes == 0 || bytes + piece.len() <= BACKUP_BATCH_BYTES;
@@ -61,6 +62,7 @@ impl ConsistentSnapshots {
         };
         let from = usize::try_from(from).unwrap_or(usize::MAX);
         let batch: Vec<Vec<u8>> = pieces.iter().skip(from).take_while(is_next).cloned().collect();
+
         let left = pieces.len().saturating_sub(from + batch.len());
         if left > 0 {
             self.lock().insert((backup, group), HeldState::Encoded(pieces));

@@ -194,6 +194,7 @@ impl Local {
         if is_traced {
             Arc::make_mut(&mut decide).call.trace = true;
         }
+
         let is_explained = decide.request.explain != Explain::Off;
         let sample = if call.dry_run { None } else { self.delivery.draw(tenant) };
         let place = if call.dry_run { None } else { self.draw_for_certificate(view) };
@@ -202,6 +203,7 @@ impl Local {
             // The shard then hands out what the decision has read.
             Arc::make_mut(&mut decide).request.explain = EVERY_OFFER;
         }
+
         let mut draft = match inbox.call(ShardRequest::Decide(decide), deadline).await? {
             Served::Decision(draft) => draft,
             Served::DryRun(inputs) => {
@@ -209,11 +211,13 @@ impl Local {
             }
             Served::Answer(_) | Served::State(_) => return Err(Error::Unknown),
         };
+
         let inputs =
             if is_explained { draft.inputs.as_ref().filter(|_| is_sampled).cloned() } else { draft.inputs.take() };
         if draft.inputs.is_some() {
             draft = Box::pin(self.background.run(tenant, || draft.explain())).await.map_err(Error::in_doubt)?;
         }
+
         if call.dry_run {
             inbox.meter.tried.add(1);
         } else {
@@ -227,6 +231,7 @@ impl Local {
                 }
             }
         }
+
         if let Some(trace) = &draft.trace {
             draft.decided.trace = self.keep_or_carry(&draft.decided, trace, &call);
         }
@@ -319,6 +324,7 @@ pub(crate) fn is_unchanged(decision: &Decision, catalog: &TenantCatalog, revisio
         }
         Some(last)
     };
+
     let is_flow_unchanged = |flow| catalog.flows().get(flow).is_some_and(|flow| flow.revision <= revision);
     decision.explanation.is_none()
         && decision.flow.key.is_none_or(is_flow_unchanged)

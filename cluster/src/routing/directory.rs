@@ -84,6 +84,7 @@ impl Directory {
         if (node == self.own && !is_itself) || age_ms >= GOSSIP_SILENT_MS {
             return false;
         }
+
         let mut known = self.lock_gossip();
         let before = known.get_mut(&node);
         if let Some(heard) = before.filter(|heard| heard.claim.word >= word) {
@@ -92,6 +93,7 @@ impl Directory {
             }
             return false;
         }
+
         let before = known.get(&node);
         let is_news = before.is_none_or(|heard| heard.claim.leads != claim.leads);
         let itself_at = if is_itself { Some(now) } else { before.and_then(|heard| heard.itself_at) };
@@ -99,6 +101,7 @@ impl Directory {
         let via = (!is_itself).then_some(from);
         known.insert(node, Heard { claim, at, via, itself_at });
         drop(known);
+
         if is_news {
             self.changed.send_modify(|count| *count += 1);
         }

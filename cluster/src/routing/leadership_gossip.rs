@@ -16,6 +16,7 @@ pub(crate) async fn gossip_leadership(leader_client: LeaderClient, groups: Arc<R
     let mut last_sent = None;
     let mut sent_at = Instant::now();
     let mut words = 0;
+
     loop {
         let state = (groups.led(), groups.can_write());
         let is_news = last_sent.as_ref() != Some(&state);
@@ -31,12 +32,14 @@ pub(crate) async fn gossip_leadership(leader_client: LeaderClient, groups: Arc<R
                 in_force: leader_client.local.views.revision(),
                 age_ms: 0,
             };
+
             leader_client.directory.hear(own, claim.clone());
             leader_client.directory.lose_silent();
             let heard = [claim].into_iter().chain(leader_client.directory.rumors()).collect();
             leader_client.tell_all(&Message::Leading(heard), Duration::from_millis(GOSSIP_INTERVAL_MS));
             (last_sent, sent_at) = (Some((claims, can_write)), Instant::now());
         }
+
         tokio::time::sleep(Duration::from_millis(GOSSIP_POLL_MS)).await;
     }
 }

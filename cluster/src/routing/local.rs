@@ -188,6 +188,7 @@ impl Local {
         } else {
             None
         };
+
         let mut state = inbox.call(ShardRequest::Scan(scan.clone(), portion.clone()), deadline).await?.into_state()?;
         // `caller` is dropped when the call ends, also by its deadline.
         let caller = Arc::new(());
@@ -198,6 +199,7 @@ impl Local {
             state.narrow(&portion.slots, portion.with_departed);
             run_scan(&state, scan, &views, &|| waiting.strong_count() > 0)
         };
+
         let answer = timeout_at(deadline, offload::call(&*self.offload, offload::Pool::Background, run)).await;
         answer.map_err(|_late| Error::Expired)?.map_err(|_lost| Error::Poisonous)
     }

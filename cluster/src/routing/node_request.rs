@@ -89,6 +89,7 @@ impl Request for ToLeader {
         if !local.leads(group)? {
             return Err(not_led());
         }
+
         match *self {
             ToLeader::Hold { backup } => {
                 local.meta.hold_reports(backup, local.groups.term(Group::Meta).ok_or_else(not_led)?);

@@ -24,6 +24,7 @@ pub(crate) async fn forward_undelivered(leader_client: LeaderClient) {
         inbox.when_not_led(ring());
     }
     leader_client.local.meta.when_not_led(ring());
+
     loop {
         wake_signal.notified().await;
         for (shard, inbox) in leader_client.local.inboxes() {
@@ -31,6 +32,7 @@ pub(crate) async fn forward_undelivered(leader_client: LeaderClient) {
                 task::spawn(forward(leader_client.clone(), shard, pending));
             }
         }
+
         while let Some((shard, generation, reports)) = leader_client.local.meta.take_reports_unless_led() {
             let leader_client = leader_client.clone();
             task::spawn(async move {

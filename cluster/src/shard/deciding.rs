@@ -46,6 +46,7 @@ impl ShardLeader {
             // Its view lacks an exclusion that may be acknowledged already. The next review tries again.
             return Ok(Step::Wait(CallStage::AwaitsCatalog(in_force.revision)));
         }
+
         let view = in_force.tenants.get(&request.tenant);
         let view = view.ok_or_else(|| Error::UnknownTenant(request.tenant.to_string()))?;
         let call = Call {
@@ -53,11 +54,13 @@ impl ShardLeader {
             is_excess: decide.call.is_excess || self.may_be_replay(decide.call.trust, view),
             ..decide.call
         };
+
         let id = ProfileId { tenant: request.tenant.clone(), customer: request.customer.clone() };
         if let Some(Err(refusal)) = self.overlay.view(&self.state).profile(&id).map(|profile| profile.check_active(now))
         {
             return after_commit(self.overlay.touched_profile(&id), Err(refused(&refusal)));
         }
+
         if let Some(earlier) = call.supersedes
             && first_call(&self.overlay.view(&self.state), &id, &call, now).is_none()
         {
@@ -80,6 +83,7 @@ impl ShardLeader {
             alias_hash: decide.alias_hash,
             learned: self.context.learning.of(&view.tenant),
         };
+
         let state = &self.state;
         let overlay = &self.overlay;
         let revision = in_force.revision;
@@ -93,6 +97,7 @@ impl ShardLeader {
             let is_long = matches!(plan, Err(Error::OverBudget { .. })) && budget > BATCH_STEPS_MAX;
             (!is_long).then_some((plan, revision))
         };
+
         match planned {
             Some((Ok(plan), revision)) => self.carry_out(plan, revision, params, (attempts, waits_until), leader),
             Some((Err(error), _)) => {
@@ -145,6 +150,7 @@ impl ShardLeader {
                 ));
             }
         }
+
         let Some(take) = take else {
             // An answer without offers must pass: the page's fallback offers would ignore an opt-out.
             let Decided { decision, view, duplicate, .. } = &draft.decided;
@@ -154,12 +160,14 @@ impl ShardLeader {
                     self.allowance(view).check_room_for_impression(self.overlay.view(&self.state), &id, call.trust);
                 room.map_err(|refusal| refused(&refusal))?;
             }
+
             // A decision that takes nothing writes nothing. It waits only for the commands that it has read.
             let escrow = self.overlay.touched_escrow().filter(|_| !draft.decided.duplicate);
             let read = self.overlay.touched_profile(&id).max(escrow);
             self.note_visit(id, call.trust, leader);
             return after_commit(read.filter(|_| !is(InjectedFault::AnsweredFromOverlay)), Ok(Served::Decision(draft)));
         };
+
         let op = self.measure_take(take, &id, &draft.decided.view, draft.decided.at);
         Ok(Step::Take { op, revision, id, draft, supersedes: call.supersedes.is_some() })
     }

@@ -198,6 +198,7 @@ impl EscrowClient {
         let refunded = std::mem::take(&mut self.refunded);
         let mut touched = std::mem::take(&mut self.touched);
         touched.extend(&used);
+
         let mut reports = Vec::new();
         for id in touched.union(&self.wanted) {
             let Some(account) = state.account(*id) else { continue };
@@ -208,6 +209,7 @@ impl EscrowClient {
                 (true, false) if used.contains(id) && !self.recalled.contains_key(id) => report.wish,
                 (_, _) => 0,
             };
+
             // The ledger marks such an account as sold out, or finds a unit for a waiting shard.
             let has_turned = account.kind() != UnitKind::Plain
                 && self.had_units.insert(*id, report.free > 0) != Some(report.free > 0);
@@ -216,6 +218,7 @@ impl EscrowClient {
             if touched.contains(id) {
                 self.unbooked.insert(*id);
             }
+
             if report.wish > 0 || is_open && self.is_news(*id, account) {
                 self.requested.insert(*id);
                 self.reported.insert(*id, account.minted());
@@ -244,11 +247,13 @@ impl EscrowClient {
         if is(InjectedFault::SaidOnce) {
             return None;
         }
+
         self.requested.clear();
         self.empty.clear();
         self.freed.extend(self.recalled.keys());
         self.touched.clear();
         self.unbooked.extend(&self.wanted);
+
         let mut reports = Vec::new();
         for id in &self.unbooked {
             let Some(account) = state.account(*id) else { continue };
@@ -264,6 +269,7 @@ impl EscrowClient {
             }
             reports.push(report);
         }
+
         self.unbooked.retain(|id| state.account(*id).is_some());
         self.reported.retain(|id, _| state.account(*id).is_some());
         self.had_units.retain(|id, _| state.account(*id).is_some());
@@ -295,6 +301,7 @@ impl EscrowClient {
             if notice.booked.iter().any(|report| report.account == id && is_all(report)) {
                 self.unbooked.remove(&id);
             }
+
             let grows = account.is_none_or(|account| message.granted > account.granted_seen());
             if grows {
                 self.empty.remove(&id);
@@ -302,6 +309,7 @@ impl EscrowClient {
             } else if self.requested.remove(&id) && message.soft.is_none() {
                 self.empty.insert(id);
             }
+
             // A recall is committed when it is first heard; from then on, when something has become free. Otherwise what a shard
             // may keep would be asked for and reported for ever.
             let known = self.note_recall(&message);

@@ -144,6 +144,7 @@ impl Planner<'_> {
             Some(draft) => Plan { draft: draft?, take: None, missed: Vec::new() },
             None => self.decide()?,
         };
+
         if has_pools && let Some(profile) = reader.profile(id) {
             let Decided { decision, codes, .. } = &mut plan.draft.decided;
             codes.extend(
@@ -178,6 +179,7 @@ impl Planner<'_> {
         if let Some(spender) = decision.remarks.over_budget {
             return Err(view.over_budget(spender));
         }
+
         let noted = noting.into_seen();
         let missed = if hides_escrow { Vec::new() } else { escrow.missed.into_inner() };
         // After three refusals, offers that take units are left out. After one more, for a policy or the mandatory limit, so is every offer
@@ -187,6 +189,7 @@ impl Planner<'_> {
             (true, false) => Contention::Units,
             (true, true) => Contention::Everything,
         };
+
         let mut selections = scratch.take_selections();
         let mut chosen = decision.propositions.iter();
         selections.retain(|_| chosen.next().is_some_and(|chosen| contention.keeps(chosen)));
@@ -195,6 +198,7 @@ impl Planner<'_> {
             // The chances were those of other ranks.
             selections.iter_mut().filter(|how| how.propensity.is_some()).for_each(|how| how.probability = None);
         }
+
         let trace = call.trace.then(|| {
             let refused = attempts.masked.clone();
             let learned = Arc::clone(learned);
@@ -212,6 +216,7 @@ impl Planner<'_> {
         if call.is_excess {
             enrollments.retain(|enrollment| !profile.is_some_and(|profile| profile.has_arm_in(enrollment.experiment)));
         }
+
         let taking = Taking {
             decision: decision_id,
             idempotency: call
@@ -224,6 +229,7 @@ impl Planner<'_> {
             provenance: call.provenance(),
         };
         let take = take_of(&view.snapshot, reader.subject(id), binding, &held, &request, &decision, &at, taking);
+
         let facts = DecisionFacts::new(&view.catalog, reader.subject(id), &request, &decision);
         let facts = DecisionFacts { alias_hash, features: scratch.features.take(), is_traced: call.trace, ..facts };
         let (take, uncommitted) = match take {
@@ -235,6 +241,7 @@ impl Planner<'_> {
                 (None, Some(Box::new(LoggedDecision::new(&view.snapshot, decision_id, &decision, &selections, facts))))
             }
         };
+
         let inputs = (explain != Explain::Off).then(|| {
             let state = state.excerpt(id);
             let overlay = overlay.excerpt(id);
@@ -256,6 +263,7 @@ impl Planner<'_> {
                 expects_codes: false,
             })
         });
+
         let is_paced = view.snapshot.has_paced_caps();
         let draft = Draft {
             earned: if is_paced { certificate::earned(&view.snapshot, &held, &decision, now) } else { None },

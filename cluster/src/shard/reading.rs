@@ -72,6 +72,7 @@ impl ShardLeader {
         let now = self.now.wall.max(self.state.log_time());
         let id = ProfileId { tenant: request.tenant.clone(), customer: request.customer.clone() };
         self.check_not_merged(&id, now)?;
+
         let (_, _, frame) = self.caches.of(&view, now);
         Ok(Step::Answer(Served::DryRun(Box::new(Inputs {
             state: self.state.excerpt(&id),
@@ -99,11 +100,13 @@ fn view_profile(state: &ShardState, id: &ProfileId, now: Timestamp) -> Option<Pr
     let mut profile = profile.clone();
     profile.unpack_opt_outs();
     profile.hide_expired_reservations(now);
+
     let named = |named: &[(Symbol, Value)]| {
         named.iter().map(|(symbol, value)| (Arc::clone(symbols.name(*symbol)), value.clone())).collect::<Vec<_>>()
     };
     let mut segments: Vec<_> = profile.segments.iter().map(|symbol| Arc::clone(symbols.name(*symbol))).collect();
     segments.sort_unstable();
+
     Some(ProfileView {
         attributes: named(&profile.attributes),
         segments,

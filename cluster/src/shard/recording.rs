@@ -57,6 +57,7 @@ impl ShardLeader {
             .idempotency
             .ok_or_else(|| Error::Invalid("an outcome or event requires an idempotency key".to_owned()))?;
         let id = ProfileId { tenant: view.tenant.clone(), customer: event.customer().clone() };
+
         let opt_out;
         let event = match event {
             CustomerEvent::Outcome(request) if self.predates_erasure(&id, *erasure_digest, request, call.trust) => {
@@ -75,12 +76,14 @@ impl ShardLeader {
             }
             CustomerEvent::Outcome(_) | CustomerEvent::Event(_) => event,
         };
+
         self.trim(id, view, leader);
         let key = stored_key(key, leader, self.state.share());
         let op = guarded(|| self.plan_event(event, key, call.provenance(), view));
         if matches!(op, Err(Error::Poisonous)) {
             self.panicked("recording an outcome or event");
         }
+
         let (op, missed) = op?;
         self.escrow_client.want(&missed);
         // Without a unit, the outcome would be past a cap whose pool still has some.
@@ -151,12 +154,14 @@ impl ShardLeader {
         let subject = reader.subject(&id);
         let at = view.snapshot.customer_instant(subject, now).unwrap_or(Moment { now, frame });
         let idempotency = idempotency(key, now.plus_ms(view.catalog.quotas().outcome_key_ms()));
+
         let request = match event {
             CustomerEvent::Event(request) => {
                 return Ok((measure_event(&view.catalog, subject.profile, request, idempotency, &at), Vec::new()));
             }
             CustomerEvent::Outcome(request) => request,
         };
+
         if request.outcome == REDEMPTION {
             return Err(Error::Invalid(
                 "a redemption cannot be recorded as an ordinary outcome; use the routes under /api/v1/redemptions"
@@ -167,6 +172,7 @@ impl ShardLeader {
         let Some(outcome) = word.and_then(|word| view.catalog.outcomes().get(word)) else {
             return Err(Error::NotFound(format!("outcome {}", request.outcome)));
         };
+
         let window_ms = view.catalog.outcome_window_ms();
         let proposition = request.proposition.zip(request.decided_at).map(|((decision, rank), decided_at)| {
             let answerable_until = decided_at.plus_ms(window_ms);
@@ -192,8 +198,10 @@ impl ShardLeader {
             opt_out: request.opt_out,
             withheld: request.withheld,
         };
+
         let respond = plan_respond(&view.catalog, subject.profile, &reader.escrow(view.number), planned, &at);
         let is_refund = respond.order.as_ref().is_some_and(|order| order.refund.is_some());
+
         let history = subject.profile.and_then(|profile| profile.interactions.as_ref());
         let is_held =
             |cap| history.is_some_and(|history| history.reservations.of(cap).iter().any(|held| now < held.expires_at));
@@ -206,6 +214,7 @@ impl ShardLeader {
             reader.account(account).filter(|held| held.left().is_none() && held.free() < amount).map(|_| account)
         });
         let missed = missed.collect();
+
         Ok((measure_respond(&view.catalog, subject.profile, respond, &at), missed))
     }
 }

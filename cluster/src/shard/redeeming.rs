@@ -26,6 +26,7 @@ impl ShardLeader {
         if in_force.is_held(&request.tenant) {
             return Ok(Step::Wait(CallStage::AwaitsCatalog(in_force.revision)));
         }
+
         let view = in_force.tenants.get(&request.tenant);
         let view = view.ok_or_else(|| Error::UnknownTenant(request.tenant.to_string()))?;
         let id = ProfileId { tenant: request.tenant.clone(), customer: request.customer.clone() };
@@ -40,12 +41,14 @@ impl ShardLeader {
         let customer = secret.digest(&id.tenant, &id.customer.0);
         let blocked_until = code.call.blocked_until.max(self.failed_tries.blocked_until(customer, now));
         let call = CodeCall { blocked_until, ..code.call.clone() };
+
         let (binding, _, frame) = self.caches.of(view, now);
         let escrow = &reader.escrow(view.number);
         let learned = &self.context.learning.of(&view.tenant);
         let at = &Moment { now, frame };
         let situation = Situation { snapshot: &view.snapshot, subject, escrow, learned, request, at };
         let planned = guarded(|| Ok(situation.plan_code(&call, (&view.catalog, &secret), binding)));
+
         let answer = match planned.inspect_err(|_| self.panicked("checking a promotion code"))? {
             Ok((accepted, Some(op))) => return Ok(Step::Code(op, in_force.revision, Box::new(accepted))),
             Ok((accepted, None)) => ShardAnswer::Code(Box::new(Ok(accepted))),
@@ -69,6 +72,7 @@ impl ShardLeader {
             }
             Err(Obstacle::OverBudget(spender)) => return Err(view.over_budget(spender)),
         };
+
         after_commit(read.max(self.overlay.touched_escrow()), Ok(Served::Answer(answer)))
     }
 
@@ -77,6 +81,7 @@ impl ShardLeader {
         if code.call.step == CodeStep::Check {
             return None;
         }
+
         self.escrow_client.want(missed);
         self.report_changes();
         let until = if let CallStage::AwaitsUnits(until) = stage {
@@ -84,6 +89,7 @@ impl ShardLeader {
         } else {
             self.now.instant + Duration::from_millis(CODE_WAIT_MS)
         };
+
         let reader = self.overlay.view(&self.state);
         let may_come = |id: &AccountId| reader.account(*id).is_none_or(|account| !account.is_sold_out());
         let is_worthwhile = code.expects_unit || missed.iter().all(may_come);

@@ -64,6 +64,7 @@ impl Planner<'_> {
         if let Some((profile, page)) = subject.profile.zip(params.call.page) {
             request.exclude_offers.extend(profile.offers_beside(id, page));
         }
+
         let situation = Situation {
             snapshot: &view.snapshot,
             subject,
@@ -75,6 +76,7 @@ impl Planner<'_> {
         let withdrawn = situation
             .withdrawn((id, at), &first, self.binding, self.scratch)
             .map_err(|spender| view.over_budget(spender))?;
+
         let mut decision = first.decision.clone();
         recount(&mut decision, &withdrawn);
         let decided = Decided {
@@ -84,6 +86,7 @@ impl Planner<'_> {
             degraded: first.contended.then_some(Degraded::Contention),
             ..Decided::new(decision, id, at, params.seed, Arc::clone(view))
         };
+
         Ok(Box::new(Draft {
             decided,
             inputs: None,

@@ -55,6 +55,7 @@ impl FrameReader {
                  check that all nodes run compatible releases"
             )));
         }
+
         let mut frame = Vec::with_capacity(length.min(PEER_STEP_BYTES));
         while frame.len() < length {
             let step = (length - frame.len()).min(PEER_STEP_BYTES);

@@ -39,6 +39,7 @@ pub(super) async fn introduce(
     let (mut reader, mut writer) = split(common, stream);
     writer.write(&[&MAGIC[..], &common.hello(lane).pack()].concat()).await?;
     writer.flush().await?;
+
     let mut magic = [0; MAGIC.len()];
     reader.exactly(&mut magic).await?;
     if magic != MAGIC {
@@ -48,12 +49,14 @@ pub(super) async fn introduce(
                 .to_owned(),
         ));
     }
+
     let mut answer = read_greeting(&mut reader).await?;
     if answer.0 == Greeting::Again {
         writer.write(&common.hello(lane).pack()).await?;
         writer.flush().await?;
         answer = read_greeting(&mut reader).await?;
     }
+
     let hello = hello_of(answer)?;
     let judged = match expected {
         Some(expected) if hello.node != expected => Err(format!(
@@ -68,6 +71,7 @@ pub(super) async fn introduce(
             .and_then(|()| admit(common, &hello))
             .and_then(|()| common.registry.enter(&hello, Side::Ours)),
     };
+
     match judged {
         Ok(ticket) => {
             writer.write(&pack(&Greeting::Accepted, &[])).await?;
@@ -115,6 +119,7 @@ async fn meet(
                 .to_owned(),
         ));
     }
+
     let check = |hello: &Hello| match &proof {
         Some(proof) if !proof(&hello.address) => {
             Err("the connecting node's certificate is not for its advertised address; \
@@ -123,6 +128,7 @@ async fn meet(
         }
         Some(_) | None => check_identity(common, hello),
     };
+
     let mut hello = hello_of(read_greeting(reader).await?)?;
     writer.write(&MAGIC).await?;
     let mut judged = check(&hello);
@@ -137,6 +143,7 @@ async fn meet(
         let logged = format!("node {} at {}: {reason}", hello.node, reason_of(hello.address.as_bytes()));
         return Err(refuse(writer, &refusal(&reason), logged).await);
     }
+
     writer.write(&common.hello(hello.lane).pack()).await?;
     writer.flush().await?;
     let (greeting, body) = read_greeting(reader).await?;
@@ -194,6 +201,7 @@ fn check_identity(common: &Common, hello: &Hello) -> Result<(), String> {
             hello.lowest, hello.highest
         ));
     }
+
     let config = &common.config;
     if let (Some(here), Some(there)) = (config.cluster, hello.cluster)
         && here != there
@@ -205,6 +213,7 @@ fn check_identity(common: &Common, hello: &Hello) -> Result<(), String> {
     if hello.cluster.is_none() && hello.node != 0 {
         return Err(format!("the peer claims to be node n{}, but names no cluster; report this as a bug", hello.node));
     }
+
     if hello.address.len() > PEER_ADDRESS_BYTES_MAX || hello.about.len() > PEER_ABOUT_BYTES_MAX {
         return Err("the peer's handshake is too long; check the length of its advertised address".to_owned());
     }

@@ -46,6 +46,7 @@ impl Node {
         let route = watch::Sender::new(None);
         let standing = watch::Sender::new(Standing::default());
         let there = Arc::new(Notify::new());
+
         let link = |lane| {
             let state = Arc::new(watch::Sender::new(State::Down(NO_ADDRESS.to_owned())));
             let wanted = Arc::new(Notify::new());
@@ -61,6 +62,7 @@ impl Node {
             };
             Link { state, wanted, task: task::spawn(dialer.keep()).abort_handle() }
         };
+
         let control = link(Lane::Control);
         let bulk = link(Lane::Bulk);
         Node { route, standing, control, bulk, there }
@@ -140,11 +142,13 @@ impl Dialer {
         let mut back_off = config.back_off_min;
         let mut logged = String::new();
         let created = Instant::now();
+
         loop {
             if self.lane == Lane::Bulk {
                 self.wanted.notified().await;
             }
             let Some(address) = self.address().await else { return };
+
             let mut moved = self.route.clone();
             let start = Instant::now();
             let dialed = tokio::select! {
@@ -157,6 +161,7 @@ impl Dialer {
                 Ok(Err(ended)) => (false, ended),
                 Err(_) => (false, Ended::Silent(config.dial_within)),
             };
+
             let was_sound = (was_up && start.elapsed() >= SOUND) || matches!(ended, Ended::Replaced);
             if was_sound {
                 back_off = config.back_off_min;
@@ -164,6 +169,7 @@ impl Dialer {
                 common.peer_admission.refused(reason);
                 back_off = config.back_off_max;
             }
+
             let reason = ended.to_string();
             let may_be_starting =
                 created.elapsed() < Duration::from_millis(PEER_START_GRACE_MS) && !matches!(ended, Ended::Refused(_));
@@ -178,6 +184,7 @@ impl Dialer {
                 );
                 logged.clone_from(&reason);
             }
+
             // After a sound connection calls wait for the next; otherwise there is no reason to hope.
             self.state.send_replace(if was_sound { State::Starting } else { State::Down(reason) });
             tokio::select! {
@@ -222,6 +229,7 @@ impl Dialer {
         self.state.send_replace(State::Up(Arc::clone(&requests)));
         let up = Up { standing: self.standing.clone(), lane: self.lane, requests: &requests };
         up.tell(true);
+
         let silence = self.common.config.silence;
         let conversation = converse(met, silence, requests.outbox(), |message, body| requests.hear(message, body));
         let ended = tokio::select! {
@@ -232,6 +240,7 @@ impl Dialer {
                 Ended::Replaced
             }
         };
+
         requests.end(&ended.to_string());
         ended
     }

@@ -86,10 +86,12 @@ impl Registry {
         let mut seen = self.seen.lock().expect("no holder panics");
         seen.last += 1;
         let serial = seen.last;
+
         if hello.node == NOBODY {
             let registry = Arc::clone(self);
             return Ok(Ticket { registry, node: NOBODY, place, serial, replaced });
         }
+
         let process = seen.meet(hello)?;
         if let Some((_, before)) = process.connections[place].replace((serial, Arc::clone(&replaced))) {
             before.notify_one();
@@ -110,12 +112,14 @@ impl Seen {
                 ));
             }
         }
+
         let fresh =
             || Process { disk: hello.disk, boots: hello.boots, nonce: hello.nonce, connections: Default::default() };
         let process = self.nodes.entry(node).or_insert_with(fresh);
         if process.nonce == hello.nonce {
             return Ok(process);
         }
+
         if process.disk == hello.disk && hello.boots < process.boots {
             return Err(fewer_starts(node));
         }
@@ -132,6 +136,7 @@ impl Seen {
                 ));
             }
         }
+
         process.disconnect();
         *process = fresh();
         Ok(process)

@@ -43,6 +43,7 @@ impl Requests {
             Class::Raft => Unreached::Broken("too many requests to the peer are in progress; retry shortly".to_owned()),
             Class::Own | Class::Call => Unreached::Busy,
         })?;
+
         let (sender, answer) = oneshot::channel();
         let id = {
             let mut open = self.open();
@@ -54,6 +55,7 @@ impl Requests {
             open.waiting.insert(id, sender);
             id
         };
+
         let _asked = OpenRequest { requests: self, id, class, _slot: slot };
         self.outbox.push(id, class, Outgoing::Request { class, deadline, body });
         match timeout_at(deadline, answer).await {

@@ -26,6 +26,7 @@ pub(super) async fn accept(common: Arc<Common>, service: Arc<dyn Service>, nodes
     let strangers = Arc::new(Semaphore::new(PEER_STRANGERS_MAX));
     let mut connections = JoinSet::new();
     let refusals = Arc::new(RefusalLog::default());
+
     loop {
         let accepted = tokio::select! {
             biased;
@@ -44,6 +45,7 @@ pub(super) async fn accept(common: Arc<Common>, service: Arc<dyn Service>, nodes
                 continue;
             }
         };
+
         let is_full = connections.len() >= PEER_CONNECTIONS_MAX;
         let Ok(stranger) = Arc::clone(&strangers).try_acquire_owned() else {
             refusals.note(
@@ -60,6 +62,7 @@ pub(super) async fn accept(common: Arc<Common>, service: Arc<dyn Service>, nodes
             );
             continue;
         }
+
         let common = Arc::clone(&common);
         let service = Arc::clone(&service);
         let nodes = Arc::clone(&nodes);

@@ -90,6 +90,7 @@ impl Serving {
                 Class::Own | Class::Call => self.outbox.refuse(id, class, Failure::Busy),
             };
         };
+
         let (handle, registration) = AbortHandle::new_pair();
         match self.working().entry(id) {
             Entry::Occupied(_) => {
@@ -101,6 +102,7 @@ impl Serving {
                 place.insert(Work { class, slot, handle });
             }
         }
+
         let guard = AnswerGuard { serving: Arc::clone(self), id };
         // The work is listed before it starts, and starts without the lock, which its guard takes when it ends.
         let work = async move {
@@ -110,6 +112,7 @@ impl Serving {
             serving.finish(*id, answer.map_err(|_| Failure::Late));
         };
         let work = Abortable::new(AssertUnwindSafe(work).catch_unwind(), registration).map(drop);
+
         match class {
             // A forwarded call only passes to a shard's inbox and back, which needs no task of its own. `load` bounds the queue.
             Class::Call => drop(self.calls.send(work.boxed())),

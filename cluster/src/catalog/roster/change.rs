@@ -43,6 +43,7 @@ impl Roster {
         let Some(node) = self.node_of_disk(info.disk) else {
             return self.admit(info, shards, index);
         };
+
         check(info, self.nodes.len() == 1)?;
         let replica = self.replica_on(Group::Meta, node);
         let replica = replica.ok_or_else(|| {
@@ -50,6 +51,7 @@ impl Roster {
                 "node n{node} is being removed from the cluster; to join again, start it on an empty data directory"
             )
         })?;
+
         let record = self.nodes.get_mut(&node).expect("found by its disk");
         let last = record.info.boots;
         if info.boots < last {
@@ -65,6 +67,7 @@ impl Roster {
                  copied; start the node on an empty directory to join as a new node"
             ));
         }
+
         if info.boots > last {
             self.successors.remove(&node);
             // The node may have started with another release. It reports its level again.
@@ -77,6 +80,7 @@ impl Roster {
     fn admit(&mut self, info: &NodeInfo, shards: u16, index: u64) -> Result<(u64, u64), String> {
         check(info, self.nodes.is_empty())?;
         let record = NodeRecord { info: info.clone(), standing: NodeStanding::Up };
+
         if self.nodes.is_empty() && self.last_id == 0 {
             if shards == 0 {
                 return Err("the cluster has not been created yet; retry once its first node has started".to_owned());
@@ -91,15 +95,18 @@ impl Roster {
             }
             return Ok((FOUNDER, FIRST_REPLICA));
         }
+
         if self.nodes.len() >= NODES_MAX {
             return Err(format!("the cluster already has the maximum of {NODES_MAX} nodes; remove a node first"));
         }
+
         let node = self.next_node_id();
         let replica = self.next_id(index);
         let displaced = self.nodes.iter().filter(|(_, old)| old.info.peer_address == info.peer_address);
         self.successors.extend(displaced.map(|(old, _)| (*old, node)));
         self.nodes.insert(node, record);
         self.replicas.insert(replica, ReplicaRecord { group: Group::Meta, node });
+
         let meta = self.groups.entry(Group::Meta).or_default();
         let mut target = meta.meant().clone();
         target.learners.insert(replica);
@@ -134,6 +141,7 @@ impl Roster {
                  choose one of the voters that `proffer cluster shards` lists"
             ));
         }
+
         let mut replicas = |nodes: &BTreeSet<u64>| nodes.iter().map(|node| self.place(group, *node, index)).collect();
         let target = Members { voters: replicas(voters), learners: replicas(learners) };
         let record = self.groups.get_mut(&group).expect("looked up above");
@@ -167,6 +175,7 @@ impl Roster {
             "this data directory does not belong to any node of the cluster; \
              start the node on an empty directory to join as a new node",
         )?;
+
         let mut replaced = 0;
         let mut alone = None;
         for (old, group) in self.given_up(node, given_up).collect::<Vec<_>>() {
@@ -176,6 +185,7 @@ impl Roster {
                 alone = Some((group, old));
                 continue;
             }
+
             let new = self.next_id(index);
             self.replicas.insert(new, ReplicaRecord { group, node });
             let record = self.groups.get_mut(&group).expect("looked up above");
@@ -187,6 +197,7 @@ impl Roster {
             record.aim(target);
             replaced += 1;
         }
+
         match (replaced, alone) {
             (0, Some((group, old))) => Err(format!(
                 "the discarded replica {old} was the only voter of {group}, so it cannot be rebuilt; \
@@ -217,6 +228,7 @@ impl Roster {
                 "ignored an outdated membership report: replica {lost} predates the forced recovery of {group}"
             ));
         }
+
         let Some(record) = self.groups.get_mut(group) else {
             return Err(format!("{group} does not exist; `proffer cluster shards` lists the shards"));
         };
@@ -232,11 +244,13 @@ impl Roster {
                 "the membership report of {group} has no voters or too many members; report this as a bug"
             ));
         }
+
         (record.now, record.at) = (members.clone(), Some(*at));
         record.heard = record.heard.max(*targets);
         if record.target.as_ref() == Some(&record.now) {
             record.target = None;
         }
+
         if *targets == record.targets {
             let record = record.clone();
             let is_kept = |replica| record.now.contains(replica) || record.meant().contains(replica);
@@ -325,6 +339,7 @@ impl Roster {
                 "node n{node} still has replica {replica} of {group}; its removal finishes once that replica has moved"
             ));
         }
+
         self.removed.insert(node, record.info.disk);
         self.nodes.remove(&node);
         self.able.remove(&node);

@@ -53,6 +53,7 @@ impl Roster {
             )
         })?;
         record.standing = NodeStanding::Up;
+
         let groups: Vec<Group> = self.groups.keys().copied().collect();
         let mut anew = Vec::new();
         for group in groups {
@@ -79,10 +80,12 @@ impl Roster {
             }
             anew.push(recover);
         }
+
         for recover in &anew {
             self.begin_anew(*node, recover, at, revision);
         }
         self.scaled.iter_mut().for_each(|map| Arc::make_mut(map).end_handover());
+
         for (other, record) in std::mem::take(&mut self.nodes) {
             if other == *node {
                 self.nodes.insert(other, record);

@@ -58,6 +58,7 @@ impl Roster {
         index: u64,
     ) -> Result<(), String> {
         self.check_scale(shards)?;
+
         let before = self.shards();
         let is_possible = |(nodes, _): &(BTreeSet<u64>, _)| {
             !nodes.is_empty() && nodes.iter().all(|node| self.nodes.contains_key(node))
@@ -65,12 +66,14 @@ impl Roster {
         if placed.len() != usize::from(shards - before) || !placed.iter().all(is_possible) {
             return Err("the cluster's nodes or shards changed while the scaling was planned; try again".to_owned());
         }
+
         for (shard, (nodes, leader)) in (before..shards).zip(placed) {
             let group = Group::Shard(ShardId(shard));
             let voters = nodes.iter().map(|node| self.place(group, *node, index)).collect();
             let now = Members { voters, learners: BTreeSet::new() };
             self.groups.insert(group, GroupRecord { now, leader: *leader, ..GroupRecord::default() });
         }
+
         Arc::make_mut(self.scaled.get_or_insert_with(|| Arc::new(ShardMap::even(before)))).grow(shards);
         Ok(())
     }

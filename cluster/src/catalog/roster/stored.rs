@@ -49,6 +49,7 @@ impl Roster {
         let level = (self.level > Level::FIRST).then_some(Part::Level(self.level));
         let able = self.able.iter().map(|(node, level)| Part::Able(*node, *level));
         let successors = self.successors.iter().map(|(old, new)| Part::Successor(*old, *new));
+
         nodes
             .chain(replicas)
             .chain(groups)

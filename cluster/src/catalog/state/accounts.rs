@@ -28,6 +28,7 @@ impl MetaState {
         let describe = |cap: &CapDefinition| (cap.cap, terms_of(cap, Span::ALWAYS), cap.pacing);
         let all = |catalog| global_caps(catalog, offer).map(describe).collect();
         let caps: Vec<(CapKey, Terms, Pacing)> = self.catalog.tenant(tenant).map_or(Vec::new(), all);
+
         let before = self.global.remove(&(number, offer)).unwrap_or_default();
         for gone in before.iter().filter(|cap| !caps.iter().any(|(kept, ..)| kept == *cap)) {
             for id in self.open_accounts(number, *gone) {
@@ -35,17 +36,20 @@ impl MetaState {
                 self.tell_holders(id, notices);
             }
         }
+
         let shards = self.shards();
         for (cap, terms, pacing) in &caps {
             for id in self.open_accounts(number, *cap) {
                 if *pacing == Pacing::Asap && self.ledger.stop_pacing(id) {
                     self.tell_holders(id, notices);
                 }
+
                 let in_force = |held: &Account| (held.limit(), held.unit(), held.is_soft());
                 let Some(old) = self.ledger.account(id).map(in_force) else { continue };
                 if old == (terms.limit, terms.unit, terms.soft) {
                     continue;
                 }
+
                 let (_, old_unit, was_soft) = old;
                 self.ledger.set_terms(id, *terms, shards).expect("listed above");
                 let is_over = self.ledger.account(id).is_some_and(|account| account.over_by() > 0);
@@ -54,12 +58,14 @@ impl MetaState {
                 } else {
                     self.feed(id, notices);
                 }
+
                 // After a new price, each holder's rest may no longer pay for one action; a soft cap's limit is seen to by each.
                 if is_over || old_unit != terms.unit || was_soft || terms.soft || terms.kind != UnitKind::Plain {
                     self.tell_holders(id, notices);
                 }
             }
         }
+
         if !caps.is_empty() {
             self.global.insert((number, offer), caps.iter().map(|(cap, ..)| *cap).collect());
         }

@@ -68,12 +68,14 @@ impl MetaState {
         let id = report.account;
         let now = self.log_time;
         let active = self.active_shards();
+
         let is_closed = |state: &Self| state.ledger.account(id).is_some_and(|of| of.state() == AccountState::Closed);
         let was_closed = is_closed(self);
         let is_used_up = |state: &Self| state.ledger.account(id).is_some_and(|of| of.is_soft() && of.is_used_up());
         let was_used_up = is_used_up(self);
         let quote = |state: &Self| state.ledger.account(id).map(|of| (of.version(), of.pacer().map(Pacer::quote)));
         let was_quoted = quote(self);
+
         self.ledger.see(shard, *report, now)?;
         if quote(self) != was_quoted {
             // The account has sold out or has a unit again, or a paced account has reached its lead or left it. That cannot wait for the next round.
@@ -89,12 +91,14 @@ impl MetaState {
             self.tell_holders(id, notices);
             return Ok(());
         }
+
         if report.wish > 0 || self.ledger.account(id).is_some_and(|account| account.must_refill(report)) {
             // A refusal leaves the answer below: the totals as they are.
             let _ = self.ledger.grant(id, shard, report.granted_seen, active, now);
         }
         notices.extend(self.message(id, shard).map(|message| (shard, message)));
         self.feed(id, notices);
+
         // Still somebody without: the others are asked.
         for holder in self.ledger.recall_plan(id, now) {
             if holder != shard {

@@ -55,6 +55,7 @@ impl LeaderClient {
     ) -> Result<u32, Error> {
         let answer = self.local.meta(MetaRequest::Spending(view.tenant.clone()), soon()).await?;
         let MetaAnswer::Spending(accounts) = answer else { return Err(Error::Unknown) };
+
         let alert = |(offer, cap): (OfferKey, &CapPlan)| {
             let of_cap = accounts[accounts.partition_point(|account| account.cap < cap.cap)..].iter();
             let account =
@@ -64,6 +65,7 @@ impl LeaderClient {
             let key = xxh3_64(&codec::encode(&(view.number, cap.cap, span, limit, kind)));
             let defined =
                 view.catalog.caps(offer).iter().find(|defined| defined.cap == cap.cap && !raised.contains_key(&key))?;
+
             // A rolling cap has no periods, and recovers by itself.
             let days = if cap.window == CapWindow::Rolling { 1 } else { i64::from(REPORT_DAYS) };
             let until = span.until.min(now.plus_ms(days * DAY_MS));
@@ -71,6 +73,7 @@ impl LeaderClient {
             let alert = BudgetAlert { kind, offer, cap: defined.key.clone(), is_money, limit, spent };
             Some(((key, until), LogUpdate::Alert { tenant: view.tenant.clone(), key, until, alert }))
         };
+
         let (keys, updates): (Vec<_>, Vec<_>) =
             view.snapshot.global_caps().filter_map(alert).take(ALERTS_PER_CHECK).unzip();
         if !updates.is_empty() {

@@ -55,10 +55,12 @@ impl LeaderClient {
             let ShardAnswer::LogHead(head) = self.call(shard, &request, deadline).await? else {
                 return Err(Error::Unknown);
             };
+
             let mut erasures = self.local.log.erasures();
             for (at, hash) in &head.erased {
                 erasures.version += u64::from(erasures.set.insert(*at, *hash));
             }
+
             let rest = head.erased.last().copied().filter(|_| head.erased.len() == LOG_HEAD_ERASURES);
             let fetched = erasures.fetched.entry(shard).or_default();
             *fetched = (head.generation, rest.unwrap_or((head.time, 0))).max(*fetched);
@@ -127,11 +129,13 @@ impl Handle {
         if let Some((node, _)) = answers.iter().find(|(_, is_copying)| keeps_replicas && *is_copying) {
             return Err(wait(*node, "its new replicas".to_owned()));
         }
+
         let roster = self.roster();
         let reachable = || answers.iter().map(|(node, _)| *node);
         let stays = |node| roster.node(node).is_some_and(|record| record.standing == NodeStanding::Up);
         let heir = reachable().filter(|node| *node != leaving).max_by_key(|node| (stays(*node), *node));
         let Some(heir) = heir.filter(|_| reachable().any(|node| node == leaving)) else { return Ok(()) };
+
         let patience = Instant::now() + deadline.saturating_duration_since(Instant::now()) * 3 / 4;
         let asked = self.inner.leader_client.call_node(heir, ToNode::InheritLog(leaving), patience);
         match timeout_at(patience, asked).await {

@@ -154,11 +154,13 @@ impl Handle {
         let tenant = view.tenant.clone();
         let now = self.time()?;
         let patience = deadline.min(Instant::now() + READ_TIMEOUT);
+
         let heads = loop {
             if let Some(heads) = client.log_heads_of(&self.local().shard_map(), true, patience).await? {
                 break heads;
             }
         };
+
         let customers = customer.map_or_else(Vec::new, |found| self.logged_ids(found));
         // A node that was down for long may still have records whose erasure the shards have forgotten.
         let since = cursor.since.max(now.plus_ms(DAY_MS - ERASED_KEPT_MS));
@@ -181,6 +183,7 @@ impl Handle {
             began: Instant::now(),
             deadline,
         };
+
         let is_up_to_date = reader.read(&heads, self.lost_time(), now).await?;
         let Reader { entries, cursor, unreachable, revision, .. } = reader;
         let view = self.view_since(view, revision, deadline).await?;
@@ -204,6 +207,7 @@ impl Reader<'_> {
             let from = from.min(self.cursor.watermark);
             self.add_gap("restored".to_owned(), Span { from, until: until.min(now) }, true);
         }
+
         let spools = &heads.get(&FIRST_SHARD).ok_or(Error::Unknown)?.spools.folded;
         let is_recent = |folded: &Folded| folded.through >= self.client.local.log.kept_since(now);
         let counted = spools.iter().filter(|(_, folded)| is_recent(folded)).map(|(node, _)| *node);
@@ -212,6 +216,7 @@ impl Reader<'_> {
             self.roster.nodes().map(|(node, _)| node).chain(counted).chain(never_counted).collect();
         let live: BTreeSet<_> =
             heads.keys().copied().map(Source::Shard).chain(nodes.into_iter().map(Source::Spool)).collect();
+
         self.cursor.streams.retain(|source, progress| progress.next != ENDED || live.contains(source));
         // A stream that is new to the reader has nothing from before the last watermark.
         let start = Progress { time: self.cursor.watermark, ..Progress::default() };
@@ -235,9 +240,11 @@ impl Reader<'_> {
             is_up_to_date &= stop == Stop::End || stop == Stop::Blocked && !is_of_shard;
             is_blocked |= stop == Stop::Blocked && is_of_shard;
         }
+
         if is_blocked && self.entries.is_empty() {
             return Err(self.blocked());
         }
+
         let time = self.cursor.streams.values().map(|progress| progress.time).min().unwrap_or_default();
         let is_due = time.since_ms(self.cursor.watermark.max(self.cursor.since)) >= WATERMARK_STEP_MS;
         // An empty page means that the reader is up to date. A search that has found nothing yet ends with a watermark.
@@ -311,6 +318,7 @@ impl Reader<'_> {
             self.add_gap(format!("s{}-recovery-{}", shard.0, head.generation), Span { from, until }, true);
             self.progress(source).generation = head.generation;
         }
+
         let voters =
             self.roster.group(group).map(|record| self.roster.nodes_of(&record.now.voters)).unwrap_or_default();
         // A node that has lost its replica keeps the records, so it is asked too, after the likelier ones.
@@ -319,6 +327,7 @@ impl Reader<'_> {
         let mut nodes: Vec<u64> = self.roster.nodes().map(|(node, _)| node).chain([own]).collect();
         nodes.sort_dyn_by_key(|node| (*node != own, Some(*node) != leader, !voters.contains(node), *node));
         nodes.dedup();
+
         // A voter that is down is not worth waiting for if the records have expired, or the reader does not want them.
         let wanted_since = self.filter.since.max(self.client.local.log.kept_since(now));
         while self.progress(source).next < head.end {
@@ -337,6 +346,7 @@ impl Reader<'_> {
             }
             self.skip(source, resumes, time);
         }
+
         let progress = self.progress(source);
         progress.time = progress.time.max(head.time);
         Ok(Stop::End)
@@ -400,6 +410,7 @@ impl Reader<'_> {
         if self.unreachable.contains(&node) {
             return StreamAnswer::NotYet;
         }
+
         let stream = match source {
             Source::Shard(shard) => Stream::Shard(shard),
             Source::Spool(owner) if owner == node => Stream::Spool,
@@ -407,6 +418,7 @@ impl Reader<'_> {
         };
         let request =
             StreamRead { stream, from: self.progress(source).next, filter: self.filter.clone(), items: self.room };
+
         // This node's own threads may be busy, but they do answer.
         let is_own = node == self.client.directory.own();
         let patience = if is_own { self.deadline } else { self.deadline.min(Instant::now() + READ_TIMEOUT) };
@@ -415,6 +427,7 @@ impl Reader<'_> {
             self.unreachable.insert(node);
             return StreamAnswer::NotYet;
         };
+
         self.revision = self.revision.max(revision);
         answer
     }
@@ -431,6 +444,7 @@ impl Reader<'_> {
         if bytes.is_empty() {
             return Ok(());
         }
+
         let tenant = self.tenant.clone();
         let erased = self.erased.clone();
         let cluster = self.cluster;
@@ -448,6 +462,7 @@ impl Reader<'_> {
             };
             frames(&bytes).map(|(frame, _)| frame).filter(|frame| !frame.is_erased(&erased)).map(entry).collect()
         };
+
         let entries: Option<Vec<LogEntry>> = self.client.local.background.run(&self.tenant, decode).await?;
         let entries = entries.ok_or_else(|| {
             Error::unavailable(

@@ -49,6 +49,7 @@ impl Handle {
         let client = &self.inner.leader_client;
         let now = self.time()?;
         let unreachable = self.fold_spools(deadline).await;
+
         let (rows, complete_from, heads) = loop {
             let map = self.local().shard_map();
             let mut rows = GroupedRows::new(grouping);
@@ -67,10 +68,12 @@ impl Handle {
                     }
                 }
             }
+
             if let Some(heads) = client.log_heads_of(&map, false, deadline).await? {
                 break (rows, complete_from, heads);
             }
         };
+
         let roster = self.roster();
         let spools = &heads.get(&FIRST_SHARD).ok_or(Error::Unknown)?.spools;
         let silent = unreachable
@@ -84,6 +87,7 @@ impl Handle {
         let recovered = recovered.map(|(_, recovery)| Span { from: recovery.at, until: recovery.at });
         let gaps = spools.gaps.iter().copied().chain(silent).chain(removed).chain(recovered).chain(self.lost_time());
         let gaps = gaps.map(|gap| Span { until: gap.until.min(now), ..gap }).collect();
+
         let view =
             self.view_since(view, heads.values().map(|head| head.revision).max().unwrap_or_default(), deadline).await?;
         let rows = self.local().background.run(&view.tenant, move || rows.into_sorted()).await?;

@@ -70,6 +70,7 @@ impl DecisionLog {
         let end = self.spool_end();
         let filter = RecordFilter { tenant: None, customers: Vec::new(), since: Timestamp(0) };
         let mut request = StreamRead { stream: Stream::Spool, from: to.next, filter, items: FOLD_ROWS as u32 };
+
         while to.next < end && fold.rows.values().map(GroupedRows::count).sum::<usize>() < FOLD_ROWS {
             request.from = to.next;
             to = match self.read(&request, Some(now)) {
@@ -141,6 +142,7 @@ impl LeaderClient {
         let log = &self.local.log;
         let node = self.directory.own();
         let end = log.spool_end();
+
         while *log.folded.borrow() < end {
             // The shard knows whether the last fold has counted.
             let from =
@@ -149,6 +151,7 @@ impl LeaderClient {
             if from.next >= end {
                 break;
             }
+
             let (Fold { rows, gaps }, to) = log.run_blocking(move |log| log.fold(from, now)).await?;
             if to.next == from.next {
                 return Err(Error::unavailable(
@@ -156,6 +159,7 @@ impl LeaderClient {
                      check the disk for free space and errors",
                 ));
             }
+
             let rows = rows.into_iter().map(|(tenant, rows)| {
                 let quota = self.local.views.tenant(&tenant).map(|view| view.catalog.quotas().report_bytes);
                 (tenant, quota.unwrap_or(u64::MAX), rows.into_sorted())
@@ -246,6 +250,7 @@ impl LeaderClient {
         if holes.is_empty() {
             return Ok(false);
         }
+
         let request = ToNode::LogSegment { stream: theirs, holes, since };
         let mut result = Ok(false);
         for node in nodes {

@@ -130,6 +130,7 @@ impl<R: Read> Reader<R> {
         if !is_whole || magic != MAGIC {
             return Err(corrupt("the backup header is missing"));
         }
+
         let mut hash = Xxh3::new();
         hash.update(&magic);
         let block = next_block(&mut from, &mut hash)?.ok_or_else(|| corrupt("the backup's manifest is missing"))?;
@@ -172,6 +173,7 @@ fn next_block(from: &mut impl Read, hash: &mut Xxh3) -> Result<Option<Vec<u8>>, 
         return Err(corrupt("the file is truncated"));
     }
     hash.update(length);
+
     let length = u32::from_le_bytes(length.try_into().expect("half of eight")) as usize;
     if length == 0 {
         return Ok(None);
@@ -179,6 +181,7 @@ fn next_block(from: &mut impl Read, hash: &mut Xxh3) -> Result<Option<Vec<u8>>, 
     if length > SNAPSHOT_CHUNK_BYTES_MAX {
         return Err(corrupt("a block exceeds the maximum size"));
     }
+
     let mut block = vec![0; length];
     if !read_whole(from, crc)? || !read_whole(from, &mut block)? {
         return Err(corrupt("the file is truncated"));
@@ -186,6 +189,7 @@ fn next_block(from: &mut impl Read, hash: &mut Xxh3) -> Result<Option<Vec<u8>>, 
     if crc != crc32c::crc32c(&block).to_le_bytes() {
         return Err(corrupt("a block has a wrong checksum"));
     }
+
     hash.update(crc);
     hash.update(&block);
     Ok(Some(block))

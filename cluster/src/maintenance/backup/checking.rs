@@ -112,10 +112,12 @@ impl Checker {
         if group != expected {
             return Err(torn(format!("expected {expected} next, but found {group}")));
         }
+
         let mut hash = Xxh3::new();
         pieces.iter().for_each(|piece| hash.update(piece));
         let shard = if let Group::Shard(shard) = group { Some(shard) } else { None };
         self.contents.groups.push(GroupContents { shard, entry: position.index, hash: hash.digest128() });
+
         let Some(shard) = shard else {
             let state = Box::new(MetaState::decode_chunks(pieces.into_iter())?);
             if state.founding() != Some(self.manifest.founding) {
@@ -127,12 +129,14 @@ impl Checker {
             self.catalog = Some(state.clone());
             return Ok(State::Catalog(state));
         };
+
         let state = ShardState::decode_chunks(pieces).map_err(|error| ArchiveError::Corrupt(error.to_string()))?;
         let state = Box::new(state);
         self.compare(shard, &state)?;
         if !self.held.intersection(&state.share().slots).is_empty() {
             return Err(torn("a hash slot that was moving during the backup is in two shards".to_owned()));
         }
+
         self.held = self.held.union(&state.share().slots);
         self.note_profiles(&state);
         self.packed.extend(state.outgoing());
@@ -199,6 +203,7 @@ impl Checker {
                 self.contents.groups.len()
             )));
         }
+
         for parcel in std::mem::take(&mut self.packed) {
             if !self.held.covers(&parcel.share().slots) {
                 self.held = self.held.union(&parcel.share().slots);
@@ -208,6 +213,7 @@ impl Checker {
         if self.held != Slots::all() {
             return Err(torn("a hash slot that was moving during the backup is in no shard".to_owned()));
         }
+
         let has_come = |merge: &MergeId| self.targets.get(merge).is_some_and(|of| *of != Arriving::Expected);
         if !self.left.iter().all(has_come) {
             return Err(torn("a profile that was being merged is in no shard".to_owned()));

@@ -46,6 +46,7 @@ pub(crate) async fn run(replica: Arc<Replica>, group: Group, mut context: Contex
     let mut leads = replica.leads();
     let weak = Arc::downgrade(&replica);
     drop(replica);
+
     let mut drive = Drive { group, caught_up: CaughtUp::default(), filling: None, reported: None };
     loop {
         let Some(replica) = weak.upgrade().filter(|replica| !replica.is_over()) else { return };
@@ -66,6 +67,7 @@ pub(crate) async fn run(replica: Arc<Replica>, group: Group, mut context: Contex
                 RECONCILE_IDLE_MS
             }
         };
+
         drop(replica);
         tokio::select! {
             biased;
@@ -100,12 +102,14 @@ impl Drive {
     ) -> Result<u64, Stuck> {
         let Some(members) = replica.members() else { return Ok(RECONCILE_MS) };
         self.caught_up.observe(&members);
+
         let patience = Duration::from_millis(CATCH_UP_MS_MAX);
         let doing = next_step(leader.replica, self.group, &members, roster, &self.caught_up, &*context.is_fit);
         if doing != Doing::Wait || self.filling.as_ref().is_some_and(|(_, since)| since.elapsed() > patience) {
             // They have it, or somebody else shall have a turn.
             self.filling = None;
         }
+
         match doing {
             Doing::Nothing => Ok(RECONCILE_IDLE_MS),
             Doing::Wait => Ok(RECONCILE_MS),
@@ -117,6 +121,7 @@ impl Drive {
                     let Ok(permit) = Arc::clone(&context.bulk).try_acquire_owned() else { return Ok(RECONCILE_MS) };
                     self.filling = Some((permit, Instant::now()));
                 }
+
                 tracing::info!(group = %self.group, ?step, "changing the group's membership");
                 match replica.change_members(step, leader, members.at).await {
                     Ok(()) => Ok(0),

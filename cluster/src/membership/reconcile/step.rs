@@ -103,6 +103,7 @@ impl Seen<'_> {
         if !missing.is_empty() {
             return Some(Doing::Step(Step::AddLearners(missing)));
         }
+
         let mut promoted = target.voters.difference(&members.voters);
         if promoted.any(|replica| !self.caught_up.steady.contains(replica)) {
             // Voting while it lacks much, it would keep commands waiting, in a small group all of them.
@@ -114,6 +115,7 @@ impl Seen<'_> {
         if !members.voters.contains(&self.own) {
             return Some(self.heir(&target.voters).map_or(Doing::Wait, Doing::HandOver));
         }
+
         let superfluous: BTreeSet<u64> =
             members.nodes.keys().copied().filter(|replica| !target.contains(*replica)).collect();
         (!superfluous.is_empty()).then_some(Doing::Step(Step::Remove(superfluous)))

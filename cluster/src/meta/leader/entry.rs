@@ -78,6 +78,7 @@ impl MetaLeader {
             }
             return;
         }
+
         let mut space = Space::new(ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX);
         self.tried_for = self.applied.index + 1;
         while space.is_left()
@@ -88,6 +89,7 @@ impl MetaLeader {
             }
         }
         let urgent = std::mem::take(&mut self.behind);
+
         // Nothing paces exclusions, so they must not use up the others' time.
         space.time = ENTRY_CHECK_TIME;
         self.enqueue_own(now, leader, &mut space);
@@ -99,6 +101,7 @@ impl MetaLeader {
                 self.open.push_back(job);
             }
         }
+
         self.urgent.extend(urgent);
         // They go first in the next entry, or a long import would keep a change set waiting until its end.
         self.behind.drain(..).rev().for_each(|job| self.open.push_front(job));
@@ -160,6 +163,7 @@ impl MetaLeader {
                 self.enqueue(MetaOp::Settle { generation, shard, reports }, part, now, leader, space);
             }
         }
+
         let due = if is_quiet { Vec::new() } else { self.period_openings.due(now) };
         let mut open = Vec::new();
         for (tenant, offer) in due {
@@ -175,6 +179,7 @@ impl MetaLeader {
         if !open.is_empty() {
             self.enqueue(MetaOp::Open(open), Part::Open { job: None }, now, leader, space);
         }
+
         if self.last_round.elapsed() >= Duration::from_millis(LEDGER_ROUND_MS) {
             self.last_round = Instant::now();
             self.tell_again();

@@ -56,6 +56,7 @@ impl MetaLeader {
                 && job.answers.iter().all(Option::is_some)
         };
         let ids: Vec<u64> = self.jobs.iter().filter(|(_, job)| done(job)).map(|(id, _)| *id).collect();
+
         let broken = &in_force.broken;
         ids.into_iter()
             .filter_map(|id| self.jobs.remove(&id))
@@ -66,6 +67,7 @@ impl MetaLeader {
                 let known =
                     |answer: Result<Changed, Error>| if stuck { answer.and(Err(Error::Unknown)) } else { answer };
                 let answers = answers.into_iter().flatten().map(known).collect();
+
                 // Its exclusions are applied: the newest fence is theirs, or a later one.
                 let fence = duties.fence.then(|| self.state.fence());
                 let fenced = fence.map(|fence| self.lease_granter.update(|leases| leases.fenced(fence)));
@@ -93,11 +95,13 @@ impl MetaLeader {
                 self.behind.push(id);
                 return false;
             }
+
             let Some((index, command)) = job.todo.pop_front() else { return false };
             let tried = &mut self.tried;
             let begun = self.context.clock.thread_time();
             let result = catch_unwind(AssertUnwindSafe(|| tried.apply(revision, &command)));
             space.time = space.time.saturating_sub(self.charge(&command, begun));
+
             let job = self.jobs.get_mut(&id).expect("it was found above");
             match result {
                 Err(_) => {
@@ -120,6 +124,7 @@ impl MetaLeader {
                     if !matches!(op, Op::RevokeApiKey { .. } | Op::RevokeAdminKeys) {
                         job.duties.tenants.insert(tenant.clone());
                     }
+
                     let open = self.accounts_of(&command, &changed.effect, now);
                     self.enqueue(MetaOp::Change(command), Part::Change { job: id, index }, now, leader, space);
                     for open in open.chunks(ESCROW_MESSAGES_MAX) {
@@ -138,6 +143,7 @@ impl MetaLeader {
         let (Some(number), Some(catalog)) = (self.state.number(tenant), self.tried.tenant(tenant)) else {
             return Vec::new();
         };
+
         let mut offers = touched_offers(catalog, effect);
         let may_write_settings = match op {
             Op::ChangeSet { .. } => effect.contains(&Touched::Shared),
@@ -153,6 +159,7 @@ impl MetaLeader {
         if offers.is_empty() {
             return Vec::new();
         }
+
         let calendar = Calendar::of(catalog.settings());
         let ledger = self.state.ledger();
         offers.into_iter().flat_map(|offer| to_open(catalog, &calendar, number, offer, ledger, now)).collect()
@@ -319,6 +326,7 @@ impl MetaLeader {
             // Shards report again, periods fall due again, and so does this node's own start.
             (_, Part::Change { .. } | Part::Open { .. } | Part::Settle(..) | Part::Own | Part::OwnStart) => return,
         };
+
         let Some(job) = self.jobs.get_mut(&id) else { return };
         job.tries = job.tries.saturating_add(1);
         if usize::from(job.tries) > usize::from(PROPOSE_TRIES) * job.answers.len() {
@@ -328,6 +336,7 @@ impl MetaLeader {
             job.answers[index] = Some(Err(Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_START_MS }));
             return;
         }
+
         job.todo.push_front((index, command.clone()));
         let queue = if job.urgent { &mut self.urgent } else { &mut self.open };
         if !queue.contains(&id) {

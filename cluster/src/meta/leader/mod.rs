@@ -109,6 +109,7 @@ impl MetaLeader {
         bar_lost_generations(state.roster(), &context.shards);
         // The actor before this one may have died while it led.
         context.lease_holder.clock().judge_own(Clocks::TooFewHeard);
+
         MetaLeader {
             coordinator: MembershipCoordinator::new(context.whereabouts.clone(), state.roster(), applied.index),
             lease_granter: Arc::new(LeaseGranter::new(&state, Arc::clone(&context.clock))),
@@ -150,11 +151,13 @@ impl MetaLeader {
             outcomes.push(outcome);
         }
         violations.into_iter().for_each(|violation| self.context.violations.record(violation));
+
         // Before it counts as applied anywhere: a lease that names this entry is held by nobody who decides for a lost generation.
         bar_lost_generations(self.state.roster(), &self.context.shards);
         self.coordinator.publish(self.state.roster(), position.index);
         self.lease_granter.update(|leases| leases.set_applied(&self.state));
         self.applied = position;
+
         let ours = self.in_flight.len() == commands.len()
             && self.in_flight.iter().zip(commands).all(|((tried, _), command)| Arc::ptr_eq(tried, command));
         if !ours {

@@ -64,6 +64,7 @@ impl Replica {
             (metrics.last_applied, metrics.snapshot)
         };
         let Some(applied) = applied else { return Ok(()) };
+
         let is_current = |newest: &LogId| {
             if scrubs {
                 newest.index >= applied.index
@@ -85,9 +86,11 @@ impl Replica {
             }
             return Ok(());
         }
+
         if let Some(reason) = self.stuck() {
             return Err(reason);
         }
+
         self.snapshot_store.forget_failure();
         let reached = |snapshot: &Option<LogId>| snapshot.is_some_and(|snapshot| snapshot.index >= applied.index);
         while !reached(&metrics.borrow_watched().snapshot) {
@@ -110,6 +113,7 @@ impl Replica {
                 return Err("the replica stopped before its snapshot was saved".to_owned());
             }
         }
+
         let kept = self.ports.with_snapshots(move |snapshots| snapshots.kept(group)).await?;
         match kept[..] {
             [_, older, ..] => self.purge(raft, older).await,

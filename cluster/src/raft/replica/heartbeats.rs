@@ -27,6 +27,7 @@ impl Replica {
         beats.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut server = raft.server_metrics();
         let mut ticks = true;
+
         loop {
             beats.tick().await;
             let (is_leader, is_alone, is_only_voter) = {
@@ -40,6 +41,7 @@ impl Replica {
                     effective.voter_ids().eq([self.id]),
                 )
             };
+
             let heard = *self.heard.lock().expect("no holder panics");
             // The only voter elects itself on a tick, even while a leader that has lost its vote sends heartbeats.
             let needs_ticks = !is_leader && (is_only_voter || heard.is_none_or(|at| at.elapsed() >= patience));
@@ -48,6 +50,7 @@ impl Replica {
             if std::mem::replace(&mut ticks, needs_ticks) != needs_ticks {
                 raft.runtime_config().tick(needs_ticks);
             }
+
             let is_running = match (is_leader, is_alone) {
                 (_, true) => server.changed().await.is_ok(),
                 (true, false) => raft.trigger().heartbeat().await.is_ok(),

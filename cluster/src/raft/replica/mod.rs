@@ -150,6 +150,7 @@ impl Replica {
         let last = snapshot.as_ref().and_then(|meta| meta.last_log_id);
         let bounds = log.bounds(group).filter(|bounds| bounds.next.is_some());
         let (first, next) = bounds.map_or((0, 0), |bounds| (bounds.first, bounds.next.unwrap_or(0)));
+
         if last.map_or(0, |last| last.index + 1) < first {
             return Err(io::Error::other(match last {
                 None => format!(
@@ -165,6 +166,7 @@ impl Replica {
                 }
             }));
         }
+
         if let (Some(last), Some(snapshot)) = (last, &snapshot)
             && next <= last.index
         {
@@ -188,6 +190,7 @@ impl Replica {
                 ),
             }
         }
+
         let position = last.as_ref().map(position_of).unwrap_or_default();
         let snapshot_bytes = pieces.as_deref().map_or(0, size_of_pieces);
         Ok(Found { replica: id, snapshot, position, pieces, snapshot_bytes })
@@ -239,6 +242,7 @@ impl Replica {
                 return;
             }
         };
+
         if let Some(first) = first
             && let Err(error) = raft.initialize(first).await
         {
@@ -246,6 +250,7 @@ impl Replica {
             tracing::debug!(replica = self.id, %error, "the group is already initialized");
         }
         let _ = self.raft.set(raft.clone());
+
         // The metrics lag behind a start, so the core itself is asked.
         let id = self.id;
         let is_alone = raft.with_raft_state(move |state| {
@@ -260,6 +265,7 @@ impl Replica {
             }
             raft.runtime_config().elect(true);
         };
+
         // A leadership that is transferred to this replica is served during the silence too.
         tokio::select! {
             biased;
@@ -275,6 +281,7 @@ impl Replica {
                 .await
                 .map_err(|error| error.to_string())?;
         self.tasks.lock().expect("no holder panics").push(writer);
+
         let purged = store.purged();
         let found = snapshot.as_ref().and_then(|snapshot| snapshot.last_log_id);
         if purged > found {
@@ -283,6 +290,7 @@ impl Replica {
                 .to_owned());
         }
         store.agree_with(found).await.map_err(|error| error.to_string())?;
+
         // Writers of the catalog wait until every node decides by what they wrote.
         let batching = Batching::new(Arc::clone(&self.applied), !machine.is_meta());
         // It is built once.
@@ -294,6 +302,7 @@ impl Replica {
         let append_within = self.ports.timing.longest_election();
         let network = Network { own: self.id, carrier, offload, pace, append_within, batching };
         let config = config(self.ports.timing).map_err(|error| error.to_string())?;
+
         // Everything that openraft draws, in this task and those it spawns, comes from this seed.
         let seed = self.ports.entropy.u64();
         let built = Raft::new(self.id, Arc::new(config), network, store, machine);
@@ -321,10 +330,12 @@ impl Replica {
                     self.lease_left(&server.membership_config, acknowledged, self.ports.timing.longest_election());
                 (is_leader, (leads && lease.is_some()).then(|| leader_of(own)), lease.flatten())
             };
+
             self.leader.send_if_modified(|now| {
                 let leads = leads.filter(|_| !self.is_leaving.load(Ordering::SeqCst));
                 std::mem::replace(now, leads) != leads
             });
+
             let changed = match (is_leader, leads, lapses) {
                 (_, Some(_), Some(lapses)) => {
                     tokio::time::timeout(lapses, server.changed()).await.map_or(Ok(()), |changed| changed.map(drop))
@@ -505,6 +516,7 @@ impl Replica {
         if let Some(reason) = self.stuck() {
             return Proposed::NotApplied(reason);
         }
+
         let (responder, answer) = ProgressResponder::complete_only();
         let proposal = Proposal::new(commands);
         match raft.write(proposal).with_leader(leader_id(expected)).responder(responder).await {
@@ -512,6 +524,7 @@ impl Replica {
             // The core is gone, with or without the message.
             Err(Fatal::Stopped | Fatal::Panicked | Fatal::StorageError(_)) => return Proposed::Unknown,
         }
+
         match answer.await {
             Ok(Ok(written)) => {
                 let position = position_of(&written.log_id);

@@ -82,9 +82,11 @@ impl ShardLeader {
         let revision = if is(InjectedFault::FenceSkipped) { Revision(u64::MAX) } else { revision };
         let caller = Caller { trust: pending.request.trust(), ..Caller::default() };
         let mut command = ShardCommand { now: self.log_time(), leader, revision, op, caller };
+
         let begun = Instant::now();
         let ran = self.apply_speculatively(&mut command, leader);
         let command = Arc::new(command);
+
         match ran {
             Err(error) => self.answer(pending, Err(error)),
             Ok((_, Outcome::Refused(refusal))) => self.reconsider(rewind(pending, &command), refusal),
@@ -148,6 +150,7 @@ impl ShardLeader {
             command.caller.day = view.snapshot.calendar().day_at(command.now);
             command.caller.report_bytes = Some(view.catalog.quotas().report_bytes);
         }
+
         let ran = catch_unwind(AssertUnwindSafe(|| match allowance {
             Some(allowance) => self.overlay.apply_within(&self.state, position, command, allowance),
             None => self.overlay.apply(&self.state, position, command),
@@ -194,6 +197,7 @@ impl ShardLeader {
         if !self.in_flight.is_empty() || self.queued.is_empty() {
             return None;
         }
+
         let mut bytes = 0;
         let mut joined = false;
         while let Some(next) = self.queued.front() {
@@ -205,6 +209,7 @@ impl ShardLeader {
             (bytes, joined) = (bytes + next.bytes, next.joined);
             self.in_flight.extend(self.queued.pop_front());
         }
+
         self.queued_bytes -= bytes;
         self.in_flight_stage = EntryStage::Prepared;
         if is(InjectedFault::AcknowledgedBeforeCommit) {
@@ -216,6 +221,7 @@ impl ShardLeader {
                 self.finish(pending, &command, expected);
             }
         }
+
         Some((self.in_flight.iter().map(|proposal| Arc::clone(&proposal.command)).collect(), leader))
     }
 
@@ -275,6 +281,7 @@ impl ShardLeader {
                 self.retry_entry(entry);
             }
         }
+
         self.refuse_unless_leading();
         Ok(())
     }
@@ -301,6 +308,7 @@ impl ShardLeader {
         if let Some(evictions) = caller.evictions.as_ref().filter(|_| !matches!(outcome, Outcome::Refused(_))) {
             self.effects.push(Effect::Evicted(evictions.visitors.len()));
         }
+
         let Some(mut pending) = pending else { return };
         let result = match (&pending.request, std::mem::take(&mut pending.stage), outcome) {
             (ShardRequest::Write { .. }, _, Outcome::Refused(refusal)) => {
@@ -339,6 +347,7 @@ impl ShardLeader {
                 Err(Error::Unknown)
             }
         };
+
         self.answer(pending, result);
     }
 
@@ -398,9 +407,11 @@ impl ShardLeader {
         // Names that only the overlay knew lose their numbers.
         self.caches.forget_names();
         self.queued_bytes = 0;
+
         let readers = self.waiting.extract_if(.., |pending| matches!(pending.stage, CallStage::AwaitsCommit(..)));
         let again = self.queued.drain(..).filter_map(Proposal::into_call).chain(readers);
         self.ready = again.chain(self.ready.drain(..)).collect();
+
         if self.in_flight_stage == EntryStage::Applied {
             return;
         }

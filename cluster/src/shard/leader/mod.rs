@@ -239,6 +239,7 @@ impl ShardLeader {
         if self.is_overlay_stale {
             return self.ready.push_back(pending);
         }
+
         pending.time(Stage::Decide);
         if pending.deadline.is_some_and(|deadline| deadline <= self.now.instant) {
             return self.answer(pending, Err(Error::Expired));
@@ -246,6 +247,7 @@ impl ShardLeader {
         if !pending.request.fits(self.state.share()) && !is(InjectedFault::StaleRouteAccepted) {
             return self.answer(pending, Err(Error::WrongShard { epoch: self.state.share().epoch }));
         }
+
         let stage = std::mem::take(&mut pending.stage);
         let step = match &mut pending.request {
             ShardRequest::Decide(decide) if decide.call.dry_run => self.copy_inputs(&decide.request, seed),
@@ -267,6 +269,7 @@ impl ShardLeader {
                 Ok(Step::Answer(Served::State(Box::new(self.state.clone()))))
             }
         };
+
         match step {
             Err(error) => self.answer(pending, Err(error)),
             Ok(Step::Answer(served)) => self.answer(pending, Ok(served)),
@@ -341,6 +344,7 @@ impl ShardLeader {
         let fence = self.state.fence();
         let tenants = self.state.tenants().len();
         self.check_growth("the applied index", self.applied.index + 1, position.index)?;
+
         let is_ours =
             self.in_flight.iter().map(|proposal| Arc::as_ptr(&proposal.command)).eq(commands.iter().map(Arc::as_ptr));
         let is_prepared =
@@ -352,6 +356,7 @@ impl ShardLeader {
             commands.iter().map(|command| self.run(position, command)).collect()
         };
         self.check_growth("the shard's minimum catalog revision", fence.0, self.state.fence().0)?;
+
         (self.applied, self.due) = (position, self.state.next_due());
         if self.state.tenants().len() > tenants {
             self.review_evidence_soon();
@@ -360,12 +365,14 @@ impl ShardLeader {
             // Reserved units may have come or gone.
             self.escrow_client.report_all(&self.state);
         }
+
         if is_ours {
             self.in_flight_stage = EntryStage::Applied;
         } else {
             // The overlay was built on the state before this entry.
             self.start_over();
         }
+
         if self.leads() {
             self.report_changes();
             self.give_back();

@@ -210,10 +210,12 @@ pub(super) fn parse_frame(bytes: &[u8], segment_id: SegmentId, offset: u64) -> F
         let mark = parse_mark(bytes, segment_id.segment, Some(segment_id.log_id), offset);
         return mark.map_or(Frame::Bad, |_| Frame::Mark);
     }
+
     let crc = crc32c::crc32c_append(segment_id.seed(offset), &header[..4]);
     if word(4) != crc32c::crc32c_append(crc, &header[8..]) || word(0) as usize > LOG_RECORD_BYTES_MAX {
         return Frame::Bad;
     }
+
     let (Some(group), Some(index)) = (u64_at(header, 12), u64_at(header, 20)) else { return Frame::Bad };
     let Some(kind) = Kind::from_byte(header[28]) else { return Frame::UnknownKind(header[28]) };
     let record =

@@ -383,6 +383,7 @@ impl Log {
                 places.push((index, place));
             }
         }
+
         let disk = Arc::clone(&self.ports.disk);
         let log_id = self.log_id;
         let read = move || {
@@ -398,6 +399,7 @@ impl Log {
                 })
                 .collect()
         };
+
         offload::call(&*self.ports.offload, Pool::Bulk, read).await?
     }
 
@@ -478,11 +480,13 @@ impl Log {
         check_size(bytes, LOG_BATCH_BYTES_MAX)?;
         let permits = u32::try_from(bytes).expect("checked against LOG_BATCH_BYTES_MAX");
         let room = Arc::clone(&self.room).acquire_many_owned(permits).await.map_err(|_closed| LogError::Closed)?;
+
         let (done, outcome) = oneshot::channel();
         let sent = self.queue.send(Request { op, done, room }).await;
         if sent.is_err() {
             return Err(self.ended());
         }
+
         let shared = Arc::clone(&self.shared);
         Ok(async move {
             let lost = |_| {

@@ -42,6 +42,7 @@ impl<'a> Plan<'a> {
             | Op::Truncate { group, .. }
             | Op::Purge { group, .. } => *group,
         };
+
         if self.locked.contains(&group) {
             return Err(LogError::Locked(group));
         }
@@ -49,6 +50,7 @@ impl<'a> Plan<'a> {
         if known.is_none() && self.count >= LOG_GROUPS_MAX {
             return Err(LogError::TooManyGroups(LOG_GROUPS_MAX));
         }
+
         let mut bounds = known.unwrap_or_default();
         match op {
             Op::Append { first, payloads, .. } => {
@@ -61,6 +63,7 @@ impl<'a> Plan<'a> {
             Op::Purge { first, .. } => bounds.purge(*first),
             Op::State { .. } | Op::Destroy { .. } | Op::Barrier | Op::Roll | Op::Close => {}
         }
+
         self.count += usize::from(known.is_none());
         self.groups.insert(group, Some(bounds));
         Ok(())

@@ -50,6 +50,7 @@ pub(super) fn scan(bytes: &[u8], segment: u64, sealed: bool) -> Result<Scan, Unk
     if header.version != VERSION {
         return Err(Unknown::Version(header.version));
     }
+
     found.header = Some(header);
     let segment_id = header.segment_id;
     // The search for the highest mark looks at every byte, so it waits until something is wrong.
@@ -59,6 +60,7 @@ pub(super) fn scan(bytes: &[u8], segment: u64, sealed: bool) -> Result<Scan, Unk
             || *highest.get_or_insert_with(|| format::highest_mark(bytes, segment, Some(segment_id.log_id)))
                 > offset as u64
     };
+
     let mut at = HEADER_BYTES;
     while at < bytes.len() {
         let frame = format::read_frame(bytes, segment_id, at);
@@ -89,6 +91,7 @@ pub(super) fn scan(bytes: &[u8], segment: u64, sealed: bool) -> Result<Scan, Unk
         };
         at = next;
     }
+
     found.end = at.min(bytes.len()) as u64;
     if found.end < header.head_bytes && found.unreadable.is_none() {
         found = Scan { header: None, records: Vec::new(), end: 0, unreadable: None };

@@ -177,6 +177,7 @@ impl Writer {
                 }
             };
             let Some(request) = request else { return self.finish().await };
+
             // Whoever else is ready to write gets to: their entries share this sync.
             tokio::task::yield_now().await;
             let mut bytes = request.op.bytes();
@@ -186,9 +187,11 @@ impl Writer {
                 bytes += request.op.bytes();
                 requests.push(request);
             }
+
             let closing = requests.iter().position(|request| matches!(request.op, Op::Close));
             let late = closing.map_or_else(Vec::new, |at| requests.split_off(at));
             self.commit(requests, bytes).await?;
+
             let mut late = late.into_iter();
             if let Some(close) = late.next() {
                 self.requests.close();
@@ -224,6 +227,7 @@ impl Writer {
                 }
             }
         }
+
         let is_synced = match self.options.durability {
             Durability::Fsync => true,
             Durability::Memory => requests.iter().any(|request| request.op.is_synced()),
@@ -235,6 +239,7 @@ impl Writer {
             }
             return Ok(());
         }
+
         let written = batch.bytes.len() as u64;
         let name = segment_name(self.active.segment);
         let bytes = std::mem::take(&mut batch.bytes);
@@ -256,12 +261,14 @@ impl Writer {
             waiting.into_iter().for_each(|done| answer(done, Err(LogError::Full)));
             return Ok(());
         }
+
         self.active.len += written;
         if is_synced {
             self.active.synced = self.active.len;
             self.active.marked = false;
         }
         self.publish(batch.changes, written, is_synced.then(|| begun.elapsed()));
+
         for (done, _room) in batch.done {
             answer(done, Ok(()));
         }
@@ -275,6 +282,7 @@ impl Writer {
         let segment_id = SegmentId { log_id: self.log_id, segment: self.active.segment };
         let mut batch = Batch { bytes: Vec::with_capacity(MARK_BYTES + bytes), changes: Vec::new(), done: Vec::new() };
         format::write_mark(&mut batch.bytes, segment_id, self.active.len, self.active.synced);
+
         let mut write = |group, index, kind, payload: &[u8], state| {
             let offset = self.active.len + batch.bytes.len() as u64;
             let start = batch.bytes.len();
@@ -283,6 +291,7 @@ impl Writer {
             let place = FramePosition { segment: segment_id.segment, offset, frame_bytes };
             batch.changes.push(Change { group, index, kind, place, state });
         };
+
         for Request { op, done, room } in requests {
             if let Err(error) = plan.admit(&op) {
                 answer(done, Err(error));
@@ -407,6 +416,7 @@ impl Writer {
             .iter()
             .map(|(id, group)| ((*id, group.bounds.first, Kind::Checkpoint), Checkpoint::of(group)))
             .collect();
+
         let records: usize = checkpoints.iter().map(|(_, payload)| RECORD_HEADER_BYTES + payload.len()).sum();
         let len = (HEADER_BYTES + records) as u64;
         let mut head = Vec::new();
@@ -415,6 +425,7 @@ impl Writer {
             let offset = head.len() as u64;
             format::write_record(&mut head, segment_id, offset, record, &payload);
         }
+
         let name = segment_name(segment_id.segment);
         let created = name.clone();
         let calls: Vec<DiskCall> = vec![
@@ -423,6 +434,7 @@ impl Writer {
             sync(&name),
             Box::new(|disk| disk.sync_dir().map_err(unsyncable)),
         ];
+
         if let Err(mut failure) = self.attempt(calls).await {
             if failure.step == 1 && is_full(&failure.error) {
                 // While the file is there, a restart takes the segment before it for finished.
@@ -434,6 +446,7 @@ impl Writer {
             }
             return Err(failure);
         }
+
         self.active = Active { segment: segment_id.segment, head: len, len, synced: len, marked: false };
         lock(&self.shared).segments.insert(segment_id.segment, len);
         Ok(())
@@ -504,6 +517,7 @@ impl Writer {
         };
         let count = calls.len();
         let outcome = Arc::new(Mutex::new((0, None)));
+
         let step = |(number, call): (usize, DiskCall)| -> Step {
             let disk = Arc::clone(&self.ports.disk);
             let outcome = Arc::clone(&outcome);
@@ -522,6 +536,7 @@ impl Writer {
                 }
             })
         };
+
         let steps = calls.into_iter().enumerate().map(step).collect();
         self.ports.offload.run(Pool::Log, steps).await;
         let (done, error) = outcome.lock().expect("no holder panics").clone();

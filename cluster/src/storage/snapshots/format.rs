@@ -85,11 +85,13 @@ pub(super) fn open(disk: &Arc<dyn Disk>, name: &str) -> Result<(Header, Chunks, 
     if hash(&**disk, name, hashed)? != u128::from_le_bytes(stated) {
         return Err(corrupt("the file's checksum does not match its data"));
     }
+
     let mut magic = [0; MAGIC.len()];
     disk.read_at(name, 0, &mut magic)?;
     if magic != MAGIC {
         return Err(corrupt("the snapshot header is missing"));
     }
+
     let end = bytes.saturating_sub(FOOTER_BYTES as u64);
     let mut chunks = Chunks { disk: Arc::clone(disk), name: name.to_owned(), at: MAGIC.len() as u64, end };
     let header = chunks.next_block(HEADER_BYTES_MAX)?;
@@ -139,11 +141,13 @@ impl Chunks {
         if read < PREFIX_BYTES || length as usize > bytes_max || start + u64::from(length) > self.end {
             return Err(corrupt("a block has an invalid length"));
         }
+
         let mut block = vec![0; length as usize];
         let read = self.disk.read_at(&self.name, start, &mut block)?;
         if read < block.len() || crc32c::crc32c(&block) != u32::from_le_bytes(crc) {
             return Err(corrupt("a block has a wrong checksum"));
         }
+
         self.at = start + u64::from(length);
         Ok(block)
     }
