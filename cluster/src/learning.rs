@@ -234,7 +234,7 @@ impl Learning {
     pub(crate) async fn run(self: Arc<Self>, offload: Arc<dyn Offload>) {
         loop {
             self.news.notified().await;
-            let begun = Instant::now();
+            let started = Instant::now();
             let own = Arc::clone(&self);
             if offload::call(&*offload, offload::Pool::Bulk, move || own.merge()).await.is_err() {
                 tracing::error!(
@@ -243,7 +243,7 @@ impl Learning {
                 );
             }
             // Where much is learned this takes a quarter of a thread's time, and not all of it.
-            tokio::time::sleep(Duration::from_millis(LEARN_MERGE_MS).max(3 * begun.elapsed())).await;
+            tokio::time::sleep(Duration::from_millis(LEARN_MERGE_MS).max(3 * started.elapsed())).await;
         }
     }
 }

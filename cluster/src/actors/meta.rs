@@ -140,8 +140,8 @@ impl Actor for MetaActor {
             MetaMsg::Log(LogMsg::Apply { position, commands, reply }) => {
                 let is_long = commands.iter().any(|command| command.is_change());
                 let apply = move |leader: &mut MetaLeader| {
-                    let begun = Instant::now();
-                    (leader.apply(position, &commands), begun.elapsed())
+                    let started = Instant::now();
+                    (leader.apply(position, &commands), started.elapsed())
                 };
                 let (outcomes, took) = body.run_step(is_long, apply).await?;
                 body.replay_time.add(took);
@@ -223,8 +223,8 @@ impl MetaBody {
             let throttle = self.context.background.throttle(compile.tenant());
             let clock = Arc::clone(&self.context.clock);
             let run = move || {
-                let begun = clock.thread_time();
-                (compile.run(), clock.thread_time().saturating_sub(begun))
+                let started = clock.thread_time();
+                (compile.run(), clock.thread_time().saturating_sub(started))
             };
 
             let offload = Arc::clone(&self.offload);

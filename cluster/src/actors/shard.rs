@@ -257,21 +257,21 @@ impl Actor for ShardActor {
             }
         }
 
-        let mut begun = now.instant;
+        let mut started = now.instant;
         body.run_batch(&myself);
         // Before the actor closes an entry, it lets the ready tasks run. Their calls then share the entry and its syncs.
         for _ in 0..GATHER_ROUNDS {
             if !body.leader.can_add_to_next_entry() {
                 break;
             }
-            body.note_busy(begun);
+            body.note_busy(started);
             tokio::task::yield_now().await;
-            begun = Instant::now();
+            started = Instant::now();
             body.run_batch(&myself);
         }
 
         body.finish_turn(&myself);
-        body.note_busy(begun);
+        body.note_busy(started);
         Ok(())
     }
 
@@ -310,8 +310,8 @@ impl ShardBody {
         self.leader.begin(pending, seed);
         self.perform_effects();
 
-        if let Some((throttle, begun)) = charge {
-            throttle.charge(self.context.clock.thread_time().saturating_sub(begun));
+        if let Some((throttle, started)) = charge {
+            throttle.charge(self.context.clock.thread_time().saturating_sub(started));
         }
         self.context.inbox.observe(commands, now.instant.elapsed());
     }

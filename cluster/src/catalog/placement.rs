@@ -198,12 +198,12 @@ fn lead(members: &Members<'_>, now: &Placement) -> Placement {
 
 /// Finds the shortest chain of leadership transfers from a busiest node to a node that leads at least two groups fewer.
 fn chain(plan: &Placement, leaders: &BTreeMap<u64, usize>) -> Option<Vec<(u64, u64)>> {
-    let most = leaders.values().copied().max()?;
-    for start in leaders.iter().filter(|(_, count)| **count == most).map(|(node, _)| *node) {
+    let max_led = leaders.values().copied().max()?;
+    for start in leaders.iter().filter(|(_, count)| **count == max_led).map(|(node, _)| *node) {
         let mut came_by: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
         let mut queue = VecDeque::from([start]);
         while let Some(node) = queue.pop_front() {
-            if leaders[&node] + 1 < most {
+            if leaders[&node] + 1 < max_led {
                 let mut chain = Vec::new();
                 let mut at = node;
                 while at != start {

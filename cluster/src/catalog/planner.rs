@@ -40,8 +40,8 @@ pub fn next(roster: &Roster, silent: &BTreeSet<u64>) -> Vec<MetaOp> {
 
         if (&placed.voters, &placed.learners) != (&meant.voters, &meant.learners) {
             let is_open = record.target.is_some();
-            let is_hurt = meant.voters.iter().any(|node| !takes(roster, silent, *node));
-            differing.push((!is_open, !is_hurt, *group, placed));
+            let has_unfit_voter = meant.voters.iter().any(|node| !takes(roster, silent, *node));
+            differing.push((!is_open, !has_unfit_voter, *group, placed));
         } else if placed.leader != record.leader {
             let is_led_by_unfit = record.leader.is_some_and(|leader| !takes(roster, silent, leader));
             led_otherwise.push((is_led_by_unfit, *group, placed));
@@ -306,7 +306,7 @@ pub fn check_drain(roster: &Roster, node: u64, gone: &BTreeSet<u64>) -> Result<S
         }
         NodeStanding::Draining | NodeStanding::Up => {}
     }
-    check_company(roster, node, gone)?;
+    check_other_node_is_up(roster, node, gone)?;
 
     let is_alive = |voter: u64| !gone.contains(&voter);
     check_quorums(&now(roster), is_alive, |group| {
@@ -350,7 +350,7 @@ pub fn check_removal(
         }
         NodeStanding::Up | NodeStanding::Draining => {}
     }
-    check_company(roster, node, gone)?;
+    check_other_node_is_up(roster, node, gone)?;
 
     let before = now(roster);
     let after = predict_placement(roster, node, NodeStanding::Removing, gone);
@@ -381,11 +381,11 @@ pub fn check_removal(
     }
 
     let is_alive = |voter: u64| !gone.contains(&voter);
-    let words = |group: Group| {
+    let describe = |group: Group| {
         format!("without node n{node}, {group} would lose its quorum; start the stopped nodes or add a node first")
     };
-    check_quorums(&before, is_alive, words)?;
-    check_quorums(&after, |voter| is_alive(voter) && voter != node, words)?;
+    check_quorums(&before, is_alive, describe)?;
+    check_quorums(&after, |voter| is_alive(voter) && voter != node, describe)?;
     Ok(format!("removing node n{node} and its {held} replicas"))
 }
 
@@ -434,10 +434,10 @@ pub fn outlook(roster: &Roster, silent: &BTreeSet<u64>) -> String {
 }
 
 /// Checks that at least one other live node remains in the cluster.
-fn check_company(roster: &Roster, node: u64, gone: &BTreeSet<u64>) -> Result<(), String> {
-    let is_company =
+fn check_other_node_is_up(roster: &Roster, node: u64, gone: &BTreeSet<u64>) -> Result<(), String> {
+    let is_other_live_node =
         |(other, record): (u64, &NodeRecord)| other != node && !is_removing(record) && !gone.contains(&other);
-    if roster.nodes().any(is_company) {
+    if roster.nodes().any(is_other_live_node) {
         Ok(())
     } else {
         Err(format!("node n{node} is the only node left that is up; start or add another node first"))
@@ -447,10 +447,10 @@ fn check_company(roster: &Roster, node: u64, gone: &BTreeSet<u64>) -> Result<(),
 fn check_quorums(
     groups: &Wanted,
     is_alive: impl Fn(u64) -> bool,
-    words: impl Fn(Group) -> String,
+    describe: impl Fn(Group) -> String,
 ) -> Result<(), String> {
     match groups.iter().find(|(_, placed)| !has_quorum(&placed.voters, &is_alive)) {
-        Some((group, _)) => Err(words(*group)),
+        Some((group, _)) => Err(describe(*group)),
         None => Ok(()),
     }
 }

@@ -81,7 +81,7 @@ impl Sides {
         let accounts = self.ledger.iter().map(|row| {
             let mut held_units = Vec::new();
             let mut in_flight = 0;
-            let mut untold = 0;
+            let mut unreported = 0;
             let shards = row.totals.keys().copied();
             let shards: BTreeSet<ShardId> = shards.chain(self.held_of(row.account).map(|(shard, _)| shard)).collect();
 
@@ -92,7 +92,7 @@ impl Sides {
                     continue;
                 };
                 in_flight += (seen.granted - held.granted_seen) + (held.returned - seen.returned);
-                untold += held.minted - seen.minted;
+                unreported += held.minted - seen.minted;
                 let Held { free, reserved, spent, as_of, .. } = *held;
                 if (free, reserved, spent) != (0, 0, 0) {
                     held_units.push(ShardReport { shard, free, reserved, spent, as_of });
@@ -100,7 +100,7 @@ impl Sides {
             }
 
             // What a soft account counted is out of the pool at once, whether the ledger has heard of it or not.
-            let pool = row.pool.saturating_sub(i64::try_from(untold).unwrap_or(i64::MAX));
+            let pool = row.pool.saturating_sub(i64::try_from(unreported).unwrap_or(i64::MAX));
             let cap = row.account.cap;
             let ordinal = row.account.ordinal;
             let span = row.span;

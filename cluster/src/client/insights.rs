@@ -11,7 +11,7 @@ use crate::delivery::{DaysReport, DeliveryQuery, DeliveryReport};
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest};
 use crate::requests::{Gathered, Spending};
-use crate::routing::{Answer, ToNode};
+use crate::routing::{PeerAnswer, ToNode};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::GATHER_TIMEOUT;
@@ -20,19 +20,19 @@ use crate::types::task::join_all;
 impl Handle {
     /// Returns each node's delivery statistics: the results of sampled decisions, by offer.
     pub async fn delivery(&self, query: DeliveryQuery, deadline: Instant) -> Gathered<DeliveryReport> {
-        let read = |answer| if let Answer::Delivery(report) = answer { Some(report) } else { None };
+        let read = |answer| if let PeerAnswer::Delivery(report) = answer { Some(report) } else { None };
         self.gather(ToNode::Delivery(query), read, deadline).await
     }
 
     /// Returns each node's daily decision counts for a tenant.
     pub async fn days(&self, tenant: &TenantId, deadline: Instant) -> Gathered<DaysReport> {
-        let read = |answer| if let Answer::Days(days) = answer { Some(days) } else { None };
+        let read = |answer| if let PeerAnswer::Days(days) = answer { Some(days) } else { None };
         self.gather(ToNode::Days(tenant.clone()), read, deadline).await
     }
 
     /// Returns the URL of each node's Studio, if it serves one.
     pub async fn consoles(&self, deadline: Instant) -> Gathered<Option<String>> {
-        let read = |answer| if let Answer::Console(url) = answer { Some(url) } else { None };
+        let read = |answer| if let PeerAnswer::Console(url) = answer { Some(url) } else { None };
         self.gather(ToNode::Console, read, deadline).await
     }
 
@@ -80,7 +80,7 @@ impl Handle {
     pub(super) async fn gather<T>(
         &self,
         request: ToNode,
-        read: fn(Answer) -> Option<T>,
+        read: fn(PeerAnswer) -> Option<T>,
         deadline: Instant,
     ) -> Gathered<T> {
         self.gather_until(request, read, deadline.min(Instant::now() + GATHER_TIMEOUT)).await
@@ -90,7 +90,7 @@ impl Handle {
     pub(super) async fn gather_until<T>(
         &self,
         request: ToNode,
-        read: fn(Answer) -> Option<T>,
+        read: fn(PeerAnswer) -> Option<T>,
         patience: Instant,
     ) -> Gathered<T> {
         let client = &self.inner.leader_client;

@@ -177,21 +177,21 @@ impl Merging {
                 turn = turn.wrapping_add(open.len());
                 driven.extend(open.iter().map(key));
                 going.extend(open.into_iter().map(|of| async move {
-                    merging.go_on(&of).await;
+                    merging.resume(&of).await;
                     key(&of)
                 }));
             }
         }
     }
 
-    async fn go_on(&self, open: &OpenMerge) {
+    async fn resume(&self, open: &OpenMerge) {
         let OpenMerge { id, merge, other, arriving, trust, .. } = open;
         let tenant = &id.tenant;
         let merge = *merge;
         let trust = *trust;
         let arrives = Pair { tenant, source: other, target: &id.customer, merge, trust };
 
-        let went_on = match arriving {
+        let resumed = match arriving {
             Some(Arriving::Expected) => self.bring(arrives, soon()).and_then(|()| self.part(arrives, soon())).await,
             Some(Arriving::Received | Arriving::Settled) => self.part(arrives, soon()).await,
             None => {
@@ -200,7 +200,7 @@ impl Merging {
             }
         };
 
-        if let Err(error) = went_on {
+        if let Err(error) = resumed {
             tracing::debug!(%error, "could not finish a merge of two profiles; the node retries automatically");
         }
     }

@@ -12,7 +12,7 @@ use crate::catalog::roster::{Members, Roster};
 use crate::client::handle::Handle;
 use crate::inbox::meta_request::MetaRequest;
 use crate::requests::{ClusterReport, GroupReport, NodeReport, Operation, Progress, RecoveryReport};
-use crate::routing::{Answer, ToLeader, ToRecover};
+use crate::routing::{PeerAnswer, ToLeader, ToRecover};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::PROGRESS_MS;
@@ -93,7 +93,7 @@ impl Handle {
         let ask = |group: Group| async move {
             let deadline = Instant::now() + Duration::from_millis(PROGRESS_MS);
             let answer = self.inner.leader_client.call(group, &ToLeader::Progress, deadline).await;
-            if let Ok(Answer::Progress(progress)) = answer { Some((group, progress)) } else { None }
+            if let Ok(PeerAnswer::Progress(progress)) = answer { Some((group, progress)) } else { None }
         };
         // The meta group goes first: a move that it calls finished has added its replicas before their lag is read.
         let meta = ask(Group::Meta).await;

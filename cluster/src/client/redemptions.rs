@@ -35,7 +35,7 @@ pub(crate) struct Checkouts {
 #[derive(Default)]
 struct SharedRead {
     /// The number of reads that have begun.
-    begun: AtomicU64,
+    started: AtomicU64,
     /// The last complete read, with its number from 1.
     last: tokio::sync::Mutex<Option<(u64, Arc<BudgetReport>)>>,
 }
@@ -121,7 +121,7 @@ impl Handle {
             Arc::clone(reads.entry((tenant.clone(), offer)).or_default())
         };
 
-        let too_early = shared.begun.load(Ordering::SeqCst);
+        let too_early = shared.started.load(Ordering::SeqCst);
         let late =
             |_| Error::unavailable("timed out while checking how much of the offer's cap is left; retry the call");
         let mut last = timeout_at(deadline, shared.last.lock()).await.map_err(late)?;
@@ -129,7 +129,7 @@ impl Handle {
             return Ok(Arc::clone(report));
         }
 
-        let number = shared.begun.fetch_add(1, Ordering::SeqCst) + 1;
+        let number = shared.started.fetch_add(1, Ordering::SeqCst) + 1;
         let report = Arc::new(self.budget(tenant, offer, true, deadline).await?);
         *last = Some((number, Arc::clone(&report)));
         Ok(report)

@@ -23,14 +23,14 @@ impl Handle {
 
     /// Scans all slots, on all shards at once. A shard that gains slots meanwhile can have several results.
     pub(crate) async fn scan_all(&self, scan: Scan, deadline: Instant) -> Vec<(ShardId, Result<ShardAnswer, Error>)> {
-        let mut unread = Slots::all();
+        let mut remaining = Slots::all();
         let mut answered = BTreeSet::new();
         let mut results = Vec::new();
 
-        while !unread.is_empty() {
+        while !remaining.is_empty() {
             let map = self.local().shard_map();
             let mut by_shard = BTreeMap::<ShardId, Vec<Slot>>::new();
-            unread.iter().for_each(|slot| by_shard.entry(map.owner(slot)).or_default().push(slot));
+            remaining.iter().for_each(|slot| by_shard.entry(map.owner(slot)).or_default().push(slot));
 
             let asks = by_shard.into_iter().map(|(shard, slots)| {
                 let slots: Slots = slots.into_iter().collect();
@@ -48,7 +48,7 @@ impl Handle {
             });
 
             for (shard, slots, result) in join_all(asks).await.into_iter().flatten() {
-                unread = unread.without(&slots);
+                remaining = remaining.without(&slots);
                 answered.insert(shard);
                 results.push((shard, result));
             }

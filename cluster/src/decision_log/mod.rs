@@ -339,9 +339,9 @@ impl DecisionLog {
     /// Removes the traces of some customers from the disk. Blocks. O(traces on disk).
     pub(crate) fn forget_traces(&self, tenant: &TenantId, customers: &[CustomerId]) -> Result<(), DiskError> {
         let hashes: Vec<u64> = customers.iter().map(|customer| self.key.digest(tenant, &customer.0)).collect();
-        let goes = |frame: &Frame| frame.owners().any(|hash| hashes.contains(&hash));
+        let should_remove = |frame: &Frame| frame.owners().any(|hash| hashes.contains(&hash));
         let traces = self.all_streams().into_iter().filter(|(stream, _)| *stream >= Stream::Traces);
-        traces.map(|(_, stream)| self.remove_frames(&stream, None, &goes)).fold(Ok(()), Result::and)
+        traces.map(|(_, stream)| self.remove_frames(&stream, None, &should_remove)).fold(Ok(()), Result::and)
     }
 
     /// Removes frames from each segment that was not yet scrubbed at `version`. Locks one segment at a time.
@@ -349,13 +349,13 @@ impl DecisionLog {
         &self,
         stream: &StreamLog,
         version: Option<u64>,
-        goes: &dyn Fn(&Frame) -> bool,
+        should_remove: &dyn Fn(&Frame) -> bool,
     ) -> Result<(), DiskError> {
         let flushed = self.flush(stream);
         let ranges = lock(&stream.segments).ranges();
         ranges
             .into_iter()
-            .map(|range| lock(&stream.segments).remove_frames(range, version, goes))
+            .map(|range| lock(&stream.segments).remove_frames(range, version, should_remove))
             .fold(flushed, Result::and)
     }
 

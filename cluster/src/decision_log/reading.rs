@@ -100,7 +100,7 @@ pub(crate) struct TraceRead {
     pub(crate) filter: RecordFilter,
     /// The decisions whose traces are wanted; `None` for any.
     pub(crate) wanted: Option<WantedTraces>,
-    pub(crate) most: usize,
+    pub(crate) limit: usize,
     /// The nodes that have left the cluster. Their traces are included if this node has inherited them.
     pub(crate) removed: Vec<u64>,
 }
@@ -185,10 +185,10 @@ impl DecisionLog {
             size += trace.record.len();
             size - trace.record.len() < TRACE_BYTES_READ
         };
-        traces.into_iter().take(request.most).take_while(fits).collect()
+        traces.into_iter().take(request.limit).take_while(fits).collect()
     }
 
-    fn traces_in(&self, stream: &StreamLog, TraceRead { filter, wanted, most, .. }: &TraceRead) -> Vec<KeptTrace> {
+    fn traces_in(&self, stream: &StreamLog, TraceRead { filter, wanted, limit, .. }: &TraceRead) -> Vec<KeptTrace> {
         let erased = self.erasures().set.clone();
         let _unwritten = self.flush(stream);
         let mut traces = Vec::new();
@@ -219,7 +219,7 @@ impl DecisionLog {
             {
                 size += trace.record.len();
                 traces.push(trace);
-                if traces.len() >= *most || size >= TRACE_BYTES_READ {
+                if traces.len() >= *limit || size >= TRACE_BYTES_READ {
                     return traces;
                 }
             }

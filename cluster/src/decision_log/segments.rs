@@ -354,13 +354,13 @@ impl Segments {
         })
     }
 
-    /// Removes the frames that `goes` selects from the segment that has at least `range`, unless that was done at
+    /// Removes the frames that `should_remove` selects from the segment that has at least `range`, unless that was done at
     /// `version`. If the rest cannot be written, the whole segment is dropped.
     pub(super) fn remove_frames(
         &mut self,
         range: Range<LogOffset>,
         version: Option<u64>,
-        goes: &dyn Fn(&Frame) -> bool,
+        should_remove: &dyn Fn(&Frame) -> bool,
     ) -> Result<(), DiskError> {
         let Some(place) = self.all.iter().position(|segment| segment.from == range.start && segment.to >= range.end)
         else {
@@ -377,7 +377,9 @@ impl Segments {
         let mut kept = Vec::new();
         for block in blocks(&bytes) {
             kept.clear();
-            frames(block.frames).filter(|(frame, _)| !goes(frame)).for_each(|(_, own)| kept.extend_from_slice(own));
+            frames(block.frames)
+                .filter(|(frame, _)| !should_remove(frame))
+                .for_each(|(_, own)| kept.extend_from_slice(own));
             rest.extend(block_header(block.to, block.time, &kept));
             rest.extend(&kept);
         }

@@ -127,7 +127,7 @@ impl Delivery {
         decision: &Decision,
         explain: impl FnOnce() -> Option<Box<Explanation>>,
     ) {
-        let begun = self.clock.thread_time();
+        let started = self.clock.thread_time();
         if let Some(explanation) = explain() {
             let proposed = decision.propositions.iter().map(|chosen| (chosen.offer, Fate::Proposed));
             let withheld = decision.ghosts.iter().map(|ghost| (ghost.offer, Fate::Withheld));
@@ -155,7 +155,7 @@ impl Delivery {
             }
         }
 
-        sample.cost = self.clock.thread_time().saturating_sub(begun);
+        sample.cost = self.clock.thread_time().saturating_sub(started);
     }
 
     /// Returns the delivery statistics for a query. May block while a sample is being added.

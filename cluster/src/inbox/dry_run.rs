@@ -241,11 +241,11 @@ impl Draft {
     /// Adds the explanation to the decision, if the caller requested one.
     pub(crate) fn explain(mut self: Box<Self>) -> Box<Self> {
         if let Some(inputs) = self.inputs.take() {
-            let begun = Instant::now();
+            let started = Instant::now();
             let decided = &mut self.decided;
             decided.decision.explanation = inputs.explain(&decided.decision);
             decided.comparisons = inputs.comparisons(&decided.decision);
-            self.took[Stage::Explain as usize] = Some(begun.elapsed());
+            self.took[Stage::Explain as usize] = Some(started.elapsed());
         }
         self
     }

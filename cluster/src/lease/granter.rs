@@ -178,8 +178,8 @@ impl Granter {
         }
 
         let most_show = |clock: i64| {
-            let like_it = ahead.iter().filter(|other| clock.abs_diff(**other) <= CLOCK_OFF_MS.unsigned_abs());
-            like_it.count() * 2 > voters.len()
+            let agreeing = ahead.iter().filter(|other| clock.abs_diff(**other) <= CLOCK_OFF_MS.unsigned_abs());
+            agreeing.count() * 2 > voters.len()
         };
         if voters.is_empty() || most_show(0) {
             return Clocks::Right;

@@ -133,9 +133,9 @@ impl LeaseHolder {
 
     async fn renew(&self, node: u64, boots: u64, grantor: &dyn Grantor) {
         loop {
-            let begun = Instant::now();
+            let started = Instant::now();
             let is_granted = self.renew_once(node, boots, grantor).await;
-            let pause = |ms| begun + Duration::from_millis(ms);
+            let pause = |ms| started + Duration::from_millis(ms);
             // However many want it, one asks no sooner than after this.
             tokio::time::sleep_until(pause(if is_granted { 1 } else { LEASE_ASK_AGAIN_MS })).await;
             if is_granted {

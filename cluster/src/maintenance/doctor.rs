@@ -13,7 +13,7 @@ use crate::client::handle::Handle;
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::requests::{ClusterReport, GroupReport};
 use crate::routing::message::Condition;
-use crate::routing::{Answer, ToLeader, ToNode};
+use crate::routing::{PeerAnswer, ToLeader, ToNode};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::{CLOCK_OFF_MS, COMPARE_MS, COMPARED_AT_ONCE, CONDITION_MS, DISK_LOW_BYTES, STRANDED_MS};
@@ -142,15 +142,15 @@ impl Handle {
     /// Checks every node's condition, compares the replicas of every group, and looks for stranded units. Costs as much
     /// as a snapshot of every replica. Never fails: anything that cannot be checked is reported as a finding.
     pub async fn diagnose(&self, deadline: Instant) -> Diagnosis {
-        let begun = Instant::now();
+        let started = Instant::now();
         let report = self.report();
         let before = self.grants(deadline).await;
 
         let nodes = report.nodes.iter().map(|node| async move {
-            let deadline = deadline.min(begun + Duration::from_millis(CONDITION_MS));
+            let deadline = deadline.min(started + Duration::from_millis(CONDITION_MS));
             let answer = self.inner.leader_client.call_node(node.node, ToNode::Condition, deadline).await;
             let condition = match answer {
-                Ok(Answer::Condition(condition)) => Some(condition),
+                Ok(PeerAnswer::Condition(condition)) => Some(condition),
                 Ok(_) | Err(_) => None,
             };
             (node.node, condition)
@@ -161,7 +161,7 @@ impl Handle {
         let groups = stream::iter(compared).buffered(COMPARED_AT_ONCE).collect().await;
         let unlike_flows = self.unlike_flows(deadline).await;
 
-        sleep_until(begun + Duration::from_millis(STRANDED_MS)).await;
+        sleep_until(started + Duration::from_millis(STRANDED_MS)).await;
         let stranded =
             before.zip(self.grants(deadline).await).map(|(before, after)| stranded(&report, &before, &after));
         Diagnosis { nodes, groups, stranded, unlike_flows }
@@ -185,7 +185,7 @@ impl Handle {
         let group = report.shard.map_or(Group::Meta, Group::Shard);
         let deadline = deadline.min(Instant::now() + Duration::from_millis(COMPARE_MS));
         let mark = match leader_client.call(group, &ToLeader::Mark, deadline).await {
-            Ok(Answer::Marked(mark)) => mark,
+            Ok(PeerAnswer::Marked(mark)) => mark,
             Ok(_) | Err(_) => return Comparison { group, index: None, hashes: BTreeMap::new() },
         };
 
@@ -197,7 +197,7 @@ impl Handle {
                 false => Err(Error::Expired),
             };
             let hash = match hash {
-                Ok(Answer::Hash(hash)) => Some(hash),
+                Ok(PeerAnswer::Hash(hash)) => Some(hash),
                 Ok(_) | Err(_) => None,
             };
             (node, hash)
@@ -212,9 +212,9 @@ impl Handle {
 fn stranded(report: &ClusterReport, before: &Grants, after: &Grants) -> Vec<Stranded> {
     let unled: BTreeSet<ShardId> =
         report.groups.iter().filter(|group| group.leader.is_none()).filter_map(|group| group.shard).collect();
-    let there = after.with.iter().filter(|(shard, actions)| unled.contains(*shard) && **actions > 0);
+    let leaderless = after.with.iter().filter(|(shard, actions)| unled.contains(*shard) && **actions > 0);
     let mut found: Vec<_> =
-        there.map(|(shard, actions)| Stranded { shard: *shard, actions: *actions, is_unled: true }).collect();
+        leaderless.map(|(shard, actions)| Stranded { shard: *shard, actions: *actions, is_unled: true }).collect();
 
     let mut under_way: BTreeMap<ShardId, u64> = BTreeMap::new();
     let is_old = |grant: &&Unseen| {

@@ -66,8 +66,8 @@ pub async fn begin_alone(ports: Ports, accept_loss: bool, by: String) -> Result<
     begin_generations(&ports, belonging, by).await
 }
 
-fn refused(words: &str) -> StartError {
-    StartError::Config(words.to_owned())
+fn refused(reason: &str) -> StartError {
+    StartError::Config(reason.to_owned())
 }
 
 /// Refuses data that this release would rewrite without understanding all of it.
@@ -103,7 +103,7 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
     check_level(catalog.roster().level())?;
     catalog
         .begin_alone(&SurvivingReplica { node, found: found.clone(), by }, now, last)
-        .map_err(|words| refused(&words))?;
+        .map_err(|reason| refused(&reason))?;
     let roster = Arc::clone(catalog.roster());
     let spent_by = catalog.log_time().plus_ms(GENERATION_GRACE_MS);
 
@@ -125,12 +125,12 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
         let survivor = recovery.of.survivor;
         let heir = recovery.founder;
         let term_floor = recovery.term_floor();
-        let begun = if found.contains_key(&shard.into()) {
+        let recovered = if found.contains_key(&shard.into()) {
             groups.force_recover_shard(shard, (survivor, heir), term_floor, |read| *read = state).await
         } else {
             transplant((heir, ReplicaNode { node }), (term_floor, 1), Box::new(state), &replicas).await
         };
-        begun.map_err(unread)?;
+        recovered.map_err(unread)?;
     }
 
     let recovery = roster.recovery(Group::Meta).expect("it was begun anew just now");

@@ -62,7 +62,7 @@ impl History {
         let grows_fast = large()
             .any(|(shard, bytes)| before.get(shard).is_some_and(|was| was + AUTOSCALE_FAST_GROWTH_BYTES <= *bytes));
 
-        let (factor, most, reason) = if grows_fast {
+        let (factor, limit, reason) = if grows_fast {
             // Two doublings in a row would move twice as many customers.
             (4, round.max_shards, "a shard is large and grows fast")
         } else if large().next().is_some() {
@@ -75,7 +75,7 @@ impl History {
         };
 
         self.busy.clear();
-        Some(((factor * round.shards).min(most), reason)).filter(|(shards, _)| *shards > round.shards)
+        Some(((factor * round.shards).min(limit), reason)).filter(|(shards, _)| *shards > round.shards)
     }
 }
 
@@ -85,12 +85,12 @@ pub(crate) async fn autoscale(client: LeaderClient, clock: Arc<dyn Clock>) {
     let mut history = History::default();
     let busy_us = || -> Vec<u64> { local.shards.iter().map(|inbox| inbox.meter.busy_us.get()).collect() };
     loop {
-        let begun = Instant::now();
+        let started = Instant::now();
         let process_time = clock.process_time();
         let was_busy = busy_us();
         sleep(AUTOSCALE_ROUND).await;
 
-        let seconds = begun.elapsed().as_secs_f64();
+        let seconds = started.elapsed().as_secs_f64();
         let roster = Arc::clone(&local.roster.borrow());
         let mut led = BTreeMap::new();
         let used_cores = clock.process_time().saturating_sub(process_time).as_secs_f64() / seconds;

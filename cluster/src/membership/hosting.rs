@@ -75,7 +75,7 @@ impl Hosting {
         }
 
         self.keep_links(roster).await?;
-        let begun = self.begin_generations(roster).await;
+        let recovered = self.begin_generations(roster).await;
         let mut patience = HOSTING_ROUND_MS;
         if roster.able(self.node) != self.can {
             let ask = MetaRequest::Able { disk: identity.disk_id, level: self.can };
@@ -122,9 +122,9 @@ impl Hosting {
             patience = HANDOVER_RETRY_MS;
         }
         if roster.given_up(self.node, &left).next().is_some() && !self.replace(&identity).await? {
-            return begun.map(|()| HOSTING_RETRY_MS);
+            return recovered.map(|()| HOSTING_RETRY_MS);
         }
-        begun.map(|()| patience)
+        recovered.map(|()| patience)
     }
 
     /// Requests replacements for the replicas that were given up. A new meta replica starts at once, because the node
@@ -283,8 +283,8 @@ impl Hosting {
     }
 
     async fn begin(&mut self, group: Group) -> Result<(), String> {
-        let begun = self.supervisor.host(group, &*self.groups).await;
-        begun.map_err(|error| {
+        let recovered = self.supervisor.host(group, &*self.groups).await;
+        recovered.map_err(|error| {
             self.unbegun.insert(group);
             error.to_string()
         })

@@ -13,7 +13,7 @@ use crate::catalog::roster::{Recover, Roster};
 use crate::catalog::view::TenantSet;
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::raft::ReplicaSurvey;
-use crate::routing::{Answer, LeaderClient, Message, Request, Retry, ToNode, ToRecover};
+use crate::routing::{LeaderClient, Message, PeerAnswer, Request, Retry, ToNode, ToRecover};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::{LEADER_POLL_MS, SURVEY_MS};
@@ -85,7 +85,7 @@ impl LeaderClient {
         let survey = self.survey(group, &roster, deadline).await;
         let (survivor, loss) = match survey.judge() {
             Ok(judged) => judged,
-            Err(words) => return Ok(MetaAnswer::Barred(words)),
+            Err(message) => return Ok(MetaAnswer::Barred(message)),
         };
         if !ask.accept_loss {
             return Ok(MetaAnswer::Barred(format!("{loss}. Nothing was done; to proceed, add --accept-loss")));
@@ -95,8 +95,8 @@ impl LeaderClient {
         let generation = roster.generation(group) + 1;
         let recover = Recover { group, generation, survivor: replica, last, by: ask.by };
         tracing::warn!(%group, by = recover.by, generation, %loss, "forced recovery of a shard was requested");
-        let words = match self.local.meta.call(MetaRequest::Recover(recover), deadline).await?.into_verdict()? {
-            Ok(words) => words,
+        let message = match self.local.meta.call(MetaRequest::Recover(recover), deadline).await?.into_verdict()? {
+            Ok(message) => message,
             Err(reason) => return Ok(MetaAnswer::Barred(reason)),
         };
 
@@ -118,7 +118,7 @@ impl LeaderClient {
         } else {
             "; an unreachable node may keep deciding with the old data for two more seconds"
         };
-        Ok(MetaAnswer::Operated(format!("{words}. {loss}{later}")))
+        Ok(MetaAnswer::Operated(format!("{message}. {loss}{later}")))
     }
 
     async fn survey(&self, group: Group, roster: &Roster, deadline: Instant) -> Survey {
@@ -133,7 +133,7 @@ impl LeaderClient {
             let leader_client = self.clone();
             asked.spawn(async move {
                 let answer = timeout_at(until, leader_client.call_node(node, ToNode::Survey(group), until)).await;
-                let Ok(Ok(Answer::ReplicaSurvey(remains))) = answer else { return None };
+                let Ok(Ok(PeerAnswer::ReplicaSurvey(remains))) = answer else { return None };
                 // One that left the group, and is not gone yet, is not asked for.
                 remains.filter(|remains| remains.replica == replica).map(|remains| (node, remains))
             });
@@ -238,16 +238,16 @@ mod tests {
     fn a_group_with_a_majority_or_a_leader_is_left_alone_and_so_is_one_of_which_nothing_is_left() {
         let voters: &[&[u64]] = &[&[11, 12, 13]];
         let refused = |found| survey(found).judge().unwrap_err();
-        let words = refused(vec![
+        let message = refused(vec![
             (1, replica_survey(11, Some((3, 90)), voters)),
             (2, replica_survey(12, Some((3, 80)), voters)),
         ]);
-        assert!(words.contains("majority") && words.contains("n1, n2"), "{words}");
+        assert!(message.contains("majority") && message.contains("n1, n2"), "{message}");
         let leads = ReplicaSurvey { leads: true, ..replica_survey(11, Some((3, 90)), voters) };
         assert!(refused(vec![(1, leads)]).contains("led by node n1"));
         for nothing in [vec![], vec![(3, replica_survey(13, None, &[]))]] {
-            let words = refused(nothing);
-            assert!(words.contains("no reachable node has data") && words.contains("n1, n2, n3"), "{words}");
+            let message = refused(nothing);
+            assert!(message.contains("no reachable node has data") && message.contains("n1, n2, n3"), "{message}");
         }
     }
 

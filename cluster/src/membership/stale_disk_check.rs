@@ -164,8 +164,8 @@ mod tests {
         ] {
             assert_eq!(stale_disk_check.judge(&[(6, Reach::default()), (7, now)]).is_err(), is_old, "{now:?}");
         }
-        let words = stale_disk_check.judge(&[(7, reach(3, Some((3, 149))))]).unwrap_err();
-        assert!(words.contains("older copy") && words.contains("entry 150"), "{words}");
+        let message = stale_disk_check.judge(&[(7, reach(3, Some((3, 149))))]).unwrap_err();
+        assert!(message.contains("older copy") && message.contains("entry 150"), "{message}");
         assert!(stale_disk_check.judge(&[(8, Reach::default())]).is_ok(), "nothing is known of it");
     }
 

@@ -80,7 +80,7 @@ impl Space {
 
 /// Records who asked for a command of the log entry in flight, such as a catalog call or a shard, so that the meta
 /// leader can pass on the command's result.
-pub(super) enum Part {
+pub(super) enum CommandOrigin {
     Change {
         job: u64,
         index: usize,

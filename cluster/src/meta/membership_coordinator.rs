@@ -180,8 +180,8 @@ impl MembershipCoordinator {
         };
         match operation {
             Operation::Drain { node } => {
-                let words = planner::check_drain(roster, node, &gone)?;
-                Ok((words, stand(node, NodeStanding::Draining)))
+                let message = planner::check_drain(roster, node, &gone)?;
+                Ok((message, stand(node, NodeStanding::Draining)))
             }
             Operation::Undrain { node } => {
                 let record = roster
@@ -196,8 +196,8 @@ impl MembershipCoordinator {
                 Ok((format!("node n{node} is up"), stand(node, NodeStanding::Up)))
             }
             Operation::Remove { node, reduce_redundancy } => {
-                let words = planner::check_removal(roster, node, &gone, reduce_redundancy)?;
-                Ok((words, stand(node, NodeStanding::Removing)))
+                let message = planner::check_removal(roster, node, &gone, reduce_redundancy)?;
+                Ok((message, stand(node, NodeStanding::Removing)))
             }
             Operation::Transfer { group, node } => {
                 planner::check_transfer(roster, group, node, &gone)?;
@@ -208,14 +208,14 @@ impl MembershipCoordinator {
                 Ok((format!("transferring the leadership of {group} to node n{node}"), vec![transfer]))
             }
             Operation::Scale { shards } => {
-                let words = format!(
+                let message = format!(
                     "scaling from {} to {shards} shards: `proffer cluster wait` returns when it is done",
                     roster.shards()
                 );
-                Ok((words, vec![planner::scale(roster, shards, &gone)?]))
+                Ok((message, vec![planner::scale(roster, shards, &gone)?]))
             }
             Operation::Autoscale { max_shards } => {
-                let words = match max_shards {
+                let message = match max_shards {
                     0 => "automatic scaling is off".to_owned(),
                     _ if max_shards <= roster.shards() => {
                         format!(
@@ -225,7 +225,7 @@ impl MembershipCoordinator {
                     }
                     _ => format!("the cluster adds shards by itself, up to {max_shards}"),
                 };
-                Ok((words, vec![MetaOp::Autoscale(max_shards)]))
+                Ok((message, vec![MetaOp::Autoscale(max_shards)]))
             }
             Operation::Rebalance => {
                 let pinned = roster.groups().filter(|(_, record)| record.pinned);

@@ -14,7 +14,7 @@ use crate::raft::groups::RaftGroups;
 use crate::requests::LeaderLocation;
 use crate::routing::learning::room_on;
 use crate::routing::message::encode_answer;
-use crate::routing::{Answer, LeaderClient, Message, Recipient, Request as _, not_led};
+use crate::routing::{LeaderClient, Message, PeerAnswer, Recipient, Request as _, not_led};
 use crate::transport::{Class, Hello, Lane, Request, Service};
 use crate::types::error::Error;
 use crate::types::group::Group;
@@ -71,7 +71,7 @@ impl PeerService {
             bytes if bytes <= Lane::Bulk.body_bytes_max() => {
                 let number = local.entropy.u64();
                 local.large_answers.keep(number, answer);
-                Ok(encode_answer(Ok(Answer::Kept(number))))
+                Ok(encode_answer(Ok(PeerAnswer::Kept(number))))
             }
             _ if class == Class::Call => Err(Error::AnswerTooLarge),
             _ => Err(Error::Unknown),
@@ -79,7 +79,7 @@ impl PeerService {
     }
 
     /// Answers a message on this node. A request for a group that is not led here fails: its sender looks for the leader.
-    async fn answer(&self, from: u64, lane: Lane, message: Message, deadline: Instant) -> Result<Answer, Error> {
+    async fn answer(&self, from: u64, lane: Lane, message: Message, deadline: Instant) -> Result<PeerAnswer, Error> {
         let client = &self.leader_client;
         match message {
             Message::Leading(claims) => {
@@ -92,19 +92,19 @@ impl PeerService {
                         self.heartbeats.set_can_write(node, can_write);
                     }
                 }
-                Ok(Answer::Heard)
+                Ok(PeerAnswer::Heard)
             }
             Message::Reached(reaches) => {
                 self.stale_disk_check.note(&reaches);
-                Ok(Answer::Heard)
+                Ok(PeerAnswer::Heard)
             }
             Message::Learn(marks) => {
                 let (counts, has_more) = self.learning.later_than(&marks, room_on(lane));
-                Ok(Answer::Learned(counts, has_more))
+                Ok(PeerAnswer::Learned(counts, has_more))
             }
-            Message::Shard(shard, request) => client.local.shard(shard, request, deadline).await.map(Answer::Shard),
-            Message::Meta(request) => client.local.meta(request, deadline).await.map(Answer::Meta),
-            Message::Recover(request) => request.serve(client, Group::Meta, deadline).await.map(Answer::Meta),
+            Message::Shard(shard, request) => client.local.shard(shard, request, deadline).await.map(PeerAnswer::Shard),
+            Message::Meta(request) => client.local.meta(request, deadline).await.map(PeerAnswer::Meta),
+            Message::Recover(request) => request.serve(client, Group::Meta, deadline).await.map(PeerAnswer::Meta),
             Message::Leader(group, request) => request.serve(client, group, deadline).await,
             Message::Node(request) => request.serve(client, deadline).await,
             Message::Call(shard, call) => call.serve(client, shard, deadline).await,

@@ -47,7 +47,7 @@ impl Batching {
             applied: self.applied,
             pause: self.pause,
             sent: None,
-            told: None,
+            sent_commit: None,
             news_due: Instant::now(),
         };
         Box::pin(unfold(follower, |mut follower| async move { Some((follower.next().await?, follower)) }))
@@ -62,7 +62,7 @@ struct Follower<S> {
     /// The first index of the previous request, unless that request was empty or large enough to be part of a backlog.
     sent: Option<u64>,
     /// The commit index that the follower was last told.
-    told: Option<LogId>,
+    sent_commit: Option<LogId>,
     /// The time from which the follower is told a newer commit index.
     news_due: Instant,
 }
@@ -88,9 +88,9 @@ impl<S: Stream<Item = Request> + Unpin> Follower<S> {
         // The follower applies the entries of one interval together. News waits only if a later commit will repeat it.
         let has_uncommitted = request.entries.last().is_some_and(|last| Some(last.log_id) > request.leader_commit);
         if !has_uncommitted || Instant::now() >= self.news_due {
-            (self.told, self.news_due) = (request.leader_commit, Instant::now() + NEWS_WITHIN);
+            (self.sent_commit, self.news_due) = (request.leader_commit, Instant::now() + NEWS_WITHIN);
         }
-        request.leader_commit = self.told;
+        request.leader_commit = self.sent_commit;
 
         let bytes: usize = request.entries.iter().map(payload_bytes).sum();
         let is_backlog = bytes >= APPEND_BYTES_MAX / 4 || request.entries.len() >= APPEND_ENTRIES_MAX;
@@ -138,10 +138,11 @@ mod tests {
             entries: entries.map(|index| Entry { log_id: id(index), payload: Payload::Blank }).collect(),
             leader_commit: Some(id(committed)),
         };
-        let begun = Instant::now();
+        let started = Instant::now();
         let requests: Vec<_> = requests.iter().cloned().map(request).collect();
-        let describe =
-            |sent: Request| (begun.elapsed().as_millis() as u64, sent.entries.len(), sent.leader_commit.unwrap().index);
+        let describe = |sent: Request| {
+            (started.elapsed().as_millis() as u64, sent.entries.len(), sent.leader_commit.unwrap().index)
+        };
         batching.apply_to(stream::iter(requests)).map(describe).collect().await
     }
 

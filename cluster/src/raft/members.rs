@@ -83,7 +83,7 @@ impl Replica {
 
         let last = metrics.last_log_index.unwrap_or(0);
         let within = self.ports.timing.longest_election();
-        let is_there = |replica: &u64| {
+        let is_reachable = |replica: &u64| {
             let sent = answered.get(replica).and_then(Option::as_ref);
             *replica == self.id || sent.is_some_and(|sent| sent.elapsed() < within)
         };
@@ -98,7 +98,7 @@ impl Replica {
             nodes: stored.nodes().map(|(replica, host)| (*replica, *host)).collect_by_insert(),
             behind: replication
                 .iter()
-                .filter(|(replica, _)| is_there(replica))
+                .filter(|(replica, _)| is_reachable(replica))
                 .map(|(replica, matching)| (*replica, lacks(matching)))
                 .collect_by_insert(),
         })

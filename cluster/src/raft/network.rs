@@ -20,7 +20,7 @@ use super::pace::Pace;
 use super::parts::Packer;
 use super::stored::{encode_meta, log_id_of};
 use super::types::{ReplicaNode, Types, Vote, position_of};
-use super::wire::{Append, Ballot, Part, RaftAnswer, RaftMessage};
+use super::wire::{Append, Ballot, RaftAnswer, RaftMessage, SnapshotPart};
 use crate::ports::offload::{self, Offload, Pool};
 use crate::types::limits::SNAPSHOT_PART_BYTES_MAX;
 
@@ -104,7 +104,7 @@ fn broken(reason: String) -> RPCError<Types> {
     RPCError::Network(NetworkError::new(&Unreached::Broken(reason)))
 }
 
-fn senseless(answer: &RaftAnswer) -> RPCError<Types> {
+fn unexpected_answer(answer: &RaftAnswer) -> RPCError<Types> {
     broken(format!("a replica sent an unexpected answer: {answer:?}; report this as a bug"))
 }
 
@@ -132,7 +132,7 @@ impl RaftNetworkV2<Types> for ReplicaClient {
         let within = if request.entries.is_empty() { option.soft_ttl() } else { self.network.append_within };
         let message = RaftMessage::Append(Append::new(&request));
         let answer = self.ask(message, RPCTypes::AppendEntries, within).await?;
-        let RaftAnswer::Append(appended) = answer else { return Err(senseless(&answer)) };
+        let RaftAnswer::Append(appended) = answer else { return Err(unexpected_answer(&answer)) };
         Ok(appended.read())
     }
 
@@ -177,15 +177,15 @@ impl RaftNetworkV2<Types> for ReplicaClient {
             last: request.last_log_id().map(position_of),
         };
         let answer = self.ask(message, RPCTypes::TransferLeader, option.soft_ttl()).await?;
-        let RaftAnswer::Transfer(heard) = answer else { return Err(senseless(&answer)) };
-        heard.map(Ok).map_err(broken)
+        let RaftAnswer::Transfer(transferred) = answer else { return Err(unexpected_answer(&answer)) };
+        transferred.map(Ok).map_err(broken)
     }
 }
 
 impl ReplicaClient {
     async fn ballot(&self, message: RaftMessage, option: RPCOption) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let answer = self.ask(message, RPCTypes::Vote, option.soft_ttl()).await?;
-        let RaftAnswer::Vote { vote, granted, last } = answer else { return Err(senseless(&answer)) };
+        let RaftAnswer::Vote { vote, granted, last } = answer else { return Err(unexpected_answer(&answer)) };
         Ok(VoteResponse::new(Vote::from(vote), last.map(log_id_of), granted))
     }
 
@@ -199,17 +199,17 @@ impl ReplicaClient {
         let meta = encode_meta(&snapshot.meta);
         let SnapshotFile { group, index, snapshots } = snapshot.snapshot;
         let open = move || snapshots.chunks(group, index);
-        let unread = |error: &dyn std::fmt::Display| {
+        let read_error = |error: &dyn std::fmt::Display| {
             broken(format!("cannot read the snapshot to send to another replica: {error}"))
         };
         let offload = &*self.network.offload;
-        let mut packer = Packer::new(offload::try_call(offload, open).await.map_err(|error| unread(&error))?);
+        let mut packer = Packer::new(offload::try_call(offload, open).await.map_err(|error| read_error(&error))?);
 
         for number in 0.. {
             let pack = move || (packer.pack(SNAPSHOT_PART_BYTES_MAX), packer);
-            let (packed, rest) = offload::call(offload, Pool::Bulk, pack).await.map_err(|lost| unread(&lost))?;
+            let (packed, rest) = offload::call(offload, Pool::Bulk, pack).await.map_err(|lost| read_error(&lost))?;
             packer = rest;
-            let fragments = packed.map_err(|error| unread(&error))?;
+            let fragments = packed.map_err(|error| read_error(&error))?;
             if fragments.list.is_empty() {
                 return Err(broken(
                     "the snapshot to send to another replica is empty; report this as a bug".to_owned(),
@@ -218,13 +218,13 @@ impl ReplicaClient {
 
             let is_last = fragments.is_last;
             self.network.pace.take(fragments.bytes()).await;
-            let part = Part { vote: (&vote).into(), meta: meta.clone(), number, fragments };
+            let part = SnapshotPart { vote: (&vote).into(), meta: meta.clone(), number, fragments };
             let answer = self.ask(RaftMessage::Snapshot(part), RPCTypes::InstallSnapshot, option.soft_ttl()).await?;
             if let RaftAnswer::Installed(vote) = answer {
                 return Ok(SnapshotResponse::new(Vote::from(vote)));
             }
             if answer != RaftAnswer::Part {
-                return Err(senseless(&answer));
+                return Err(unexpected_answer(&answer));
             }
             if is_last {
                 break;

@@ -46,7 +46,7 @@ mod tests {
     async fn many_groups_together_are_as_fast_as_one_and_no_credit_is_saved_up() {
         let pace = Arc::new(Pace::default());
         tokio::time::sleep(Duration::from_secs(60)).await;
-        let begun = Instant::now();
+        let started = Instant::now();
         let parts = SNAPSHOT_SEND_BYTES_PER_S / SNAPSHOT_PART_BYTES_MAX / 4;
         let groups = (0..4).map(|_| {
             let pace = Arc::clone(&pace);
@@ -58,7 +58,7 @@ mod tests {
         });
         futures_util::future::join_all(groups).await;
         pace.take(1).await;
-        let took = begun.elapsed();
+        let took = started.elapsed();
         assert!((Duration::from_millis(995)..Duration::from_millis(1_100)).contains(&took), "{took:?}");
     }
 }

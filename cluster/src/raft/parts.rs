@@ -26,25 +26,25 @@ impl Fragments {
         self.list.iter().map(|fragment| LENGTH_BYTES + fragment.len()).sum()
     }
 
-    /// Returns the snapshot pieces that end in this message. `begun` carries an incomplete piece to the next message.
+    /// Returns the snapshot pieces that end in this message. `partial` carries an incomplete piece to the next message.
     ///
     /// # Errors
     /// A piece is larger than a snapshot file can hold, or the snapshot ends within a piece.
-    pub(super) fn join(self, begun: &mut Vec<u8>) -> Result<Vec<Vec<u8>>, &'static str> {
+    pub(super) fn join(self, partial: &mut Vec<u8>) -> Result<Vec<Vec<u8>>, &'static str> {
         let mut pieces = self.list;
         if let Some(first) = pieces.first_mut() {
-            if begun.len() + first.len() > SNAPSHOT_CHUNK_BYTES_MAX {
+            if partial.len() + first.len() > SNAPSHOT_CHUNK_BYTES_MAX {
                 return Err("a chunk of the received snapshot exceeds the maximum size; report this as a bug");
             }
-            begun.append(first);
-            std::mem::swap(begun, first);
+            partial.append(first);
+            std::mem::swap(partial, first);
         }
         if self.is_cut {
-            *begun = pieces
+            *partial = pieces
                 .pop()
                 .ok_or("a part of the received snapshot is empty, but marked as continued; report this as a bug")?;
         }
-        if self.is_last && !begun.is_empty() {
+        if self.is_last && !partial.is_empty() {
             return Err("the received snapshot ends in the middle of a chunk; report this as a bug");
         }
         Ok(pieces)
@@ -103,14 +103,14 @@ mod tests {
         ) {
             let mut packer = Packer::new(pieces.iter().cloned().map(Ok::<_, ()>));
             let mut arrived = Vec::new();
-            let mut begun = Vec::new();
+            let mut partial = Vec::new();
             let mut is_last = false;
             while !is_last {
                 let fragments = packer.pack(bytes_max).unwrap();
                 is_last = fragments.is_last;
                 prop_assert!(fragments.bytes() <= bytes_max);
                 prop_assert!(is_last || fragments.bytes() + LENGTH_BYTES >= bytes_max);
-                arrived.extend(fragments.join(&mut begun).unwrap());
+                arrived.extend(fragments.join(&mut partial).unwrap());
             }
             prop_assert_eq!(arrived, pieces);
         }

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use super::replica::{Replica, Running};
 use super::stored::{VoteBytes, decode_meta, log_id_of};
 use super::types::{SnapshotMeta, Types, Vote};
-use super::wire::{Appended, Part, RaftAnswer, RaftMessage};
+use super::wire::{Appended, RaftAnswer, RaftMessage, SnapshotPart};
 use crate::ports::offload;
 use crate::storage::snapshots::{Draft, SnapshotError};
 
@@ -55,7 +55,7 @@ impl Replica {
             RaftMessage::Transfer { from, to, last } => {
                 let request = TransferLeaderRequest::new(Vote::from(from), to, last.map(log_id_of));
                 match raft.handle_transfer_leader(request).await {
-                    Ok(heard) => Ok(RaftAnswer::Transfer(heard.map_err(|error| error.to_string()))),
+                    Ok(transferred) => Ok(RaftAnswer::Transfer(transferred.map_err(|error| error.to_string()))),
                     Err(error) => Err(error.to_string()),
                 }
             }
@@ -76,7 +76,7 @@ impl Replica {
     }
 
     /// Stores one part of a snapshot, and installs the snapshot after the last part.
-    async fn receive(&self, raft: &Running, part: Part) -> Result<RaftAnswer, String> {
+    async fn receive(&self, raft: &Running, part: SnapshotPart) -> Result<RaftAnswer, String> {
         let mut receiving = self.receiving.lock().await;
         let vote = Vote::from(part.vote);
         if receiving.as_ref().is_some_and(|current| vote < Vote::from(current.from.0)) {

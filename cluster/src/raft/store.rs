@@ -239,9 +239,9 @@ impl RaftLogReader<Types> for Store {
     {
         // Part by part: after a start everything since the snapshot is asked for at once.
         let (from, until) = self.held(&range);
-        let begun = (self.clone(), from, until, VecDeque::new());
+        let initial = (self.clone(), from, until, VecDeque::new());
         Box::pin(stream::unfold(
-            begun,
+            initial,
             |(store, mut from, until, mut ready): (Store, u64, u64, VecDeque<Entry>)| async move {
                 if ready.is_empty() && from < until {
                     match store.read(from, until).await {

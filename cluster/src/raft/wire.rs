@@ -22,7 +22,7 @@ pub(crate) enum RaftMessage {
     /// Transfers leadership to the replica `to`.
     Transfer { from: VoteBytes, to: u64, last: Option<Position> },
     /// A part of a snapshot.
-    Snapshot(Part),
+    Snapshot(SnapshotPart),
 }
 
 /// A Raft leader's request that a replica append log entries. Without entries, the request is a heartbeat.
@@ -46,7 +46,7 @@ pub(crate) struct Ballot {
 
 /// One part of a snapshot. Each part is acknowledged before the next is sent, which bounds memory on both sides.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub(crate) struct Part {
+pub(crate) struct SnapshotPart {
     /// The sender's vote.
     pub(super) vote: VoteBytes,
     /// The snapshot's metadata, encoded.
@@ -194,7 +194,7 @@ mod tests {
         let append = Append { vote, previous: last, first: 10, entries: vec![vec![1, 2]], committed: None };
         let ballot = Ballot { vote, last, transfer: true };
         let fragments = Fragments { list: vec![vec![5, 6], vec![7]], is_cut: true, is_last: false };
-        let part = Part { vote, meta: vec![3], number: 4, fragments };
+        let part = SnapshotPart { vote, meta: vec![3], number: 4, fragments };
         let messages: [(RaftMessage, &[u8]); 5] = [
             (RaftMessage::Append(append), &[0, 7, 251, 44, 1, 1, 1, 7, 251, 44, 1, 9, 10, 1, 2, 1, 2, 0]),
             (RaftMessage::Vote(ballot.clone()), &[1, 7, 251, 44, 1, 1, 1, 7, 251, 44, 1, 9, 1]),

@@ -8,7 +8,7 @@ use proffer_engine::profile::slots::Slot;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{Instrument, debug_span};
 
-use super::{Answer, LeaderClient, Message};
+use super::{LeaderClient, Message, PeerAnswer};
 use crate::requests::LeaderLocation;
 use crate::types::error::Error;
 use crate::types::group::Group;
@@ -21,8 +21,8 @@ use crate::types::limits::{BULK_WAIT_MS, LEADER_POLL_MS, REROUTE_MS};
 pub(crate) trait Request: Sync {
     /// The type that identifies the request's Raft group: `ShardId` for a request that only shards serve.
     type Group: Copy + Into<Group> + Send;
-    /// The result of the request. A remote leader sends it as an [`Answer`].
-    type Answer: TryFrom<Answer> + Send;
+    /// The result of the request. A remote leader sends it as a [`PeerAnswer`].
+    type Answer: TryFrom<PeerAnswer> + Send;
 
     /// Returns the retry policy of the request.
     fn retry(&self) -> Retry;

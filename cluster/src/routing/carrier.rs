@@ -21,12 +21,12 @@ impl Carrier for PeerCarrier {
         within: Duration,
     ) -> BoxFuture<'_, Result<RaftAnswer, Unreached>> {
         Box::pin(async move {
-            let no_way = || {
+            let not_connected = || {
                 Unreached::Unreachable(format!(
                     "this node is not connected to replica {to} yet; the node retries automatically"
                 ))
             };
-            let peers = self.0.load_full().ok_or_else(no_way)?;
+            let peers = self.0.load_full().ok_or_else(not_connected)?;
             let body = codec::encode(&(to, message));
             let answer = peers.ask(host.node, Class::Raft, body, within).await;
             let answer = answer.map_err(|unreached| match unreached {

@@ -15,7 +15,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{Instrument, Span};
 
-use super::{Answer, LeaderClient, Local, Message, Request, Retry, not_led};
+use super::{LeaderClient, Local, Message, PeerAnswer, Request, Retry, not_led};
 use crate::catalog::view::TenantView;
 use crate::delivery::Sample;
 use crate::inbox::dry_run::{Draft, Inputs};
@@ -62,14 +62,14 @@ pub(crate) enum CallResult {
     Answered(ShardAnswer, Revision),
 }
 
-impl TryFrom<Answer> for CallResult {
+impl TryFrom<PeerAnswer> for CallResult {
     type Error = Error;
 
-    fn try_from(answer: Answer) -> Result<Self, Error> {
-        if let Answer::Called(answer, revision) = answer {
+    fn try_from(answer: PeerAnswer) -> Result<Self, Error> {
+        if let PeerAnswer::Called(answer, revision) = answer {
             return Ok(CallResult::Answered(answer, revision));
         }
-        let Answer::Decided(decided) = answer else { return Err(Error::Unknown) };
+        let PeerAnswer::Decided(decided) = answer else { return Err(Error::Unknown) };
         let ranks = 1..=decided.decision.propositions.len();
         let is_sound = *ranks.end() <= PROPOSITIONS_PER_TAKE
             && decided.excluded.keys().all(|rank| ranks.contains(&usize::from(*rank)));
@@ -97,7 +97,12 @@ impl Request for CustomerCall<'_> {
 
 impl PeerCall {
     /// Serves a forwarded call, and returns the answer for the forwarding node.
-    pub(crate) async fn serve(self, client: &LeaderClient, shard: ShardId, deadline: Instant) -> Result<Answer, Error> {
+    pub(crate) async fn serve(
+        self,
+        client: &LeaderClient,
+        shard: ShardId,
+        deadline: Instant,
+    ) -> Result<PeerAnswer, Error> {
         let PeerCall { revision, span, request } = self;
         let local = &client.local;
         let span = local.spans.get().map_or_else(Span::none, |spans| spans.resume(client.directory.own(), span));
@@ -112,10 +117,10 @@ impl PeerCall {
                 // The peer need not wait for changes that the decision does not show.
                 let is_enough = is_unchanged(&decided.decision, &decided.view.catalog, revision);
                 let revision = if is_enough { revision } else { decided.view.revision };
-                Answer::Decided(Box::new(decided.with_view(revision)))
+                PeerAnswer::Decided(Box::new(decided.with_view(revision)))
             }
-            CallResult::DecidedElsewhere(decided) => Answer::Decided(decided),
-            CallResult::Answered(answer, revision) => Answer::Called(answer, revision),
+            CallResult::DecidedElsewhere(decided) => PeerAnswer::Decided(decided),
+            CallResult::Answered(answer, revision) => PeerAnswer::Called(answer, revision),
         })
     }
 }

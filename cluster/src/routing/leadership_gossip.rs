@@ -15,17 +15,17 @@ pub(crate) async fn gossip_leadership(leader_client: LeaderClient, groups: Arc<R
     let own = leader_client.directory.own();
     let mut last_sent = None;
     let mut sent_at = Instant::now();
-    let mut words = 0;
+    let mut sequence = 0;
 
     loop {
         let state = (groups.led(), groups.can_write());
         let is_news = last_sent.as_ref() != Some(&state);
         let (claims, can_write) = state;
         if is_news || sent_at.elapsed() >= Duration::from_millis(GOSSIP_INTERVAL_MS) {
-            words += 1;
+            sequence += 1;
             let claim = LeadershipGossip {
                 node: own,
-                word: (boots, words),
+                version: (boots, sequence),
                 leads: claims.clone(),
                 takes_leads: leader_client.directory.takes_leads(),
                 can_write,
@@ -35,8 +35,8 @@ pub(crate) async fn gossip_leadership(leader_client: LeaderClient, groups: Arc<R
 
             leader_client.directory.hear(own, claim.clone());
             leader_client.directory.lose_silent();
-            let heard = [claim].into_iter().chain(leader_client.directory.rumors()).collect();
-            leader_client.tell_all(&Message::Leading(heard), Duration::from_millis(GOSSIP_INTERVAL_MS));
+            let gossip = [claim].into_iter().chain(leader_client.directory.gossip_to_relay()).collect();
+            leader_client.tell_all(&Message::Leading(gossip), Duration::from_millis(GOSSIP_INTERVAL_MS));
             (last_sent, sent_at) = (Some((claims, can_write)), Instant::now());
         }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Answer, LeaderClient, Message};
+use super::{LeaderClient, Message, PeerAnswer};
 use crate::learning::Learning;
 use crate::transport::{Class, Lane};
 use crate::types::limits::{DELIVERY_MS, LEARN_ASK_MS, LEARN_BULK_BYTES_MAX, LEARN_CONTROL_BYTES_MAX};
@@ -27,7 +27,7 @@ async fn learn_from(leader_client: &LeaderClient, learning: &Learning, node: u64
         let deadline = Instant::now() + Duration::from_millis(within);
         let message = Message::Learn(learning.marks());
         // Safe to lose: it is asked again.
-        let Ok(Answer::Learned(counts, has_more)) =
+        let Ok(PeerAnswer::Learned(counts, has_more)) =
             leader_client.send(node, (lane, Class::Own), &message, deadline).await
         else {
             return;

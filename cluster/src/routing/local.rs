@@ -96,19 +96,19 @@ impl Local {
         self.lease_holder.clock().known()
     }
 
-    /// Returns this node's newest `most` traces of a tenant: those of `customers` or of one `decision`, if given.
+    /// Returns this node's newest `limit` traces of a tenant: those of `customers` or of one `decision`, if given.
     pub(crate) async fn read_traces(
         &self,
         tenant: &TenantId,
         customers: Vec<LoggedId>,
         wanted: Option<WantedTraces>,
-        most: usize,
+        limit: usize,
     ) -> Result<Vec<KeptTrace>, Error> {
         let log = Arc::clone(&self.log);
         let since = self.time().map_or(Timestamp(0), |now| self.log.kept_since(now));
         let filter = RecordFilter { tenant: Some(tenant.clone()), customers, since };
         let removed = self.roster.borrow().removed().map(|(node, _)| node).collect();
-        let request = TraceRead { filter, wanted, most, removed };
+        let request = TraceRead { filter, wanted, limit, removed };
         self.background.run(tenant, move || log.traces(&request)).await
     }
 

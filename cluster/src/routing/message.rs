@@ -44,7 +44,7 @@ pub(crate) enum Message {
     Leader(Group, ToLeader),
     /// A client's call about a customer, to the leader of the customer's shard.
     Call(ShardId, PeerCall),
-    /// Fetches a large answer by the number from [`Answer::Kept`].
+    /// Fetches a large answer by the number from [`PeerAnswer::Kept`].
     Fetch(u64),
 }
 
@@ -69,7 +69,7 @@ pub(crate) struct ToRecover {
 
 /// A node's answer to a [`Message`].
 #[derive(Clone, Debug, Encode, Decode)]
-pub(crate) enum Answer {
+pub(crate) enum PeerAnswer {
     /// The message was received.
     Heard,
     /// The answer of the meta group.
@@ -120,29 +120,29 @@ pub(crate) enum Answer {
     UnreplicatedLog(Vec<(Stream, LogOffset)>),
 }
 
-impl TryFrom<Answer> for ShardAnswer {
+impl TryFrom<PeerAnswer> for ShardAnswer {
     type Error = ();
 
-    fn try_from(answer: Answer) -> Result<Self, ()> {
-        if let Answer::Shard(answer) = answer { Ok(answer) } else { Err(()) }
+    fn try_from(answer: PeerAnswer) -> Result<Self, ()> {
+        if let PeerAnswer::Shard(answer) = answer { Ok(answer) } else { Err(()) }
     }
 }
 
-impl TryFrom<Answer> for MetaAnswer {
+impl TryFrom<PeerAnswer> for MetaAnswer {
     type Error = ();
 
-    fn try_from(answer: Answer) -> Result<Self, ()> {
-        if let Answer::Meta(answer) = answer { Ok(answer) } else { Err(()) }
+    fn try_from(answer: PeerAnswer) -> Result<Self, ()> {
+        if let PeerAnswer::Meta(answer) = answer { Ok(answer) } else { Err(()) }
     }
 }
 
 /// Encodes an answer, or an error, for sending to another node.
-pub(crate) fn encode_answer(answer: Result<Answer, Error>) -> Vec<u8> {
+pub(crate) fn encode_answer(answer: Result<PeerAnswer, Error>) -> Vec<u8> {
     codec::encode(&answer)
 }
 
 /// Decodes another node's answer or error. Unreadable bytes give [`Error::Unknown`].
-pub(super) fn decode_answer(bytes: &[u8]) -> Result<Answer, Error> {
+pub(super) fn decode_answer(bytes: &[u8]) -> Result<PeerAnswer, Error> {
     codec::decode("an answer of another node", bytes).unwrap_or_else(|error| {
         tracing::warn!(%error, "could not decode another node's answer; check that all nodes run compatible releases");
         Err(Error::Unknown)

@@ -50,7 +50,8 @@ pub(crate) use grantor::NearestGrantor;
 pub(crate) use leadership_gossip::gossip_leadership;
 pub(crate) use learning::learn_from_others;
 pub(crate) use local::Local;
-pub(crate) use message::{Answer, Message, Recipient, ToRecover};
+pub(crate) use message::PeerAnswer as Answer;
+pub(crate) use message::{Message, PeerAnswer, Recipient, ToRecover};
 pub(crate) use node_request::{ToLeader, ToNode};
 pub(crate) use undelivered::forward_undelivered;
 
@@ -89,14 +90,14 @@ impl LeaderClient {
     }
 
     /// Sends a message to another node, and returns the answer. A large answer takes a second request.
-    async fn ask(&self, node: u64, message: &Message, deadline: Instant) -> Result<Answer, Error> {
+    async fn ask(&self, node: u64, message: &Message, deadline: Instant) -> Result<PeerAnswer, Error> {
         let answer = self.deliver(node, message, deadline).await?;
-        let Answer::Kept(number) = answer else { return Ok(answer) };
+        let PeerAnswer::Kept(number) = answer else { return Ok(answer) };
         self.deliver(node, &Message::Fetch(number), deadline).await.map_err(Error::in_doubt)
     }
 
     /// Sends a message to another node, through a relay if there is no link to it.
-    async fn deliver(&self, node: u64, message: &Message, deadline: Instant) -> Result<Answer, Error> {
+    async fn deliver(&self, node: u64, message: &Message, deadline: Instant) -> Result<PeerAnswer, Error> {
         if let Some(relay) = self.peers.load_full().and_then(|peers| self.go_between(&peers, node)) {
             return self.ask_through(relay, Recipient::Node(node), message, deadline).await;
         }
@@ -110,11 +111,17 @@ impl LeaderClient {
         to: Recipient,
         message: &Message,
         deadline: Instant,
-    ) -> Result<Answer, Error> {
+    ) -> Result<PeerAnswer, Error> {
         self.send(relay, way_of(message), &Message::Relay { to, message: codec::encode(message) }, deadline).await
     }
 
-    async fn send(&self, node: u64, way: (Lane, Class), message: &Message, deadline: Instant) -> Result<Answer, Error> {
+    async fn send(
+        &self,
+        node: u64,
+        way: (Lane, Class),
+        message: &Message,
+        deadline: Instant,
+    ) -> Result<PeerAnswer, Error> {
         let answer = self.pass_on(node, way, codec::encode(message), deadline).await?;
         message::decode_answer(&answer)
     }

@@ -12,7 +12,7 @@ use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
 use super::message::Condition;
-use super::{Answer, LeaderClient, Message, Request, Retry};
+use super::{LeaderClient, Message, PeerAnswer, Request, Retry};
 use crate::catalog::planner;
 use crate::decision_log::Stream;
 use crate::decision_log::reading::{StreamRead, WantedTraces};
@@ -77,13 +77,13 @@ pub(crate) enum ToNode {
 
 impl Request for ToLeader {
     type Group = Group;
-    type Answer = Answer;
+    type Answer = PeerAnswer;
 
     fn retry(&self) -> Retry {
         if *self == ToLeader::Progress { Retry::Never } else { Retry::IfNotApplied }
     }
 
-    async fn serve(&self, client: &LeaderClient, group: Group, _deadline: Instant) -> Result<Answer, Error> {
+    async fn serve(&self, client: &LeaderClient, group: Group, _deadline: Instant) -> Result<PeerAnswer, Error> {
         let local = &client.local;
         let not_led = || Error::no_leader(&group.in_words());
         if !local.leads(group)? {
@@ -93,7 +93,7 @@ impl Request for ToLeader {
         match *self {
             ToLeader::Hold { backup } => {
                 local.meta.hold_reports(backup, local.groups.term(Group::Meta).ok_or_else(not_led)?);
-                Ok(Answer::Heard)
+                Ok(PeerAnswer::Heard)
             }
             ToLeader::Cut { backup } => {
                 let cut = local.groups.take_consistent_snapshot(group).await.ok_or_else(not_led)?;
@@ -104,9 +104,9 @@ impl Request for ToLeader {
                     ));
                 }
                 local.snapshots.keep(backup, group, cut.pieces);
-                Ok(Answer::Cut { node: client.directory.own(), position: cut.position })
+                Ok(PeerAnswer::Cut { node: client.directory.own(), position: cut.position })
             }
-            ToLeader::Mark => local.groups.mark(group).await.map(Answer::Marked).ok_or_else(not_led),
+            ToLeader::Mark => local.groups.mark(group).await.map(PeerAnswer::Marked).ok_or_else(not_led),
             ToLeader::Progress => {
                 // Read before the lags: a move that ends in between must not hide a replica that the lags leave out.
                 let roster = Arc::clone(&local.roster.borrow());
@@ -115,7 +115,7 @@ impl Request for ToLeader {
                 let slots_to_move =
                     roster.scaled().filter(|_| group == Group::Meta).map_or(0, |map| map.slots_to_move());
                 let lags = local.groups.lags(group).await.ok_or_else(not_led)?;
-                Ok(Answer::Progress(Progress { lags, moving, slots_to_move }))
+                Ok(PeerAnswer::Progress(Progress { lags, moving, slots_to_move }))
             }
         }
     }
@@ -127,41 +127,41 @@ impl Request for ToLeader {
 
 impl ToNode {
     /// Serves the request on this node.
-    pub(crate) async fn serve(self, client: &LeaderClient, deadline: Instant) -> Result<Answer, Error> {
+    pub(crate) async fn serve(self, client: &LeaderClient, deadline: Instant) -> Result<PeerAnswer, Error> {
         let local = &client.local;
         match self {
             ToNode::Condition => {
                 let lease = (!local.lease_holder.is_held()).then(|| local.lease_holder.refusal().to_string());
                 let trouble = local.groups.trouble().into_iter().chain(lease).chain(local.memory.trouble());
-                Ok(Answer::Condition(Condition {
+                Ok(PeerAnswer::Condition(Condition {
                     clock_ahead_ms: local.lease_holder.clock().own_ahead(),
                     free_bytes: local.disk.free_bytes(),
                     trouble: trouble.chain(local.current_notice()).chain(local.violations.findings()).collect(),
                 }))
             }
             ToNode::Hash { group, mark } => {
-                local.groups.hash_at(group, mark, deadline).await.map(Answer::Hash).ok_or(Error::Expired)
+                local.groups.hash_at(group, mark, deadline).await.map(PeerAnswer::Hash).ok_or(Error::Expired)
             }
             ToNode::Fetch { backup, group, from } => {
                 let (pieces, left) = local.snapshots.fetch(&*local.offload, (backup, group), from).await?;
-                Ok(Answer::Pieces(pieces, left))
+                Ok(PeerAnswer::Pieces(pieces, left))
             }
-            ToNode::Survey(group) => Ok(Answer::ReplicaSurvey(local.groups.survey_replica(group))),
-            ToNode::ExportTraces { tenant, customers } => Ok(Answer::Traces(limit_export(
+            ToNode::Survey(group) => Ok(PeerAnswer::ReplicaSurvey(local.groups.survey_replica(group))),
+            ToNode::ExportTraces { tenant, customers } => Ok(PeerAnswer::Traces(limit_export(
                 local.read_traces(&tenant, customers, None, EXPORTED_TRACES_MAX).await?,
             ))),
             ToNode::ForgetTraces { tenant, customers } => {
                 let forgotten = local.log.run_blocking(move |log| log.forget_traces(&tenant, &customers)).await?;
-                forgotten.map(|()| Answer::Heard).map_err(|error| Error::unavailable(error.to_string()))
+                forgotten.map(|()| PeerAnswer::Heard).map_err(|error| Error::unavailable(error.to_string()))
             }
             ToNode::ListTraces(tenant) => {
                 let kept = local.read_traces(&tenant, Vec::new(), None, LISTED_TRACES_MAX).await?;
                 let summarize = move || kept.iter().filter_map(KeptTrace::summary).collect();
-                local.background.run(&tenant, summarize).await.map(Answer::TraceSummaries)
+                local.background.run(&tenant, summarize).await.map(PeerAnswer::TraceSummaries)
             }
             ToNode::FindTraces { tenant, wanted } => {
-                let most = wanted.decisions.len();
-                local.read_traces(&tenant, Vec::new(), Some(wanted), most).await.map(Answer::Traces)
+                let limit = wanted.decisions.len();
+                local.read_traces(&tenant, Vec::new(), Some(wanted), limit).await.map(PeerAnswer::Traces)
             }
             ToNode::ReadLog(request) => {
                 let log = Arc::clone(&local.log);
@@ -170,38 +170,42 @@ impl ToNode {
                     Error::Invalid("a request to read the decision log has no tenant; report this as a bug".to_owned())
                 })?;
                 let answer = local.background.run(&tenant, move || log.read(&request, now)).await?;
-                Ok(Answer::Log(answer, local.views.revision()))
+                Ok(PeerAnswer::Log(answer, local.views.revision()))
             }
-            ToNode::LogSegment { stream, holes, since } => {
-                local.log.run_blocking(move |log| log.segment_for(stream, &holes, since)).await.map(Answer::LogSegment)
-            }
-            ToNode::FoldSpool => local.wait_for_fold(deadline).await.map(|()| Answer::Heard),
-            ToNode::IsCopyingLog => Ok(Answer::IsCopyingLog(local.log.is_copying())),
+            ToNode::LogSegment { stream, holes, since } => local
+                .log
+                .run_blocking(move |log| log.segment_for(stream, &holes, since))
+                .await
+                .map(PeerAnswer::LogSegment),
+            ToNode::FoldSpool => local.wait_for_fold(deadline).await.map(|()| PeerAnswer::Heard),
+            ToNode::IsCopyingLog => Ok(PeerAnswer::IsCopyingLog(local.log.is_copying())),
             ToNode::UnreplicatedLog => {
                 local.time().into_iter().for_each(|now| local.log.mark_time(now));
                 // A node that cannot fold has its records copied all the same, and the reports mark its days.
                 local.wait_for_fold(Instant::now() + deadline.saturating_duration_since(Instant::now()) / 4).await.ok();
-                Ok(Answer::UnreplicatedLog(local.log.unreplicated()))
+                Ok(PeerAnswer::UnreplicatedLog(local.log.unreplicated()))
             }
-            ToNode::InheritLog(node) => Ok(Answer::IsCopyingLog(!Box::pin(client.inherit_log(node, deadline)).await?)),
+            ToNode::InheritLog(node) => {
+                Ok(PeerAnswer::IsCopyingLog(!Box::pin(client.inherit_log(node, deadline)).await?))
+            }
             ToNode::Days(tenant) => {
                 let delivery = Arc::clone(&local.delivery);
                 let own = tenant.clone();
-                local.background.run(&tenant, move || delivery.days(&own)).await.map(Answer::Days)
+                local.background.run(&tenant, move || delivery.days(&own)).await.map(PeerAnswer::Days)
             }
             ToNode::Delivery(query) => {
                 let delivery = Arc::clone(&local.delivery);
                 let tenant = query.tenant.clone();
-                local.background.run(&tenant, move || delivery.read(&query)).await.map(Answer::Delivery)
+                local.background.run(&tenant, move || delivery.read(&query)).await.map(PeerAnswer::Delivery)
             }
-            ToNode::Console => Ok(Answer::Console(local.console_url.clone())),
+            ToNode::Console => Ok(PeerAnswer::Console(local.console_url.clone())),
         }
     }
 }
 
 impl LeaderClient {
     /// Sends a request to a node, which may be this one. Makes one attempt.
-    pub(crate) async fn call_node(&self, node: u64, request: ToNode, deadline: Instant) -> Result<Answer, Error> {
+    pub(crate) async fn call_node(&self, node: u64, request: ToNode, deadline: Instant) -> Result<PeerAnswer, Error> {
         if node == self.directory.own() {
             return request.serve(self, deadline).await;
         }

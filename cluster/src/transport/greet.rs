@@ -180,12 +180,12 @@ fn hello_of((greeting, body): (Greeting, Vec<u8>)) -> Result<Hello, Ended> {
 }
 
 async fn refuse(writer: &mut FrameWriter, bytes: &[u8], reason: String) -> Ended {
-    let telling = async {
+    let sending = async {
         writer.write(bytes).await?;
         writer.flush().await?;
         writer.close().await
     };
-    match telling.await {
+    match sending.await {
         Ok(()) => Ended::Refused(reason),
         Err(ended) => Ended::Refused(format!("{reason} (could not notify the peer: {ended})")),
     }

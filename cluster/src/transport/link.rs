@@ -16,7 +16,7 @@ use crate::types::limits::PEER_START_GRACE_MS;
 use crate::types::task;
 
 /// A connection that lasted this long counts as healthy, and resets the delay before redialing.
-const SOUND: Duration = Duration::from_secs(1);
+const STABLE_AFTER: Duration = Duration::from_secs(1);
 
 /// A peer and its two links.
 pub(super) struct Node {
@@ -24,7 +24,7 @@ pub(super) struct Node {
     pub(super) standing: watch::Sender<Standing>,
     control: Link,
     bulk: Link,
-    there: Arc<Notify>,
+    peer_is_up: Arc<Notify>,
 }
 
 struct Link {
@@ -45,7 +45,7 @@ impl Node {
     pub(super) fn new(common: &Arc<Common>, node: u64) -> Self {
         let route = watch::Sender::new(None);
         let standing = watch::Sender::new(Standing::default());
-        let there = Arc::new(Notify::new());
+        let peer_is_up = Arc::new(Notify::new());
 
         let link = |lane| {
             let state = Arc::new(watch::Sender::new(State::Down(NO_ADDRESS.to_owned())));
@@ -57,7 +57,7 @@ impl Node {
                 route: route.subscribe(),
                 state: Arc::clone(&state),
                 wanted: Arc::clone(&wanted),
-                there: Arc::clone(&there),
+                peer_is_up: Arc::clone(&peer_is_up),
                 standing: standing.clone(),
             };
             Link { state, wanted, task: task::spawn(dialer.keep()).abort_handle() }
@@ -65,12 +65,12 @@ impl Node {
 
         let control = link(Lane::Control);
         let bulk = link(Lane::Bulk);
-        Node { route, standing, control, bulk, there }
+        Node { route, standing, control, bulk, peer_is_up }
     }
 
     /// Signals that the peer is alive, which ends any delay before it is redialed.
-    pub(super) fn is_there(&self) {
-        self.there.notify_waiters();
+    pub(super) fn note_peer_is_up(&self) {
+        self.peer_is_up.notify_waiters();
     }
 
     /// Returns the lane's request channel, waiting until `deadline` for the link to connect.
@@ -131,7 +131,7 @@ struct Dialer {
     route: watch::Receiver<Option<String>>,
     state: Arc<watch::Sender<State>>,
     wanted: Arc<Notify>,
-    there: Arc<Notify>,
+    peer_is_up: Arc<Notify>,
     standing: watch::Sender<Standing>,
 }
 
@@ -162,8 +162,8 @@ impl Dialer {
                 Err(_) => (false, Ended::Silent(config.dial_within)),
             };
 
-            let was_sound = (was_up && start.elapsed() >= SOUND) || matches!(ended, Ended::Replaced);
-            if was_sound {
+            let was_stable = (was_up && start.elapsed() >= STABLE_AFTER) || matches!(ended, Ended::Replaced);
+            if was_stable {
                 back_off = config.back_off_min;
             } else if let Ended::Refused(reason) = &ended {
                 common.peer_admission.refused(reason);
@@ -186,7 +186,7 @@ impl Dialer {
             }
 
             // After a sound connection calls wait for the next; otherwise there is no reason to hope.
-            self.state.send_replace(if was_sound { State::Starting } else { State::Down(reason) });
+            self.state.send_replace(if was_stable { State::Starting } else { State::Down(reason) });
             tokio::select! {
                 biased;
                 changed = self.route.changed() => {
@@ -196,7 +196,7 @@ impl Dialer {
                     back_off = config.back_off_min;
                     self.state.send_replace(State::Starting);
                 }
-                () = self.there.notified() => back_off = config.back_off_min,
+                () = self.peer_is_up.notified() => back_off = config.back_off_min,
                 () = tokio::time::sleep(jittered(back_off, common.entropy.u64())) => {
                     back_off = (back_off * 2).min(config.back_off_max);
                 }

@@ -72,7 +72,7 @@ impl Outbox {
     pub(super) fn withdraw(&self, id: u64) -> bool {
         let mut queues = self.lock();
         for queue in &mut queues.by_class {
-            let is_it = |(other, message): &(u64, Outgoing)| {
+            let is_target = |(other, message): &(u64, Outgoing)| {
                 *other == id
                     && match message {
                         Outgoing::Request { .. } | Outgoing::Answer { .. } => true,
@@ -80,7 +80,7 @@ impl Outbox {
                         Outgoing::Cancel => false,
                     }
             };
-            if let Some(at) = queue.iter().position(is_it) {
+            if let Some(at) = queue.iter().position(is_target) {
                 queue.remove(at);
                 return true;
             }

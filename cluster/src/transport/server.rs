@@ -93,7 +93,7 @@ async fn attend<P>(
         && let Some(node) = nodes.lock().expect("no holder panics").get(&met.hello.node)
     {
         // It is there, so it is worth dialing again at once.
-        node.is_there();
+        node.note_peer_is_up();
     }
     let serving = Serving::new(met.hello.clone(), Arc::clone(service));
     // Also when this future is dropped.

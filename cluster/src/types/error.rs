@@ -138,9 +138,9 @@ impl Error {
     }
 
     pub(crate) fn over_budget(catalog: &TenantCatalog, spender: Spender, steps: u32) -> Error {
-        let (rule, words) = catalog.describe_spender(spender);
+        let (rule, description) = catalog.describe_spender(spender);
         let message = format!(
-            "the call exceeds its work budget of {steps} steps, mostly for {words} ({rule}); \
+            "the call exceeds its work budget of {steps} steps, mostly for {description} ({rule}); \
              simplify that, or send shorter lists and texts"
         );
         Error::OverBudget { rule, message }

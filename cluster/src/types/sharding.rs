@@ -176,10 +176,10 @@ impl ShardMap {
     ) -> Result<(), String> {
         let next = self.next_move();
         match (step, &mut self.handover, next) {
-            (MapStep::Assign { slots, loans, generation }, None, Some(Move { donor, recipient, slots: most }))
+            (MapStep::Assign { slots, loans, generation }, None, Some(Move { donor, recipient, slots: max_slots }))
                 if epoch == self.epoch + 1
                     && *generation == generation_of(donor)
-                    && slots.len() <= most
+                    && slots.len() <= max_slots
                     && slots.iter().all(|slot| u16::from(self.owners[usize::from(slot.0)]) == donor.0) =>
             {
                 slots.iter().for_each(|slot| self.owners[usize::from(slot.0)] = recipient.0 as u8);

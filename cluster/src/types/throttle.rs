@@ -100,7 +100,7 @@ struct Debt {
 pub struct Permit {
     throttle: Arc<Throttle>,
     work: Work,
-    begun: Instant,
+    started: Instant,
     foreign_calls: u64,
     _queued: Option<OwnedMutexGuard<()>>,
 }
@@ -184,7 +184,7 @@ impl Throttle {
                 sleep_until(end).await;
             }
         }
-        Permit { begun: Instant::now(), foreign_calls: self.foreign_calls(), throttle: self, work, _queued: queued }
+        Permit { started: Instant::now(), foreign_calls: self.foreign_calls(), throttle: self, work, _queued: queued }
     }
 
     /// As [`Throttle::acquire`], but leaves half of the time until `deadline` for the work.
@@ -242,7 +242,7 @@ impl Drop for Permit {
         }
         let now = Instant::now();
         let (factor, longest) = self.work.pause();
-        let pause = ((now - self.begun) * factor).min(PAUSE_PER_FOREIGN_CALL * unpaid.try_into().unwrap_or(u32::MAX));
+        let pause = ((now - self.started) * factor).min(PAUSE_PER_FOREIGN_CALL * unpaid.try_into().unwrap_or(u32::MAX));
         let owed = debt.paused_until.map_or(now, |end| end.max(now));
         *debt = Debt { paused_until: Some((owed + pause).min(now + longest).max(owed)), paid_calls: calls };
     }
@@ -276,18 +276,18 @@ mod tests {
     async fn rate(micros: u64, foreign: u32, processors: usize) -> f64 {
         let all = Arc::default();
         let [own, other] = [(); 2].map(|()| Throttle::new(Arc::clone(&all), processors));
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut counted = 0;
         let mut calls = 0;
-        while begun.elapsed() < Duration::from_secs(12) {
+        while started.elapsed() < Duration::from_secs(12) {
             let _turn = own.admit_call(Caller::Client).await;
             tokio::time::sleep(Duration::from_millis(1)).await;
-            while f64::from(counted) < f64::from(foreign) * begun.elapsed().as_secs_f64() {
+            while f64::from(counted) < f64::from(foreign) * started.elapsed().as_secs_f64() {
                 other.count_call();
                 counted += 1;
             }
             own.charge(Duration::from_micros(micros));
-            calls += u32::from(begun.elapsed() > Duration::from_secs(2));
+            calls += u32::from(started.elapsed() > Duration::from_secs(2));
         }
         f64::from(calls) / 10.0
     }

@@ -11,7 +11,7 @@ use super::cluster::{Cluster, address};
 use super::fixture::*;
 use super::links::Parts;
 use crate::requests::{Call, Decided};
-use crate::routing::{Answer, CallResult};
+use crate::routing::{CallResult, PeerAnswer};
 use crate::types::error::Error;
 
 /// Starts three nodes with one offer. `far` leads the customer's shard, `leader` the catalog, and `between` neither.
@@ -117,6 +117,6 @@ async fn result_that_withdraws_a_rank_it_lacks_is_refused() {
     let decided = decide(&node, 1).await.unwrap().with_view(node.revision());
     for (rank, expected) in [(0, Some(Error::Unknown)), (1, None), (2, Some(Error::Unknown))] {
         let decided = Decided { excluded: [(rank, RemovalReason::Status)].into(), ..decided.clone() };
-        assert_eq!(CallResult::try_from(Answer::Decided(Box::new(decided))).err(), expected, "rank {rank}");
+        assert_eq!(CallResult::try_from(PeerAnswer::Decided(Box::new(decided))).err(), expected, "rank {rank}");
     }
 }

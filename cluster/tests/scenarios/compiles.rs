@@ -115,7 +115,7 @@ async fn a_slow_compile_delays_no_decision_edit_or_exclusion_of_others() {
     // Several renewals of the lease name that exclusion.
     sleep(Duration::from_secs(3)).await;
 
-    let begun = Instant::now();
+    let started = Instant::now();
     assert_eq!(best(&node, neighbor()).await.unwrap(), "one");
     change(&node, of_neighbor(exclude("one"))).await;
     assert_eq!(best(&node, neighbor()).await.unwrap(), "two");
@@ -123,7 +123,7 @@ async fn a_slow_compile_delays_no_decision_edit_or_exclusion_of_others() {
     assert_eq!(best(&node, neighbor()).await.unwrap(), "three");
     change(&node, of_neighbor(command(api_key(7, Timestamp::FOREVER)))).await;
     assert!(node.verify_api_key(&[7; 32]).unwrap().is_some());
-    assert!(begun.elapsed() < Duration::from_millis(500), "{:?}", begun.elapsed());
+    assert!(started.elapsed() < Duration::from_millis(500), "{:?}", started.elapsed());
     assert!(node.status().ready);
 
     assert!(!slow.is_finished() && !own_exclusion.is_finished());
@@ -136,11 +136,11 @@ async fn a_slow_compile_delays_no_decision_edit_or_exclusion_of_others() {
 async fn a_slow_check_or_apply_costs_no_tenant_its_lease() {
     let (node, machine) = two_tenants("slow-apply").await;
     machine.are_changes_slow.store(true, Ordering::SeqCst);
-    let begun = Instant::now();
+    let started = Instant::now();
     let before = node.revision();
-    let (changed, ()) = tokio::join!(node.change(offer("three", 90, vec![]), begun + 3 * SLOW), async {
-        while begun.elapsed() < 2 * SLOW {
-            assert!(node.leased_time().is_ok(), "{:?}", begun.elapsed());
+    let (changed, ()) = tokio::join!(node.change(offer("three", 90, vec![]), started + 3 * SLOW), async {
+        while started.elapsed() < 2 * SLOW {
+            assert!(node.leased_time().is_ok(), "{:?}", started.elapsed());
             assert_eq!(node.revision(), before, "the change is still being checked or applied");
             assert_eq!(best(&node, neighbor()).await.unwrap(), "one");
             sleep(SLOW / 20).await;

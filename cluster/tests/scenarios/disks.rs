@@ -130,9 +130,9 @@ async fn a_full_disk_makes_the_node_unready_until_there_is_room() {
     // The one that finds it out has written half of something: it cannot be said that nothing will come of it.
     assert_eq!(decide(&handle, 1).await.unwrap_err(), Error::Unknown);
     for number in 2..6 {
-        let begun = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         assert!(matches!(decide(&handle, number).await, Err(Error::Unavailable { .. })));
-        assert!(begun.elapsed() < Duration::from_millis(100), "nobody is kept waiting");
+        assert!(started.elapsed() < Duration::from_millis(100), "nobody is kept waiting");
     }
     let status = handle.status();
     assert!(!status.ready && status.reasons[0].contains("disk is full"), "{status:?}");

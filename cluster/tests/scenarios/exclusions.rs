@@ -51,9 +51,9 @@ fn has_lease(node: &Handle) -> bool {
 async fn an_exclusion_is_in_force_on_every_node_when_it_is_answered_and_takes_no_lease_to_run_out() {
     let cluster = with_offer("exclude").await;
     for round in 0..5 {
-        let begun = Instant::now();
+        let started = Instant::now();
         change(cluster.node(1 + round % 3), excluded(true)).await;
-        assert!(begun.elapsed() < Duration::from_millis(500), "{:?}", begun.elapsed());
+        assert!(started.elapsed() < Duration::from_millis(500), "{:?}", started.elapsed());
         none_proposes(&cluster).await;
         let changed = change(cluster.node(1 + (round + 1) % 3), excluded(false)).await;
         cluster.node(1 + (round + 2) % 3).wait_everywhere(Some(&tenant()), changed.revision, soon()).await.unwrap();
@@ -79,17 +79,17 @@ async fn an_exclusion_waits_for_the_lease_of_a_node_that_is_cut_off_and_for_no_m
     for other in (1..=3).filter(|other| *other != lost) {
         cluster.network.cut(&address(lost), &address(other));
     }
-    let begun = Instant::now();
+    let started = Instant::now();
     let changed = change(cluster.node(leader), excluded(true)).await;
-    let waited = begun.elapsed();
+    let waited = started.elapsed();
     assert!(waited > Duration::from_millis(1_500) && waited < Duration::from_millis(2_600), "{waited:?}");
     assert_eq!(cluster.node(lost).revision(), before, "it knows nothing of it");
     assert!(!has_lease(cluster.node(lost)));
     none_proposes(&cluster).await;
     // The others wait for it no more.
-    let begun = Instant::now();
+    let started = Instant::now();
     change(cluster.node(leader), excluded(true)).await;
-    assert!(begun.elapsed() < Duration::from_millis(500), "{:?}", begun.elapsed());
+    assert!(started.elapsed() < Duration::from_millis(500), "{:?}", started.elapsed());
     for other in (1..=3).filter(|other| *other != lost) {
         cluster.network.heal(&address(lost), &address(other));
     }

@@ -81,11 +81,11 @@ impl Other {
 #[tokio::test(start_paused = true)]
 async fn one_node_alone_waits_for_nobody() {
     let (handle, _) = node("lease-alone").await;
-    let begun = Instant::now();
+    let started = Instant::now();
     change(&handle, exclusion(true)).await;
     change(&handle, exclusion(false)).await;
     handle.wait_everywhere(Some(&tenant()), handle.revision(), soon()).await.unwrap();
-    assert!(begun.elapsed() < Duration::from_millis(20), "{:?}", begun.elapsed());
+    assert!(started.elapsed() < Duration::from_millis(20), "{:?}", started.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
@@ -115,9 +115,9 @@ async fn a_node_that_was_stopped_asks_before_it_goes_on() {
     let (handle, clock) = node("lease-stopped").await;
     clock.stopped_ms.store(3_600_000, Ordering::SeqCst);
     assert!(is_unleased(&handle.verify_api_key(&[3; 32])));
-    let begun = Instant::now();
+    let started = Instant::now();
     assert_eq!(decide(&handle, 1).await.unwrap().decision.propositions.len(), 1);
-    assert!(begun.elapsed() < Duration::from_millis(20), "it does not wait for the next round");
+    assert!(started.elapsed() < Duration::from_millis(20), "it does not wait for the next round");
 }
 
 #[tokio::test(start_paused = true)]
@@ -141,14 +141,14 @@ async fn an_exclusion_is_answered_when_every_node_reports_it_or_has_no_lease_wit
     let granted = other.renew(handle.revision()).await.unwrap();
     assert_eq!((granted.fence, granted.revision, granted.lease_ms), (Revision(0), handle.revision(), LEASE_MS));
     tokio::time::sleep(Duration::from_millis(100)).await;
-    let begun = Instant::now();
+    let started = Instant::now();
     let first = change(&handle, exclusion(true)).await;
-    assert_eq!(begun.elapsed().as_millis() / 10, 200, "2,100 ms after the grant that did not name it");
+    assert_eq!(started.elapsed().as_millis() / 10, 200, "2,100 ms after the grant that did not name it");
     let granted = other.renew(Revision(0)).await.unwrap();
     assert_eq!(granted.fence, first.revision, "it is named now");
-    let begun = Instant::now();
+    let started = Instant::now();
     change(&handle, exclusion(false)).await;
-    assert!(begun.elapsed() < Duration::from_millis(20), "what lets an offer in again waits for nobody");
+    assert!(started.elapsed() < Duration::from_millis(20), "what lets an offer in again waits for nobody");
     let excluding = tokio::spawn({
         let handle = handle.clone();
         async move { change(&handle, exclusion(true)).await }
@@ -167,9 +167,9 @@ async fn a_revoked_key_lets_nobody_in_anywhere_once_that_is_answered() {
     let other = Other::join(&handle).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
     other.renew(handle.revision()).await.unwrap();
-    let begun = Instant::now();
+    let started = Instant::now();
     change(&handle, command(Op::RevokeApiKey { id: "key".to_owned() })).await;
-    assert!(begun.elapsed() >= Duration::from_millis(2_100));
+    assert!(started.elapsed() >= Duration::from_millis(2_100));
     assert_eq!(handle.verify_api_key(&[3; 32]), Ok(None));
 }
 

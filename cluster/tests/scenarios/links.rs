@@ -77,31 +77,35 @@ async fn a_link_that_is_cut_between_two_leaders_costs_no_call_no_unit_and_no_exc
     sleep(Duration::from_secs(3)).await;
     for number in 0..12 {
         for entry in 1..=3 {
-            let begun = Instant::now();
+            let started = Instant::now();
             let value = (number * 3 + entry) as f64;
             cluster.at(entry, async |node| put(node, number, value).await).await.unwrap();
             let seen = cluster.at(entry, async |node| age(node, number).await).await.unwrap();
             assert_eq!(seen, Some(Value::Number(value)));
-            assert!(begun.elapsed() < Duration::from_millis(500), "node {entry}: {:?}, {parts:?}", begun.elapsed());
+            assert!(started.elapsed() < Duration::from_millis(500), "node {entry}: {:?}, {parts:?}", started.elapsed());
         }
     }
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut sold = 0;
     while sold < 3 {
         // At the shard whose leader has no way to the catalog's, and at all others.
         for number in [parts.customer].into_iter().chain(100..110) {
             sold += usize::from(proposes(&cluster, 1 + number % 3, number).await.unwrap());
         }
-        assert!(begun.elapsed() < Duration::from_secs(10), "the last unit is not sold: {sold}");
+        assert!(started.elapsed() < Duration::from_secs(10), "the last unit is not sold: {sold}");
         sleep(Duration::from_millis(20)).await;
     }
     assert_eq!(sold, 3);
     change(cluster.node(1), update("one", object([("caps", Value::list([]))]))).await;
     for entry in [parts.leader, parts.far, parts.between] {
-        let begun = Instant::now();
+        let started = Instant::now();
         change(cluster.node(entry), update("one", object([("emergencyExcluded", Value::Bool(true))]))).await;
         // A lease without it has to run out, and a node that cannot follow waits a little for what it was told is in force.
-        assert!(begun.elapsed() < Duration::from_millis(3_000), "through {entry}: {:?}, {parts:?}", begun.elapsed());
+        assert!(
+            started.elapsed() < Duration::from_millis(3_000),
+            "through {entry}: {:?}, {parts:?}",
+            started.elapsed()
+        );
         for number in 0..12 {
             for node in &cluster.nodes {
                 let decided = decide(node, number).await;
@@ -117,9 +121,9 @@ async fn a_link_that_is_cut_between_two_leaders_costs_no_call_no_unit_and_no_exc
     for number in 0..12 {
         // The far node has no lease, so it admits no client.
         for entry in [parts.leader, parts.between] {
-            let begun = Instant::now();
+            let started = Instant::now();
             assert_eq!(proposes(&cluster, entry, number).await, Ok(true), "customer {number} at {entry}, {parts:?}");
-            assert!(begun.elapsed() < Duration::from_millis(500), "node {entry}: {:?}", begun.elapsed());
+            assert!(started.elapsed() < Duration::from_millis(500), "node {entry}: {:?}", started.elapsed());
         }
     }
     cluster.network.heal(&address(parts.leader), &address(parts.far));

@@ -152,9 +152,9 @@ async fn a_merge_that_cannot_be_is_refused_to_everybody_who_asks_for_it_and_the_
     for merged in join_all((0..40).map(merge)).await {
         assert!(matches!(merged, Err(Error::Unmergeable(_))), "{merged:?}");
     }
-    let begun = Instant::now();
+    let started = Instant::now();
     assert_eq!(shown(&cluster, 1, source).await, Ok(0));
-    assert!(begun.elapsed() < Duration::from_millis(100), "it was sealed for {:?}", begun.elapsed());
+    assert!(started.elapsed() < Duration::from_millis(100), "it was sealed for {:?}", started.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
@@ -243,9 +243,9 @@ async fn a_link_that_is_cut_between_two_shards_delays_a_merge_and_nobody_stays_s
     let inner = &cluster.node(1).inner;
     let of = Pair { tenant: &tenant, source: &from, target: &into, merge: MergeId(99), trust: Default::default() };
     inner.merging().seal(of, soon()).await.unwrap();
-    let begun = Instant::now();
+    let started = Instant::now();
     while shown(&cluster, 1, source).await != Ok(2) {
-        assert!(begun.elapsed() < Duration::from_secs(10), "it is opened again");
+        assert!(started.elapsed() < Duration::from_secs(10), "it is opened again");
         sleep(Duration::from_millis(20)).await;
     }
 }

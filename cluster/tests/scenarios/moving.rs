@@ -24,10 +24,10 @@ impl Cluster {
     }
 
     /// Customers are written to, at node 1, until it is so; gives how many.
-    async fn write_until(&self, from: usize, is_so: impl Fn(&Cluster) -> bool) -> usize {
+    async fn write_until(&self, from: usize, condition: impl Fn(&Cluster) -> bool) -> usize {
         let mut number = from;
         let written = timeout(Duration::from_secs(120), async {
-            while !is_so(self) {
+            while !condition(self) {
                 self.at(1, async |node| put(node, number, number as f64).await).await.unwrap();
                 number += 1;
                 sleep(Duration::from_millis(20)).await;

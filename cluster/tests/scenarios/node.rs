@@ -328,7 +328,7 @@ async fn units_that_every_shard_wants_at_once_are_all_sold() {
     let (_, handle) = with_tenant("wanted", 16).await;
     change(&handle, offer("one", 50, vec![global_cap(LIMIT as u64)])).await;
     let sold = Cell::new(0);
-    let begun = Instant::now();
+    let started = Instant::now();
     join_all((0..CLIENTS).map(async |client| {
         for number in (client..).step_by(CLIENTS) {
             if sold.get() == LIMIT {
@@ -336,7 +336,7 @@ async fn units_that_every_shard_wants_at_once_are_all_sold() {
             }
             let propositions = decide(&handle, number).await.unwrap().decision.propositions;
             sold.set(sold.get() + propositions.len());
-            let after = begun.elapsed();
+            let after = started.elapsed();
             assert!(after < Duration::from_secs(5), "{} of {LIMIT} are sold after {after:?}", sold.get());
             tokio::time::sleep(Duration::from_millis(5)).await;
         }

@@ -86,19 +86,19 @@ impl Cluster {
             Group::Shard(shard) if is_lost(&roster.nodes_of(&record.now.voters)) => Some(shard),
             Group::Shard(_) | Group::Meta => None,
         });
-        let mut words = Vec::new();
+        let mut message = Vec::new();
         for shard in shards {
             let done = timeout(Duration::from_secs(30), async {
                 loop {
                     match entry.recover(shard, true, "me".to_owned(), soon()).await {
-                        Ok(Ok(words)) => return words,
+                        Ok(Ok(message)) => return message,
                         Ok(Err(_)) | Err(_) => sleep(Duration::from_millis(200)).await,
                     }
                 }
             });
-            words.push(done.await.unwrap_or_else(|_| panic!("{shard:?}: {:#?}", entry.report())));
+            message.push(done.await.unwrap_or_else(|_| panic!("{shard:?}: {:#?}", entry.report())));
         }
-        words
+        message
     }
 }
 
@@ -108,9 +108,9 @@ async fn takes(cluster: &Cluster, entry: usize, number: usize) -> Result<u64, Er
     Ok(decided.decision.propositions.len() as u64)
 }
 
-async fn until(what: &str, is_so: impl Fn() -> bool) {
+async fn until(what: &str, condition: impl Fn() -> bool) {
     let waited = timeout(Duration::from_secs(120), async {
-        while !is_so() {
+        while !condition() {
             sleep(Duration::from_millis(50)).await;
         }
     });
@@ -134,7 +134,7 @@ async fn a_shard_goes_on_from_what_is_left_of_it_and_its_lost_majority_serves_no
     let mut sold = takes(&cluster, leader, customers.next().unwrap()).await.unwrap();
     assert_eq!(sold, 1);
     let early = cluster.node(left[0]).recover(loss.shard, true, "me".to_owned(), soon()).await.unwrap();
-    assert!(early.as_ref().is_err_and(|words| words.contains("led by node")), "{early:?}");
+    assert!(early.as_ref().is_err_and(|message| message.contains("led by node")), "{early:?}");
 
     // What the two acknowledge from here on the third does not hear of.
     for lost in loss.lost {
@@ -152,7 +152,7 @@ async fn a_shard_goes_on_from_what_is_left_of_it_and_its_lost_majority_serves_no
     let refused = timeout(Duration::from_secs(30), async {
         loop {
             match entry.recover(loss.shard, false, "me".to_owned(), soon()).await {
-                Ok(Err(words)) if words.contains("--accept-loss") => return words,
+                Ok(Err(message)) if message.contains("--accept-loss") => return message,
                 Ok(_) | Err(_) => sleep(Duration::from_millis(200)).await,
             }
         }
@@ -167,8 +167,8 @@ async fn a_shard_goes_on_from_what_is_left_of_it_and_its_lost_majority_serves_no
     assert_eq!(sum, i64::try_from(LIMIT).unwrap(), "the lost shard's last report makes up the sum: {read:?}");
     let linearizable = entry.budget(&tenant(), key_of(entry, "one"), true, soon()).await;
     assert!(linearizable.is_err_and(|error| error.retryable()), "nobody knows what it would say");
-    let words = cluster.recover(loss.lost).await;
-    assert!(words.iter().any(|words| words.contains("is recovered on")), "{words:?}");
+    let message = cluster.recover(loss.lost).await;
+    assert!(message.iter().any(|message| message.contains("is recovered on")), "{message:?}");
     let again = entry.recover(loss.shard, true, "me".to_owned(), soon()).await;
     assert!(!matches!(again, Ok(Ok(_))), "it has its majority: {again:?}");
 
@@ -244,9 +244,9 @@ async fn exclusions_and_caps_are_answered_while_a_shard_has_no_majority() {
     let entry = cluster.node(cluster.others(loss.lost)[0]);
     sleep(Duration::from_secs(10)).await;
     let answered = async |command| {
-        let begun = Instant::now();
+        let started = Instant::now();
         let changed = change(entry, command).await;
-        assert!(begun.elapsed() < Duration::from_secs(4), "{:?}", begun.elapsed());
+        assert!(started.elapsed() < Duration::from_secs(4), "{:?}", started.elapsed());
         changed
     };
     answered(update("one", object([("emergencyExcluded", Value::Bool(true))]))).await;
@@ -267,7 +267,7 @@ async fn without_the_catalogs_majority_no_shard_is_begun_anew_and_it_is_said_wha
             match cluster.node(loss.survivor).recover(loss.shard, true, "me".to_owned(), soon()).await {
                 Err(Error::NotLed { reason }) => return reason,
                 Ok(Err(_)) | Err(_) => sleep(Duration::from_millis(200)).await,
-                Ok(Ok(words)) => panic!("{words}"),
+                Ok(Ok(message)) => panic!("{message}"),
             }
         }
     });
@@ -374,8 +374,8 @@ async fn one_disk_of_three_is_made_all_there_is_of_the_cluster_and_sells_nothing
         let done = alone(&disk, true).await;
         disk.cut_power(|_, unsynced| unsynced);
         disk = Arc::new(disk.copy());
-        if let Ok(words) = done {
-            assert!(words.contains(&format!("n{node}")), "{words}");
+        if let Ok(message) = done {
+            assert!(message.contains(&format!("n{node}")), "{message}");
             break;
         }
         assert!(calls < 3_000, "{done:?}");

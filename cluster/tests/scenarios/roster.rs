@@ -33,7 +33,7 @@ use crate::types::group::Group;
 const LED: Leader = Leader { term: 1, replica: 1 };
 const SHARDS: u16 = 4;
 
-fn says(disk: u128, boots: u64) -> NodeInfo {
+fn node_info(disk: u128, boots: u64) -> NodeInfo {
     let peer_address = format!("n{disk}:7");
     let http_address = format!("n{disk}:8");
     NodeInfo { disk, boots, peer_address, http_address, zone: String::new() }
@@ -82,7 +82,7 @@ impl Bench {
     }
 
     fn founded() -> Self {
-        let mut bench = Bench::new(MetaState::new(), 0, says(101, 1));
+        let mut bench = Bench::new(MetaState::new(), 0, node_info(101, 1));
         bench.run_until_idle();
         bench
     }
@@ -134,7 +134,7 @@ impl Bench {
     }
 
     fn join(&mut self, disk: u128) -> u64 {
-        let answer = self.ask_to_join(says(disk, 1));
+        let answer = self.ask_to_join(node_info(disk, 1));
         self.run_until_idle();
         enrolled(answer).0
     }
@@ -156,30 +156,30 @@ impl Bench {
 async fn the_founder_enrolls_itself_and_says_each_start_once() {
     let bench = Bench::founded();
     let roster = bench.roster();
-    assert_eq!(roster.node(1).unwrap().info, says(101, 1));
+    assert_eq!(roster.node(1).unwrap().info, node_info(101, 1));
     assert_eq!(roster.replicas_of(1).count(), usize::from(SHARDS) + 1);
     assert!(bench.leader.next_timer().is_none(), "one that is alone has nobody to look for");
-    let mut again = Bench::new(bench.leader.share(), bench.index, says(101, 2));
+    let mut again = Bench::new(bench.leader.share(), bench.index, node_info(101, 2));
     again.run_until_idle();
     assert_eq!((again.roster().node(1).unwrap().info.boots, again.index), (2, bench.index + 1));
     let older = again.leader.share();
-    let mut copy = Bench::new(older, again.index, says(101, 1));
+    let mut copy = Bench::new(older, again.index, node_info(101, 1));
     copy.run_until_idle();
     assert_eq!(copy.index, again.index + 1, "a start that is refused is said once");
 }
 
 #[tokio::test(start_paused = true)]
 async fn who_joins_is_told_its_id_or_why_not() {
-    let mut bench = Bench::new(MetaState::new(), 0, says(101, 1));
-    let early = bench.ask_to_join(says(102, 1));
+    let mut bench = Bench::new(MetaState::new(), 0, node_info(101, 1));
+    let early = bench.ask_to_join(node_info(102, 1));
     bench.run_until_idle();
     let (node, replica) = enrolled(early);
     assert_eq!(bench.roster().node_of_disk(101), Some(1), "the founder is the first, whoever asks meanwhile");
     assert_eq!(bench.roster().replica_on(Group::Meta, node), Some(replica));
-    let mut wrong = bench.ask_to_join(NodeInfo { peer_address: "nowhere".to_owned(), ..says(103, 1) });
+    let mut wrong = bench.ask_to_join(NodeInfo { peer_address: "nowhere".to_owned(), ..node_info(103, 1) });
     bench.run_until_idle();
     assert!(wrong.try_recv().unwrap().unwrap().into_verdict().unwrap().unwrap_err().contains("address"));
-    let mut late = bench.ask_to_join(says(104, 1));
+    let mut late = bench.ask_to_join(node_info(104, 1));
     let (commands, _) = bench.next_entry().unwrap();
     assert_eq!(commands.len(), 1);
     bench.leader.proposed(Proposed::Refused(None));
@@ -199,8 +199,8 @@ async fn nodes_that_join_get_replicas_and_leaderships_and_give_them_back_when_dr
     for node in [1, two, three] {
         assert!((1..=2).contains(&bench.led_by(node).len()), "{:?}", bench.led_by(node));
     }
-    let words = bench.operate(Operation::Drain { node: three }).unwrap();
-    assert!(words.contains("nowhere"), "{words}");
+    let message = bench.operate(Operation::Drain { node: three }).unwrap();
+    assert!(message.contains("nowhere"), "{message}");
     bench.pass(1, &[]).await;
     assert!(bench.led_by(three).is_empty());
     assert_eq!(bench.roster().replicas_of(three).count(), usize::from(SHARDS) + 1);
@@ -210,11 +210,11 @@ async fn nodes_that_join_get_replicas_and_leaderships_and_give_them_back_when_dr
     let four = bench.join(104);
     bench.operate(Operation::Drain { node: three }).unwrap();
     bench.pass(5, &[]).await;
-    let words = bench.operate(Operation::Remove { node: three, reduce_redundancy: false }).unwrap();
-    assert!(words.contains("removing node"), "{words}");
+    let message = bench.operate(Operation::Remove { node: three, reduce_redundancy: false }).unwrap();
+    assert!(message.contains("removing node"), "{message}");
     bench.pass(2, &[]).await;
     assert_eq!(bench.roster().nodes().map(|(node, _)| node).collect::<Vec<_>>(), [1, two, four]);
-    let mut back = bench.ask_to_join(says(103, 2));
+    let mut back = bench.ask_to_join(node_info(103, 2));
     bench.run_until_idle();
     assert!(back.try_recv().unwrap().unwrap().into_verdict().unwrap().unwrap_err().contains("was removed"));
 }
@@ -255,8 +255,8 @@ async fn a_leadership_that_was_transferred_stays_until_all_is_leveled() {
     }
     bench.pass(1, &[]).await;
     assert_eq!(bench.led_by(two).len(), usize::from(SHARDS));
-    let words = bench.operate(Operation::Rebalance).unwrap();
-    assert!(words.contains("leaderships"), "{words}");
+    let message = bench.operate(Operation::Rebalance).unwrap();
+    assert!(message.contains("leaderships"), "{message}");
     bench.pass(1, &[]).await;
     assert!(bench.led_by(two).len() <= 2);
     assert!(bench.operate(Operation::Rebalance).unwrap().contains("already balanced"));
@@ -269,7 +269,7 @@ async fn a_node_that_joins_while_the_planner_is_due_keeps_the_replica_that_it_wa
     bench.join(102);
     bench.join(103);
     tokio::time::advance(Duration::from_millis(200)).await;
-    let answer = bench.ask_to_join(says(104, 1));
+    let answer = bench.ask_to_join(node_info(104, 1));
     bench.run_until_idle();
     let (node, replica) = enrolled(answer);
 

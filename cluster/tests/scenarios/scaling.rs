@@ -59,9 +59,9 @@ fn is_scaled(node: &Handle, shards: u16) -> bool {
     node.roster().scaled().is_some_and(|map| map.shards() == shards && map.slots_to_move() == 0)
 }
 
-async fn until(what: &str, is_so: impl Fn() -> bool) {
+async fn until(what: &str, condition: impl Fn() -> bool) {
     let waited = timeout(Duration::from_secs(60), async {
-        while !is_so() {
+        while !condition() {
             sleep(Duration::from_millis(1)).await;
         }
     });
@@ -153,7 +153,7 @@ async fn calls_and_scans_wait_for_moving_slots_and_count_each_customer_once() {
     scale(node, 8).await.unwrap();
     until("the first handover", || node.roster().scaled().is_some_and(|map| map.epoch() > 0)).await;
     while !is_scaled(node, 8) {
-        let begun = Instant::now();
+        let started = Instant::now();
         let tenant = &tenant();
         let retries = futures_util::future::join_all((0..CUSTOMERS).map(async |number| {
             let first = Some((decisions[number].id, decisions[number].at));
@@ -181,7 +181,7 @@ async fn calls_and_scans_wait_for_moving_slots_and_count_each_customer_once() {
             tokio::join!(retries, bulk, listed, node.attributes(tenant, "", soon()), used(node));
         assert_eq!((bulk, listed, used), (Ok(2 * CUSTOMERS), (CUSTOMERS, CUSTOMERS), (0, CUSTOMERS as i128)));
         assert_eq!(counted.unwrap().0["age"].values().sum::<u64>(), CUSTOMERS as u64);
-        assert!(begun.elapsed() < Duration::from_secs(1));
+        assert!(started.elapsed() < Duration::from_secs(1));
         rounds += 1;
     }
     assert!(rounds > 1, "the calls met the handovers");

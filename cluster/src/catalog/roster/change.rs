@@ -263,10 +263,10 @@ impl Roster {
     /// Removes replicas that have left the roster from a group's target members.
     fn configure_out(&mut self, group: Group) {
         let Some(record) = self.groups.get_mut(&group) else { return };
-        let is_there = |replica: &u64| self.replicas.contains_key(replica);
-        let there = |replicas: &BTreeSet<u64>| replicas.iter().copied().filter(is_there).collect();
+        let exists = |replica: &u64| self.replicas.contains_key(replica);
+        let existing = |replicas: &BTreeSet<u64>| replicas.iter().copied().filter(exists).collect();
         let meant = record.meant();
-        let target = Members { voters: there(&meant.voters), learners: there(&meant.learners) };
+        let target = Members { voters: existing(&meant.voters), learners: existing(&meant.learners) };
         if target != *meant && !target.voters.is_empty() {
             record.aim(target);
         }

@@ -20,11 +20,11 @@ impl Roster {
             );
         }
         let node = self.check_recover(recover)?;
-        self.begin_anew(node, recover, at, revision);
+        self.recreate_group(node, recover, at, revision);
         Ok(())
     }
 
-    fn begin_anew(&mut self, node: u64, recover: &Recover, at: Timestamp, revision: Revision) {
+    fn recreate_group(&mut self, node: u64, recover: &Recover, at: Timestamp, revision: Revision) {
         let group = recover.group;
         let founder = self.next_id(revision.0);
         self.replicas.retain(|_, of| of.group != group);
@@ -55,7 +55,7 @@ impl Roster {
         record.standing = NodeStanding::Up;
 
         let groups: Vec<Group> = self.groups.keys().copied().collect();
-        let mut anew = Vec::new();
+        let mut recoveries = Vec::new();
         for group in groups {
             let generation = self.generation(group) + 1;
             let (survivor, last) = found.get(&group).copied().unwrap_or_default();
@@ -78,11 +78,11 @@ impl Roster {
                 }
                 (true, _) => {}
             }
-            anew.push(recover);
+            recoveries.push(recover);
         }
 
-        for recover in &anew {
-            self.begin_anew(*node, recover, at, revision);
+        for recover in &recoveries {
+            self.recreate_group(*node, recover, at, revision);
         }
         self.scaled.iter_mut().for_each(|map| Arc::make_mut(map).end_handover());
 

@@ -13,7 +13,7 @@ use crate::types::sharding::ShardMap;
 
 /// One stored row of the roster.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-enum Part {
+enum RosterRow {
     Node(u64, NodeRecord),
     Replica(u64, ReplicaRecord),
     Group(Group, GroupRecord),
@@ -40,15 +40,15 @@ impl Roster {
             .sum::<usize>() as u64
     }
 
-    fn parts(&self) -> impl Iterator<Item = Part> + '_ {
-        let nodes = self.nodes.iter().map(|(node, record)| Part::Node(*node, record.clone()));
-        let replicas = self.replicas.iter().map(|(replica, record)| Part::Replica(*replica, *record));
-        let groups = self.groups.iter().map(|(group, record)| Part::Group(*group, record.clone()));
-        let removed = self.removed.iter().map(|(node, disk)| Part::Removed(*node, *disk));
-        let recovered = self.recovered.iter().map(|(group, recovery)| Part::Recovered(*group, recovery.clone()));
-        let level = (self.level > Level::FIRST).then_some(Part::Level(self.level));
-        let able = self.able.iter().map(|(node, level)| Part::Able(*node, *level));
-        let successors = self.successors.iter().map(|(old, new)| Part::Successor(*old, *new));
+    fn parts(&self) -> impl Iterator<Item = RosterRow> + '_ {
+        let nodes = self.nodes.iter().map(|(node, record)| RosterRow::Node(*node, record.clone()));
+        let replicas = self.replicas.iter().map(|(replica, record)| RosterRow::Replica(*replica, *record));
+        let groups = self.groups.iter().map(|(group, record)| RosterRow::Group(*group, record.clone()));
+        let removed = self.removed.iter().map(|(node, disk)| RosterRow::Removed(*node, *disk));
+        let recovered = self.recovered.iter().map(|(group, recovery)| RosterRow::Recovered(*group, recovery.clone()));
+        let level = (self.level > Level::FIRST).then_some(RosterRow::Level(self.level));
+        let able = self.able.iter().map(|(node, level)| RosterRow::Able(*node, *level));
+        let successors = self.successors.iter().map(|(old, new)| RosterRow::Successor(*old, *new));
 
         nodes
             .chain(replicas)
@@ -58,8 +58,8 @@ impl Roster {
             .chain(level)
             .chain(able)
             .chain(successors)
-            .chain(self.scaled.clone().map(Part::Scaled))
-            .chain(self.autoscale.map(Part::Autoscale))
+            .chain(self.scaled.clone().map(RosterRow::Scaled))
+            .chain(self.autoscale.map(RosterRow::Autoscale))
     }
 
     /// Encodes the roster as pieces, which must be decoded in order.
@@ -87,18 +87,18 @@ impl Roster {
         Ok(roster)
     }
 
-    fn restore(&mut self, part: Part) -> bool {
+    fn restore(&mut self, part: RosterRow) -> bool {
         match part {
-            Part::Node(node, record) => self.nodes.insert(node, record).is_none(),
-            Part::Replica(replica, record) => self.replicas.insert(replica, record).is_none(),
-            Part::Group(group, record) => self.groups.insert(group, record).is_none(),
-            Part::Removed(node, disk) => self.removed.insert(node, disk).is_none(),
-            Part::Recovered(group, recovery) => self.recovered.insert(group, recovery).is_none(),
-            Part::Level(level) => std::mem::replace(&mut self.level, level) == Level::FIRST,
-            Part::Able(node, level) => self.able.insert(node, level).is_none(),
-            Part::Successor(old, new) => self.successors.insert(old, new).is_none(),
-            Part::Scaled(map) => self.scaled.replace(map).is_none(),
-            Part::Autoscale(shards) => self.autoscale.replace(shards).is_none(),
+            RosterRow::Node(node, record) => self.nodes.insert(node, record).is_none(),
+            RosterRow::Replica(replica, record) => self.replicas.insert(replica, record).is_none(),
+            RosterRow::Group(group, record) => self.groups.insert(group, record).is_none(),
+            RosterRow::Removed(node, disk) => self.removed.insert(node, disk).is_none(),
+            RosterRow::Recovered(group, recovery) => self.recovered.insert(group, recovery).is_none(),
+            RosterRow::Level(level) => std::mem::replace(&mut self.level, level) == Level::FIRST,
+            RosterRow::Able(node, level) => self.able.insert(node, level).is_none(),
+            RosterRow::Successor(old, new) => self.successors.insert(old, new).is_none(),
+            RosterRow::Scaled(map) => self.scaled.replace(map).is_none(),
+            RosterRow::Autoscale(shards) => self.autoscale.replace(shards).is_none(),
         }
     }
 }

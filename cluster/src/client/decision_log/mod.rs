@@ -24,7 +24,7 @@ use crate::catalog::roster::NodeStanding;
 use crate::client::handle::Handle;
 use crate::inbox::shard_request::{LogHead, ShardAnswer, ShardRequest};
 use crate::requests::Found;
-use crate::routing::{Answer, LeaderClient, ToNode, pause_before_rerouting};
+use crate::routing::{LeaderClient, PeerAnswer, ToNode, pause_before_rerouting};
 use crate::types::error::Error;
 use crate::types::limits::LOG_HEAD_ERASURES;
 use crate::types::sharding::ShardMap;
@@ -124,7 +124,7 @@ impl Handle {
     ) -> Result<(), Error> {
         let wait =
             |node, what| Error::unavailable(format!("n{node} {STILL_COPYING} of {what}; retry the removal shortly"));
-        let read = |answer| if let Answer::IsCopyingLog(is_copying) = answer { Some(is_copying) } else { None };
+        let read = |answer| if let PeerAnswer::IsCopyingLog(is_copying) = answer { Some(is_copying) } else { None };
         let answers = self.gather(ToNode::IsCopyingLog, read, deadline).await.answers;
         if let Some((node, _)) = answers.iter().find(|(_, is_copying)| keeps_replicas && *is_copying) {
             return Err(wait(*node, "its new replicas".to_owned()));
@@ -139,7 +139,7 @@ impl Handle {
         let patience = Instant::now() + deadline.saturating_duration_since(Instant::now()) * 3 / 4;
         let asked = self.inner.leader_client.call_node(heir, ToNode::InheritLog(leaving), patience);
         match timeout_at(patience, asked).await {
-            Ok(Ok(Answer::IsCopyingLog(false))) => Ok(()),
+            Ok(Ok(PeerAnswer::IsCopyingLog(false))) => Ok(()),
             Ok(_) | Err(_) => Err(wait(heir, format!("n{leaving}"))),
         }
     }

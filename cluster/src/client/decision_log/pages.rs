@@ -25,7 +25,7 @@ use crate::decision_log::frame::{Frame, frames};
 use crate::decision_log::reading::{CHUNK_WEIGHT_MAX, Chunk, RecordFilter, StreamAnswer, StreamRead};
 use crate::inbox::shard_request::LogHead;
 use crate::requests::Found;
-use crate::routing::{Answer, LeaderClient, ToNode};
+use crate::routing::{LeaderClient, PeerAnswer, ToNode};
 use crate::types::error::Error;
 use crate::types::group::Group;
 
@@ -423,7 +423,7 @@ impl Reader<'_> {
         let is_own = node == self.client.directory.own();
         let patience = if is_own { self.deadline } else { self.deadline.min(Instant::now() + READ_TIMEOUT) };
         let asked = timeout_at(patience, self.client.call_node(node, ToNode::ReadLog(request), patience)).await;
-        let Ok(Ok(Answer::Log(answer, revision))) = asked else {
+        let Ok(Ok(PeerAnswer::Log(answer, revision))) = asked else {
             self.unreachable.insert(node);
             return StreamAnswer::NotYet;
         };

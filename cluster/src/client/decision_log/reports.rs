@@ -13,7 +13,7 @@ use super::{ENDED, FIRST_SHARD, uncounted_end};
 use crate::catalog::view::TenantView;
 use crate::client::handle::Handle;
 use crate::inbox::shard_request::{Portion, Scan, ShardAnswer, ShardRequest};
-use crate::routing::{Answer, ToNode};
+use crate::routing::{PeerAnswer, ToNode};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::REPORT_ROWS_MAX;
@@ -96,7 +96,7 @@ impl Handle {
 
     /// Has every node count its spool in the reports. Returns the nodes that have not done so.
     pub(crate) async fn fold_spools(&self, deadline: Instant) -> Vec<u64> {
-        let is_heard = |answer| matches!(answer, Answer::Heard).then_some(());
+        let is_heard = |answer| matches!(answer, PeerAnswer::Heard).then_some(());
         self.gather(ToNode::FoldSpool, is_heard, deadline).await.unreachable
     }
 

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::client::handle::Handle;
 use crate::decision_log::reading::WantedTraces;
 use crate::requests::{Found, Gathered};
-use crate::routing::{Answer, ToNode};
+use crate::routing::{PeerAnswer, ToNode};
 use crate::traces::{KeptTrace, TraceSummary, limit_export};
 use crate::types::error::Error;
 use crate::types::limits::GATHER_TIMEOUT;
@@ -36,7 +36,7 @@ impl Handle {
     /// Returns each node's newest traces of a tenant.
     pub async fn list_traces(&self, tenant: &TenantId, deadline: Instant) -> Gathered<Vec<TraceSummary>> {
         let is_visible = self.visibility(tenant, deadline).await;
-        let read = |answer| if let Answer::TraceSummaries(summaries) = answer { Some(summaries) } else { None };
+        let read = |answer| if let PeerAnswer::TraceSummaries(summaries) = answer { Some(summaries) } else { None };
         let mut gathered = self.gather(ToNode::ListTraces(tenant.clone()), read, deadline).await;
         gathered.answers.iter_mut().for_each(|(_, own)| own.retain(|trace| is_visible(&trace.customer, trace.at)));
         gathered
@@ -87,20 +87,25 @@ impl Handle {
     /// Returns the traces that the nodes have found, and the nodes that did not answer.
     async fn search_traces(&self, tenant: &TenantId, request: ToNode, deadline: Instant) -> (Vec<KeptTrace>, Vec<u64>) {
         let is_visible = self.visibility(tenant, deadline).await;
-        let read = |answer| if let Answer::Traces(traces) = answer { Some(traces) } else { None };
+        let read = |answer| if let PeerAnswer::Traces(traces) = answer { Some(traces) } else { None };
         let patience = SEARCH_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()) / 2);
         let Gathered { answers, unreachable } = self.gather_until(request, read, Instant::now() + patience).await;
         let traces = answers.into_iter().flat_map(|(_, traces)| traces);
         (traces.filter(|trace| is_visible(&trace.customer, trace.at)).collect(), unreachable)
     }
 
-    /// Returns the newest `most` traces of a tenant that this node keeps, newest first.
+    /// Returns the newest `limit` traces of a tenant that this node keeps, newest first.
     ///
     /// # Errors
     /// If reading them panicked.
-    pub async fn own_traces(&self, tenant: &TenantId, most: usize, deadline: Instant) -> Result<Vec<KeptTrace>, Error> {
+    pub async fn own_traces(
+        &self,
+        tenant: &TenantId,
+        limit: usize,
+        deadline: Instant,
+    ) -> Result<Vec<KeptTrace>, Error> {
         let is_visible = self.visibility(tenant, deadline).await;
-        let mut traces = self.local().read_traces(tenant, Vec::new(), None, most).await?;
+        let mut traces = self.local().read_traces(tenant, Vec::new(), None, limit).await?;
         traces.retain(|trace| is_visible(&trace.customer, trace.at));
         Ok(traces)
     }

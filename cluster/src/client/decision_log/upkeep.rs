@@ -18,7 +18,7 @@ use crate::decision_log::frame::frames;
 use crate::decision_log::reading::{Chunk, RecordFilter, StreamAnswer, StreamRead};
 use crate::decision_log::{DecisionLog, Stream};
 use crate::inbox::shard_request::ShardRequest;
-use crate::routing::{Answer, LeaderClient, ToNode, soon};
+use crate::routing::{LeaderClient, PeerAnswer, ToNode, soon};
 use crate::types::error::Error;
 use crate::types::limits::FIRST_SCRUB_S;
 
@@ -221,7 +221,8 @@ impl LeaderClient {
     /// Copies the streams that only `node` has. Returns false if it has used half of its time, and more is left.
     pub(crate) async fn inherit_log(&self, node: u64, deadline: Instant) -> Result<bool, Error> {
         let patience = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 2;
-        let Answer::UnreplicatedLog(streams) = self.call_node(node, ToNode::UnreplicatedLog, deadline).await? else {
+        let PeerAnswer::UnreplicatedLog(streams) = self.call_node(node, ToNode::UnreplicatedLog, deadline).await?
+        else {
             return Err(Error::Unknown);
         };
         let now = self.local.time().ok_or(Error::Unknown)?;
@@ -255,7 +256,7 @@ impl LeaderClient {
         let mut result = Ok(false);
         for node in nodes {
             match self.call_node(*node, request.clone(), soon()).await {
-                Ok(Answer::LogSegment(Some((from, bytes)))) => {
+                Ok(PeerAnswer::LogSegment(Some((from, bytes)))) => {
                     let stored = log.run_blocking(move |log| log.adopt(own, from, &bytes)).await?;
                     return stored.map(|()| true).map_err(|_| {
                         Error::unavailable(

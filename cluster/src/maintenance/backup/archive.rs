@@ -109,7 +109,7 @@ impl Writer {
 }
 
 /// One group's state in a backup.
-pub(super) struct Part {
+pub(super) struct GroupSnapshot {
     pub(crate) group: Group,
     pub(crate) position: Position,
     pub(crate) pieces: Vec<Vec<u8>>,
@@ -144,7 +144,7 @@ impl<R: Read> Reader<R> {
     }
 
     /// Returns the next group; `None` once the whole file is read and its checksum is verified.
-    pub(super) fn next(&mut self) -> Result<Option<Part>, ArchiveError> {
+    pub(super) fn next(&mut self) -> Result<Option<GroupSnapshot>, ArchiveError> {
         let Some(head) = next_block(&mut self.from, &mut self.hash)? else {
             let mut stated = [0; HASH_BYTES];
             if !read_whole(&mut self.from, &mut stated)? || stated != self.hash.digest128().to_le_bytes() {
@@ -161,7 +161,7 @@ impl<R: Read> Reader<R> {
             let piece = next_block(&mut self.from, &mut self.hash)?;
             pieces.push(piece.ok_or_else(|| corrupt("blocks of a shard or of the catalog are missing"))?);
         }
-        Ok(Some(Part { group, position, pieces }))
+        Ok(Some(GroupSnapshot { group, position, pieces }))
     }
 }
 

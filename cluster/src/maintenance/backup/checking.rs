@@ -15,7 +15,7 @@ use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::archive::{ArchiveError, Manifest, Part, Reader};
+use super::archive::{ArchiveError, GroupSnapshot, Manifest, Reader};
 use crate::catalog::state::MetaState;
 use crate::types::group::Group;
 use crate::types::limits::BACKUP_MERGES_MS;
@@ -103,8 +103,8 @@ impl Checker {
     }
 
     /// Decodes the next part, and checks its consistency with the earlier parts.
-    pub(super) fn take(&mut self, part: Part) -> Result<State, ArchiveError> {
-        let Part { group, position, pieces } = part;
+    pub(super) fn take(&mut self, part: GroupSnapshot) -> Result<State, ArchiveError> {
+        let GroupSnapshot { group, position, pieces } = part;
         let expected = match self.contents.groups.len() {
             0 => Group::Meta,
             number => Group::Shard(ShardId(u16::try_from(number - 1).unwrap_or(u16::MAX))),

@@ -182,14 +182,14 @@ mod tests {
     /// Replica 1 on node 1, and 2, 3, 4 joined as learners of the group's target; their replicas and nodes.
     fn roster() -> (Roster, Vec<u64>, Vec<u64>) {
         let mut roster = Roster::default();
-        let says = |disk| NodeInfo {
+        let node_info = |disk| NodeInfo {
             disk,
             boots: 1,
             peer_address: "a:1".to_owned(),
             http_address: "a:2".to_owned(),
             zone: String::new(),
         };
-        let enrolled: Vec<_> = (1..5).map(|disk| roster.enroll(&says(disk), 1, disk as u64).unwrap()).collect();
+        let enrolled: Vec<_> = (1..5).map(|disk| roster.enroll(&node_info(disk), 1, disk as u64).unwrap()).collect();
         let (nodes, replicas) = enrolled.into_iter().unzip();
         (roster, replicas, nodes)
     }

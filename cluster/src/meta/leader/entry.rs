@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::MetaLeader;
 use crate::catalog::command::{Command, MetaCommand, MetaOp, MetaOutcome};
 use crate::catalog::period_opening::to_open;
-use crate::meta::job::{Part, Space};
+use crate::meta::job::{CommandOrigin, Space};
 use crate::meta::membership_coordinator::PendingMembershipChange;
 use crate::ports::propose::Proposed;
 use crate::types::error::Error;
@@ -72,9 +72,9 @@ impl MetaLeader {
             }
             // Nothing else can be applied before it but who founds.
             let mut space = Space::new(ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX);
-            self.enqueue(MetaOp::Found(self.context.founding), Part::Own, now, leader, &mut space);
+            self.enqueue(MetaOp::Found(self.context.founding), CommandOrigin::Own, now, leader, &mut space);
             if let Some(op) = self.coordinator.own_enrollment(self.state.roster()) {
-                self.enqueue(op, Part::OwnStart, now, leader, &mut space);
+                self.enqueue(op, CommandOrigin::OwnStart, now, leader, &mut space);
             }
             return;
         }
@@ -159,7 +159,7 @@ impl MetaLeader {
         {
             // While the log takes nothing, reports are let go: the shards report again.
             if !is_quiet {
-                let part = Part::Settle(shard, reports.clone());
+                let part = CommandOrigin::Settle(shard, reports.clone());
                 self.enqueue(MetaOp::Settle { generation, shard, reports }, part, now, leader, space);
             }
         }
@@ -177,7 +177,7 @@ impl MetaLeader {
             }
         }
         if !open.is_empty() {
-            self.enqueue(MetaOp::Open(open), Part::Open { job: None }, now, leader, space);
+            self.enqueue(MetaOp::Open(open), CommandOrigin::Open { job: None }, now, leader, space);
         }
 
         if self.last_round.elapsed() >= Duration::from_millis(LEDGER_ROUND_MS) {
@@ -188,10 +188,10 @@ impl MetaLeader {
             let ended = accounts.any(|(_, account)| over(account.state(), account.span().until));
             drop(accounts);
             if ended && !is_quiet {
-                self.enqueue(MetaOp::EndPeriods, Part::Own, now, leader, space);
+                self.enqueue(MetaOp::EndPeriods, CommandOrigin::Own, now, leader, space);
             }
             if !is_quiet && self.state.ledger().needs_step(now) {
-                self.enqueue(MetaOp::Pace, Part::Own, now, leader, space);
+                self.enqueue(MetaOp::Pace, CommandOrigin::Own, now, leader, space);
             }
         }
     }
@@ -201,14 +201,14 @@ impl MetaLeader {
         let roster = Arc::clone(self.state.roster());
         let is_quiet = Instant::now() < self.quiet_until;
         if let Some(op) = self.coordinator.own_enrollment(&roster).filter(|_| !is_quiet) {
-            self.enqueue(op, Part::OwnStart, now, leader, space);
+            self.enqueue(op, CommandOrigin::OwnStart, now, leader, space);
         }
         while space.is_left()
             && let Some(commands) = self.coordinator.next_request(&roster)
         {
             let is_report = commands.iter().all(|(op, _)| matches!(op, MetaOp::Configured(_)));
             for (op, change) in commands {
-                self.enqueue(op, Part::Roster(change), now, leader, space);
+                self.enqueue(op, CommandOrigin::Roster(change), now, leader, space);
             }
             // Further commands wait for the next entry, because `roster` lacks this change. A target that is planned
             // without a node that has just joined would drop that node's replica.
@@ -218,12 +218,19 @@ impl MetaLeader {
         }
         if !is_quiet && space.is_left() {
             for op in self.coordinator.plan(&roster, Instant::now()) {
-                self.enqueue(op, Part::Roster(PendingMembershipChange::Own), now, leader, space);
+                self.enqueue(op, CommandOrigin::Roster(PendingMembershipChange::Own), now, leader, space);
             }
         }
     }
 
-    pub(super) fn enqueue(&mut self, op: MetaOp, part: Part, now: Timestamp, leader: Leader, space: &mut Space) {
+    pub(super) fn enqueue(
+        &mut self,
+        op: MetaOp,
+        part: CommandOrigin,
+        now: Timestamp,
+        leader: Leader,
+        space: &mut Space,
+    ) {
         let command = Arc::new(MetaCommand { now, leader, op });
         space.take(codec::encoded_len(&*command) + ENTRY_OVERHEAD_BYTES);
         self.in_flight.push((command, part));

@@ -21,7 +21,7 @@ use crate::catalog::period_opening::to_open;
 use crate::catalog::state::touched_offers;
 use crate::inbox::meta::Admitted;
 use crate::inbox::meta_request::{LedgerRow, MetaAnswer, MetaRequest};
-use crate::meta::job::{Acknowledgment, Duties, Job, Part, Space};
+use crate::meta::job::{Acknowledgment, CommandOrigin, Duties, Job, Space};
 use crate::meta::membership_coordinator::Queued;
 use crate::requests::{Changed, Spending};
 use crate::types::error::Error;
@@ -98,9 +98,9 @@ impl MetaLeader {
 
             let Some((index, command)) = job.todo.pop_front() else { return false };
             let tried = &mut self.tried;
-            let begun = self.context.clock.thread_time();
+            let started = self.context.clock.thread_time();
             let result = catch_unwind(AssertUnwindSafe(|| tried.apply(revision, &command)));
-            space.time = space.time.saturating_sub(self.charge(&command, begun));
+            space.time = space.time.saturating_sub(self.charge(&command, started));
 
             let job = self.jobs.get_mut(&id).expect("it was found above");
             match result {
@@ -126,9 +126,15 @@ impl MetaLeader {
                     }
 
                     let open = self.accounts_of(&command, &changed.effect, now);
-                    self.enqueue(MetaOp::Change(command), Part::Change { job: id, index }, now, leader, space);
+                    self.enqueue(MetaOp::Change(command), CommandOrigin::Change { job: id, index }, now, leader, space);
                     for open in open.chunks(ESCROW_MESSAGES_MAX) {
-                        self.enqueue(MetaOp::Open(open.to_vec()), Part::Open { job: Some(id) }, now, leader, space);
+                        self.enqueue(
+                            MetaOp::Open(open.to_vec()),
+                            CommandOrigin::Open { job: Some(id) },
+                            now,
+                            leader,
+                            space,
+                        );
                     }
                 }
             }
@@ -287,9 +293,9 @@ impl MetaLeader {
         .collect()
     }
 
-    pub(super) fn handle_outcome(&mut self, part: Part, outcome: MetaOutcome, revision: Revision) {
+    pub(super) fn handle_outcome(&mut self, part: CommandOrigin, outcome: MetaOutcome, revision: Revision) {
         match (part, outcome) {
-            (Part::Change { job, index }, MetaOutcome::Changed(change)) => {
+            (CommandOrigin::Change { job, index }, MetaOutcome::Changed(change)) => {
                 let Some(job) = self.jobs.get_mut(&job) else { return };
                 job.duties.revision = job.duties.revision.max(revision);
                 job.duties.notices.extend(change.notices);
@@ -298,33 +304,48 @@ impl MetaLeader {
                 let change = change.changed;
                 job.answers[index] = Some(Ok(Changed { revision, id, change, over_by: 0 }));
             }
-            (part @ Part::Change { .. }, MetaOutcome::Refused(refusal)) => self.fail(part, &Error::Refused(refusal)),
-            (part @ Part::Change { .. }, _) => self.fail(part, &Error::Unknown),
-            (Part::Open { job: Some(job) }, MetaOutcome::Notices(notices)) => match self.jobs.get_mut(&job) {
+            (part @ CommandOrigin::Change { .. }, MetaOutcome::Refused(refusal)) => {
+                self.fail(part, &Error::Refused(refusal))
+            }
+            (part @ CommandOrigin::Change { .. }, _) => self.fail(part, &Error::Unknown),
+            (CommandOrigin::Open { job: Some(job) }, MetaOutcome::Notices(notices)) => match self.jobs.get_mut(&job) {
                 Some(job) => job.duties.notices.extend(notices),
                 None => self.tell(notices, None),
             },
-            (Part::Roster(change), outcome) => self.coordinator.handle_outcome(change, outcome),
-            (Part::OwnStart, MetaOutcome::Barred(words)) => self.coordinator.barred(&words),
-            (Part::Settle(shard, reports), MetaOutcome::Notices(notices)) => self.tell(notices, Some((shard, reports))),
-            (Part::Open { job: None } | Part::Own | Part::OwnStart, MetaOutcome::Notices(notices)) => {
-                self.tell(notices, None)
+            (CommandOrigin::Roster(change), outcome) => self.coordinator.handle_outcome(change, outcome),
+            (CommandOrigin::OwnStart, MetaOutcome::Barred(reason)) => self.coordinator.barred(&reason),
+            (CommandOrigin::Settle(shard, reports), MetaOutcome::Notices(notices)) => {
+                self.tell(notices, Some((shard, reports)))
             }
-            (Part::Open { .. } | Part::Settle(..) | Part::Own | Part::OwnStart, _) => {}
+            (
+                CommandOrigin::Open { job: None } | CommandOrigin::Own | CommandOrigin::OwnStart,
+                MetaOutcome::Notices(notices),
+            ) => self.tell(notices, None),
+            (
+                CommandOrigin::Open { .. } | CommandOrigin::Settle(..) | CommandOrigin::Own | CommandOrigin::OwnStart,
+                _,
+            ) => {}
         }
     }
 
     /// Requeues a command that the log did not accept.
-    pub(super) fn retry(&mut self, command: &MetaCommand, part: Part) {
+    pub(super) fn retry(&mut self, command: &MetaCommand, part: CommandOrigin) {
         let op = &command.op;
         let (command, id, index) = match (op, part) {
-            (MetaOp::Change(command), Part::Change { job, index }) => (command, job, index),
-            (_, Part::Roster(change)) => {
+            (MetaOp::Change(command), CommandOrigin::Change { job, index }) => (command, job, index),
+            (_, CommandOrigin::Roster(change)) => {
                 change.fail(&Error::no_leader("the catalog"));
                 return;
             }
             // Shards report again, periods fall due again, and so does this node's own start.
-            (_, Part::Change { .. } | Part::Open { .. } | Part::Settle(..) | Part::Own | Part::OwnStart) => return,
+            (
+                _,
+                CommandOrigin::Change { .. }
+                | CommandOrigin::Open { .. }
+                | CommandOrigin::Settle(..)
+                | CommandOrigin::Own
+                | CommandOrigin::OwnStart,
+            ) => return,
         };
 
         let Some(job) = self.jobs.get_mut(&id) else { return };
@@ -344,20 +365,20 @@ impl MetaLeader {
         }
     }
 
-    pub(super) fn fail_all(&mut self, parts: Vec<(Command, Part)>, error: &Error) {
+    pub(super) fn fail_all(&mut self, parts: Vec<(Command, CommandOrigin)>, error: &Error) {
         parts.into_iter().for_each(|(_, part)| self.fail(part, error));
     }
 
     /// Gives `error` to the caller that waits for a command, if there is such a caller.
-    fn fail(&mut self, part: Part, error: &Error) {
+    fn fail(&mut self, part: CommandOrigin, error: &Error) {
         match part {
-            Part::Change { job, index } => {
+            CommandOrigin::Change { job, index } => {
                 if let Some(job) = self.jobs.get_mut(&job) {
                     job.answers[index] = Some(Err(error.clone()));
                 }
             }
-            Part::Roster(change) => change.fail(error),
-            Part::Open { .. } | Part::Settle(..) | Part::Own | Part::OwnStart => {}
+            CommandOrigin::Roster(change) => change.fail(error),
+            CommandOrigin::Open { .. } | CommandOrigin::Settle(..) | CommandOrigin::Own | CommandOrigin::OwnStart => {}
         }
     }
 }

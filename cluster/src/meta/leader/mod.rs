@@ -30,7 +30,7 @@ use crate::inbox::background::Background;
 use crate::inbox::meta::{Admitted, MetaInbox};
 use crate::inbox::shard::ShardInbox;
 use crate::lease::{Clocks, LeaseHolder};
-use crate::meta::job::{Job, Part, notices_of};
+use crate::meta::job::{CommandOrigin, Job, notices_of};
 use crate::meta::lease_granter::{LeaseGranter, Leases};
 use crate::meta::membership_coordinator::{MembershipCoordinator, Whereabouts};
 use crate::ports::clock::Clock;
@@ -73,7 +73,7 @@ pub(crate) struct MetaLeader {
     /// The log index expected for the entry in flight; 0 if the tentative catalog is stale.
     tried_for: u64,
     leader: Option<Leader>,
-    in_flight: Vec<(Command, Part)>,
+    in_flight: Vec<(Command, CommandOrigin)>,
     jobs: BTreeMap<u64, Job>,
     /// The jobs with unproposed commands that consist only of emergency exclusions. They go first.
     urgent: VecDeque<u64>,
@@ -142,9 +142,9 @@ impl MetaLeader {
         let mut outcomes = Vec::with_capacity(commands.len());
         let mut violations = Vec::new();
         for command in commands {
-            let begun = self.context.clock.thread_time();
+            let started = self.context.clock.thread_time();
             let outcome = self.state.apply_checked(position, command, &mut violations);
-            self.note(command, &outcome, begun);
+            self.note(command, &outcome, started);
             if self.leader.is_some() {
                 self.unheard.extend(notices_of(&outcome).iter().map(|(_, message)| message.account));
             }
@@ -254,10 +254,10 @@ impl MetaLeader {
         self.compiler.finish(compiled);
     }
 
-    /// Charges the processor time since `begun` to the throttle of the tenant's edits, and returns that time.
-    fn charge(&self, command: &catalog::Command, begun: Duration) -> Duration {
+    /// Charges the processor time since `started` to the throttle of the tenant's edits, and returns that time.
+    fn charge(&self, command: &catalog::Command, started: Duration) -> Duration {
         let tenant = &command.tenant;
-        let time = self.context.clock.thread_time().saturating_sub(begun);
+        let time = self.context.clock.thread_time().saturating_sub(started);
         if time >= ENTRY_CHECK_TIME && self.state.number(tenant).is_some() {
             self.context.background.throttle(tenant).charge_edit(time);
         }
@@ -305,12 +305,12 @@ impl MetaLeader {
         wall.max(self.state.log_time())
     }
 
-    /// Updates the caches, pending compiles and budget periods after a command. `begun` is its start in thread time.
-    fn note(&mut self, command: &MetaCommand, outcome: &MetaOutcome, begun: Duration) {
+    /// Updates the caches, pending compiles and budget periods after a command. `started` is its start in thread time.
+    fn note(&mut self, command: &MetaCommand, outcome: &MetaOutcome, started: Duration) {
         match (&command.op, outcome) {
             (MetaOp::Change(edit), MetaOutcome::Changed(change)) => {
                 let tenant = &edit.tenant;
-                self.charge(edit, begun);
+                self.charge(edit, started);
                 self.spending.remove(tenant);
                 let exclusion =
                     (exclusion_patch(edit).is_some() || change.changed.excludes).then(|| self.state.revision());

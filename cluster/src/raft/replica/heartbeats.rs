@@ -14,7 +14,7 @@ use super::{Replica, Running, is_only_member};
 impl Replica {
     /// Records that a message from the leader arrived at `at`. The election timeout starts no earlier than that.
     pub(in crate::raft) fn note_leader(&self, at: Instant) {
-        *self.heard.lock().expect("no holder panics") = Some(at);
+        *self.last_contact.lock().expect("no holder panics") = Some(at);
     }
 
     /// Sends heartbeats, and turns openraft's ticks on and off. Never returns.
@@ -42,9 +42,9 @@ impl Replica {
                 )
             };
 
-            let heard = *self.heard.lock().expect("no holder panics");
+            let last_contact = *self.last_contact.lock().expect("no holder panics");
             // The only voter elects itself on a tick, even while a leader that has lost its vote sends heartbeats.
-            let needs_ticks = !is_leader && (is_only_voter || heard.is_none_or(|at| at.elapsed() >= patience));
+            let needs_ticks = !is_leader && (is_only_voter || last_contact.is_none_or(|at| at.elapsed() >= patience));
             // A node that cannot write does not stand for election.
             let needs_ticks = needs_ticks && !self.ports.log.is_full();
             if std::mem::replace(&mut ticks, needs_ticks) != needs_ticks {

@@ -127,7 +127,7 @@ pub(crate) struct Replica {
     /// leader's read lease, which openraft forgets on a restart. A leadership transfer is still accepted.
     pub(super) silent_until: Instant,
     /// Arrival time of the last message from the replica's leader.
-    heard: Mutex<Option<Instant>>,
+    last_contact: Mutex<Option<Instant>>,
     pub(super) receiving: AsyncMutex<Option<Receiving>>,
     /// True during a leadership transfer, when another replica may lead before this one's read lease expires.
     pub(super) is_leaving: AtomicBool,
@@ -217,7 +217,7 @@ impl Replica {
             applied: Arc::default(),
             marks: Arc::default(),
             leader: watch::Sender::new(None),
-            heard: Mutex::default(),
+            last_contact: Mutex::default(),
             receiving: AsyncMutex::default(),
             is_leaving: AtomicBool::new(false),
             purge_asked: AtomicU64::new(0),

@@ -11,7 +11,7 @@ use super::super::members::StepError;
 use super::super::parts::Fragments;
 use super::super::stored::{VoteBytes, encode_meta};
 use super::super::types::{LogId, SnapshotMeta, Vote, leader_id};
-use super::super::wire::{Ballot, Part};
+use super::super::wire::{Ballot, SnapshotPart};
 use super::super::{RaftAnswer, RaftMessage, ReplicaNode, Step};
 use super::fixture::{Group, Host};
 use crate::ports::entropy::Entropy;
@@ -427,7 +427,7 @@ async fn parts_of_two_snapshots_are_never_mixed() {
         let vote = VoteBytes::from(&Vote { leader_id: leader, committed: true });
         move |number, is_last| {
             let fragments = Fragments { list: vec![vec![7; 16]], is_cut: false, is_last };
-            RaftMessage::Snapshot(Part { vote, meta: encode_meta(&meta), number, fragments })
+            RaftMessage::Snapshot(SnapshotPart { vote, meta: encode_meta(&meta), number, fragments })
         }
     };
     let old = from(5, 100);

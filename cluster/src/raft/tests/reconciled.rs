@@ -25,7 +25,7 @@ struct Driven {
     acknowledged: VecDeque<i64>,
 }
 
-fn says(disk: u128) -> NodeInfo {
+fn node_info(disk: u128) -> NodeInfo {
     let peer_address = "a:1".to_owned();
     let http_address = "a:2".to_owned();
     NodeInfo { disk, boots: 1, peer_address, http_address, zone: String::new() }
@@ -43,7 +43,7 @@ impl Driven {
             mark: 0,
             acknowledged: VecDeque::new(),
         };
-        driven.change(|roster, entry| roster.enroll(&says(1), 1, entry).map(drop));
+        driven.change(|roster, entry| roster.enroll(&node_info(1), 1, entry).map(drop));
         driven.drive(1, OwnStart { disk: 1, boots: 1 });
         driven
     }
@@ -59,7 +59,7 @@ impl Driven {
     async fn join(&mut self, disk: u128) -> u64 {
         let mut enrolled = (0, 0);
         self.change(|roster, entry| {
-            enrolled = roster.enroll(&says(disk), 1, entry)?;
+            enrolled = roster.enroll(&node_info(disk), 1, entry)?;
             Ok(())
         });
         self.host().await;
@@ -221,7 +221,7 @@ async fn a_roster_that_does_not_know_of_this_start_moves_nothing() {
     driven.join(2).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(driven.fixture.replica(1).members().unwrap().nodes.len(), 1, "the roster may be of an earlier time");
-    driven.change(|roster, entry| roster.enroll(&NodeInfo { boots: 2, ..says(1) }, 1, entry).map(drop));
+    driven.change(|roster, entry| roster.enroll(&NodeInfo { boots: 2, ..node_info(1) }, 1, entry).map(drop));
     driven.reconcile_group().await;
     assert_eq!(driven.fixture.replica(1).members().unwrap().nodes.len(), 2);
 }

@@ -7,7 +7,7 @@ use super::golden;
 use crate::fuzz::{read_beginnings, reads};
 use crate::membership::{joining, peer_admission};
 use crate::routing::CallResult;
-use crate::routing::message::{Answer, Message, decode_answer, encode_answer};
+use crate::routing::message::{Message, PeerAnswer, decode_answer, encode_answer};
 use crate::types::error::Error;
 
 proffer_fuzz::targets!(messages, answers, damaged, hellos);
@@ -24,7 +24,7 @@ fn messages(bytes: &[u8]) {
 /// As an answer: an error tells no more on its way back than it told here.
 fn answers(bytes: &[u8]) {
     let _ = decode_answer(bytes);
-    read_beginnings::<Result<Answer, Error>>(bytes, |answer| {
+    read_beginnings::<Result<PeerAnswer, Error>>(bytes, |answer| {
         let failed = answer.as_ref().err().cloned();
         let again = decode_answer(&encode_answer(answer));
         assert_eq!(again.err().map(|error| error.to_string()), failed.map(|error| error.to_string()));
@@ -41,7 +41,7 @@ fn damaged(bytes: &[u8]) {
     drop(reads::<Message>(&message));
     let mut answer = encode(&answers[choices.below(answers.len())]);
     choices.damage(&mut answer);
-    if let Some(Ok(answer)) = reads::<Result<Answer, Error>>(&answer) {
+    if let Some(Ok(answer)) = reads::<Result<PeerAnswer, Error>>(&answer) {
         drop(CallResult::try_from(answer));
     }
 }

@@ -83,7 +83,7 @@ impl ShardLeader {
         let caller = Caller { trust: pending.request.trust(), ..Caller::default() };
         let mut command = ShardCommand { now: self.log_time(), leader, revision, op, caller };
 
-        let begun = Instant::now();
+        let started = Instant::now();
         let ran = self.apply_speculatively(&mut command, leader);
         let command = Arc::new(command);
 
@@ -91,7 +91,7 @@ impl ShardLeader {
             Err(error) => self.answer(pending, Err(error)),
             Ok((_, Outcome::Refused(refusal))) => self.reconsider(rewind(pending, &command), refusal),
             Ok((sequence, expected)) => {
-                self.overlay_time += begun.elapsed();
+                self.overlay_time += started.elapsed();
                 if let Some(last) = self.queued.back_mut() {
                     last.joined = joins;
                 }

@@ -63,19 +63,19 @@ struct Entry {
 
 /// The index of one group's entries.
 #[derive(Debug, Default)]
-pub(super) struct Group {
+pub(super) struct GroupIndex {
     pub(super) bounds: Bounds,
     // The entries up to `next`, which of a sound log are those from `first` on.
     entries: VecDeque<Entry>,
     through: u64,
     pub(super) state: Option<Vec<u8>>,
     // Entries whose bytes are rotten; purging, truncating or destroying makes up for it.
-    rotten: BTreeMap<u64, Corruption>,
-    state_rotten: Option<Corruption>,
-    checkpoint_rotten: Option<Corruption>,
+    corrupt_entries: BTreeMap<u64, Corruption>,
+    state_corruption: Option<Corruption>,
+    checkpoint_corruption: Option<Corruption>,
 }
 
-impl Group {
+impl GroupIndex {
     fn live_from(&self) -> u64 {
         self.bounds.next.unwrap_or(0) - self.entries.len() as u64
     }
@@ -90,7 +90,7 @@ impl Group {
         while !self.entries.is_empty() && self.live_from() < self.bounds.first {
             self.entries.pop_front();
         }
-        self.rotten.retain(|index, _| (self.bounds.first..next).contains(index));
+        self.corrupt_entries.retain(|index, _| (self.bounds.first..next).contains(index));
     }
 
     /// Returns the location of the entry at `index`, if the group holds it.
@@ -114,8 +114,9 @@ impl Group {
     }
 
     pub(super) fn is_corrupt(&self) -> bool {
-        let rotten = !self.rotten.is_empty() || self.state_rotten.is_some() || self.checkpoint_rotten.is_some();
-        rotten || self.misses_entries()
+        let is_damaged =
+            !self.corrupt_entries.is_empty() || self.state_corruption.is_some() || self.checkpoint_corruption.is_some();
+        is_damaged || self.misses_entries()
     }
 
     fn misses_entries(&self) -> bool {
@@ -126,7 +127,7 @@ impl Group {
 /// The index of all groups in the log.
 #[derive(Debug, Default)]
 pub(super) struct Index {
-    pub(super) groups: BTreeMap<GroupId, Group>,
+    pub(super) groups: BTreeMap<GroupId, GroupIndex>,
 }
 
 impl Index {
@@ -140,7 +141,7 @@ impl Index {
     pub(super) fn set_state(&mut self, group: GroupId, state: Vec<u8>) {
         let entry = self.groups.entry(group).or_default();
         entry.state = Some(state);
-        entry.state_rotten = None;
+        entry.state_corruption = None;
     }
 
     pub(super) fn truncate(&mut self, group: GroupId, from: u64) -> Result<(), LogError> {
@@ -178,25 +179,25 @@ impl Index {
         corruption: Corruption,
     ) -> Result<(), LogError> {
         self.append(group, index, place)?;
-        self.groups.entry(group).or_default().rotten.insert(index, corruption);
+        self.groups.entry(group).or_default().corrupt_entries.insert(index, corruption);
         Ok(())
     }
 
     pub(super) fn note_rotten_state(&mut self, group: GroupId, corruption: Corruption) {
-        self.groups.entry(group).or_default().state_rotten = Some(corruption);
+        self.groups.entry(group).or_default().state_corruption = Some(corruption);
     }
 
     /// Records that a group's checkpoint is corrupt, which leaves its bounds unknown.
     pub(super) fn note_rotten_checkpoint(&mut self, group: GroupId, corruption: Corruption) {
-        self.groups.entry(group).or_default().checkpoint_rotten = Some(corruption);
+        self.groups.entry(group).or_default().checkpoint_corruption = Some(corruption);
     }
 
     /// Returns every corruption that affects live data, including missing entries.
     pub(super) fn corruptions(&self) -> Vec<Corruption> {
         let mut all = Vec::new();
         for (id, group) in &self.groups {
-            all.extend(group.rotten.values().cloned());
-            all.extend(group.state_rotten.iter().chain(&group.checkpoint_rotten).cloned());
+            all.extend(group.corrupt_entries.values().cloned());
+            all.extend(group.state_corruption.iter().chain(&group.checkpoint_corruption).cloned());
             if group.misses_entries() {
                 let what = format!("entries {} to {} are missing", group.bounds.first, group.live_from() - 1);
                 let segment = group.oldest_segment().unwrap_or(0);
@@ -208,7 +209,7 @@ impl Index {
 
     /// Returns the oldest segment that holds an entry of any group.
     pub(super) fn oldest_segment(&self) -> Option<u64> {
-        self.groups.values().filter_map(Group::oldest_segment).min()
+        self.groups.values().filter_map(GroupIndex::oldest_segment).min()
     }
 
     pub(super) fn corrupt_groups(&self) -> BTreeSet<GroupId> {
@@ -223,7 +224,7 @@ impl Index {
             Some(known) => known.bounds == Bounds { first, next } && known.state == state,
             None => {
                 let bounds = Bounds { first, next };
-                self.groups.insert(id, Group { bounds, state, ..Group::default() });
+                self.groups.insert(id, GroupIndex { bounds, state, ..GroupIndex::default() });
                 next.is_none_or(|next| next >= first)
             }
         }
@@ -238,7 +239,7 @@ pub(super) struct Checkpoint {
 }
 
 impl Checkpoint {
-    pub(super) fn of(group: &Group) -> Vec<u8> {
+    pub(super) fn of(group: &GroupIndex) -> Vec<u8> {
         codec::encode(&Checkpoint { next: group.bounds.next, state: group.state.clone() })
     }
 
@@ -267,7 +268,11 @@ mod tests {
 
     #[test]
     fn golden_bytes_of_a_checkpoint() {
-        let group = Group { bounds: Bounds { first: 1, next: Some(300) }, state: Some(vec![7, 8]), ..Group::default() };
+        let group = GroupIndex {
+            bounds: Bounds { first: 1, next: Some(300) },
+            state: Some(vec![7, 8]),
+            ..GroupIndex::default()
+        };
         let bytes = Checkpoint::of(&group);
         assert_eq!(bytes, [1, 251, 44, 1, 1, 2, 7, 8]);
         assert_eq!(Checkpoint::read(&bytes).unwrap(), Checkpoint { next: Some(300), state: Some(vec![7, 8]) });

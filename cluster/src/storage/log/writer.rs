@@ -244,7 +244,7 @@ impl Writer {
         let name = segment_name(self.active.segment);
         let bytes = std::mem::take(&mut batch.bytes);
         let calls = if is_synced { vec![append_padded(&name, bytes), sync(&name)] } else { vec![append(&name, bytes)] };
-        let begun = Instant::now();
+        let started = Instant::now();
         if let Err(Failure { step, error }) = self.attempt(calls).await {
             let waiting: Vec<_> = batch.done.into_iter().map(|(done, _room)| done).collect();
             if step > 0 || !is_full(&error) {
@@ -267,7 +267,7 @@ impl Writer {
             self.active.synced = self.active.len;
             self.active.marked = false;
         }
-        self.publish(batch.changes, written, is_synced.then(|| begun.elapsed()));
+        self.publish(batch.changes, written, is_synced.then(|| started.elapsed()));
 
         for (done, _room) in batch.done {
             answer(done, Ok(()));

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::catalog::roster::NodeInfo;
-use crate::catalog::roster::tests::{as_meant, founded, says};
+use crate::catalog::roster::tests::{as_meant, founded, node_info};
 use crate::ports::entropy::Entropy;
 use crate::ports::testing::SeededEntropy;
 
@@ -29,7 +29,7 @@ impl Fixture {
     fn join(&mut self, disk: u128) -> u64 {
         self.index += 1;
         let zone = if self.zones == 1 { String::new() } else { format!("z{}", disk % self.zones) };
-        let info = NodeInfo { zone, ..says(disk, 1) };
+        let info = NodeInfo { zone, ..node_info(disk, 1) };
         self.roster.enroll(&info, 0, self.index).unwrap().0
     }
 
@@ -154,15 +154,15 @@ fn a_cluster_grows_from_one_node_to_five_drains_two_and_removes_them() {
     }
     let five = fixture.nodes();
     for node in &five[3..] {
-        let words = check_drain(&fixture.roster, *node, &BTreeSet::new()).unwrap();
-        assert!(words.contains("replicas"), "{words}");
+        let message = check_drain(&fixture.roster, *node, &BTreeSet::new()).unwrap();
+        assert!(message.contains("replicas"), "{message}");
         fixture.stand(*node, NodeStanding::Draining);
     }
     fixture.finish_moves();
     for node in &five[3..] {
         assert_eq!(fixture.roster.replicas_of(*node).count(), 1, "of the catalog");
-        let words = check_removal(&fixture.roster, *node, &BTreeSet::new(), false).unwrap();
-        assert!(words.contains("0 replicas"), "{words}");
+        let message = check_removal(&fixture.roster, *node, &BTreeSet::new(), false).unwrap();
+        assert!(message.contains("0 replicas"), "{message}");
         fixture.stand(*node, NodeStanding::Removing);
     }
     fixture.finish_moves();
@@ -178,8 +178,8 @@ fn with_nowhere_to_go_a_drained_node_keeps_its_replicas_and_leads_nothing() {
             fixture.join(disk);
         }
         fixture.finish_moves();
-        let words = check_drain(&fixture.roster, 1, &BTreeSet::new()).unwrap();
-        assert!(words.contains("nowhere"), "{words}");
+        let message = check_drain(&fixture.roster, 1, &BTreeSet::new()).unwrap();
+        assert!(message.contains("nowhere"), "{message}");
         fixture.stand(1, NodeStanding::Draining);
         fixture.finish_moves();
         assert_eq!(fixture.roster.replicas_of(1).count(), 9);
@@ -210,8 +210,8 @@ fn a_node_that_keeps_its_replicas_because_others_are_drained_too_can_be_removed(
         fixture.finish_moves();
     }
     assert!(holds(&fixture, kept), "there are two others that are up, and three replicas");
-    let words = check_removal(&fixture.roster, kept, &nobody, false).unwrap();
-    assert!(words.contains("1 replicas"), "{words}");
+    let message = check_removal(&fixture.roster, kept, &nobody, false).unwrap();
+    assert!(message.contains("1 replicas"), "{message}");
     fixture.stand(kept, NodeStanding::Removing);
     fixture.finish_moves();
     assert!(!fixture.nodes().contains(&kept) && holds(&fixture, empty), "{:?}", fixture.nodes());
@@ -262,7 +262,7 @@ fn only_a_new_node_at_a_dead_members_address_replaces_it_and_only_with_a_majorit
     let two = fixture.join(2);
     let three = fixture.join(3);
     fixture.finish_moves();
-    let at_address_of_three = |disk, boots| NodeInfo { disk, boots, ..says(3, 1) };
+    let at_address_of_three = |disk, boots| NodeInfo { disk, boots, ..node_info(3, 1) };
     let mut swapped = fixture.roster.clone();
     swapped.enroll(&at_address_of_three(2, 2), 0, 900).unwrap();
     assert_eq!(replaceable(&swapped, &[three].into()), None, "members that trade addresses replace nobody");
@@ -280,7 +280,7 @@ fn only_a_new_node_at_a_dead_members_address_replaces_it_and_only_with_a_majorit
     {
         assert_eq!(replaceable(&roster, &gone.iter().copied().collect()), expected, "{gone:?}");
     }
-    for restarted in [says(3, 2), says(4, 2)] {
+    for restarted in [node_info(3, 2), node_info(4, 2)] {
         let mut roster = roster.clone();
         roster.enroll(&restarted, 0, 901).unwrap();
         assert_eq!(replaceable(&roster, &[three].into()), None, "after {restarted:?}");

@@ -9,7 +9,7 @@ use crate::storage::identity::{FIRST_REPLICA, FOUNDER};
 use crate::types::limits::REMOVED_NODES_MAX;
 
 /// Returns the description that a node on this disk gives at this start.
-pub(in crate::catalog) fn says(disk: u128, boots: u64) -> NodeInfo {
+pub(in crate::catalog) fn node_info(disk: u128, boots: u64) -> NodeInfo {
     let peer_address = format!("n{disk}:7000");
     let http_address = format!("n{disk}:8000");
     NodeInfo { disk, boots, peer_address, http_address, zone: String::new() }
@@ -18,7 +18,7 @@ pub(in crate::catalog) fn says(disk: u128, boots: u64) -> NodeInfo {
 /// A roster of a node, found in entry 2.
 pub(in crate::catalog) fn founded(shards: u16) -> Roster {
     let mut roster = Roster::default();
-    assert_eq!(roster.enroll(&says(101, 1), shards, 2), Ok((1, 1)));
+    assert_eq!(roster.enroll(&node_info(101, 1), shards, 2), Ok((1, 1)));
     roster
 }
 
@@ -42,14 +42,14 @@ fn the_first_node_founds_with_a_replica_of_each_group() {
     assert_eq!(roster.replica_on(Group::Shard(ShardId(2)), 1), Some(4));
     assert_eq!(roster.group(SHARD).unwrap().now.voters, set([2]));
     assert_eq!(roster.group(SHARD).unwrap().leader, Some(1));
-    assert!(Roster::default().enroll(&says(1, 1), 0, 1).unwrap_err().contains("not been created"));
+    assert!(Roster::default().enroll(&node_info(1, 1), 0, 1).unwrap_err().contains("not been created"));
 }
 
 #[test]
 fn a_later_node_gets_the_next_number_and_a_learner_of_the_catalog() {
     let mut roster = founded(3);
-    assert_eq!(roster.enroll(&says(102, 1), 3, 9), Ok((2, 9 * 65_536)));
-    assert_eq!(roster.enroll(&says(103, 1), 3, 9), Ok((3, 9 * 65_536 + 1)));
+    assert_eq!(roster.enroll(&node_info(102, 1), 3, 9), Ok((2, 9 * 65_536)));
+    assert_eq!(roster.enroll(&node_info(103, 1), 3, 9), Ok((3, 9 * 65_536 + 1)));
     let target = roster.group(Group::Meta).unwrap().target.clone().unwrap();
     assert_eq!((target.voters, target.learners), (set([1]), set([9 * 65_536, 9 * 65_536 + 1])));
     assert!(!roster.has_left(9 * 65_536 + 1) && roster.has_left(8 * 65_536) && !roster.has_left(9 * 65_536 + 4));
@@ -60,7 +60,7 @@ fn a_removed_nodes_number_is_never_used_again() {
     let mut roster = founded(1);
     for number in 2..REMOVED_NODES_MAX as u64 + 10 {
         let index = 10 * number;
-        assert_eq!(roster.enroll(&says(u128::from(number) + 200, 1), 1, index).unwrap().0, number);
+        assert_eq!(roster.enroll(&node_info(u128::from(number) + 200, 1), 1, index).unwrap().0, number);
         roster.set_standing(number, NodeStanding::Removing).unwrap();
         roster.retarget(Group::Meta, &set([FOUNDER]), &set([]), (None, false), index + 1).unwrap();
         roster.configure(&as_meant(&roster, Group::Meta, index + 2)).unwrap();
@@ -75,44 +75,44 @@ fn numbers_skip_those_that_a_lost_log_may_have_given() {
     roster
         .begin_alone(&SurvivingReplica { node: FOUNDER, found, by: String::new() }, Timestamp(0), Revision(5))
         .unwrap();
-    assert_eq!(roster.enroll(&says(102, 1), 1, 6).unwrap().0, 1_001);
+    assert_eq!(roster.enroll(&node_info(102, 1), 1, 6).unwrap().0, 1_001);
 }
 
 #[test]
 fn a_disk_is_the_same_node_while_its_starts_count_up() {
     let mut roster = founded(1);
-    let joined = roster.enroll(&says(102, 3), 1, 5);
+    let joined = roster.enroll(&node_info(102, 3), 1, 5);
     let before = roster.clone();
-    assert_eq!(roster.enroll(&says(102, 3), 1, 6), joined);
-    assert_eq!(roster, before, "said twice");
-    let moved = NodeInfo { peer_address: "elsewhere:7000".to_owned(), zone: "z".to_owned(), ..says(102, 4) };
+    assert_eq!(roster.enroll(&node_info(102, 3), 1, 6), joined);
+    assert_eq!(roster, before, "repeated");
+    let moved = NodeInfo { peer_address: "elsewhere:7000".to_owned(), zone: "z".to_owned(), ..node_info(102, 4) };
     assert_eq!(roster.enroll(&moved, 1, 7), joined);
     assert_eq!(roster.node(joined.clone().unwrap().0).unwrap().info, moved);
     assert!(roster.knows_start(102, 4) && !roster.knows_start(102, 3));
-    assert!(roster.enroll(&says(102, 3), 1, 8).unwrap_err().contains("older copy"));
-    assert!(roster.enroll(&says(102, 4), 1, 8).unwrap_err().contains("copied"));
+    assert!(roster.enroll(&node_info(102, 3), 1, 8).unwrap_err().contains("older copy"));
+    assert!(roster.enroll(&node_info(102, 4), 1, 8).unwrap_err().contains("copied"));
 }
 
 #[test]
 fn addresses_that_are_none_are_barred() {
     let mut roster = founded(1);
     for wrong in ["", "nowhere", ":1", "a:0", "a:70000", "a b:1", &format!("{}:1", "a".repeat(255))] {
-        let info = NodeInfo { peer_address: wrong.to_owned(), ..says(7, 1) };
+        let info = NodeInfo { peer_address: wrong.to_owned(), ..node_info(7, 1) };
         assert!(roster.enroll(&info, 1, 9).unwrap_err().contains("peer address"), "{wrong}");
-        let info = NodeInfo { http_address: wrong.to_owned(), ..says(7, 1) };
+        let info = NodeInfo { http_address: wrong.to_owned(), ..node_info(7, 1) };
         assert!(roster.enroll(&info, 1, 9).unwrap_err().contains("http address"), "{wrong}");
     }
-    let info = NodeInfo { zone: "a\nb".to_owned(), ..says(7, 1) };
+    let info = NodeInfo { zone: "a\nb".to_owned(), ..node_info(7, 1) };
     assert!(roster.enroll(&info, 1, 9).unwrap_err().contains("zone"));
     assert_eq!(roster, founded(1));
-    let alone = NodeInfo { peer_address: String::new(), http_address: String::new(), ..says(101, 2) };
+    let alone = NodeInfo { peer_address: String::new(), http_address: String::new(), ..node_info(101, 2) };
     assert_eq!(roster.enroll(&alone, 1, 9), Ok((1, 1)), "one that is alone need not be reached");
 }
 
 #[test]
 fn a_target_places_replicas_and_the_leaders_report_ends_it() {
     let mut roster = founded(1);
-    let (node, _) = roster.enroll(&says(102, 1), 1, 5).unwrap();
+    let (node, _) = roster.enroll(&node_info(102, 1), 1, 5).unwrap();
     assert!(
         roster.retarget(SHARD, &set([1]), &set([77]), (None, false), 6).unwrap_err().contains("n77 does not exist")
     );
@@ -129,7 +129,7 @@ fn a_target_places_replicas_and_the_leaders_report_ends_it() {
     roster.configure(&as_meant(&roster, SHARD, 4)).unwrap();
     let record = roster.group(SHARD).unwrap();
     assert_eq!((record.target.as_ref(), &record.now.voters), (None, &set([2, placed])));
-    assert!(roster.configure(&as_meant(&roster, SHARD, 4)).is_err(), "said already");
+    assert!(roster.configure(&as_meant(&roster, SHARD, 4)).is_err(), "already reported");
     assert!(roster.configure(&as_meant(&roster, SHARD, 3)).is_err(), "older");
     roster.retarget(SHARD, &set([1, node]), &set([]), (None, false), 8).unwrap();
     assert_eq!(roster.group(SHARD).unwrap().target, None, "it is so already");
@@ -138,7 +138,7 @@ fn a_target_places_replicas_and_the_leaders_report_ends_it() {
 #[test]
 fn replicas_leave_only_when_a_leader_that_knew_of_the_newest_target_says_so() {
     let mut roster = founded(1);
-    let (node, _) = roster.enroll(&says(102, 1), 1, 5).unwrap();
+    let (node, _) = roster.enroll(&node_info(102, 1), 1, 5).unwrap();
     roster.retarget(SHARD, &set([1]), &set([node]), (None, false), 6).unwrap();
     let old = as_meant(&roster, SHARD, 4);
     let placed = roster.replica_on(SHARD, node).unwrap();
@@ -159,12 +159,12 @@ fn replicas_leave_only_when_a_leader_that_knew_of_the_newest_target_says_so() {
 #[test]
 fn a_leader_that_knew_an_older_target_only_is_not_judged_by_the_newest_one() {
     let mut roster = founded(1);
-    let (node, _) = roster.enroll(&says(102, 1), 1, 5).unwrap();
+    let (node, _) = roster.enroll(&node_info(102, 1), 1, 5).unwrap();
     roster.retarget(SHARD, &set([1]), &set([node]), (None, false), 6).unwrap();
     let placed = roster.replica_on(SHARD, node).unwrap();
     let older = roster.group(SHARD).unwrap().targets;
     roster.retarget(SHARD, &set([1]), &set([]), (None, false), 7).unwrap();
-    let (third, _) = roster.enroll(&says(103, 1), 1, 8).unwrap();
+    let (third, _) = roster.enroll(&node_info(103, 1), 1, 8).unwrap();
     roster.retarget(SHARD, &set([1]), &set([third]), (None, false), 9).unwrap();
     let added = roster.replica_on(SHARD, third).unwrap();
     roster.configure(&as_meant(&roster, SHARD, 4)).unwrap();
@@ -191,8 +191,8 @@ fn a_leader_that_knew_an_older_target_only_is_not_judged_by_the_newest_one() {
 #[test]
 fn what_a_node_has_given_up_is_replaced_on_it_once_and_leaves_when_the_leader_says_so() {
     let mut roster = founded(2);
-    let (two, meta) = roster.enroll(&says(102, 1), 2, 5).unwrap();
-    let (three, _) = roster.enroll(&says(103, 1), 2, 5).unwrap();
+    let (two, meta) = roster.enroll(&node_info(102, 1), 2, 5).unwrap();
+    let (three, _) = roster.enroll(&node_info(103, 1), 2, 5).unwrap();
     for group in [SHARD, Group::Shard(ShardId(1))] {
         roster.retarget(group, &set([1, two, three]), &set([]), (None, false), 6).unwrap();
         roster.configure(&as_meant(&roster, group, 7)).unwrap();
@@ -213,7 +213,7 @@ fn what_a_node_has_given_up_is_replaced_on_it_once_and_leaves_when_the_leader_sa
     assert!(target.voters.contains(&newest) && !target.voters.contains(&given_up[&SHARD]) && target.voters.len() == 3);
     let once = roster.clone();
     assert_eq!(roster.replace(102, &given_up, 10), Ok((two, new)));
-    assert_eq!(roster, once, "said twice");
+    assert_eq!(roster, once, "repeated");
     roster.retarget(SHARD, &set([1, two, three]), &set([]), (Some(two), false), 11).unwrap();
     assert_eq!(roster.group(SHARD).unwrap().target.as_ref().map(|target| &target.voters), Some(&target.voters));
     // It was started again before the new ones were taken in: these are given up too.
@@ -228,7 +228,7 @@ fn what_a_node_has_given_up_is_replaced_on_it_once_and_leaves_when_the_leader_sa
 #[test]
 fn a_group_is_not_asked_to_go_on_without_its_only_voter() {
     let mut roster = founded(1);
-    let (two, _) = roster.enroll(&says(102, 1), 1, 5).unwrap();
+    let (two, _) = roster.enroll(&node_info(102, 1), 1, 5).unwrap();
     roster.retarget(SHARD, &set([1]), &set([two]), (None, false), 6).unwrap();
     roster.configure(&as_meant(&roster, SHARD, 7)).unwrap();
     let before = roster.clone();
@@ -242,7 +242,7 @@ fn a_group_is_not_asked_to_go_on_without_its_only_voter() {
 #[test]
 fn a_removed_node_is_forgotten_when_it_holds_nothing_and_never_comes_back() {
     let mut roster = founded(1);
-    let (node, replica) = roster.enroll(&says(102, 1), 1, 5).unwrap();
+    let (node, replica) = roster.enroll(&node_info(102, 1), 1, 5).unwrap();
     roster.configure(&as_meant(&roster, Group::Meta, 4)).unwrap();
     assert!(roster.forget(node).unwrap_err().contains("no removal was requested"));
     roster.set_standing(node, NodeStanding::Draining).unwrap();
@@ -253,23 +253,23 @@ fn a_removed_node_is_forgotten_when_it_holds_nothing_and_never_comes_back() {
     assert!(roster.forget(node).is_err(), "the group's leader has not said that it is out");
     roster.configure(&as_meant(&roster, Group::Meta, 5)).unwrap();
     assert!(roster.has_left(replica));
-    assert!(roster.enroll(&says(102, 2), 1, 6).unwrap_err().contains("is being removed"));
+    assert!(roster.enroll(&node_info(102, 2), 1, 6).unwrap_err().contains("is being removed"));
     roster.forget(node).unwrap();
     assert_eq!((roster.node(node), roster.removed().collect::<Vec<_>>()), (None, vec![(node, 102)]));
-    assert!(roster.enroll(&says(102, 2), 1, 9).unwrap_err().contains("which was removed"));
-    assert!(roster.enroll(&says(103, 1), 1, 9).is_ok());
+    assert!(roster.enroll(&node_info(102, 2), 1, 9).unwrap_err().contains("which was removed"));
+    assert!(roster.enroll(&node_info(103, 1), 1, 9).is_ok());
 }
 
 #[test]
 fn a_level_is_raised_when_every_node_can_it_and_never_lowered() {
     let mut roster = founded(1);
-    let (two, _) = roster.enroll(&says(102, 1), 1, 5).unwrap();
+    let (two, _) = roster.enroll(&node_info(102, 1), 1, 5).unwrap();
     assert_eq!((roster.level(), roster.able_all()), (Level::FIRST, Level::FIRST));
     roster.enable(101, Level(3)).unwrap();
     assert!(roster.raise(Level(2)).unwrap_err().contains("supports only level 1"));
     roster.enable(102, Level(2)).unwrap();
     assert_eq!(roster.able_all(), Level(2));
-    roster.enroll(&says(102, 2), 1, 5).unwrap();
+    roster.enroll(&node_info(102, 2), 1, 5).unwrap();
     assert_eq!(roster.able_all(), Level::FIRST, "a restart may be a rollback");
     roster.enable(102, Level(2)).unwrap();
     assert!(roster.raise(Level(3)).is_err());
@@ -296,8 +296,12 @@ fn parts_that_are_cut_short_or_come_twice_are_no_roster() {
     for disk in 1_000..1_250 {
         let zone = "a zone with a long name".to_owned();
         let host = "h".repeat(240);
-        let info =
-            NodeInfo { peer_address: format!("{host}:7"), http_address: format!("{host}:8"), zone, ..says(disk, 1) };
+        let info = NodeInfo {
+            peer_address: format!("{host}:7"),
+            http_address: format!("{host}:8"),
+            zone,
+            ..node_info(disk, 1)
+        };
         roster.enroll(&info, 256, 9).unwrap();
     }
     let pieces: Vec<_> = roster.encode_pieces().collect();

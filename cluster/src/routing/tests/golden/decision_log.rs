@@ -11,7 +11,7 @@ use super::tenant;
 use crate::decision_log::Stream;
 use crate::decision_log::reading::{Chunk, RecordFilter, StreamAnswer, StreamRead};
 use crate::inbox::shard_request::{LogHead, Portion, Scan, ShardAnswer, ShardRequest};
-use crate::routing::{Answer, Message, ToNode};
+use crate::routing::{Message, PeerAnswer, ToNode};
 
 const AT: LogOffset = LogOffset { term: 1, index: 2, item: 3 };
 
@@ -41,17 +41,20 @@ pub(super) fn messages() -> [Message; 8] {
     ]
 }
 
-pub(super) fn answers() -> [Answer; 6] {
+pub(super) fn answers() -> [PeerAnswer; 6] {
     let time = Timestamp(1);
     let revision = Revision(7);
     let erased = vec![(Timestamp(2), 9)];
     let head = LogHead { end: AT, time, generation: 3, epoch: 4, revision, erased, spools: Default::default() };
     [
-        Answer::Shard(ShardAnswer::LogHead(Box::new(head))),
-        Answer::Shard(ShardAnswer::Report(ReportPage { blocks: Vec::new(), next: Some(1), complete_from: Day(2) })),
-        Answer::Log(StreamAnswer::Found(Chunk { frames: vec![1], weight: 2, next: AT, time, is_end: true }), revision),
-        Answer::LogSegment(Some((AT, vec![1]))),
-        Answer::IsCopyingLog(true),
-        Answer::UnreplicatedLog(vec![(Stream::TracesOf(6), AT)]),
+        PeerAnswer::Shard(ShardAnswer::LogHead(Box::new(head))),
+        PeerAnswer::Shard(ShardAnswer::Report(ReportPage { blocks: Vec::new(), next: Some(1), complete_from: Day(2) })),
+        PeerAnswer::Log(
+            StreamAnswer::Found(Chunk { frames: vec![1], weight: 2, next: AT, time, is_end: true }),
+            revision,
+        ),
+        PeerAnswer::LogSegment(Some((AT, vec![1]))),
+        PeerAnswer::IsCopyingLog(true),
+        PeerAnswer::UnreplicatedLog(vec![(Stream::TracesOf(6), AT)]),
     ]
 }

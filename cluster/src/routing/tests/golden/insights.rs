@@ -12,11 +12,11 @@ use crate::decision_log::reading::WantedTraces;
 use crate::delivery::{Bucket, Count, Day, DaysReport, DeliveryQuery, DeliveryReport, Fate, Window};
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
 use crate::requests::{Progress, Spending};
-use crate::routing::{Answer, Message, ToLeader, ToNode};
+use crate::routing::{Message, PeerAnswer, ToLeader, ToNode};
 use crate::traces::TraceSummary;
 use crate::types::group::Group;
 
-pub(super) fn answers() -> [Answer; 6] {
+pub(super) fn answers() -> [PeerAnswer; 6] {
     let span = Span { from: Timestamp(1), until: Timestamp(2) };
     let summary = TraceSummary {
         id: "i".to_owned(),
@@ -37,7 +37,7 @@ pub(super) fn answers() -> [Answer; 6] {
     let pacer = Pacer::new(Size { limit: 9, unit: 1 }, timetable, 6, Timestamp(1));
     let day = Day { proposed: [(OfferKey(6), 3)].into(), ..Day::empty(span) };
     [
-        Answer::Meta(MetaAnswer::Spending(vec![Spending {
+        PeerAnswer::Meta(MetaAnswer::Spending(vec![Spending {
             cap: CapKey(4),
             span,
             limit: 9,
@@ -45,18 +45,18 @@ pub(super) fn answers() -> [Answer; 6] {
             used: 6,
             pacer: Some(pacer),
         }])),
-        Answer::TraceSummaries(vec![summary]),
-        Answer::Delivery(DeliveryReport {
+        PeerAnswer::TraceSummaries(vec![summary]),
+        PeerAnswer::Delivery(DeliveryReport {
             buckets: vec![Bucket { window: Window::Day, since: Timestamp(1), total, counts }],
             last_proposed: vec![(OfferKey(6), Timestamp(2))],
         }),
-        Answer::Progress(Progress {
+        PeerAnswer::Progress(Progress {
             lags: [(1, Some(2)), (3, None)].into(),
             moving: vec![Group::Meta],
             slots_to_move: 4,
         }),
-        Answer::Console(Some("u".to_owned())),
-        Answer::Days(DaysReport { since: Timestamp(1), days: vec![day] }),
+        PeerAnswer::Console(Some("u".to_owned())),
+        PeerAnswer::Days(DaysReport { since: Timestamp(1), days: vec![day] }),
     ]
 }
 

@@ -56,7 +56,7 @@ use crate::lease::{Grant, Renew, Report};
 use crate::raft::ReplicaSurvey;
 use crate::requests::{Call, CallKey, Changed, Decided, Degraded, Operation, ProfileView, RespondRequest, Responded};
 use crate::routing::directory::LeadershipGossip;
-use crate::routing::message::{Answer, Condition, Message, Recipient, ToRecover};
+use crate::routing::message::{Condition, Message, PeerAnswer, Recipient, ToRecover};
 use crate::routing::{PeerCall, ToLeader, ToNode};
 use crate::storage::identity::Reach;
 use crate::traces::KeptTrace;
@@ -118,7 +118,7 @@ fn shard(request: ShardRequest) -> Message {
 pub(crate) fn messages() -> Vec<Message> {
     let claim = LeadershipGossip {
         node: 1,
-        word: (2, 3),
+        version: (2, 3),
         leads: [(Group::Meta, 4), (GROUP, 5)].into(),
         takes_leads: true,
         can_write: false,
@@ -282,11 +282,11 @@ pub(crate) fn messages() -> Vec<Message> {
 }
 
 /// As [`name`].
-fn name_of(answer: &Result<Answer, Error>) -> &'static str {
+fn name_of(answer: &Result<PeerAnswer, Error>) -> &'static str {
     match answer {
         Ok(answer) => match answer {
-            Answer::Heard => "heard",
-            Answer::Meta(answer) => match answer {
+            PeerAnswer::Heard => "heard",
+            PeerAnswer::Meta(answer) => match answer {
                 MetaAnswer::Noted => "noted by meta",
                 MetaAnswer::Changed(_) => "changed",
                 MetaAnswer::Rows(_) => "rows",
@@ -299,27 +299,27 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
                 MetaAnswer::Over(_) => "over",
                 MetaAnswer::Spending(_) => "spending",
             },
-            Answer::ReplicaSurvey(_) => "remains",
-            Answer::Learned(..) => "learned",
-            Answer::Cut { .. } => "cut",
-            Answer::Pieces(..) => "pieces",
-            Answer::Condition(_) => "condition",
-            Answer::Marked(_) => "marked",
-            Answer::Hash(_) => "hash",
-            Answer::Decided(_) => "decided",
-            Answer::Called(..) => "called",
-            Answer::Traces(_) => "traces",
-            Answer::Kept(_) => "kept",
-            Answer::TraceSummaries(_) => "trace summaries",
-            Answer::Delivery(_) => "delivery",
-            Answer::Days(_) => "days",
-            Answer::Console(_) => "console",
-            Answer::Progress(_) => "progress",
-            Answer::Log(..) => "log",
-            Answer::LogSegment(_) => "log segment",
-            Answer::IsCopyingLog(_) => "is copying log",
-            Answer::UnreplicatedLog(_) => "unreplicated log",
-            Answer::Shard(answer) => match answer {
+            PeerAnswer::ReplicaSurvey(_) => "remains",
+            PeerAnswer::Learned(..) => "learned",
+            PeerAnswer::Cut { .. } => "cut",
+            PeerAnswer::Pieces(..) => "pieces",
+            PeerAnswer::Condition(_) => "condition",
+            PeerAnswer::Marked(_) => "marked",
+            PeerAnswer::Hash(_) => "hash",
+            PeerAnswer::Decided(_) => "decided",
+            PeerAnswer::Called(..) => "called",
+            PeerAnswer::Traces(_) => "traces",
+            PeerAnswer::Kept(_) => "kept",
+            PeerAnswer::TraceSummaries(_) => "trace summaries",
+            PeerAnswer::Delivery(_) => "delivery",
+            PeerAnswer::Days(_) => "days",
+            PeerAnswer::Console(_) => "console",
+            PeerAnswer::Progress(_) => "progress",
+            PeerAnswer::Log(..) => "log",
+            PeerAnswer::LogSegment(_) => "log segment",
+            PeerAnswer::IsCopyingLog(_) => "is copying log",
+            PeerAnswer::UnreplicatedLog(_) => "unreplicated log",
+            PeerAnswer::Shard(answer) => match answer {
                 ShardAnswer::Recorded(_) => "recorded",
                 ShardAnswer::Profile(_) => "profile",
                 ShardAnswer::Noted => "noted",
@@ -371,7 +371,7 @@ fn name_of(answer: &Result<Answer, Error>) -> &'static str {
     }
 }
 
-pub(crate) fn answers() -> Vec<Result<Answer, Error>> {
+pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
     let held = Held {
         net_loans: 0,
         account: ACCOUNT,
@@ -404,10 +404,10 @@ pub(crate) fn answers() -> Vec<Result<Answer, Error>> {
     let remains = ReplicaSurvey { replica: 11, last: Some(AT), term: 2, voters: vec![[11, 12].into()], leads: true };
     let grant = Grant { fence: Revision(1), revision: Revision(2), wall: Timestamp(-1), lease_ms: 250 };
     let why = || "no".to_owned();
-    let of_shard = |answer| Ok(Answer::Shard(answer));
-    let meta = |answer| Ok(Answer::Meta(answer));
+    let of_shard = |answer| Ok(PeerAnswer::Shard(answer));
+    let meta = |answer| Ok(PeerAnswer::Meta(answer));
     vec![
-        Ok(Answer::Heard),
+        Ok(PeerAnswer::Heard),
         meta(MetaAnswer::Noted),
         meta(MetaAnswer::Holdings(Holdings { accounts: 1, pool: 2, ..Holdings::default() })),
         meta(MetaAnswer::Over(3)),
@@ -417,13 +417,13 @@ pub(crate) fn answers() -> Vec<Result<Answer, Error>> {
         meta(MetaAnswer::Barred(why())),
         meta(MetaAnswer::Operated(why())),
         meta(MetaAnswer::Granted(grant)),
-        Ok(Answer::ReplicaSurvey(Some(remains))),
-        Ok(Answer::Learned(vec![learning::counted()], true)),
-        Ok(Answer::Cut { node: 3, position: AT }),
-        Ok(Answer::Pieces(vec![vec![1, 2]], 3)),
-        Ok(Answer::Condition(Condition { clock_ahead_ms: Some(-1), free_bytes: Some(9), trouble: vec![why()] })),
-        Ok(Answer::Marked(AT)),
-        Ok(Answer::Hash(5)),
+        Ok(PeerAnswer::ReplicaSurvey(Some(remains))),
+        Ok(PeerAnswer::Learned(vec![learning::counted()], true)),
+        Ok(PeerAnswer::Cut { node: 3, position: AT }),
+        Ok(PeerAnswer::Pieces(vec![vec![1, 2]], 3)),
+        Ok(PeerAnswer::Condition(Condition { clock_ahead_ms: Some(-1), free_bytes: Some(9), trouble: vec![why()] })),
+        Ok(PeerAnswer::Marked(AT)),
+        Ok(PeerAnswer::Hash(5)),
         meta(MetaAnswer::Grants(Grants {
             with: [(ShardId(5), 7)].into(),
             unseen: vec![Unseen { account: ACCOUNT, shard: ShardId(5), granted: 9, actions: 2 }],
@@ -480,27 +480,27 @@ pub(crate) fn answers() -> Vec<Result<Answer, Error>> {
         Err(Error::OverBudget { rule: "r".to_owned(), message: why() }),
         Err(Error::AnswerTooLarge),
         Err(Error::Order(proffer_engine::profile::apply::refunds::OrderError::UnknownOrder)),
-        Ok(Answer::Decided(Box::new(decided()))),
-        Ok(Answer::Called(
+        Ok(PeerAnswer::Decided(Box::new(decided()))),
+        Ok(PeerAnswer::Called(
             ShardAnswer::Profile(Some(Box::new(ProfileView {
                 interactions: Some(Default::default()),
                 ..ProfileView::default()
             }))),
             Revision(7),
         )),
-        Ok(Answer::Traces(vec![KeptTrace {
+        Ok(PeerAnswer::Traces(vec![KeptTrace {
             decision: DecisionId(9),
             customer: customer("c"),
             at: Timestamp(1),
             revision: Revision(7),
             record: [1, 2].into(),
         }])),
-        Ok(Answer::Kept(7)),
+        Ok(PeerAnswer::Kept(7)),
     ]
     .into_iter()
     .chain(insights::answers().map(Ok))
     .chain(decision_log::answers().map(Ok))
-    .chain(codes::answers().map(|answer| Ok(Answer::Shard(answer))))
+    .chain(codes::answers().map(|answer| Ok(PeerAnswer::Shard(answer))))
     .collect()
 }
 
@@ -543,12 +543,12 @@ fn decided() -> Decided<Revision> {
 }
 
 /// A line each: name and bytes. What was read is written as the same bytes again.
-fn table<T: bincode::Encode + bincode::Decode<()>>(said: &[T], name: impl Fn(&T) -> &'static str) -> String {
-    let lines = said.iter().map(|said| {
-        let bytes = encode(said);
+fn table<T: bincode::Encode + bincode::Decode<()>>(samples: &[T], name: impl Fn(&T) -> &'static str) -> String {
+    let lines = samples.iter().map(|sample| {
+        let bytes = encode(sample);
         let read: T = decode("what a node says", &bytes).expect("it was just written");
         assert_eq!(encode(&read), bytes);
-        format!("{} {}\n", name(said), bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
+        format!("{} {}\n", name(sample), bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
     });
     lines.collect()
 }
