@@ -89,6 +89,7 @@ impl Calendar {
         let minute = Timestamp(at.0 - into_minute);
         let valid = Span { from: minute.max(day.from), until: minute.plus_ms(MINUTE_MS).min(day.until) };
         let (weekday, minute_of_day) = wall_clock(&local);
+
         CalendarFrame {
             valid,
             weekday,

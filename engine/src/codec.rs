@@ -157,9 +157,11 @@ fn whole<T>(
 /// country or tier, and such a text would otherwise take as much memory as the rest of its attribute.
 pub(crate) fn decode_text<D: Decoder>(decoder: &mut D) -> Result<Arc<str>, bincode::error::DecodeError> {
     use bincode::error::DecodeError::{UnexpectedEnd, Utf8};
+
     let length = usize::decode(decoder)?;
     decoder.claim_bytes_read(length)?;
     let bytes = decoder.reader().peek_read(length).ok_or(UnexpectedEnd { additional: length })?;
+
     let allocate = || str::from_utf8(bytes).map(Arc::from).map_err(|inner| Utf8 { inner });
     let text = if length > SHARED_TEXT_BYTES {
         allocate()?
@@ -169,6 +171,7 @@ pub(crate) fn decode_text<D: Decoder>(decoder: &mut D) -> Result<Arc<str>, binco
             place => allocate().map(|text| Arc::clone(place.insert(text))),
         })?
     };
+
     decoder.reader().consume(length);
     Ok(text)
 }

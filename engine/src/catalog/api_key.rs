@@ -81,6 +81,7 @@ impl ApiKeys {
 
     pub(crate) fn create(&mut self, new: &NewApiKey, at: Timestamp) -> Result<Changed, Refusal> {
         text::check_id(&new.id)?;
+
         let mut faults = Faults::new();
         text::check_name("name", &new.name, &mut faults);
         if new.name.contains(TOKEN_MARK) {
@@ -97,17 +98,20 @@ impl ApiKeys {
             faults.add_at("expiresAt", "must lie ahead");
         }
         Refusal::from_findings(faults, Faults::new())?;
+
         if self.by_id.contains_key(&new.id) {
             return Err(Refusal::conflict(format!("the API key {} exists", new.id)));
         }
         if self.from_files.contains(&new.id) {
             return Err(Refusal::conflict(format!("the API key {} was revoked", new.id)));
         }
+
         // Keys from files are counted apart, so a thief who fills the table cannot keep the rescue key out.
         let count = if new.is_from_file { self.from_files.len() } else { self.by_id.len() };
         if count >= API_KEYS_MAX {
             return Err(Refusal::conflict(format!("a tenant has at most {API_KEYS_MAX} API keys")));
         }
+
         let key = ApiKey {
             id: new.id.clone(),
             name: new.name.clone(),
@@ -116,6 +120,7 @@ impl ApiKeys {
             secret: ApiSecret { mac: new.mac, created_at: at, until: new.expires_at },
             earlier: Vec::new(),
         };
+
         if new.is_from_file {
             self.from_files.insert(new.id.clone());
         }

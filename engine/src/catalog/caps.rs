@@ -127,6 +127,7 @@ impl TenantCatalog {
             count_on: CountOn::Decision,
             ..shorthand(CapOrigin::Codes, "codePool.codes", count, CapPer::Lifetime)
         }));
+
         let mut next = self.state.next_cap;
         for cap in &mut defined {
             (cap.cap, cap.is_backfilled) = match self.caps(key).iter().find(|old| cap.counts_like(old)) {
@@ -138,6 +139,7 @@ impl TenantCatalog {
             };
         }
         self.state.next_cap = next;
+
         if defined.is_empty() {
             self.caps.remove(key);
         } else {

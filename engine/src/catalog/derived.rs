@@ -22,16 +22,20 @@ pub(crate) fn put<T: Authored>(
     if let Some(replaced) = T::table(tenant).get(key).cloned() {
         tenant.remember(&replaced);
     }
+
     let old_references = before.map(|body| body.references(tenant)).unwrap_or_default();
     let name = row.body.name().to_owned();
     let body = row.body.clone();
     T::table_mut(tenant).put(row, &name, before.map(T::name));
+
     tenant.index.bytes = tenant.index.bytes + decoded_size(&body) - before.map_or(0, decoded_size);
     tenant.index.bindings = tenant.index.bindings + body.bindings() - before.map_or(0, T::bindings);
+
     let new_references = body.references(tenant);
     tenant.index.repoint(EntityRef::new(T::KIND, key), &old_references, &new_references);
     T::reindex(tenant, key, before, Some(&body));
     T::update_dependents(tenant, key, before, Some(&body));
+
     if before != Some(&body) {
         effect.extend(T::touched(tenant, key, before, Some(&body)));
     }

@@ -149,6 +149,7 @@ impl TenantCatalog {
         };
         let limit = filter.limit.unwrap_or(limits::PAGE_ITEMS_DEFAULT).clamp(1, limits::PAGE_ITEMS_MAX);
         let matcher = Matcher::new(self, filter);
+
         let mut page = Page::default();
         let mut last = None;
         for row in T::table(self).iter_after(after) {
@@ -160,9 +161,11 @@ impl TenantCatalog {
                 page.next_cursor = last.map(|key: T::Key| key.index().to_string());
                 break;
             }
+
             page.items.push(self.show(row));
             last = Some(row.key);
         }
+
         Ok(page)
     }
 

@@ -61,6 +61,7 @@ pub fn timetable_of(
     if cap.pacing == Pacing::Asap {
         return None;
     }
+
     let hours = OpenHours::of(&offer.body.schedule, calendar);
     let period = match period_of(cap) {
         // After a downtime, an account also spans the periods that were missed.
@@ -71,15 +72,18 @@ pub fn timetable_of(
             Span { from, until: hours.until.max(from.plus_ms(1)) }
         }
     };
+
     let from = hours.from.clamp(period.from, period.until);
     let is_offered = offer.body.status == Status::Active && !offer.body.emergency_excluded;
     let dates = Span { from, until: if is_offered { hours.until.clamp(from, period.until) } else { from } };
+
     let slices = if cap.per == CapPer::Day { 24 } else { PLAN_SLICES_MAX };
     let (open, open_percent) =
         match hours.local == LocalHours::ALWAYS || period.until.since_ms(period.from) > HOURS_KNOWN_MS {
             true => (dates, vec![100; slices]),
             false => look_at_hours(calendar, &hours, period, dates, slices),
         };
+
     let learns = cap.pacing == Pacing::Value && matches!(cap.per, CapPer::Day | CapPer::Week);
     Some(Timetable { period, open, open_percent, learns, is_even: cap.pacing == Pacing::Even })
 }
@@ -92,10 +96,12 @@ fn look_at_hours(calendar: &Calendar, hours: &OpenHours, period: Span, dates: Sp
         let (weekday, minute) = calendar.wall_clock(at(look));
         dates.contains(at(look)) && hours.local.include(weekday, minute)
     };
+
     let open: Vec<bool> = (0..looks).map(is_open).collect();
     let Some((first, last)) = open.iter().position(|open| *open).zip(open.iter().rposition(|open| *open)) else {
         return (Span { from: dates.from, until: dates.from }, vec![0; slices]);
     };
+
     let percent = |slice: usize| {
         let within = (slice * LOOKS_PER_SLICE).max(first)..((slice + 1) * LOOKS_PER_SLICE).min(last + 1);
         (100 * within.clone().filter(|look| open[*look]).count()).checked_div(within.len()).unwrap_or(0) as u8

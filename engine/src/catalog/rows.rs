@@ -37,6 +37,7 @@ impl TenantCatalog {
             faults.add(format!("must be an object, not {}", row.kind()));
             return Err(faults.into_vec());
         };
+
         let schema = &schema.body;
         let fields = &schema.fields;
         for name in members.keys() {
@@ -44,6 +45,7 @@ impl TenantCatalog {
                 faults.add_at(shown(name), "is no column of the schema");
             }
         }
+
         let mut key = None;
         let mut columns = Vec::with_capacity(fields.len());
         for field in fields {
@@ -56,6 +58,7 @@ impl TenantCatalog {
             });
             columns.push((field.name.clone(), value));
         }
+
         match key {
             Some(key) if faults.is_empty() => Ok(Row { key, columns }),
             Some(_) | None => Err(faults.into_vec()),

@@ -98,6 +98,7 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> impl Iterator<Ite
     let mut state = tenant.state.clone();
     let slugs: Vec<(String, u32)> = std::mem::take(&mut state.category_slugs).into_iter().collect();
     let slugs: Vec<Record> = slugs.chunks(IDS_PER_RECORD).map(|slugs| Record::Slugs(slugs.to_vec())).collect();
+
     let caps =
         tenant.offers.iter().filter_map(|row| Some(Record::Caps(row.key, Arc::clone(tenant.caps.get(row.key)?))));
     let versions = tenant
@@ -113,6 +114,7 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> impl Iterator<Ite
     let history = tenant.history.steps().flat_map(|step| {
         once(Record::Step(step.before.clone())).chain(step.replaced.iter().cloned().map(Record::Replaced))
     });
+
     once(Record::Tenant(id.clone(), Box::new(state)))
         .chain(slugs)
         .chain(EntityKind::ALL.iter().flat_map(|kind| table_records(tenant, *kind)))
@@ -187,6 +189,7 @@ impl Builder {
         if is_in_history && !matches!(record, Record::Tenant(..) | Record::Step(_) | Record::Replaced(_)) {
             return Err("a record comes after its tenant's history".to_owned());
         }
+
         match record {
             Record::Tenant(id, state) => {
                 self.close()?;
@@ -214,6 +217,7 @@ impl Builder {
             Record::Step(before) => self.tenant()?.history.begin(before),
             Record::Replaced(value) => self.tenant()?.history.add(value).ok_or("a value comes before its step")?,
         }
+
         Ok(())
     }
 

@@ -96,11 +96,13 @@ impl<'a> InForce<'a> {
     ) -> Result<(), UnrollError> {
         let Some(flow) = path.last().copied() else { return Ok(()) };
         let Some(config) = self.config(flow) else { return Err(UnrollError::Unknown(self.key_of(flow))) };
+
         for key in config.calls() {
             let Some(called) = self.called(key) else { return Err(UnrollError::Unknown(key.to_owned())) };
             let named = |flows: &[FlowKey]| -> Vec<String> {
                 flows.iter().chain([&called]).map(|flow| self.key_of(*flow)).collect()
             };
+
             if let Some(begin) = path.iter().position(|known| *known == called) {
                 return Err(UnrollError::Cycle(named(&path[begin..])));
             }
@@ -110,11 +112,13 @@ impl<'a> InForce<'a> {
             if fine.get(&called).is_some_and(|depth| *depth >= path.len()) {
                 continue;
             }
+
             path.push(called);
             self.check_below(path, fine)?;
             path.pop();
             fine.insert(called, path.len());
         }
+
         Ok(())
     }
 
@@ -184,6 +188,7 @@ impl<'a> Unrolling<'a, '_> {
     fn take(&mut self, flow: FlowKey, nodes: &'a [FlowNode], phase: u8) -> Result<(), UnrollError> {
         let mut nodes: Vec<&FlowNode> = nodes.iter().filter(|node| node.phase >= phase).collect();
         nodes.sort_dyn_by_key(|node| (node.phase, node.position));
+
         for node in nodes {
             match &node.node {
                 Node::Conditional(conditional) => match self.choices.next() {
@@ -208,6 +213,7 @@ impl<'a> Unrolling<'a, '_> {
                 }
             }
         }
+
         Ok(())
     }
 }

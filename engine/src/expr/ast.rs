@@ -223,9 +223,11 @@ impl Ast {
             NodeKind::Binary(operator, ..) => operator.precedence(),
             _ => UNARY,
         };
+
         if binds < least {
             out.write_char('(')?;
         }
+
         match kind {
             NodeKind::Literal(value) => write_literal(value, out)?,
             NodeKind::Name(name) => write_name(name, out)?,
@@ -256,6 +258,7 @@ impl Ast {
                 out.write_char(')')?;
             }
         }
+
         if binds < least {
             out.write_char(')')?;
         }

@@ -321,6 +321,7 @@ impl Emitter<'_> {
                 | Instruction::Jump(_) => {}
             }
         }
+
         Program {
             code: self.code,
             constants: self.constants,

@@ -210,6 +210,7 @@ impl Program {
         if !machine.pay(|| self.code.len() as u64) {
             return Value::Null;
         }
+
         let mut next = 0;
         while let Some(instruction) = self.code.get(next) {
             next += 1;
@@ -245,6 +246,7 @@ impl Program {
                 Instruction::Jump(target) => next = usize::from(target),
             }
         }
+
         machine.result()
     }
 }

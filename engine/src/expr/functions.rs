@@ -151,6 +151,7 @@ impl Function {
         let date = || IsoDate::parse(first()?.as_text()?);
         let date_part =
             |part: fn(Date) -> f64| date().map_or(Value::Null, |date| Value::Number(part(calendar.day_of(date))));
+
         match self {
             Function::Min => extreme(arguments, f64::min),
             Function::Max => extreme(arguments, f64::max),

@@ -155,15 +155,18 @@ pub fn normal_origin(text: &str) -> Option<String> {
         "https" => 443,
         _ => return None,
     };
+
     let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
         Some((host, port)) => (host, port.parse::<u16>().ok()?),
         None => (authority, default_port),
     };
+
     let is_host = match (host.strip_prefix("*."), host.strip_prefix('[').and_then(|host| host.strip_suffix(']'))) {
         (Some(parent), _) => is_host_name(parent) && parent.contains('.'),
         (None, Some(address)) => address.parse::<core::net::Ipv6Addr>().is_ok(),
         (None, None) => is_host_name(host),
     };
+
     let port = if port == default_port { String::new() } else { format!(":{port}") };
     is_host.then(|| format!("{scheme}://{host}{port}"))
 }

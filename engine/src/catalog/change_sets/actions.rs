@@ -62,6 +62,7 @@ impl Catalog {
                 (run.after, Changed { effect: run.changed.effect, excludes: run.changed.excludes, ..changed });
         }
         tenant.state.revision = stamp.revision;
+
         // Drafting leaves no audit entries, so that a drafter cannot push other entries out of the trail.
         let is_drafting = matches!(
             action,
@@ -69,6 +70,7 @@ impl Catalog {
         );
         let is_audited =
             !is_drafting || stored.is_some_and(|stored| stored.approval.is_some() || stored.schedule.is_some());
+
         let before = if *action == SetAction::Discard {
             tenant.change_sets.remove_cow(&set.id);
             set.audited()
@@ -76,6 +78,7 @@ impl Catalog {
             tenant.store_change_set(set, stamp);
             Value::Null
         };
+
         if is_audited {
             tenant.note(op, before, &changed, stamp);
         }
@@ -139,6 +142,7 @@ impl Runner<'_> {
             ChangeSet { publication: Some(_), .. } => Err(Refusal::conflict("the change set is already published")),
             set => Ok(set.clone()),
         };
+
         let set = match action {
             SetAction::Create { name, changes } => self.save(self.new_set(id)?, name, changes)?,
             SetAction::Edit { name, changes, expected } => {
@@ -212,11 +216,13 @@ impl Runner<'_> {
         text::check_not_empty("changes", changes, &mut faults);
         text::check_count("changes", changes, CHANGES_MAX, &mut faults);
         Refusal::from_findings(faults, Faults::new())?;
+
         let actor = self.stamp.actor;
         match set.authors.iter_mut().find(|author| author.is_same_person(actor)) {
             Some(author) => author.admin &= actor.admin,
             None => set.authors.push(actor.clone()),
         }
+
         // Publishing checks the authors' rights. Until then, lacking ones are only a warning.
         let [own, admin] = [set.has_only_admins(), true].map(|admin| Actor { admin, ..actor.clone() });
         let run = match self.as_actor(&own).run(self.current(), changes) {
@@ -228,6 +234,7 @@ impl Runner<'_> {
             ran => ran,
         };
         let Run { after, changes, writes, .. } = run.map_err(Failure::in_request)?;
+
         for write in &writes {
             let Subject::Entity(kind, id) = &write.subject else { continue };
             let mut found = after.warnings(*kind, id, &write.after, self.stamp.at);
@@ -239,6 +246,7 @@ impl Runner<'_> {
         set.is_revertible = undone.is_ok();
         set.warnings.extend(undone.err().map(|refusal| format!("the set cannot be reverted: {}", refusal.reason())));
         set.hash = digest(&(&set.id, name, &changes, &writes)).iter().map(|byte| format!("{byte:02x}")).collect();
+
         let set = ChangeSet { name: name.to_owned(), changes, writes, ..set };
         match decoded_size(&set) {
             bytes if bytes <= CHANGE_SET_BYTES_MAX => {
@@ -277,16 +285,19 @@ impl Runner<'_> {
                 if set.approval.is_some() { ": its approver's key was revoked, rotated or has expired" } else { "" };
             return Err(Refusal::conflict(format!("the change set needs an approval{reason}")));
         }
+
         if !self.still_holds(publisher) {
             return Err(Refusal::Forbidden(
                 "the key that scheduled the set was revoked, rotated or has expired".to_owned(),
             ));
         }
         set.authors.iter().try_for_each(|author| self.catalog.check_key(author))?;
+
         // Without an approval, nobody has said that an admin's draft is ready.
         let admin = set.has_only_admins() && (is_approved || publisher.actor.admin);
         let actor = Actor { admin, ..publisher.actor.clone() };
         let run = self.as_actor(&actor).run_saved(self.current(), &set)?;
+
         let publication = Some((Signature { actor: publisher.actor.clone(), at: self.stamp.at }, self.stamp.revision));
         Ok(Outcome { set: ChangeSet { publication, schedule: None, suspension: None, ..set }, published: Some(run) })
     }
@@ -303,12 +314,14 @@ impl Runner<'_> {
         if set.publication.is_none() || set.reverted_by.is_some() {
             return Err(Refusal::conflict("only a change set with the status published can be reverted"));
         }
+
         let tenant = self.current();
         let admin = Actor { admin: true, ..self.stamp.actor.clone() };
         let needs_approval = tenant.settings().require_approval;
         // While a revert waits for approval, customers can still come to see a new offer. Its deletion would then fail.
         let removal = if has_history || needs_approval { Removal::Pause } else { Removal::Delete };
         let changes = self.as_actor(&admin).undo(tenant, &set.writes, removal)?;
+
         let name = format!("Revert {}", shown(&set.name).trim_end());
         let inverse = ChangeSet { reverts: Some(set.id.clone()), is_submitted: needs_approval, ..self.new_set(id)? };
         if needs_approval {

@@ -101,6 +101,7 @@ impl Change {
         let before = faults.count();
         let is_flow = kind == Some(EntityKind::Flow);
         let mut refuse = |is_wrong: bool, member, message| is_wrong.then(|| faults.add_at(member, message));
+
         if kind.is_none() {
             refuse(self.kind != SETTINGS_KIND, "kind", "must be a kind of entity, such as offers, or settings");
             let is_only_set = has_set && self.id.is_none() && !self.create && !self.delete;
@@ -114,6 +115,7 @@ impl Change {
             let has_action = !self.create && (self.publish || self.version.is_some());
             refuse(!has_set && !has_action, "set", "is required, or delete, or publish");
         }
+
         refuse(self.force && !self.delete, "force", "is for deletions");
         refuse(self.publish && !is_flow, "publish", "is for decision flows");
         refuse(
@@ -121,6 +123,7 @@ impl Change {
             "version",
             "is for decision flows, without publish",
         );
+
         let id = self.id.clone().unwrap_or_default();
         (faults.count() == before).then(|| match kind {
             Some(kind) if self.create => Subject::Entity(kind, id),

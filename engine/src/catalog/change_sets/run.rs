@@ -115,6 +115,7 @@ impl Runner<'_> {
         let changed = Changed::plain("", Vec::new());
         let mut progress = Progress { before, copy, subjects: Vec::new(), changed, work: 0 };
         let mut resolved = Vec::with_capacity(changes.len());
+
         for (index, change) in changes.iter().enumerate() {
             let tenant = &progress.copy.tenants[self.tenant];
             let mut faults = Faults::new();
@@ -122,6 +123,7 @@ impl Runner<'_> {
                 let refusal = Refusal::Invalid(faults.into_vec());
                 return Err(Failure { index, subject: String::new(), member: "", refusal });
             };
+
             let base = State::of(before, &subject);
             let member = if change.set.is_null() { "" } else { "/set" };
             let new_name = change.set.as_map().and_then(|body| body.get("name")?.as_text()).filter(|_| change.create);
@@ -130,14 +132,17 @@ impl Runner<'_> {
                 _ => subject.describe(&base.name),
             };
             let fail = |member, refusal| Failure { index, subject: words.clone(), member, refusal };
+
             let revision = base.revision.map(|revision| revision.0).filter(|_| !change.create);
             if change.revision.is_some() && change.revision != revision {
                 let verb = if revision.is_some() { "changed" } else { "deleted" };
                 return Err(fail("/revision", Refusal::conflict(format!("was {verb} after this change was written"))));
             }
+
             let subject = self.apply(&mut progress, change, subject).map_err(|refusal| fail(member, refusal))?;
             resolved.push(Change { id: subject.kind_and_id().1.map(str::to_owned), revision, ..change.clone() });
         }
+
         let Progress { mut copy, subjects, mut changed, .. } = progress;
         let after = copy.tenants.remove(self.tenant).expect("the copy is of this tenant");
         let writes: Vec<Write> = subjects.into_iter().map(|subject| Write::of(subject, before, &after)).collect();
@@ -165,15 +170,18 @@ impl Runner<'_> {
             if let Subject::Entity(_, id) = &mut subject {
                 id.clone_from(&changed.id);
             }
+
             let tenant = &progress.copy.tenants[self.tenant];
             if tenant.settings().require_approval != progress.before.settings().require_approval {
                 return Err(Refusal::invalid("/requireApproval", "is changed only by PUT /api/v1/settings"));
             }
+
             // Also if the offer is excluded already: the earlier exclusion may not have reached every node yet.
             progress.changed.excludes |= op.excludes_offer();
             if matches!(op, Op::PublishFlow { .. } | Op::RollbackFlow { .. }) {
                 progress.work += FLOW_PUBLICATION_WORK_BYTES;
             }
+
             let also = changed.also.into_iter().map(|(kind, id)| Subject::Entity(kind, id));
             for written in also.chain([subject.clone()]) {
                 let size = |tenant| decoded_size(&State::of(tenant, &written).members);
@@ -187,6 +195,7 @@ impl Runner<'_> {
             }
             progress.changed.effect.extend(changed.effect);
         }
+
         Ok(subject)
     }
 
@@ -223,6 +232,7 @@ impl Write {
     fn of(subject: Subject, before: &TenantCatalog, after: &TenantCatalog) -> Self {
         let old = State::of(before, &subject);
         let new = State::of(after, &subject);
+
         let offer = if let Subject::Entity(EntityKind::Offer, id) = &subject { before.offers.key_of(id) } else { None };
         let users = offer.into_iter().flat_map(|key| before.index.users(EntityRef::new(EntityKind::Offer, key)));
         let revision =
@@ -230,6 +240,7 @@ impl Write {
         let decisive = users.filter(|user| matches!(user.kind, EntityKind::Creative | EntityKind::Rule));
         let dependents = digest(&decisive.map(revision).collect::<Vec<_>>());
         let result = new.digest();
+
         // A cap that one change removes and another adds again looks unchanged, but it is a new cap.
         let [old_caps, caps] = [before, after].map(|tenant| offer.map_or(&[][..], |key| tenant.caps(key)));
         let is_only_here = |cap: &CapDefinition, others: &[CapDefinition]| {
@@ -237,6 +248,7 @@ impl Write {
         };
         let new_caps = caps.iter().filter(|cap| is_only_here(cap, old_caps)).map(|cap| cap.key.clone()).collect();
         let drops_count = old_caps.iter().any(|cap| is_only_here(cap, caps));
+
         let name = if new.revision.is_some() { new.name } else { old.name };
         let (before, after) = differing(old.members, new.members);
         Write { subject, name, before, after, new_caps, drops_count, base: old.revision, dependents, result }

@@ -57,6 +57,7 @@ impl Runner<'_> {
                     write.describe()
                 )));
             }
+
             match (&write.before, &write.after) {
                 (Value::Map(before), Value::Map(after)) => changes.extend(write.restore(before, after)?),
                 (Value::Map(_), _) => changes.push(write.recreate(self.stamp.revision)?),
@@ -64,11 +65,13 @@ impl Runner<'_> {
                 _ => {}
             }
         }
+
         if changes.is_empty() {
             return Err(Refusal::conflict(
                 "the set has nothing to revert: a revert never lifts an exclusion or a revocation",
             ));
         }
+
         let is_ours =
             |write: &Write| write.before.is_null() || writes.iter().any(|published| published.subject == write.subject);
         match self.run(tenant, &changes) {
@@ -107,6 +110,7 @@ impl Write {
                 self.describe()
             )));
         }
+
         let mut patch = Members::new();
         for name in before.keys().chain(after.keys()).filter(|name| !FLOW_VERSION.contains(&&***name)) {
             let [old, new] = [before, after].map(|members| members.get(name).cloned().unwrap_or_default());
@@ -123,6 +127,7 @@ impl Write {
             };
             patch.insert(name.clone(), value);
         }
+
         let version = before.get(FLOW_VERSION[0]).and_then(Value::as_number).map(|number| number as u32);
         let roll_back = version.map(|version| Change { version: Some(version), ..Change::of(&self.subject) });
         let update = (!patch.is_empty()).then(|| Change { set: Value::map(patch), ..Change::of(&self.subject) });
@@ -161,6 +166,7 @@ impl Write {
         let is_new = |kind, id: &str| {
             writes.iter().any(|write| write.before.is_null() && write.subject == Subject::Entity(kind, id.to_owned()))
         };
+
         #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds belong to no offer")]
         let scopes = match kind {
             Creative => {
@@ -170,6 +176,7 @@ impl Write {
             Policy => tenant.policies().by_id(id).map(|row| row.body.all_scopes()),
             _ => None,
         };
+
         let is_of_new_offers = |scope: &Scope| {
             let target = scope::target(tenant, scope)
                 .filter(|target| !matches!(target.kind, EntityKind::Channel | EntityKind::Placement));

@@ -71,12 +71,14 @@ impl ReferenceTable {
     pub(crate) fn put(&mut self, row: ReferenceRow) {
         let Some(name) = row.get(self.key).and_then(Value::as_text) else { return };
         self.bytes += codec::decoded_size(&row);
+
         // A row that sorts before all others goes into the first chunk.
         let number = self.chunk_of(name).unwrap_or(0);
         let chunks = Arc::make_mut(&mut self.chunks);
         if chunks.is_empty() {
             chunks.push(Arc::default());
         }
+
         let chunk = Arc::make_mut(&mut chunks[number]);
         match chunk.binary_search_by(|known| name_of(known, self.key).cmp(name)) {
             Ok(place) => {

@@ -34,16 +34,19 @@ impl Authored for Activity {
         let faults = &mut findings.faults;
         text::check_name("name", &self.name, faults);
         text::check_description(&self.description, faults);
+
         let key = self.key.get_or_insert_with(|| slug(&self.name, '-')).clone();
         text::check_key("key", &key, faults);
         if tenant.index.activity_keys.get(&key).is_some_and(|taken| Some(*taken) != context.key()) {
             findings.conflicts.add_at("key", format!("another activity has the key {:?}", shown(&key)));
         }
+
         resolve::<Collection>(tenant, "collectionId", &mut self.collection_id, faults);
         let placement = resolve::<Placement>(tenant, "placementId", &mut self.placement_id, faults);
         if let Some(before) = context.before.filter(|before| before.body.placement_id != self.placement_id) {
             findings.forbidden = site::refuse_move(context, [EntityRef::new(EntityKind::Activity, before.key)]);
         }
+
         if let Some(offer) = resolve::<Offer>(tenant, "fallbackOfferId", &mut self.fallback_offer_id, faults) {
             let row = tenant.offers.get(offer).expect("a resolved key has a row");
             if row.body.kind != OfferKind::Fallback {
@@ -55,6 +58,7 @@ impl Authored for Activity {
                 faults.add_at("fallbackOfferId", "has no active creative for the placement");
             }
         }
+
         flow::check_named(tenant, "decisionFlowKey", self.decision_flow_key.as_deref(), faults);
     }
 

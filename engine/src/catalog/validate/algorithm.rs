@@ -64,6 +64,7 @@ impl Authored for AlgorithmModel {
         text::check_description(&self.description, faults);
         let key = self.key.get_or_insert_with(|| slug(&self.name, '-')).clone();
         text::check_key("key", &key, faults);
+
         // What stands was checked when it was written.
         let stands = |row: &Entity<_, Self>| row.body.model_type == self.model_type && row.body.config == self.config;
         let is_new = !context.before.is_some_and(stands);
@@ -74,21 +75,25 @@ impl Authored for AlgorithmModel {
             if let ModelConfig::BoostedTrees(config) = &mut config {
                 complete_trees(tenant, config, faults);
             }
+
             check_config(tenant, &key, &config, faults);
             if config.members().is_some() && member_of(tenant, &key).next().is_some() {
                 faults.add("a model that another one leaves scoring to cannot do so itself");
             }
             formula::check_reads(tenant, &names_read(&config), faults);
+
             let complete = config.write();
             refuse_null_numbers(&self.config, &complete, faults);
             self.config = complete;
         });
+
         if tenant.index.model_keys.get(&key).is_some_and(|taken| Some(*taken) != context.key()) {
             findings.conflicts.add_at("key", format!("another algorithm model has the key {:?}", shown(&key)));
         }
         if context.before.is_some_and(|row| row.body.key.as_ref() != Some(&key)) {
             findings.conflicts.add_at("key", "cannot change: flows and offers name the model by it");
         }
+
         if let Some(objective) = other_objective(tenant, self)
             && let Some(user) = users(tenant, &key, propensity_models).next()
         {
@@ -103,6 +108,7 @@ impl Authored for AlgorithmModel {
                 format!("{user}, and only one of the old and the new model gives a probability: create another model");
             findings.conflicts.add_at("config", why);
         }
+
         let learned_by = |body: &Self| match body.typed() {
             Some(ModelConfig::Uplift(config)) => Some((Some(config.outcome), config.features)),
             Some(ModelConfig::OnlineLearner(config)) => Some((None, config.features)),
@@ -455,6 +461,7 @@ fn check_bayesian(tenant: &TenantCatalog, config: &Bayesian, faults: &mut Faults
 fn check_predictor(tenant: &TenantCatalog, one: &Predictor, faults: &mut Faults) {
     let in_bins = one.gaussian.is_none();
     formula::check_feature(tenant, "expression", &one.expression, in_bins, faults);
+
     if let Some(Gaussian { positive, negative }) = &one.gaussian {
         if !one.bins.is_empty() || one.otherwise.is_some() {
             faults.add_at("gaussian", "takes the place of bins and otherwise: give it or them");
@@ -468,8 +475,10 @@ fn check_predictor(tenant: &TenantCatalog, one: &Predictor, faults: &mut Faults)
         });
         return;
     }
+
     let bins: Vec<Bin<'_>> = one.bins.iter().map(|bin| Bin::new(bin.from, bin.to, &bin.values)).collect();
     check_bins(&bins, faults);
+
     let check = |positive, negative, faults: &mut Faults| {
         check_likelihood("positive", positive, faults);
         check_likelihood("negative", negative, faults);

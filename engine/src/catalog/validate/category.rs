@@ -74,6 +74,7 @@ impl Authored for SubCategory {
         let tenant = context.tenant;
         text::check_name("name", &self.name, &mut findings.faults);
         text::check_description(&self.description, &mut findings.faults);
+
         let category = resolve::<Category>(tenant, "categoryId", &mut self.category_id, &mut findings.faults);
         let Some(category) = category else { return };
         let namesake = tenant.index.sub_category_names.get(&(category, self.name.clone()));
@@ -81,6 +82,7 @@ impl Authored for SubCategory {
             let message = format!("another sub-category of the category is named {:?}", shown(&self.name));
             findings.conflicts.add_at("name", message);
         }
+
         if let Some(before) = context.before
             && before.body.category_id != self.category_id
             && tenant.index.users(EntityRef::new(EntityKind::SubCategory, before.key)).next().is_some()

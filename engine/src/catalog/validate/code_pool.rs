@@ -30,6 +30,7 @@ impl Authored for CodePool {
         text::check_name("name", &self.name, faults);
         text::check_description(&self.description, faults);
         faults.within("terms", |faults| check_terms(&self.terms, faults));
+
         let offer = resolve::<Offer>(tenant, "offerId", &mut self.offer_id, faults);
         if let Some(before) = context.before {
             let changes = [("offerId", before.body.offer_id != self.offer_id), ("kind", before.body.kind != self.kind)];
@@ -42,6 +43,7 @@ impl Authored for CodePool {
         if offer.and_then(|offer| tenant.offers.get(offer)).is_some_and(|row| row.body.kind == OfferKind::Fallback) {
             faults.add_at("offerId", "is a fallback offer, which cannot have codes");
         }
+
         match (self.kind, &self.code) {
             (PoolKind::Shared, None) => faults.add_at("code", "is required for a shared pool"),
             (PoolKind::Shared, Some(code)) => {

@@ -43,6 +43,7 @@ impl Authored for Creative {
         text::check_name("contentType", &self.content_type, faults);
         text::check_range("split", self.split, 0.0, limits::SPLIT_MAX, faults);
         text::check_words("personalization", &self.personalization, limits::LIST_ITEMS_MAX, faults);
+
         let offer = resolve::<Offer>(tenant, "offerId", &mut self.offer_id, faults);
         let channel = resolve::<Channel>(tenant, "channelId", &mut self.channel_id, faults);
         if let Some(reference) = &mut self.placement_id {
@@ -59,6 +60,7 @@ impl Authored for Creative {
                 }
             }
         }
+
         if let Some(place) = self.inspect_markup().unprotected {
             faults.add_at("content", format!("escaping does not protect a placeholder in {place}"));
         }
@@ -71,6 +73,7 @@ impl Authored for Creative {
                 self.check_personalization(offer, context, findings);
             }
         }
+
         if let Some(before) = context.before
             && let Some(activity) = fallback::activity_unserved(tenant, before.key, &before.body, Some(self))
         {

@@ -40,12 +40,14 @@ impl Authored for BehavioralMetric {
             faults.add_at("name", "must be letters, digits and _, not starting with a digit");
         }
         text::check_description(&self.description, faults);
+
         text::check_words("events", &self.events, limits::LIST_ITEMS_MAX, faults);
         text::check_distinct("events", &self.events, faults);
         check_outcomes(context.tenant, &self.outcomes, faults);
         if self.outcomes.is_empty() && self.events.is_empty() {
             faults.add("must name outcomes or events");
         }
+
         check_field(self, faults);
         text::check_window(self.per, self.window, faults);
         if let Some(filters) = &self.filters {
@@ -53,6 +55,7 @@ impl Authored for BehavioralMetric {
             faults.within("filters", |faults| filter::check_group(filters, most, &check_condition, faults));
         }
         check_dimensions(&self.group_by, faults);
+
         let Some(before) = context.before.map(|row| &row.body) else { return };
         if before.name != self.name {
             findings.conflicts.add_at("name", "the name of a metric never changes: others read it by that");
@@ -60,6 +63,7 @@ impl Authored for BehavioralMetric {
         if before.group_by != self.group_by {
             findings.conflicts.add_at("groupBy", "what a metric counts apart by never changes: make another metric");
         }
+
         let resumes = before.status != Status::Active && self.status == Status::Active;
         let paused = BehavioralMetric { status: before.status, ..self.clone() };
         self.generation = before.generation + u32::from(resumes || !paused.means_the_same(before));

@@ -34,12 +34,14 @@ impl Authored for Placement {
         text::check_words("contentTypes", &self.content_types, limits::LIST_ITEMS_MAX, faults);
         let key = self.key.get_or_insert_with(|| slug(&self.name, '-')).clone();
         text::check_key("key", &key, faults);
+
         let channel = resolve::<Channel>(context.tenant, "channelId", &mut self.channel_id, faults);
         let Some(channel) = channel else { return };
         let taken = context.tenant.index.placement_keys.get(&(channel, key.clone()));
         if taken.is_some_and(|taken| Some(*taken) != context.key()) {
             findings.conflicts.add_at("key", format!("another placement of the channel has the key {:?}", shown(&key)));
         }
+
         if let Some(before) = context.before {
             if before.body.channel_id != self.channel_id {
                 settings::check_unrouted(context.tenant, &before.id, &mut findings.conflicts);
@@ -79,9 +81,11 @@ impl Placement {
         if before.channel_id != self.channel_id && tenant.index.users(this).next().is_some() {
             findings.conflicts.add_at("channelId", "cannot change while something refers to the placement");
         }
+
         if before.content_types == self.content_types {
             return;
         }
+
         let mut fits = BTreeMap::new();
         let misfits = tenant
             .index
@@ -96,6 +100,7 @@ impl Placement {
             let message = format!("creative {} was made for it with content type {content_type:?}", creative.id);
             findings.conflicts.add_at("contentTypes", message);
         }
+
         let mut is_lost = BTreeMap::new();
         let unserved = tenant
             .index

@@ -36,6 +36,7 @@ impl Authored for QualificationRule {
         if let Some(before) = context.before {
             scope::check_not_emptied(&before.body.scopes, self.scope, &self.scopes, faults);
         }
+
         // What stands was checked when it was written: a rule whose field is gone by now can still be switched off.
         if context.before.is_some_and(|row| row.body.rule_type == self.rule_type && row.body.config == self.config) {
             return;
@@ -45,6 +46,7 @@ impl Authored for QualificationRule {
                 check_config(&config, context.tenant, faults);
                 let names = names_read(&config);
                 formula::check_reads(context.tenant, &names, faults);
+
                 let has_column = context.key().is_some_and(|key| context.tenant.index.offer_rules.contains(&key));
                 if !has_column && is_wide(self) && names.iter().any(|name| is_offer_name(name)) && faults.is_empty() {
                     context.tenant.check_columns(1 + context.tenant.index.new_fields(&names), faults);

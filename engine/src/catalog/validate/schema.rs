@@ -30,6 +30,7 @@ impl Authored for Schema {
         text::check_name("name", &self.name, faults);
         text::check_description(&self.description, faults);
         text::check_length("displayName", &self.display_name, limits::NAME_CHARS_MAX, faults);
+
         text::check_count("fields", &self.fields, limits::SCHEMA_FIELDS_MAX, faults);
         let mut seen = BTreeSet::new();
         faults.each_in("fields", &self.fields, |field, faults| {
@@ -48,6 +49,7 @@ impl Authored for Schema {
         if self.fields.iter().filter(|field| field.is_unique).count() != 1 {
             faults.add_at("fields", "exactly one field must be unique");
         }
+
         self.check_rows(context, findings);
         self.check_enrichments(context, findings);
     }

@@ -31,12 +31,14 @@ pub(crate) fn check(settings: &mut Settings, tenant: &TenantCatalog, faults: &mu
             faults.add_at("customerTimeZoneAttribute", "must name an attribute of the profile, such as timeZone");
         }
     }
+
     if let Some(holdout) = &settings.global_holdout {
         faults.within("globalHoldout", |faults| {
             text::check_range("percent", holdout.percent, 0.0, 100.0, faults);
             text::check_range("windowDays", f64::from(holdout.window_days), 1.0, 365.0, faults);
         });
     }
+
     text::check_range("mandatoryPerDay", f64::from(settings.mandatory_per_day), 0.0, 1_000.0, faults);
     text::check_reservation_seconds(Some(settings.reservation_seconds), faults);
     text::check_range("outcomeWindowDays", f64::from(settings.outcome_window_days), 1.0, 365.0, faults);
@@ -45,16 +47,19 @@ pub(crate) fn check(settings: &mut Settings, tenant: &TenantCatalog, faults: &mu
     text::check_positive("fatigueHalfLifeHours", settings.fatigue_half_life_hours, limits::HALF_LIFE_HOURS_MAX, faults);
     text::check_range("fatigueStrength", settings.fatigue_strength, 0.0, limits::FATIGUE_STRENGTH_MAX, faults);
     flow::check_named(tenant, "defaultFlowKey", settings.default_flow_key.as_deref(), faults);
+
     let most = f64::from(limits::EVIDENCE_DAYS_MAX);
     text::check_range("evidenceDays", f64::from(settings.evidence_days), 1.0, most, faults);
     check_dropped_evidence(&settings.dropped_evidence, faults);
     check_logged_attributes(&settings.logged_attributes, faults);
+
     // A field that a feature reads may be deleted later, and must not block other settings then.
     if let Some(setting) =
         settings.training_data.as_ref().filter(|new| tenant.settings().training_data.as_ref() != Some(new))
     {
         faults.within("trainingData", |faults| algorithm::check_training(tenant, setting, faults));
     }
+
     check_currencies(settings, tenant, faults);
     check_routes(settings, tenant, faults);
     check_outcomes(settings, tenant, faults);
@@ -164,6 +169,7 @@ pub(crate) fn check_removed_outcomes(settings: &Settings, tenant: &TenantCatalog
     if removed.is_empty() {
         return;
     }
+
     for offer in tenant.offers().iter() {
         let counted = offer.body.caps.iter().map(|cap| &cap.count_on).chain([&offer.body.budget.count_on]);
         for count_on in counted {
@@ -174,6 +180,7 @@ pub(crate) fn check_removed_outcomes(settings: &Settings, tenant: &TenantCatalog
             }
         }
     }
+
     for policy in tenant.policies().iter() {
         if let Some(PolicyConfig::OutcomeBased(config)) = tenant.policy_config(policy.key).map(AsRef::as_ref)
             && let Some(word) = config.outcomes.iter().find(|word| removed.contains(word.as_str()))

@@ -37,6 +37,7 @@ impl Authored for Site {
         if !context.actor.admin {
             findings.forbidden = Some(ADMINS_ONLY.to_owned());
         }
+
         let tenant = context.tenant;
         let faults = &mut findings.faults;
         text::check_name("name", &self.name, faults);
@@ -47,6 +48,7 @@ impl Authored for Site {
         if tenant.site(&self.site_key).is_some_and(|other| Some(other.key) != context.key()) {
             findings.conflicts.add_at("siteKey", taken(&self.site_key));
         }
+
         check_origins(self, faults);
         check_hosts(self, context, faults);
         text::check_words("claimedAttributes", &self.claimed_attributes, SITE_ITEMS_MAX, faults);
@@ -57,6 +59,7 @@ impl Authored for Site {
             text::check_name("event", &tracked.event, faults);
             text::check_range("maxValue", tracked.max_value, 0.0, 1e9, faults);
         });
+
         text::check_range("capPercentPerAddress", self.cap_percent_per_address, 0.01, 100.0, faults);
         text::check_range("capPercentAnonymous", self.cap_percent_anonymous, 0.01, 100.0, faults);
         let hundredths = self.evidence_weight * 100.0;
@@ -64,6 +67,7 @@ impl Authored for Site {
             faults.add_at("evidenceWeight", "must be from 0 to 1, in steps of 0.01");
         }
         settings::check_dropped_evidence(&self.dropped_evidence, faults);
+
         match (self.kind, &self.org_id) {
             (SiteKind::Alloy, None) => {
                 faults.add_at("orgId", "is required: give the orgId of the page's configuration")
@@ -76,6 +80,7 @@ impl Authored for Site {
         if self.tcf_vendor_id.is_some_and(|id| !(1..=u32::from(u16::MAX)).contains(&id)) {
             faults.add_at("tcfVendorId", format!("must be 1 to {}", u16::MAX));
         }
+
         let members = [
             ("orgId", self.org_id.is_some(), SiteKind::Alloy),
             ("tcfVendorId", self.tcf_vendor_id.is_some(), SiteKind::Alloy),
@@ -84,6 +89,7 @@ impl Authored for Site {
         ];
         check_kind(self.kind, members, faults);
         check_events(self, tenant, faults);
+
         text::check_count("slots", &self.slots, SITE_ITEMS_MAX, faults);
         let mut names = Vec::new();
         faults.each_in("slots", self.slots.iter_mut().take(SITE_ITEMS_MAX), |slot, faults| {
@@ -193,11 +199,13 @@ fn check_slot(
         slot.activity_id.0.clone_from(&activity.id);
     }
     let activity = resolve::<Activity>(tenant, "activityId", &mut slot.activity_id, faults);
+
     for (member, given) in [("scope", &slot.scope), ("selector", &slot.selector)] {
         if given.as_ref().is_some_and(|text| !(1..=SITE_TEXT_CHARS_MAX).contains(&text.chars().count())) {
             faults.add_at(member, format!("must have 1 to {SITE_TEXT_CHARS_MAX} characters"));
         }
     }
+
     let members = [
         ("selector", slot.selector.is_some(), SiteKind::Alloy),
         ("adType", slot.ad_type.is_some(), SiteKind::Kevel),
@@ -205,10 +213,12 @@ fn check_slot(
         ("zoneId", slot.zone_id.is_some(), SiteKind::Kevel),
     ];
     check_kind(kind, members, faults);
+
     if kind != SiteKind::Kevel {
         let key = tenant.activities.get(activity?)?.body.key.clone();
         return Some((slot.scope.clone().or(key), [None; 3]));
     }
+
     if slot.scope.is_some() {
         faults.add_at("scope", "is not for sites of kind kevel: give adType");
     }
@@ -225,6 +235,7 @@ pub(crate) fn check_names_are_free(catalog: &Catalog, own: &TenantId, op: &Op) -
     else {
         return Ok(());
     };
+
     let member = |name| body.as_map().and_then(|body| body.get(name));
     let others = || catalog.tenants().filter(|(id, _)| *id != own).flat_map(|(_, tenant)| tenant.sites().iter());
     let mut conflicts = Faults::new();
@@ -233,10 +244,12 @@ pub(crate) fn check_names_are_free(catalog: &Catalog, own: &TenantId, op: &Op) -
     {
         conflicts.add_at("siteKey", taken(site_key));
     }
+
     let hosts = member("hosts").and_then(Value::as_list).unwrap_or_default();
     let hosts: BTreeSet<_> = hosts.iter().filter_map(Value::as_text).collect();
     if let Some(host) = others().flat_map(|site| &site.body.hosts).find(|host| hosts.contains(host.as_str())) {
         conflicts.add_at("hosts", format!("a site of another tenant has the host {:?}", shown(host)));
     }
+
     Refusal::from_findings(Faults::new(), conflicts)
 }

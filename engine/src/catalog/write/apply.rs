@@ -66,6 +66,7 @@ impl Catalog {
         let known = self.tenants.get(tenant_id).filter(|tenant| tenant.state.content_revision != revision);
         let before = known.map(TenantCatalog::counters);
         let seen = self.tenants.get(tenant_id).map_or(Value::Null, |tenant| audit::current_value(tenant, op));
+
         if matches!(op, Op::PublishFlow { .. } | Op::RestoreFlow { .. } | Op::RollbackFlow { .. }) {
             self.tenant_mut(tenant_id)?.check_room()?;
         }
@@ -75,9 +76,11 @@ impl Catalog {
         if actor.admin {
             site::check_names_are_free(self, tenant_id, op)?;
         }
+
         if matches!(op, Op::CreateTenant) {
             self.create_tenant(tenant_id, stamp)?;
         }
+
         let tenant = self.tenant_mut(tenant_id)?;
         let changed = match op {
             Op::CreateTenant => Changed::plain(&tenant_id.0, vec![Touched::Everything]),
@@ -117,6 +120,7 @@ impl Catalog {
             }
             Op::ChangeSet { id, action } => return self.act_on_change_set(tenant_id, (op, id, action), stamp),
         };
+
         (tenant.state.revision, tenant.state.content_revision) = (revision, revision);
         tenant.note_replaced_files(at);
         tenant.history.close(before);
@@ -164,6 +168,7 @@ fn create<T: Authored>(
     let faults = Faults::allowing_stale(is_exported && keeps_id(body, id));
     let context = Context { tenant, actor: stamp.actor, before: None, is_exported };
     let (body, new_category) = check::<T>(&context, &Value::Map(Arc::new(members)), faults)?;
+
     mandatory::check_write(tenant, stamp, id, None, Some(&body))?;
     tenant.check_room()?;
     tenant.check_cells(T::KIND)?;
@@ -177,6 +182,7 @@ fn create<T: Authored>(
     if selects_channel(T::KIND) && table.is_name_taken(id, None) {
         return Err(Refusal::conflict(format!("the id {id:?} is the name of another {}", T::KIND.noun())));
     }
+
     let category_slug = (T::KIND == EntityKind::Category && id.is_empty()).then(|| slug(body.name(), '_'));
     let id = match &category_slug {
         Some(slug) => derive_category_id(tenant, slug),
@@ -191,6 +197,7 @@ fn create<T: Authored>(
     if let Some(slug) = category_slug {
         count_slug(tenant, slug);
     }
+
     let row = Entity { key, id, created_at: stamp.at, updated_at: stamp.at, revision: stamp.revision, body };
     Ok(store(tenant, row, None, new_category, stamp))
 }
@@ -206,6 +213,7 @@ fn update<T: Authored>(
     if let Some(expected) = expected.filter(|expected| *expected != before.revision) {
         return Err(Refusal::RevisionMismatch { expected, actual: before.revision });
     }
+
     let patch = effective_patch(tenant, T::KIND, id, patch, T::READ_ONLY)?;
     let merged = Value::Map(Arc::new(T::merge(&before.body, &patch)));
     let context = Context { tenant, actor: stamp.actor, before: Some(&*before), is_exported: false };
@@ -215,6 +223,7 @@ fn update<T: Authored>(
         }
         checked => checked,
     }?;
+
     mandatory::check_write(tenant, stamp, id, Some(&before.body), Some(&body))?;
     if decoded_size(&body) > decoded_size(&before.body) {
         tenant.check_room()?;
@@ -222,6 +231,7 @@ fn update<T: Authored>(
     if body.bindings() > before.body.bindings() {
         tenant.check_cells(T::KIND)?;
     }
+
     let row = stamp.revise(&before, body);
     let old_caps = caps_of(tenant, T::KIND, id).to_vec();
     let mut changed = store(tenant, row, Some(&before.body), new_category, stamp);

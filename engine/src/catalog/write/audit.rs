@@ -100,6 +100,7 @@ impl TenantCatalog {
                 (if is_published { Action::Publish } else { Action::Update }, "change-sets")
             }
         };
+
         let after = audited(self, op, &changed.id);
         let (before, after) = differing(before, after);
         let (count, head) = self.trail.head();

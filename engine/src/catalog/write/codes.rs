@@ -178,6 +178,7 @@ impl TenantCatalog {
         let Some(offer) = offer.filter(|_| pool.body.kind == PoolKind::Imported) else {
             return Err(Refusal::conflict("only a pool of the kind imported takes codes"));
         };
+
         let mut list = self.code_lists.get(&key).map_or_else(CodeList::default, |list| CodeList::clone(list));
         if list.pending.0 != piece.import && piece.index == 0 {
             list.take_pending();
@@ -188,6 +189,7 @@ impl TenantCatalog {
                 "another import of codes ran meanwhile, and none of these were stored: import them again",
             ));
         }
+
         if piece.index as usize == stored {
             self.check_room()?;
             list.push(Some(piece.import), piece.run.clone());
@@ -195,6 +197,7 @@ impl TenantCatalog {
         if list.len() + list.pending.1.iter().map(CodeRun::len).sum::<u64>() > IMPORTED_CODES_MAX {
             return Err(Refusal::conflict(format!("a pool has at most {IMPORTED_CODES_MAX} codes")));
         }
+
         if piece.checked_against.is_some() {
             list.take_pending().into_iter().for_each(|run| list.push(None, run));
         }

@@ -80,6 +80,7 @@ impl Counter {
             self.cost.bytes += conditional.branches.iter().map(|branch| branch.when.len() as u64).sum::<u64>();
             return;
         }
+
         let mut inventory = Vec::new();
         let mut scoring = Vec::new();
         let mut selection = Vec::new();
@@ -94,6 +95,7 @@ impl Counter {
                 selection.push(number);
             }
         }
+
         self.variants.extend([inventory, scoring].into_iter().filter(|nodes| !nodes.is_empty()));
         self.selections.extend(Some(selection).filter(|nodes| !nodes.is_empty()));
     }
@@ -106,6 +108,7 @@ impl Counter {
         }
         let next = self.numbers.len();
         let number = *self.numbers.entry(encode(node)).or_insert(next);
+
         let conditions = if let Node::Filter(filter) = node { filter.conditions() } else { Vec::new() };
         for condition in conditions.iter().filter(|_| number == next) {
             self.cost.columns += u64::from(is_offer_name(&condition.field));
@@ -118,6 +121,7 @@ impl Counter {
         {
             self.cost.columns += score.overridden_channels() as u64;
         }
+
         let bytes = decoded_size(node) as u64 + NODE_BYTES * (1 + conditions.len() as u64);
         self.nodes.insert(node, (number, bytes));
         (number, bytes)

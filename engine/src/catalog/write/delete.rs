@@ -98,6 +98,7 @@ fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, mut conflicts: Fa
                 let advice = "move or delete some of them first";
                 return Err(Refusal::conflict(format!("more than {CASCADE_MAX} entities depend on it: {advice}")));
             }
+
             match fate(thing.kind, user.kind) {
                 Fate::Forgets => {
                     cascade.unlinked.entry(user).or_default().insert(thing);
@@ -121,6 +122,7 @@ fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, mut conflicts: Fa
         }
     }
     check_size(tenant, &cascade)?;
+
     // What loses everything that it was about goes instead of turning global.
     let unlinked = std::mem::take(&mut cascade.unlinked);
     for (user, targets) in unlinked {
@@ -131,6 +133,7 @@ fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, mut conflicts: Fa
             cascade.unlinked.insert(user, targets);
             continue;
         }
+
         // What names it does not lose everything with it, and a flow in force cannot be changed.
         for other in tenant.index.users(user) {
             let what = id_of(tenant, user);
@@ -143,6 +146,7 @@ fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, mut conflicts: Fa
         }
         cascade.gone.insert(user);
     }
+
     Refusal::from_findings(Faults::new(), conflicts)?;
     Ok(cascade)
 }
@@ -198,15 +202,18 @@ fn remove<T: Authored>(tenant: &mut TenantCatalog, thing: EntityRef, done: &mut 
     if T::KIND == EntityKind::Flow {
         retire_versions(tenant, thing.key());
     }
+
     tenant.remember(&row);
     tenant.index.bytes -= decoded_size(&row.body);
     tenant.index.bindings -= row.body.bindings();
+
     // While everything is still in place: references resolve.
     done.effect.extend(T::touched(tenant, key, Some(&row.body), None));
     let references = row.body.references(tenant);
     T::reindex(tenant, key, Some(&row.body), None);
     T::update_dependents(tenant, key, Some(&row.body), None);
     tenant.index.repoint(thing, &references, &[]);
+
     T::table_mut(tenant).remove(key, row.body.name());
     done.also.push((T::KIND, row.id.clone()));
 }

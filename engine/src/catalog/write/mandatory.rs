@@ -169,6 +169,7 @@ impl<'a> Reach<'a> {
     fn add_write(&mut self, kind: EntityKind, id: &str, bodies: &[Option<Value>; 2]) {
         let tenant = self.tenant;
         let exists = bodies[0].is_some();
+
         #[expect(clippy::wildcard_enum_match_arm, reason = "the last arm protects every offer from an unlisted kind")]
         match kind {
             EntityKind::Creative => {
@@ -239,10 +240,12 @@ impl<'a> Reach<'a> {
         if collections.is_empty() {
             return;
         }
+
         let channels_of = |key| tenant.creatives_of(key).map(|row| &row.body.channel_id).collect();
         let mut open: BTreeMap<&str, BTreeSet<&Ref>> =
             self.protected.iter().map(|offer| (offer.id.as_str(), channels_of(offer.key))).collect_by_insert();
         let tags = self.tags();
+
         for (collection, channels) in collections {
             let Some(collection) = tenant.collections.by_id(&collection.0) else { continue };
             for id in members(&collection.body, &tags) {

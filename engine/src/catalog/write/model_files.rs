@@ -133,6 +133,7 @@ impl TenantCatalog {
             let freed: u64 = unneeded.iter().map(|(hash, _)| self.model_files[hash].bytes).sum();
             let used = self.model_bytes() - freed;
             let quota = self.quotas().model_bytes;
+
             let advice =
                 "a file is removed an hour after its upload if no model names it, or 28 days after its last use";
             if used.saturating_add(*bytes) > quota {
@@ -145,6 +146,7 @@ impl TenantCatalog {
                 return Err(Refusal::conflict(format!("a tenant has at most {MODEL_FILES_MAX} model files: {advice}")));
             }
         }
+
         restore(&mut self.model_files, hash, piece, at).map_err(Refusal::conflict)?;
         self.history.forget_first(unneeded.iter().map(|(_, steps)| *steps).max().unwrap_or(0));
         unneeded.iter().for_each(|(hash, _)| drop(self.model_files.remove(hash)));
@@ -159,6 +161,7 @@ impl TenantCatalog {
             writes.flat_map(|write| [&write.before, &write.after]).filter_map(|body| body.as_map()?.get("config"));
         let configs = self.models.iter().map(|row| &row.body.config).chain(drafted);
         let named: BTreeSet<&str> = configs.filter_map(file_named_by).collect();
+
         let mut in_history = BTreeMap::new();
         for (step, count) in self.history.steps().zip(1..) {
             let files = step.replaced.iter().filter_map(|replaced| {
@@ -167,6 +170,7 @@ impl TenantCatalog {
             });
             in_history.extend(files.map(|hash| (hash, count)));
         }
+
         let others = self.model_files.iter().filter(|(hash, _)| !named.contains(hash.as_str()));
         let unneeded = others.filter_map(|(hash, file)| {
             let steps = in_history.get(hash.as_str()).copied();

@@ -85,6 +85,7 @@ fn check_calls(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, fault
             }
         }
     }
+
     let Err((caller, error)) = InForce::with(tenant, flow, config).check_calls(&callers) else { return true };
     // A call of a flow that does not exist is reported at its node.
     if !matches!(&error, UnrollError::Unknown(key) if tenant.flow_by_key(key).is_none()) {
@@ -133,6 +134,7 @@ fn describe(error: &UnrollError) -> String {
 fn check_sum(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults: &mut Faults) {
     let others = tenant.flows.iter().filter(|row| row.key != flow);
     let others = others.filter_map(|row| tenant.current_version(row.key)).map(|version| &version.config);
+
     let mut prefixes = BTreeSet::new();
     let mut names = BTreeSet::new();
     for config in others.chain([config]) {
@@ -145,6 +147,7 @@ fn check_sum(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults:
         }
         names.extend(flow::names_read(config));
     }
+
     if prefixes.len() > limits::PREFIXES_MAX {
         faults.add(format!("the flows in force would load rows under more than {} prefixes", limits::PREFIXES_MAX));
     }
@@ -166,11 +169,13 @@ fn check_plans(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, fault
     let flows = InForce::with(tenant, flow, config);
     let mut plans = 0;
     let mut known = Vec::<(Scoring<'_>, Option<&Objectives>)>::new();
+
     for row in tenant.flows.iter().filter(|row| flows.config(row.key).is_some()) {
         let counted = flows.visit_unrollings(row.key, |way| {
             if way.open.is_some() {
                 return;
             }
+
             let mut score = Scoring::Default;
             let mut objectives = None;
             for step in &way.steps {
@@ -182,6 +187,7 @@ fn check_plans(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, fault
                     objectives = Some(&config.objectives);
                 }
             }
+
             let plan = (score, objectives);
             if plan != (Scoring::Default, None) && plans <= limits::PLANS_MAX && !known.contains(&plan) {
                 known.push(plan);
@@ -191,11 +197,13 @@ fn check_plans(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, fault
                 };
             }
         });
+
         // Flows that cannot be unrolled are told as such.
         if counted.is_err() {
             return;
         }
     }
+
     if plans > limits::PLANS_MAX {
         let most = limits::PLANS_MAX;
         faults
@@ -246,6 +254,7 @@ fn append(
     if row.body.status == Status::Archived && !is_exported {
         return Err(Refusal::conflict("an archived decision flow cannot be published"));
     }
+
     let number = tenant.current_version(row.key).map_or(1, |version| version.number + 1);
     let before = row.body.references(tenant);
     let after = flow::references_of(tenant, &config);
@@ -253,6 +262,7 @@ fn append(
     if let Some(replaced) = tenant.flows.get(row.key).cloned() {
         tenant.remember(&replaced);
     }
+
     let mut body = row.body.clone();
     let is_draft = body.draft_config == source;
     let source = with_ids(&source, &config.write());
@@ -265,12 +275,14 @@ fn append(
     if is_draft {
         body.draft_config = source.clone();
     }
+
     let version = FlowVersion { number, published_at: stamp.at, config, source };
     tenant.index.bytes = tenant.index.bytes + decoded_size(&version) + decoded_size(&body) - decoded_size(&row.body);
     tenant.flow_versions.entry(row.key).or_default().push(Arc::new(version));
     drop_old_version(tenant, row.key);
     tenant.recount_flows();
     tenant.index.repoint(EntityRef::new(EntityKind::Flow, row.key), &before, &after);
+
     body.status = Status::Active;
     tenant.flows.put(stamp.revise(row, body), &row.body.name, Some(&row.body.name));
     Ok(Changed { kind: Some(EntityKind::Flow), ..Changed::plain(&row.id, vec![Touched::Shared]) })
@@ -309,11 +321,13 @@ pub(super) fn check(tenant: &TenantCatalog, draft: &Value, faults: &mut Faults) 
         faults.add_at("nodes", format!("must have at most {} regex conditions", limits::FLOW_PATTERNS_MAX));
         return None;
     }
+
     known_members(members, &["version", "flowConfig", "nodes"], faults);
     let version = members.get("version").and_then(Value::as_number);
     if version != Some(2.0) {
         faults.add_at("version", "must be 2, the format of drafts");
     }
+
     let settings = members.get("flowConfig").filter(|settings| !settings.is_null());
     let settings = settings.map(|settings| faults.within("flowConfig", |faults| Field::read(settings, faults)));
     let settings = settings.unwrap_or_else(|| Some(FlowSettings::default()));
@@ -322,6 +336,7 @@ pub(super) fn check(tenant: &TenantCatalog, draft: &Value, faults: &mut Faults) 
             faults.within("experiment", |faults| check_experiment(experiment, faults));
         });
     }
+
     let nodes = faults.within("nodes", |faults| {
         let Some(nodes) = members.get("nodes").and_then(Value::as_list) else {
             faults.add("must be a list of nodes");
@@ -331,6 +346,7 @@ pub(super) fn check(tenant: &TenantCatalog, draft: &Value, faults: &mut Faults) 
             faults.add(format!("must have at most {} nodes", limits::FLOW_NODES_MAX));
             return None;
         }
+
         check_structure(nodes, &mut BTreeSet::new(), false, faults);
         let lookups = &Lookups::new(tenant);
         let mut read = Vec::with_capacity(nodes.len());
@@ -338,6 +354,7 @@ pub(super) fn check(tenant: &TenantCatalog, draft: &Value, faults: &mut Faults) 
         read.sort_dyn_by_key(|node| node.position);
         Some(read)
     });
+
     Some(FlowConfig { version: 2, flow_config: settings?, nodes: nodes? })
 }
 
@@ -376,6 +393,7 @@ fn check_structure(nodes: &[Value], ids: &mut BTreeSet<String>, nested: bool, fa
         .enumerate()
         .filter_map(|(index, node)| Some((index, RawNode::read(node, &mut Faults::new())?)))
         .collect();
+
     let mut positions = BTreeSet::new();
     let mut types: BTreeMap<&str, usize> = BTreeMap::new();
     for (index, node) in &outlines {
@@ -387,6 +405,7 @@ fn check_structure(nodes: &[Value], ids: &mut BTreeSet<String>, nested: bool, fa
             if !positions.insert(node.position) {
                 faults.add_at("position", "another node has the same position");
             }
+
             let number = types.entry(node.node_type.as_str()).or_insert(0);
             *number += 1;
             if *number > 1 && !MANY.contains(&node.node_type.as_str()) {
@@ -400,6 +419,7 @@ fn check_structure(nodes: &[Value], ids: &mut BTreeSet<String>, nested: bool, fa
             }
         });
     }
+
     for (index, node) in nodes.iter().enumerate() {
         for (place, nodes) in branches_of(node) {
             within_all(&[vec![index.to_string()], place].concat(), faults, |faults| {
@@ -407,12 +427,14 @@ fn check_structure(nodes: &[Value], ids: &mut BTreeSet<String>, nested: bool, fa
             });
         }
     }
+
     if nested {
         return;
     }
     if !types.contains_key("inventory") {
         faults.add("must hold an inventory node");
     }
+
     let mut in_order: Vec<&(usize, RawNode)> = outlines.iter().collect();
     in_order.sort_dyn_by_key(|(_, node)| node.position);
     if let Some((index, first)) = in_order.first()

@@ -31,16 +31,20 @@ impl TenantCatalog {
         let schema = self.schemas.get(schema).ok_or_else(|| Refusal::NotFound("the schema".to_owned()))?;
         check_shared(schema)?;
         let key = schema.body.fields.iter().position(|field| field.is_unique).expect("every schema has a unique field");
+
         let mut faults = Faults::new();
         faults.each(rows, |row, faults| check(&schema.body, row, faults));
         Refusal::from_findings(faults, Faults::new())?;
+
         let mut table = self.reference.get(&schema.key).cloned().unwrap_or_else(|| ReferenceTable::new(key));
         let others: usize = self.reference.values().map(ReferenceTable::bytes).sum::<usize>() - table.bytes();
         rows.iter().for_each(|row| table.put(row.clone()));
+
         let most = limits::REFERENCE_ROWS_MAX;
         if table.len() > most {
             return Err(Refusal::conflict(format!("a reference schema has at most {most} rows")));
         }
+
         let most = limits::REFERENCE_BYTES_MAX;
         if others + table.bytes() > most {
             let most = most / 1_024 / 1_024;

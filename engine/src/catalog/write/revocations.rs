@@ -18,6 +18,7 @@ impl TenantCatalog {
     pub(crate) fn kept(&self, kind: EntityKind, id: &str, patch: &Members) -> Vec<Kept> {
         let offer = self.offers().by_id(id).filter(|_| kind == EntityKind::Offer);
         let site = self.sites().by_id(id).filter(|_| kind == EntityKind::Site);
+
         let mut kept = Vec::new();
         let mut keep_switch = |member: &'static str, wanted: bool, state: &str| {
             let is_turned = patch.get(member).is_some_and(|sent| *or(sent, &Value::Bool(false)) == Value::Bool(wanted));
@@ -26,12 +27,14 @@ impl TenantCatalog {
                 kept.push(Kept { member, reason });
             }
         };
+
         if offer.is_some_and(|offer| offer.body.emergency_excluded) {
             keep_switch("emergencyExcluded", false, "stays excluded");
         }
         if site.is_some_and(|site| !site.body.trust_claimed_ids) {
             keep_switch("trustClaimedIds", true, "still does not trust claimed ids");
         }
+
         if let Some(stored) = site.map(|site| site.body.token_version)
             && let Some(sent) = patch.get("tokenVersion").and_then(|sent| or(sent, &Value::Number(0.0)).as_number())
             // Any other number is left to be refused.
@@ -41,6 +44,7 @@ impl TenantCatalog {
             let reason = format!("stays at version {stored}: a lower version would make revoked tokens valid again");
             kept.push(Kept { member: "tokenVersion", reason });
         }
+
         kept
     }
 }

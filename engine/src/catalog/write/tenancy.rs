@@ -29,12 +29,14 @@ impl Catalog {
             let message = format!("must be 1 to {most} lower-case letters, digits, dashes or underscores");
             return Err(Refusal::invalid("/tenant", message));
         }
+
         if self.tenants.contains_key(id) {
             return Err(Refusal::conflict(format!("tenant {id} exists")));
         }
         if self.tenants.len() >= limits::TENANTS_MAX {
             return Err(Refusal::conflict(format!("there are at most {} tenants", limits::TENANTS_MAX)));
         }
+
         let state = TenantState {
             created_at: stamp.at,
             revision: stamp.revision,
@@ -58,14 +60,17 @@ pub(crate) fn update_settings(
     if let Some(expected) = expected.filter(|expected| *expected != actual) {
         return Err(Refusal::RevisionMismatch { expected, actual });
     }
+
     text::check_body(patch)?;
     let Value::Map(patch) = patch else {
         return Err(Refusal::invalid("", format!("must be an object, not {}", patch.kind())));
     };
+
     let Value::Map(stored) = tenant.settings().write() else { unreachable!("records write maps") };
     let mut members = Members::clone(&stored);
     members.extend(patch.iter().map(|(name, value)| (name.clone(), value.clone())));
     members.retain(|name, _| !["revision", "updatedAt", "warnings", FROM_EXPORT].contains(&&**name));
+
     let mut faults = Faults::allowing_stale(patch.contains_key(FROM_EXPORT));
     let mut conflicts = Faults::new();
     let read = Settings::read(&Value::Map(std::sync::Arc::new(members.clone())), &mut faults);
@@ -79,13 +84,16 @@ pub(crate) fn update_settings(
         }
         return Err(Refusal::Invalid(faults));
     };
+
     settings::check(&mut after, tenant, &mut faults);
     settings::check_removed_outcomes(&after, tenant, &mut conflicts);
     Refusal::from_findings(faults, conflicts)?;
+
     let before = tenant.settings();
     let effect = if *before == after { Vec::new() } else { vec![Touched::Shared] };
     let [old, new] = [before, &after].map(|settings| training_names(settings.training_data.as_ref()));
     tenant.index.reread(&old, new);
+
     tenant.remember_settings();
     tenant.state.outcomes.set(&after.outcomes);
     tenant.state.settings = after;

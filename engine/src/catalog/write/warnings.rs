@@ -17,6 +17,7 @@ impl TenantCatalog {
             for_kind!(kind, Body => Body::table(self).by_id(id).map(|row| (row.body.name(), row.body.status())));
         let Some((name, status)) = found else { return Vec::new() };
         let noun = kind.noun();
+
         let mut warnings = Vec::new();
         if status == Status::Draft {
             let remedy = if kind == EntityKind::Flow { "publish it" } else { "set its status to active" };
@@ -26,17 +27,20 @@ impl TenantCatalog {
         {
             warnings.push("a collection without tags and offers holds every offer".to_owned());
         }
+
         if let Some(offer) = self.offers().by_id(id).filter(|_| kind == EntityKind::Offer && status == Status::Active)
             && let Some(end) = &offer.body.schedule.end_date
             && Calendar::of(self.settings()).resolve_end(end) <= now
         {
             warnings.push(format!("the offer {name:?} is active but NOT LIVE: its endDate {} has passed", end.0));
         }
+
         if let Some(offer) = self.offers().by_id(id).filter(|_| kind == EntityKind::Offer)
             && let Some(fault) = self.custom_value_fault(&offer.body)
         {
             warnings.push(format!("the custom values of the offer {name:?} do not fit its category: {fault}"));
         }
+
         if let Some(creative) = self.creatives().by_id(id).filter(|_| kind == EntityKind::Creative)
             && let Some(active) = creative.body.inspect_markup().active
             && let Some(site) = self.site_refusing_active_html(&creative.body.channel_id.0)
@@ -45,6 +49,7 @@ impl TenantCatalog {
                 "the creative {name:?} is NOT SHOWN on the site {site:?}, which lacks allowActiveHtml: it has {active}"
             ));
         }
+
         if let Some(pool) = self.code_pools().by_id(id).filter(|_| kind == EntityKind::CodePool)
             && let Some(offer) = self.offers().key_of(&pool.body.offer_id.0)
             && !self.caps(offer).iter().any(|cap| cap.count_on.is_redemption())
@@ -53,10 +58,12 @@ impl TenantCatalog {
                 "the codes of {name:?} can be redeemed WITHOUT LIMIT: their offer has no cap with countOn redemption"
             ));
         }
+
         let Some(sent) = sent.as_map() else { return warnings };
         for Kept { member, reason } in self.kept(kind, id, sent) {
             warnings.push(format!("{member} was not changed: the {noun} {name:?} {reason}"));
         }
+
         for (member, kind) in [("name", kind), ("category", EntityKind::Category)] {
             if let Some(name) = sent.get(member).and_then(Value::as_text)
                 && let Some(twin) = self.other_spelling(kind, name)
@@ -66,6 +73,7 @@ impl TenantCatalog {
                     .push(format!("the {noun} {name:?} differs from the {noun} {twin:?} only in case or white space"));
             }
         }
+
         warnings
     }
 

@@ -97,6 +97,7 @@ impl Inspection {
         if !is_among(element, PASSIVE_ELEMENTS) {
             self.note_active(format_args!("the element {element}"));
         }
+
         loop {
             rest = rest.trim_start_matches(is_gap);
             if rest.is_empty() || rest.starts_with('>') {
@@ -108,6 +109,7 @@ impl Inspection {
             self.check_attribute(element, name, value);
             rest = after;
         }
+
         rest = rest.strip_prefix('>').unwrap_or(rest);
         if is_among(element, "script style") && !tag.starts_with('/') {
             let (code, after) = rest.split_at(rest.find(&format!("</{element}")).unwrap_or(rest.len()));
@@ -134,6 +136,7 @@ impl Inspection {
         if value.contains(QUOTING) {
             self.forbid(value, "an attribute, with a quote or < in its fallback text: write &quot;, &#39; or &lt;");
         }
+
         let is_scripted = SCRIPTED_DATA.iter().any(|prefix| name.starts_with(prefix));
         if is_scripted
             || name.starts_with("on")
@@ -145,6 +148,7 @@ impl Inspection {
                 "an attribute that holds code, such as onclick or style: pass the value in a data- attribute",
             );
         }
+
         if is_among(name, "action data formaction href src xlink:href") && !is_among(element, MEDIA_ELEMENTS) {
             let (start, _) = value.split_once(SLOT).unwrap_or((value, ""));
             let end = start.find([':', '/', '?', '#']);
@@ -158,6 +162,7 @@ impl Inspection {
                 self.note_active(format_args!("a link that runs code"));
             }
         }
+
         if is_scripted
             || !is_among(name, PASSIVE_ATTRIBUTES) && !name.starts_with("aria-") && !name.starts_with("data-")
         {

@@ -40,10 +40,12 @@ pub(crate) fn check(operator: Operator, value: &Value, kind: Kind, faults: &mut 
     if operator == Operator::Eq && value.as_text() == Some("") {
         faults.add_at("value", "an empty text counts as missing: use not_exists, or is_null in a filter");
     }
+
     let is_mixed = |items: &[Value]| items.iter().any(|item| item.kind() != items[0].kind());
     if operator == Operator::NotIn && kind == Kind::Any && value.as_list().is_some_and(is_mixed) {
         faults.add_at("value", "must hold values of one type: nothing is converted, so nobody would pass");
     }
+
     match operator {
         Operator::Exists | Operator::NotExists => {
             if !value.is_null() {

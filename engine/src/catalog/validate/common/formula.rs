@@ -25,6 +25,7 @@ pub(crate) fn check_fields(tenant: &TenantCatalog, fields: &[CustomField], fault
         Namespace::Bare | Namespace::Offer => types.get(name.path.as_str()).copied().unwrap_or(Type::Any),
         _ => Type::Any,
     };
+
     let mut reads: Reads<'_> = BTreeMap::new();
     faults.each(fields, |field, faults| {
         let is_computed = field.field_type == CustomFieldType::Computed;
@@ -37,6 +38,7 @@ pub(crate) fn check_fields(tenant: &TenantCatalog, fields: &[CustomField], fault
             if !yields.fits(wanted) {
                 faults.add(format!("yields a {yields}, not a {wanted}"));
             }
+
             for name in ast.names() {
                 let unknown = name.namespace == Namespace::Bare && !types.contains_key(name.path.as_str());
                 if unknown {
@@ -44,10 +46,12 @@ pub(crate) fn check_fields(tenant: &TenantCatalog, fields: &[CustomField], fault
                 }
             }
             metric::check_read(tenant, &ast, faults);
+
             let custom = fields_read(&ast).filter(|name| !is_built_in_of(name)).map(|name| name.path.clone());
             reads.insert(&field.name, custom.collect());
         });
     });
+
     let mut refuse = |name: &str, why: String| {
         let place = fields.iter().position(|field| field.name == name).unwrap_or(0);
         faults.within(&place.to_string(), |faults| faults.add_at("formula", why));
@@ -271,6 +275,7 @@ fn order<'f>(reads: &Reads<'f>) -> Result<Vec<&'f str>, Vec<String>> {
         if done.contains(start) {
             continue;
         }
+
         // Depth first, without recursion: the path from `start`, each with those of its reads that are still to look at.
         let mut path = vec![(*start, reads[start].iter())];
         while let Some((name, open)) = path.last_mut() {
@@ -281,6 +286,7 @@ fn order<'f>(reads: &Reads<'f>) -> Result<Vec<&'f str>, Vec<String>> {
                 path.pop();
                 continue;
             };
+
             if let Some(begin) = path.iter().position(|(on_path, _)| on_path == target) {
                 let cycle = path[begin..].iter().map(|(name, _)| (*name).to_owned());
                 return Err(cycle.chain([target.clone()]).collect());
@@ -292,6 +298,7 @@ fn order<'f>(reads: &Reads<'f>) -> Result<Vec<&'f str>, Vec<String>> {
             }
         }
     }
+
     Ok(order)
 }
 

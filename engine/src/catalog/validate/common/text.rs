@@ -177,6 +177,7 @@ impl Size {
         if depth > limits::BODY_DEPTH_MAX {
             return Err(format!("must have at most {} levels", limits::BODY_DEPTH_MAX));
         }
+
         self.values += 1;
         match value {
             Value::Null | Value::Bool(_) => {}
@@ -198,6 +199,7 @@ impl Size {
                 }
             }
         }
+
         if self.values > limits::BODY_VALUES_MAX {
             return Err(format!("must have at most {} values", limits::BODY_VALUES_MAX));
         }

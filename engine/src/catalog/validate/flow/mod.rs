@@ -43,6 +43,7 @@ impl Authored for DecisionFlow {
         if !matches!(self.draft_config, Value::Null | Value::Map(_)) {
             faults.add_at("draftConfig", format!("must be an object, not {}", self.draft_config.kind()));
         }
+
         if tenant.index.flow_keys.get(&self.key).is_some_and(|taken| Some(*taken) != context.key()) {
             let message = format!("another decision flow has the key {:?}", shown(&self.key));
             findings.conflicts.add_at("key", message);
@@ -50,10 +51,12 @@ impl Authored for DecisionFlow {
         if context.before.is_some_and(|row| row.body.key != self.key) {
             findings.conflicts.add_at("key", "cannot change: requests, activities and experiments use it");
         }
+
         let published = context.key().is_some_and(|key| !tenant.flow_versions(key).is_empty());
         if self.status == Status::Active && !published {
             findings.conflicts.add_at("status", "a decision flow becomes active by publishing it");
         }
+
         let was_archived = context.before.filter(|row| row.body.status == Status::Archived);
         if let Some(version) = was_archived.and_then(|row| tenant.current_version(row.key))
             && self.status != Status::Archived

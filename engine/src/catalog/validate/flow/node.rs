@@ -92,6 +92,7 @@ fn check_inventory(tenant: &TenantCatalog, config: &mut Inventory, faults: &mut 
             faults.add_at(member, format!("must have at most {} items", limits::COLLECTION_OFFERS_MAX));
         }
     }
+
     match config.scope {
         InventoryScope::Category if config.category_ids.is_empty() && config.sub_category_ids.is_empty() => {
             faults.add_at("categoryIds", "scope category needs categoryIds or subCategoryIds");
@@ -101,6 +102,7 @@ fn check_inventory(tenant: &TenantCatalog, config: &mut Inventory, faults: &mut 
         }
         InventoryScope::All | InventoryScope::Category | InventoryScope::Manual => {}
     }
+
     resolve_all::<Category>(tenant, "categoryIds", &mut config.category_ids, faults);
     resolve_all::<SubCategory>(tenant, "subCategoryIds", &mut config.sub_category_ids, faults);
     resolve_all::<Offer>(tenant, "offerIds", &mut config.offer_ids, faults);
@@ -123,6 +125,7 @@ fn check_source(lookups: &Lookups<'_>, source: &mut EnrichSource, faults: &mut F
     } else if ["offer", "attributes", "context", "metric", MODEL_PREFIX].contains(&source.prefix.as_str()) {
         faults.add_at("prefix", format!("{:?} means something else", source.prefix));
     }
+
     let schema = resolve::<Schema>(tenant, "schemaId", &mut source.schema_id, faults);
     let Some(schema) = schema.and_then(|key| tenant.schemas.get(key)) else { return };
     match schema.body.entity_type {
@@ -139,6 +142,7 @@ fn check_source(lookups: &Lookups<'_>, source: &mut EnrichSource, faults: &mut F
             }
         }
     }
+
     text::check_count("fields", &source.fields, limits::SCHEMA_FIELDS_MAX, faults);
     faults.each_in("fields", &source.fields, |name, faults| {
         if !lookups.has_column(schema.key, name) {
@@ -163,6 +167,7 @@ fn check_score(tenant: &TenantCatalog, config: &mut Score, faults: &mut Faults) 
         (None, ScoreMethod::Formula) => faults.add_at("formula", "method formula needs weights"),
         (None, ScoreMethod::PriorityWeighted | ScoreMethod::Propensity) => {}
     }
+
     faults.within("relevance", |faults| check_relevance(&config.relevance, faults));
     if let Some(blend) = &config.impact {
         faults.within("impact", |faults| check_blend(blend, faults));
@@ -170,6 +175,7 @@ fn check_score(tenant: &TenantCatalog, config: &mut Score, faults: &mut Faults) 
     algorithm::check_named(tenant, "modelKey", config.model_key.as_deref(), faults);
     algorithm::check_uplift(tenant, config.uplift_model_key.as_deref(), faults);
     text::check_range("epsilon", config.epsilon, 0.0, 1.0, faults);
+
     text::check_count("overrides", &config.overrides, limits::SCOPES_MAX, faults);
     let has_weights = config.formula.is_some();
     faults.each_in("overrides", config.overrides.iter_mut().take(limits::SCOPES_MAX), |one, faults| {
@@ -182,6 +188,7 @@ fn check_score(tenant: &TenantCatalog, config: &mut Score, faults: &mut Faults) 
         if one.channel.is_none() && one.category.is_none() && one.product_type.is_none() {
             faults.add("must name a channel, category or productType");
         }
+
         if let Some(weights) = &one.formula {
             faults.within("formula", |faults| check_weights(weights, faults));
         } else if one.method == Some(ScoreMethod::Formula) && !has_weights {

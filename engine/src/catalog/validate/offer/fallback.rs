@@ -85,6 +85,7 @@ pub(crate) fn activity_unserved<'a>(
     let old = Supply::of(tenant, [before]);
     let new = Supply::of(tenant, after);
     let others = || tenant.creatives_of(offer).filter(|row| row.key != key).map(|row| &row.body);
+
     let mut rest = None;
     let mut seen = BTreeSet::new();
     activities_of(tenant, offer).find_map(|(id, activity)| {

@@ -50,16 +50,19 @@ impl Authored for Offer {
     fn check(&mut self, context: &Context<'_, Self>, findings: &mut Findings) {
         self.check_authority(context, findings);
         self.check_lifecycle(context, findings);
+
         let faults = &mut findings.faults;
         text::check_name("name", &self.name, faults);
         text::check_description(&self.description, faults);
         text::check_length("shortDesc", &self.short_desc, limits::TEXT_CHARS_MAX, faults);
         text::check_length("productType", &self.product_type, limits::WORD_CHARS_MAX, faults);
         text::check_range("split", self.split, 0.0, limits::SPLIT_MAX, faults);
+
         text::check_words("tags", &self.tags, limits::TAGS_MAX, faults);
         let mut seen = BTreeSet::new();
         self.tags.retain(|tag| seen.insert(tag.clone()));
         text::check_words("preferredSegments", &self.preferred_segments, limits::LIST_ITEMS_MAX, faults);
+
         self.check_mandatory(faults);
         check_eligibility(context.tenant, &self.eligibility, self.status, faults);
         check_schedule(&self.schedule, context.tenant, faults);
@@ -68,6 +71,7 @@ impl Authored for Offer {
         self.check_caps(context.tenant, faults);
         pacing::check(self, faults);
         self.check_fatigue(faults);
+
         self.check_tag_quota(context.tenant, findings);
         self.check_fallback(context, findings);
         self.check_hierarchy(context, findings);
@@ -233,10 +237,12 @@ impl Offer {
                 findings.faults.add_at("mandatory", "a fallback offer cannot be mandatory");
             }
         }
+
         let Some(before) = context.before else { return };
         if self.kind == OfferKind::Fallback && context.tenant.pool_of(before.key).is_some() {
             findings.conflicts.add_at("kind", "an offer with a code pool cannot be a fallback offer");
         }
+
         if self.kind == OfferKind::Fallback && self.status == Status::Active {
             return;
         }
@@ -256,6 +262,7 @@ impl Offer {
             category = resolve::<Category>(tenant, "categoryId", reference, faults);
             is_known = category.is_some();
         }
+
         if let Some(name) = self.category.take() {
             let named = tenant.categories.by_name(&name);
             match (named, &self.category_id) {
@@ -285,6 +292,7 @@ impl Offer {
                 }
             }
         }
+
         if let Some(reference) = &mut self.sub_category_id
             && let Some(sub_category) = resolve::<SubCategory>(tenant, "subCategoryId", reference, faults)
         {
@@ -293,6 +301,7 @@ impl Offer {
                 faults.add_at("subCategoryId", "is a sub-category of another category");
             }
         }
+
         if context.is_exported {
             custom_fields::check_exported_values(self, faults);
         } else if is_known {
@@ -369,11 +378,13 @@ fn check_cap(cap: &mut Cap, tenant: &TenantCatalog, faults: &mut Faults) {
     if let Some(placement) = &mut cap.placement_id {
         resolve::<Placement>(tenant, "placementId", placement, faults);
     }
+
     let rolling = caps::effective_window(cap.per, cap.window) == CapWindow::Rolling;
     let most = if rolling && cap.scope == CapScope::Profile { limits::ROLLING_TIMES } else { limits::CAP_LIMIT_MAX };
     text::check_limit("limit", Some(cap.limit), most, faults);
     text::check_window(cap.per, cap.window, faults);
     text::check_reservation_seconds(cap.reservation_seconds, faults);
+
     check_counted(&cap.count_on, tenant, faults);
     if cap.count_on.is_redemption() {
         if cap.enforcement == Some(Enforcement::Soft) {
