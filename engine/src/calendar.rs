@@ -22,7 +22,7 @@ pub struct Calendar {
 
 /// A time zone name that the bundled database does not know.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no time zone is named {0:?}")]
+#[error("unknown time zone {0:?}; use an IANA name such as America/New_York")]
 pub struct UnknownZone(pub String);
 
 const MINUTE_MS: i64 = 60 * SECOND_MS;
@@ -315,7 +315,7 @@ mod tests {
     fn unknown_zones_are_refused() {
         assert_eq!(
             Calendar::new("Mars/Olympus", WeekStart::Monday).unwrap_err().to_string(),
-            "no time zone is named \"Mars/Olympus\""
+            "unknown time zone \"Mars/Olympus\"; use an IANA name such as America/New_York"
         );
     }
 

@@ -98,11 +98,11 @@ impl Writer for Output<'_> {
 pub fn encode_stored<T: Encode + Decode<()>>(what: &'static str, value: &T) -> Vec<u8> {
     let bytes = encode(value);
     let size = decoded_size(value);
-    assert!(size <= MAX_ENCODED_BYTES, "{what} of {size} bytes could not be read again");
+    assert!(size <= MAX_ENCODED_BYTES, "{what} of {size} bytes is too large to be read back; report this as a bug");
     if size > MAX_ENCODED_BYTES / ITEM_GROWTH_MAX
         && let Err(error) = decode::<T>(what, &bytes)
     {
-        panic!("{error} again");
+        panic!("{error}, although it was just encoded; report this as a bug");
     }
     bytes
 }
@@ -147,7 +147,10 @@ fn whole<T>(
     if used == bytes.len() {
         Ok(value)
     } else {
-        Err(DecodeError { what, reason: format!("{} bytes left over", bytes.len() - used) })
+        Err(DecodeError {
+            what,
+            reason: format!("{} unexpected bytes follow the end of the value", bytes.len() - used),
+        })
     }
 }
 
@@ -194,7 +197,7 @@ impl Nesting {
     pub(crate) fn enter() -> Result<Nesting, bincode::error::DecodeError> {
         let levels = LEVELS.get();
         if levels == DECODED_LEVELS_MAX {
-            return Err(bincode::error::DecodeError::Other("nested too deep"));
+            return Err(bincode::error::DecodeError::Other("the value is nested too deeply"));
         }
         LEVELS.set(levels + 1);
         Ok(Nesting(()))
@@ -295,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "again")]
+    #[should_panic(expected = "just encoded")]
     fn what_could_not_be_read_again_is_not_stored() {
         // 1 MB encoded, 4 MB read, and 24 MB of room before that.
         let nulls = Value::list(vec![Value::Null; 1_000_000]);

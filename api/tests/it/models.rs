@@ -145,7 +145,7 @@ async fn what_does_not_exist_or_is_named_is_refused_with_where_and_why() {
     let pointer = "/draftConfig/nodes/2/config/modelKey";
     refused("POST", "decision-flows/publish", publish, StatusCode::BAD_REQUEST, pointer).await;
     let why = refused("DELETE", &path, Value::Null, StatusCode::CONFLICT, "").await;
-    assert!(why.contains("scores by it"), "{why}");
+    assert!(why.contains("scores with this model"), "{why}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -80,7 +80,7 @@ async fn one_bad_reference_row_keeps_all_from_being_stored() {
     let lines: String = (0..100_001).map(|number| format!("{{\"city\": \"c{number}\", \"income\": 1}}\n")).collect();
     let reply = node.call("POST", ROWS, &lines).await;
     assert_eq!(reply.status, StatusCode::CONFLICT);
-    assert!(reply.json()["detail"].as_str().unwrap().contains("at most 100000 rows"), "{reply:?}");
+    assert!(reply.json()["detail"].as_str().unwrap().contains("limit of 100000 rows"), "{reply:?}");
     let good = "{\"city\": \"Bonn\", \"income\": 1}\n";
     assert_eq!(node.call_as(Role::Channel, "POST", ROWS, good).await.status, StatusCode::FORBIDDEN);
     node.ok("POST", &format!("{ROWS}?dryRun=true"), good).await;

@@ -77,7 +77,7 @@ async fn units_that_were_never_granted_are_found_and_leave_the_pool() {
     let audited = meta().await.ledger().account(id).unwrap().clone();
     assert_eq!((audited.pool(), audited.grant_size(3, Timestamp(0))), (pool - 7, 0));
     let findings = cluster.node(2).diagnose(later()).await.findings();
-    let found = "the ledger invariant is violated in shard 1: it holds units that the ledger never granted";
+    let found = "the ledger invariant is violated in shard 1: the shard has budget units that the ledger never granted";
     assert_eq!(findings.iter().map(|finding| finding.contains(found)).collect::<Vec<_>>(), [true; 3], "{findings:?}");
     assert!(cluster.nodes.iter().all(|node| node.violations().count(Invariant::Ledger) == 1));
 

@@ -107,16 +107,16 @@ struct Given {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LedgerError {
     /// The account exists already.
-    #[error("account is already open")]
+    #[error("the budget account is already open; report this as a bug")]
     AlreadyOpen,
     /// The new period overlaps or precedes an existing period of the same cap.
-    #[error("account overlaps or precedes one of the same cap")]
+    #[error("the budget account's period overlaps or precedes another period of the same cap; report this as a bug")]
     OutOfOrder,
     /// The stored plan of a paced account does not fit its timetable.
-    #[error("account has a broken pacing plan")]
+    #[error("the budget account's pacing plan does not match its timetable; report this as a bug")]
     BrokenPlan,
     /// The account does not exist.
-    #[error("no such account")]
+    #[error("the budget account does not exist in the ledger")]
     Unknown,
     /// A shard contradicts the ledger.
     #[error(transparent)]

@@ -87,7 +87,7 @@ impl ApiKeys {
         if new.name.contains(TOKEN_MARK) {
             faults.add_at(
                 "name",
-                format!("must not contain {TOKEN_MARK:?}, which marks the users of an identity provider"),
+                format!("must not contain {TOKEN_MARK:?}, which is reserved for the users of an identity provider"),
             );
         }
         if new.roles.is_empty() {
@@ -95,21 +95,31 @@ impl ApiKeys {
         }
         text::check_distinct("roles", &new.roles, &mut faults);
         if new.expires_at <= at {
-            faults.add_at("expiresAt", "must lie ahead");
+            faults.add_at("expiresAt", "must be in the future");
         }
         Refusal::from_findings(faults, Faults::new())?;
 
         if self.by_id.contains_key(&new.id) {
-            return Err(Refusal::conflict(format!("the API key {} exists", new.id)));
+            return Err(Refusal::conflict(format!("the API key {} already exists; generate a new key", new.id)));
         }
         if self.from_files.contains(&new.id) {
-            return Err(Refusal::conflict(format!("the API key {} was revoked", new.id)));
+            return Err(Refusal::conflict(format!(
+                "the API key {} was revoked and cannot be added again; generate a new key",
+                new.id
+            )));
         }
 
         // Keys from files are counted apart, so a thief who fills the table cannot keep the rescue key out.
         let count = if new.is_from_file { self.from_files.len() } else { self.by_id.len() };
         if count >= API_KEYS_MAX {
-            return Err(Refusal::conflict(format!("a tenant has at most {API_KEYS_MAX} API keys")));
+            let remedy = if new.is_from_file {
+                " from files; create keys through the API"
+            } else {
+                "; revoke an unused key first"
+            };
+            return Err(Refusal::conflict(format!(
+                "the tenant has reached its limit of {API_KEYS_MAX} API keys{remedy}"
+            )));
         }
 
         let key = ApiKey {
@@ -140,12 +150,15 @@ impl ApiKeys {
         let key = self.by_id.get_mut(id).ok_or_else(|| not_found(id))?;
         let until = expires_at.unwrap_or(key.secret.until);
         if until <= at {
-            return Err(Refusal::invalid("/expiresAt", "must lie ahead"));
+            return Err(Refusal::invalid("/expiresAt", "must be in the future"));
         }
         let earlier = key.secrets().map(|secret| ApiSecret { until: secret.until.min(earlier_until), ..*secret });
         let earlier: Vec<_> = earlier.filter(|secret| secret.until > at).collect();
         if earlier.len() >= API_SECRETS_MAX {
-            let message = format!("{API_SECRETS_MAX} secrets of the key still work: wait, or leave them no overlap");
+            let message = format!(
+                "the API key already has {API_SECRETS_MAX} valid secrets, which is the limit; \
+                 wait until one expires, or rotate with overlapSeconds set to 0"
+            );
             return Err(Refusal::conflict(message));
         }
         (key.secret, key.earlier) = (ApiSecret { mac, created_at: at, until }, earlier);
@@ -156,7 +169,10 @@ impl ApiKeys {
         let key = self.by_id.get(id).ok_or_else(|| not_found(id))?;
         let is_left = self.iter().any(|other| other.id != id && other.lets_an_admin_in(at));
         if key.lets_an_admin_in(at) && !is_left {
-            return Err(Refusal::conflict("no other key has the role admin: make one first, or rotate this one"));
+            return Err(Refusal::conflict(
+                "the last API key with the role admin cannot be revoked; \
+                 create another admin key first, or rotate this one",
+            ));
         }
         self.by_id.remove(id);
         Ok(Changed::plain(id, Vec::new()))
@@ -165,8 +181,8 @@ impl ApiKeys {
     /// Removes every key for which [`ApiKey::is_tenant_admin`] holds.
     pub(crate) fn revoke_admins(&mut self) -> Result<Changed, Refusal> {
         if !self.iter().any(ApiKey::is_tenant_admin) {
-            let message =
-                "nothing was revoked: the tenant has no admin key, or only those with the role operator or monitor";
+            let message = "nothing was revoked: the tenant has no admin key, except for any that also have the role \
+                           operator or monitor";
             return Err(Refusal::conflict(message));
         }
         self.by_id.retain(|_, key| !key.is_tenant_admin());

@@ -48,7 +48,10 @@ pub(crate) fn put<T: Authored>(
 pub(crate) fn derive(tenant: &mut TenantCatalog) -> Result<(), String> {
     (tenant.rule_configs, tenant.policy_configs) = Default::default();
     if let Some(model) = tenant.models.iter().find(|model| !algorithm::is_usable(tenant, &model.body)) {
-        return Err(format!("the config of model {} is unreadable, or names no model", model.id));
+        return Err(format!(
+            "the config of the model {} is unreadable, or refers to a missing model or file",
+            model.id
+        ));
     }
     for rule in tenant.rules.iter() {
         let config = rule.body.config().ok_or_else(|| format!("the config of rule {} is unreadable", rule.id))?;

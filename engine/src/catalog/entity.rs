@@ -158,7 +158,7 @@ pub(crate) fn resolve<T: Authored>(
             return Some(key);
         }
         Resolved::Unknown => format!("no {noun} has the id or name {:?}", shown(&reference.0)),
-        Resolved::Ambiguous => format!("several are named {:?}: give the id of the {noun}", shown(&reference.0)),
+        Resolved::Ambiguous => format!("more than one {noun} is named {:?}; use the id instead", shown(&reference.0)),
     };
     faults.add_at(member, message);
     None

@@ -48,7 +48,7 @@ pub struct Page {
 
 /// The error for a malformed page cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the cursor is not one that a list gave")]
+#[error("the cursor is not valid; send the cursor from the previous page unchanged, or omit it to start over")]
 pub struct BadCursor;
 
 impl EntityKind {

@@ -86,7 +86,7 @@ impl Outcomes {
     /// Returns the error message for an unknown outcome name. The message lists the valid names.
     pub fn unknown(&self, word: &str) -> String {
         let known: Vec<&str> = self.iter().map(|(word, _)| word).collect();
-        format!("outcome {:?} does not exist; the outcomes are {}", shown(word), known.join(", "))
+        format!("outcome {:?} does not exist; valid outcomes are {}", shown(word), known.join(", "))
     }
 
     /// Returns the number of custom outcome names that have ever been assigned a key.

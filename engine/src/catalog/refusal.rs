@@ -27,7 +27,10 @@ pub enum Refusal {
         faults: Vec<Fault>,
     },
     /// The entity's revision differs from the revision that the caller expected (412).
-    #[error("revision is {actual}, not {expected}")]
+    #[error(
+        "the current revision is {actual}, but the request expected {expected}; \
+         read the latest version and apply your change again"
+    )]
     RevisionMismatch {
         /// The revision that the caller expected.
         expected: Revision,

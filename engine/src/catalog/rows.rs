@@ -42,7 +42,7 @@ impl TenantCatalog {
         let fields = &schema.fields;
         for name in members.keys() {
             if !fields.iter().any(|field| *field.name == **name) {
-                faults.add_at(shown(name), "is no column of the schema");
+                faults.add_at(shown(name), "is not a field of the schema; remove it, or add it to the schema");
             }
         }
 
@@ -73,11 +73,11 @@ pub(crate) fn check_value(schema: &Schema, field: &SchemaField, value: &Value, f
         return;
     }
     if value.as_text().is_some_and(|key| !(1..=KEY_BYTES_MAX).contains(&key.len())) {
-        faults.add(format!("must have 1 to {KEY_BYTES_MAX} bytes"));
+        faults.add(format!("must be 1 to {KEY_BYTES_MAX} bytes long"));
     } else if value.is_null() {
         faults.add(match schema.entity_type {
-            SchemaEntity::Customer => "is required: it names the customer",
-            SchemaEntity::Reference => "is required: it names the row",
+            SchemaEntity::Customer => "is required, because it identifies the customer",
+            SchemaEntity::Reference => "is required, because it identifies the row",
         });
     }
 }

@@ -199,7 +199,7 @@ impl Builder {
             Record::Slugs(slugs) => self.tenant()?.state.category_slugs.extend(slugs),
             Record::Table(kind, next) => {
                 if self.pending()?.tables.insert(kind, PendingTable { next, ..PendingTable::default() }).is_some() {
-                    return Err("a table comes twice".to_owned());
+                    return Err("a table is stored twice".to_owned());
                 }
             }
             Record::Retired(kind, ids) => self.table(kind)?.retired.extend(ids),
@@ -215,7 +215,9 @@ impl Builder {
             Record::Trail(count, head) => self.tenant()?.trail = Trail::resumed(count, head),
             Record::TrailEntry(entry) => self.tenant()?.trail.restore(entry),
             Record::Step(before) => self.tenant()?.history.begin(before),
-            Record::Replaced(value) => self.tenant()?.history.add(value).ok_or("a value comes before its step")?,
+            Record::Replaced(value) => {
+                self.tenant()?.history.add(value).ok_or("a history value comes before its history entry")?
+            }
         }
 
         Ok(())
@@ -238,7 +240,7 @@ impl Builder {
         let tenant = pending.build()?;
         match self.catalog.tenants.insert(id, tenant) {
             None => Ok(()),
-            Some(_) => Err("a tenant comes twice".to_owned()),
+            Some(_) => Err("a tenant is stored twice".to_owned()),
         }
     }
 
@@ -252,17 +254,17 @@ impl Pending {
     fn build(mut self) -> Result<TenantCatalog, String> {
         let mut tenant = self.tenant;
         for kind in EntityKind::ALL {
-            let table = self.tables.remove(kind).ok_or_else(|| format!("no table of {}", kind.as_str()))?;
+            let table = self.tables.remove(kind).ok_or_else(|| format!("the table of {} is missing", kind.as_str()))?;
             for_kind!(*kind, Body => *Body::table_mut(&mut tenant) = table.build::<Body>()?);
         }
         for (schema, rows) in self.reference {
             let body = tenant.schemas.get(schema).map(|schema| &schema.body);
             let key = body.and_then(|schema| schema.fields.iter().position(|field| field.is_unique));
-            let mut table = ReferenceTable::new(key.ok_or("reference rows are of no schema")?);
+            let mut table = ReferenceTable::new(key.ok_or("reference rows belong to an unknown schema")?);
             let count = rows.len();
             rows.into_iter().for_each(|row| table.put(row));
             if table.len() != count {
-                return Err("a reference row has no name, or another one's".to_owned());
+                return Err("a reference row has a missing or duplicate key".to_owned());
             }
             tenant.reference.insert(schema, table);
         }

@@ -334,7 +334,13 @@ impl Trace {
     /// Fails if the bytes are corrupt or have another version. The content is not validated, so trust the source.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let [VERSION, body @ ..] = bytes else {
-            return Err(DecodeError::new("a trace", format!("this build reads only version {VERSION}")));
+            return Err(DecodeError::new(
+                "a trace",
+                format!(
+                    "this build reads only version {VERSION} of the trace format; \
+                     replay the trace with the build that recorded it"
+                ),
+            ));
         };
         let (recorded, tallies, rows): (Recorded, Tallies, _) = codec::decode("a trace", body)?;
         let tau = tallies.strata.first().map_or(TauRead::None, |(place, _)| TauRead::Of(place.model));
@@ -469,7 +475,11 @@ mod tests {
         for version in [0, VERSION - 1, VERSION + 1] {
             unknown[0] = version;
             let refusal = Trace::decode(&unknown).unwrap_err().to_string();
-            assert_eq!(refusal, "cannot decode a trace: this build reads only version 5");
+            assert_eq!(
+                refusal,
+                "cannot decode a trace: this build reads only version 5 of the trace format; \
+                 replay the trace with the build that recorded it"
+            );
         }
         assert!(Trace::decode(&[]).is_err());
     }

@@ -162,7 +162,7 @@ impl Checker<'_> {
         if let (Function::Contains, [whole, part]) = (function, arguments)
             && self.known(*whole) == Type::Text
         {
-            self.require(*part, &[Type::Text], "contains in a string");
+            self.require(*part, &[Type::Text], "contains on a string");
         }
         if function == Function::FormatNumber {
             self.require_literal(arguments.get(1), |count| formatting::decimals(count).is_some(), "0 to 10 decimals");
@@ -196,7 +196,7 @@ impl Checker<'_> {
         let fits = accepted.iter().any(|accepted| found.fits(*accepted));
         if !fits {
             let accepted: Vec<String> = accepted.iter().map(Type::to_string).collect();
-            let message = format!("{operator} takes a {}, not a {found}", accepted.join(" or "));
+            let message = format!("{operator} expects a {}, not a {found}", accepted.join(" or "));
             self.note(self.ast.node(id).position, message);
         }
         fits
@@ -207,7 +207,10 @@ impl Checker<'_> {
         let left = self.known(left);
         let right = self.known(right);
         if !left.fits(right) {
-            self.note(position, format!("{operator} between a {left} and a {right}"));
+            self.note(
+                position,
+                format!("cannot use {operator} between a {left} and a {right}; both sides must have the same type"),
+            );
         }
     }
 

@@ -154,12 +154,12 @@ impl Cursor {
 
 fn explain(rest: &str) -> String {
     match rest.chars().next() {
-        Some('"' | '\'') => "the string has no end".to_owned(),
-        Some('=') => "unexpected '=', equality is '=='".to_owned(),
-        Some('&') => "unexpected '&', and is '&&'".to_owned(),
-        Some('|') => "unexpected '|', or is '||'".to_owned(),
+        Some('"' | '\'') => "the string has no closing quote".to_owned(),
+        Some('=') => "unexpected '='; use '==' to compare".to_owned(),
+        Some('&') => "unexpected '&'; use '&&' for a logical and".to_owned(),
+        Some('|') => "unexpected '|'; use '||' for a logical or".to_owned(),
         Some(other) => format!("unexpected {other:?}"),
-        None => "unexpected end".to_owned(),
+        None => "unexpected end of the expression".to_owned(),
     }
 }
 

@@ -18,7 +18,10 @@ use crate::value::Value;
 /// wrong number of arguments.
 pub fn parse(source: &str) -> Result<Ast, SourceError> {
     if source.len() > SOURCE_BYTES_MAX {
-        return Err(SourceError::at(START, format!("longer than {SOURCE_BYTES_MAX} bytes")));
+        return Err(SourceError::at(
+            START,
+            format!("the expression is longer than {SOURCE_BYTES_MAX} bytes; shorten it"),
+        ));
     }
     let (lexemes, end) = tokenize(source)?;
     let mut parser = Parser { lexemes: &lexemes, end, nodes: Vec::new(), depth: 0 };
@@ -134,7 +137,7 @@ impl<'t, 's> Parser<'t, 's> {
             let arguments = parser.separated(Token::ParenClose, "',' or ')'")?;
             let arity = function.arity();
             if !arity.contains(&arguments.len()) {
-                let message = format!("{name} takes {}, not {}", describe(&arity), arguments.len());
+                let message = format!("{name} expects {}, not {}", describe(&arity), arguments.len());
                 return Err(SourceError::at(position, message));
             }
             parser.push(NodeKind::Call(function, arguments), position)
@@ -158,7 +161,10 @@ impl<'t, 's> Parser<'t, 's> {
 
     fn nested<T>(&mut self, position: Position, inner: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
         if self.depth == DEPTH_MAX {
-            return Err(SourceError::at(position, format!("nested more than {DEPTH_MAX} deep")));
+            return Err(SourceError::at(
+                position,
+                format!("the expression is nested more than {DEPTH_MAX} levels deep; simplify it"),
+            ));
         }
         self.depth += 1;
         let parsed = inner(self);
@@ -168,7 +174,10 @@ impl<'t, 's> Parser<'t, 's> {
 
     fn push(&mut self, kind: NodeKind, position: Position) -> Parsed {
         if self.nodes.len() == NODES_MAX {
-            return Err(SourceError::at(position, format!("more than {NODES_MAX} values and operations")));
+            return Err(SourceError::at(
+                position,
+                format!("the expression has more than {NODES_MAX} values and operations; simplify it"),
+            ));
         }
         self.nodes.push(Node { kind, position });
         Ok(NodeId::new(self.nodes.len() - 1))
@@ -228,8 +237,10 @@ fn unescape(quoted: &str) -> Result<String, String> {
             Some('r') => text.push('\r'),
             Some('t') => text.push('\t'),
             Some('u') => text.push(unicode(&mut characters)?),
-            Some(other) => return Err(format!("unknown escape '\\{other}'")),
-            None => return Err("the string has no end".to_owned()),
+            Some(other) => {
+                return Err(format!("unknown escape '\\{other}'; write two backslashes for a literal backslash"));
+            }
+            None => return Err("the string has no closing quote".to_owned()),
         }
     }
     if text.len() > TEXT_BYTES_MAX {
@@ -251,7 +262,10 @@ fn unicode(characters: &mut Chars<'_>) -> Result<char, String> {
     };
     match char::decode_utf16([first].into_iter().chain(second)).next() {
         Some(Ok(character)) => Ok(character),
-        Some(Err(_)) | None => Err("half of a surrogate pair".to_owned()),
+        Some(Err(_)) | None => {
+            Err("a '\\u' escape is only half of a surrogate pair; add the other half, or type the character itself"
+                .to_owned())
+        }
     }
 }
 
@@ -261,7 +275,7 @@ fn code_unit(characters: &mut Chars<'_>) -> Result<u16, String> {
         .get(..4)
         .filter(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
         .and_then(|digits| u16::from_str_radix(digits, 16).ok())
-        .ok_or_else(|| "'\\u' takes four hexadecimal digits".to_owned())?;
+        .ok_or_else(|| "'\\u' must be followed by four hexadecimal digits".to_owned())?;
     *characters = characters.as_str()[4..].chars();
     Ok(unit)
 }

@@ -37,12 +37,15 @@ impl NamedClasses {
     fn add(&mut self, unicode: Option<&ast::ClassUnicode>) -> Result<(), String> {
         // Some of these unite dozens of tables.
         if unicode.is_some_and(|class| matches!(class.kind, ClassUnicodeKind::NamedValue { .. })) {
-            return Err(r"names a property with a value: write \p{Greek}, not \p{script=Greek}".to_owned());
+            return Err("uses a Unicode property with a value, which is not supported; \
+                        write \\p{Greek}, not \\p{script=Greek}"
+                .to_owned());
         }
         self.0 += 1;
         if self.0 > NAMED_CLASSES_MAX {
             return Err(format!(
-                r"has more than {NAMED_CLASSES_MAX} classes such as \d, \p{{L}} or a wide range: write \d{{4}} or [0-9]"
+                "has more than {NAMED_CLASSES_MAX} character classes such as \\d, \\p{{L}} or a wide range; \
+                 repeat a class, as in \\d{{4}}, or write [0-9]"
             ));
         }
         Ok(())
@@ -183,7 +186,7 @@ fn describe_invalid(error: &dyn std::error::Error) -> String {
     // The message shows the pattern over several lines; the last one says what is wrong.
     let message = error.to_string();
     let what = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
-    format!("is no regular expression: {what}")
+    format!("is not a valid regular expression: {what}")
 }
 
 impl Pattern {
@@ -196,13 +199,18 @@ impl Pattern {
         if let Ok(tree) = ast::parse::Parser::new().parse(text) {
             ast::visit(&tree, NamedClasses::default())?;
             if ast::visit(&tree, folding) == Ok(true) {
-                return Err(format!("has too large classes to ignore case: {SMALLER}, or match case"));
+                return Err(format!(
+                    "has character classes that are too large to ignore case; \
+                     {SMALLER}, or make the pattern case-sensitive"
+                ));
             }
         }
         let hir = regex_syntax::parse(text).map_err(|error| describe_invalid(&error))?;
         let built = Regex::builder().configure(compiler_config()).build_from_hir(&hir);
         let regex = built.map_err(|error| match error.size_limit() {
-            Some(_) => format!("is too large a regular expression: {SMALLER}, or repeat less"),
+            Some(_) => format!(
+                "is too large when compiled as a regular expression; {SMALLER}, or use smaller repetition counts"
+            ),
             None => describe_invalid(&error),
         })?;
         Ok(Pattern { text: text.into(), regex, positions: count_positions(&hir) })
@@ -240,7 +248,7 @@ mod tests {
 
     #[test]
     fn what_is_no_pattern_or_too_large_is_refused_with_the_reason() {
-        assert_eq!(Pattern::new("(").unwrap_err(), "is no regular expression: unclosed group");
+        assert_eq!(Pattern::new("(").unwrap_err(), "is not a valid regular expression: unclosed group");
         assert!(Pattern::new(r"(a)\1").unwrap_err().contains("backreferences"));
         assert!(Pattern::new(r"(\w{1000}){1000}").unwrap_err().contains("too large"));
     }

@@ -86,6 +86,11 @@ impl Faults {
         }
     }
 
+    /// Adds a fault at the current position that lists the valid `choices`.
+    pub fn add_invalid_choice(&mut self, choices: &[&str]) {
+        self.add(format!("must be one of {}", choices.join(", ")));
+    }
+
     /// Returns `found`, and adds a fault at the current position if it is `None`.
     pub fn require<T>(&mut self, found: Option<T>, message: &str) -> Option<T> {
         if found.is_none() {

@@ -52,7 +52,7 @@ impl Field for MinuteOfDay {
             let minutes = two_digits(minutes)?;
             (hours < 24 && minutes < 60).then_some(MinuteOfDay(hours * 60 + minutes))
         });
-        faults.require(minute, "must be a time of day HH:mm")
+        faults.require(minute, "must be a time of day in the form HH:mm, such as 09:30")
     }
 
     fn write(&self) -> Value {

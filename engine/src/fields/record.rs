@@ -180,7 +180,11 @@ macro_rules! choice {
 
         impl $crate::fields::record::Field for $name {
             fn read(value: &$crate::value::Value, faults: &mut $crate::fields::fault::Faults) -> Option<Self> {
-                faults.require(value.as_text().and_then($name::parse), concat!("must be one of" $(, " ", $wire)+))
+                let choice = value.as_text().and_then($name::parse);
+                if choice.is_none() {
+                    faults.add_invalid_choice(&[$($wire),+]);
+                }
+                choice
             }
 
             fn write(&self) -> $crate::value::Value {

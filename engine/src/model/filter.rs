@@ -86,7 +86,7 @@ impl Field for FilterOperator {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
         let word = OPERATORS.split(' ').find(|word| value.as_text() == Some(*word));
         if word.is_none() {
-            faults.add(format!("must be one of {OPERATORS}"));
+            faults.add(format!("must be one of {}", OPERATORS.replace(' ', ", ")));
         }
         let mut all = Operator::ALL.iter().copied().map(FilterOperator::Compare).chain([FilterOperator::Regex]);
         all.find(|operator| Some(operator.as_str()) == word)

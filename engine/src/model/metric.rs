@@ -81,7 +81,7 @@ impl Field for Dimension {
             "channel" => Some(Dimension::Channel),
             _ => word.strip_prefix(PROPERTIES).map(|name| Dimension::Property(name.to_owned())),
         };
-        faults.require(found, "must be one of offer category channel, or properties. and a name")
+        faults.require(found, "must be offer, category, channel, or an event property such as properties.brand")
     }
 
     fn write(&self) -> crate::value::Value {

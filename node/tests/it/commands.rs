@@ -392,6 +392,6 @@ async fn an_older_catalog_file_undoes_no_revocation() {
     client.post("/import", &json!({"channels": [{"name": "sms"}], "opt-outs": [opt_out]})).await.expect("imported");
     for command in ["diff", "apply"] {
         let (is_done, diff, error) = catalog(&[command, &file, "--prune"]);
-        assert!(!is_done && diff.is_empty() && error.contains("channels \"sms\": it has opt-outs"), "{error}");
+        assert!(!is_done && diff.is_empty() && error.contains("channels \"sms\": the channel has opt-outs"), "{error}");
     }
 }

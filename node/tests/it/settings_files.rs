@@ -88,7 +88,7 @@ async fn a_bad_setting_keeps_the_whole_file_out() {
 async fn one_file_removes_an_outcome_and_the_cap_that_counts_it() {
     let shop = shop().await;
     shop.write("catalog.json", r#"{"settings": {"outcomes": []}}"#);
-    assert!(shop.run(APPLY).unwrap_err().contains("counts \"booked\""));
+    assert!(shop.run(APPLY).unwrap_err().contains("\"booked\" cannot be removed"));
     shop.write("catalog.json", r#"{"settings": {"outcomes": []}, "offers": [{"name": "A", "caps": []}]}"#);
     shop.run(APPLY).unwrap();
     let settings = &export(&shop)["settings"];

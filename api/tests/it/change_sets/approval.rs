@@ -153,7 +153,7 @@ async fn an_admin_lends_no_rights_to_the_set_of_an_editor() {
         json!([{"kind": "settings", "set": {"maxSlots": 3}}]),
     ] {
         let set = shop.draft(Role::Editor, changes.clone()).await;
-        assert!(set["warnings"][0].as_str().unwrap().contains("lack the right"), "{set}");
+        assert!(set["warnings"][0].as_str().unwrap().contains("lack permission"), "{set}");
         shop.put(&path(&set), json!({"name": "Touched by an admin"})).await;
         assert_refused(&shop.try_action(Role::Admin, &set, "publish", Value::Null).await, 403, "admin");
 
@@ -205,7 +205,10 @@ async fn only_an_admin_switches_approval_and_it_covers_earlier_schedules() {
     shop.act(Role::Editor, &set, "publish", json!({"at": "2026-06-02"})).await;
     shop.require_approval().await;
     shop.travel_to("2026-06-02T00:00:00Z");
-    assert_eq!(shop.after_schedule(&set).await["problem"], "the change set needs an approval");
+    assert_eq!(
+        shop.after_schedule(&set).await["problem"],
+        "the change set needs an approval; ask an approver who is not one of its authors"
+    );
 
     assert_eq!(shop.by(Role::Editor, "PUT", "settings", json!({"requireApproval": false})).await.status, 403);
     shop.put("settings", json!({"requireApproval": false})).await;

@@ -95,7 +95,7 @@ async fn a_set_says_beforehand_if_a_revert_would_restart_a_count() {
         (update_a(json!({"caps": []})), "restart its count"),
         (json!([{"kind": "behavioral-metrics", "id": "visits", "set": {"events": ["login"]}}]), "counts are gone"),
         (update_a(json!({"status": "archived"})), "archived"),
-        (json!([{"kind": "offers", "id": "A", "delete": true}]), "deletion is final"),
+        (json!([{"kind": "offers", "id": "A", "delete": true}]), "deletion cannot be undone"),
     ] {
         let set = shop.publish(changes).await;
         assert!(set["revertible"] == false && set["warnings"].to_string().contains(reason), "{set}");

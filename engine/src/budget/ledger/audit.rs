@@ -8,16 +8,16 @@ use crate::keys::ShardId;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Discrepancy {
     /// `returned + free + reserved + spent` differs from `granted_seen + minted`.
-    #[error("its totals do not add up")]
+    #[error("the shard's budget totals do not add up; report this as a bug")]
     Unbalanced,
     /// The shard has received more than the ledger has granted.
-    #[error("it holds units that the ledger never granted")]
+    #[error("the shard has budget units that the ledger never granted; report this as a bug")]
     NeverGranted,
     /// The shard has a newer version of the terms than the ledger.
-    #[error("it has terms that the ledger never set")]
+    #[error("the shard has a newer version of the budget than the ledger; report this as a bug")]
     NewerTerms,
     /// The shard has counted units without a grant, although the account is strict.
-    #[error("it counted without units under a strict cap")]
+    #[error("the shard spent units of a strict cap without a grant from the ledger; report this as a bug")]
     Minted,
 }
 

@@ -37,7 +37,10 @@ impl Catalog {
         for tenant in self.tenants.values_mut() {
             for set in tenant.change_sets().filter(|set| set.schedule.is_some()).cloned().collect::<Vec<_>>() {
                 let at = set.schedule.as_ref().map(|(at, _)| iso(*at)).unwrap_or_default();
-                let suspension = Some(format!("it was scheduled for {at}, but the cluster was restored from a backup"));
+                let suspension = Some(format!(
+                    "the change set was scheduled for {at}, but the cluster was restored from a backup; \
+                     review the set, then publish or schedule it again"
+                ));
                 let set = ChangeSet { schedule: None, suspension, ..ChangeSet::clone(&set) };
                 tenant.change_sets.insert_cow(set.id.clone(), Arc::new(set));
             }
@@ -123,7 +126,7 @@ impl TenantCatalog {
         if author.admin && all <= room || all <= room / 4 * 3 && own <= room / 4 {
             return Ok(());
         }
-        Err(Refusal::conflict("your share of the quota changeSetBytes is used up: publish or discard change sets"))
+        Err(Refusal::conflict("your share of the quota changeSetBytes is used up; publish or discard change sets"))
     }
 }
 
@@ -139,7 +142,9 @@ impl Runner<'_> {
     fn act(&self, id: &str, stored: Option<&ChangeSet>, action: &SetAction) -> Result<Outcome, Refusal> {
         let found = || stored.ok_or_else(|| Refusal::NotFound(format!("change set {:?}", shown(id))));
         let open = || match found()? {
-            ChangeSet { publication: Some(_), .. } => Err(Refusal::conflict("the change set is already published")),
+            ChangeSet { publication: Some(_), .. } => {
+                Err(Refusal::conflict("the change set is already published; revert it, or create a new change set"))
+            }
             set => Ok(set.clone()),
         };
 
@@ -158,14 +163,18 @@ impl Runner<'_> {
             SetAction::Submit => {
                 let set = open()?;
                 if set.approval.is_some() || set.schedule.is_some() {
-                    return Err(Refusal::conflict("the change set is already approved or scheduled"));
+                    return Err(Refusal::conflict(
+                        "the change set is already approved or scheduled, so it does not need to be submitted",
+                    ));
                 }
                 ChangeSet { is_submitted: true, rejection: None, suspension: None, ..set }
             }
             SetAction::Approve(hash) => {
                 let set = open()?;
                 if set.has_author(self.stamp.actor) {
-                    return Err(Refusal::Forbidden("an author of a change set cannot approve it".to_owned()));
+                    return Err(Refusal::Forbidden(
+                        "an author of a change set cannot approve it; ask someone else to approve it".to_owned(),
+                    ));
                 }
                 check_hash(&set, hash)?;
                 self.current().preview(self.tenant, &set, self.stamp.at).map_err(Refusal::conflict)?;
@@ -199,7 +208,7 @@ impl Runner<'_> {
     fn new_set(&self, id: &str) -> Result<ChangeSet, Refusal> {
         text::check_id(id)?;
         if self.current().change_set(id).is_some() {
-            return Err(Refusal::conflict(format!("the id {id:?} is in use")));
+            return Err(Refusal::conflict(format!("a change set with the id {id:?} already exists; use another id")));
         }
         Ok(ChangeSet { id: id.to_owned(), created_at: self.stamp.at, ..ChangeSet::default() })
     }
@@ -227,8 +236,10 @@ impl Runner<'_> {
         let [own, admin] = [set.has_only_admins(), true].map(|admin| Actor { admin, ..actor.clone() });
         let run = match self.as_actor(&own).run(self.current(), changes) {
             Err(failure @ Failure { refusal: Refusal::Forbidden(_), .. }) => {
-                set.warnings
-                    .push(format!("the set's authors lack the right to publish it: {}", failure.in_request().reason()));
+                set.warnings.push(format!(
+                    "the authors of the change set lack permission to publish it: {}",
+                    failure.in_request().reason()
+                ));
                 self.as_actor(&admin).run(self.current(), changes)
             }
             ran => ran,
@@ -244,7 +255,8 @@ impl Runner<'_> {
 
         let undone = self.as_actor(&admin).undo(&after, &writes, Removal::Delete);
         set.is_revertible = undone.is_ok();
-        set.warnings.extend(undone.err().map(|refusal| format!("the set cannot be reverted: {}", refusal.reason())));
+        set.warnings
+            .extend(undone.err().map(|refusal| format!("the change set cannot be reverted: {}", refusal.reason())));
         set.hash = digest(&(&set.id, name, &changes, &writes)).iter().map(|byte| format!("{byte:02x}")).collect();
 
         let set = ChangeSet { name: name.to_owned(), changes, writes, ..set };
@@ -252,7 +264,7 @@ impl Runner<'_> {
             bytes if bytes <= CHANGE_SET_BYTES_MAX => {
                 Ok(ChangeSet { bytes: bytes.max(CHANGE_SET_BYTES_MIN) as u64, ..set })
             }
-            _ => Err(Refusal::invalid("/changes", "are too large for one change set: split the set")),
+            _ => Err(Refusal::invalid("/changes", "are too large for one change set; split the set")),
         }
     }
 
@@ -273,7 +285,9 @@ impl Runner<'_> {
                     |refusal: Refusal| ChangeSet { suspension: Some(refusal.reason()), schedule: None, ..set.clone() };
                 Ok(self.publish(set.clone(), &scheduler).unwrap_or_else(|refusal| suspend(refusal).into()))
             }
-            (When::Due, _) => Err(Refusal::conflict("the change set is not due")),
+            (When::Due, _) => {
+                Err(Refusal::conflict("the change set is not due; wait for its scheduled time, or publish it now"))
+            }
         }
     }
 
@@ -281,14 +295,21 @@ impl Runner<'_> {
     fn publish(&self, set: ChangeSet, publisher: &Signature) -> Result<Outcome, Refusal> {
         let is_approved = set.approval.as_ref().is_some_and(|approval| self.still_holds(approval));
         if self.current().settings().require_approval && !is_approved {
-            let reason =
-                if set.approval.is_some() { ": its approver's key was revoked, rotated or has expired" } else { "" };
-            return Err(Refusal::conflict(format!("the change set needs an approval{reason}")));
+            let reason = if set.approval.is_some() {
+                ", because its approver's key was revoked, rotated or has expired"
+            } else {
+                ""
+            };
+            return Err(Refusal::conflict(format!(
+                "the change set needs an approval{reason}; ask an approver who is not one of its authors"
+            )));
         }
 
         if !self.still_holds(publisher) {
             return Err(Refusal::Forbidden(
-                "the key that scheduled the set was revoked, rotated or has expired".to_owned(),
+                "the API key that scheduled the change set was revoked, rotated or has expired; \
+                 publish or schedule the set again with a valid key"
+                    .to_owned(),
             ));
         }
         set.authors.iter().try_for_each(|author| self.catalog.check_key(author))?;
@@ -342,5 +363,8 @@ fn check_hash(set: &ChangeSet, hash: &str) -> Result<(), Refusal> {
     if set.hash == hash {
         return Ok(());
     }
-    Err(Refusal::conflict("the change set has another hash, so it was edited: read it again"))
+    Err(Refusal::conflict(
+        "the hash does not match, so the change set was edited after you read it; \
+         review it again and send its current hash",
+    ))
 }

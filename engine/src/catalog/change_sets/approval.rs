@@ -9,8 +9,9 @@ use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::write::apply::READ_ONLY;
 use crate::value::Value;
 
-const NEEDS_APPROVAL: &str = "this tenant requires approval: put the change into a change set (POST /api/v1/change-sets). \
-     An emergency exclusion, a site's revocation and requireApproval itself need none, if the write changes nothing else";
+const NEEDS_APPROVAL: &str = "this tenant requires approval; put the change into a change set (POST \
+                              /api/v1/change-sets). Only an emergency exclusion, a site's revocation or \
+                              requireApproval itself can be written directly, if the write changes nothing else";
 
 impl TenantCatalog {
     /// Checks that a direct write needs no approval.

@@ -103,25 +103,33 @@ impl Change {
         let mut refuse = |is_wrong: bool, member, message| is_wrong.then(|| faults.add_at(member, message));
 
         if kind.is_none() {
-            refuse(self.kind != SETTINGS_KIND, "kind", "must be a kind of entity, such as offers, or settings");
+            refuse(self.kind != SETTINGS_KIND, "kind", "must be \"settings\" or a kind of entity, such as \"offers\"");
             let is_only_set = has_set && self.id.is_none() && !self.create && !self.delete;
-            refuse(self.kind == SETTINGS_KIND && !is_only_set, "set", "is required, without id, create or delete");
+            refuse(
+                self.kind == SETTINGS_KIND && !is_only_set,
+                "set",
+                "is required for a change to the settings, which must not have id, create or delete",
+            );
         } else if self.id.is_none() {
-            refuse(true, "id", "is required, unless set has the body of a new entity");
+            refuse(true, "id", "is required, unless set contains the body of a new entity");
         } else if self.delete {
             let does_more = has_set || self.create || self.publish || self.version.is_some();
-            refuse(does_more, "delete", "leaves nothing to change");
+            refuse(does_more, "delete", "cannot be combined with set, create, publish or version");
         } else {
             let has_action = !self.create && (self.publish || self.version.is_some());
-            refuse(!has_set && !has_action, "set", "is required, or delete, or publish");
+            refuse(
+                !has_set && !has_action,
+                "set",
+                "is required, unless the change deletes, publishes or rolls back an existing entity",
+            );
         }
 
-        refuse(self.force && !self.delete, "force", "is for deletions");
-        refuse(self.publish && !is_flow, "publish", "is for decision flows");
+        refuse(self.force && !self.delete, "force", "is allowed only together with delete");
+        refuse(self.publish && !is_flow, "publish", "is allowed only for decision flows");
         refuse(
             self.version.is_some() && (!is_flow || self.publish),
             "version",
-            "is for decision flows, without publish",
+            "is allowed only for decision flows, and cannot be combined with publish",
         );
 
         let id = self.id.clone().unwrap_or_default();

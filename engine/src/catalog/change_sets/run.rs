@@ -136,7 +136,13 @@ impl Runner<'_> {
             let revision = base.revision.map(|revision| revision.0).filter(|_| !change.create);
             if change.revision.is_some() && change.revision != revision {
                 let verb = if revision.is_some() { "changed" } else { "deleted" };
-                return Err(fail("/revision", Refusal::conflict(format!("was {verb} after this change was written"))));
+                return Err(fail(
+                    "/revision",
+                    Refusal::conflict(format!(
+                        "was {verb} after this change was written; \
+                         redo the change on the current version, or remove it from the change set"
+                    )),
+                ));
             }
 
             let subject = self.apply(&mut progress, change, subject).map_err(|refusal| fail(member, refusal))?;
@@ -156,7 +162,7 @@ impl Runner<'_> {
         let run = self.run(before, &set.changes).map_err(Failure::of_stored)?;
         let mut both = set.writes.iter().chain(&run.writes);
         if let Some(write) = both.find(|write| !set.writes.contains(write) || !run.writes.contains(write)) {
-            let reason = "it or a related entity was changed after the set was saved; save the set again";
+            let reason = "this or a related entity was changed after the change set was saved; save the set again";
             return Err(Refusal::conflict(format!("{}: {reason}", write.describe())));
         }
         Ok(run)
@@ -173,7 +179,10 @@ impl Runner<'_> {
 
             let tenant = &progress.copy.tenants[self.tenant];
             if tenant.settings().require_approval != progress.before.settings().require_approval {
-                return Err(Refusal::invalid("/requireApproval", "is changed only by PUT /api/v1/settings"));
+                return Err(Refusal::invalid(
+                    "/requireApproval",
+                    "cannot be changed in a change set; use PUT /api/v1/settings",
+                ));
             }
 
             // Also if the offer is excluded already: the earlier exclusion may not have reached every node yet.
@@ -187,7 +196,9 @@ impl Runner<'_> {
                 let size = |tenant| decoded_size(&State::of(tenant, &written).members);
                 progress.work += WRITE_WORK_BYTES + size(progress.before).max(size(tenant));
                 if progress.work > CHANGE_SET_WORK_BYTES {
-                    return Err(Refusal::conflict("is more than one change set can write: split the set"));
+                    return Err(Refusal::conflict(
+                        "this change takes the change set over its limit on written data; split the set",
+                    ));
                 }
                 if !progress.subjects.contains(&written) {
                     progress.subjects.push(written);
@@ -204,13 +215,15 @@ impl Runner<'_> {
         if let Op::Update { kind, id, patch: Value::Map(patch), .. } = op
             && let Some(kept) = tenant.kept(*kind, id, patch).first()
         {
-            let message = "would be ignored: lifting a revocation takes a change without other members, and \
-                           tokenVersion never decreases";
+            let message = "would be ignored, because it lifts an exclusion or revocation; \
+                           send it in a change with no other fields, and never lower tokenVersion";
             return Err(Refusal::invalid(&format!("/{}", kept.member), message));
         }
         match (self.stamp.actor.admin, op) {
             (true, _) => site::check_names_are_free(self.catalog, self.tenant, op),
-            (false, Op::UpdateSettings { .. }) => Err(Refusal::Forbidden("only an admin may change them".to_owned())),
+            (false, Op::UpdateSettings { .. }) => {
+                Err(Refusal::Forbidden("only an admin may change the settings".to_owned()))
+            }
             (false, _) => Ok(()),
         }
     }

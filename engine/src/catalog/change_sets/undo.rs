@@ -53,7 +53,8 @@ impl Runner<'_> {
             }
             if state.digest() != write.result {
                 return Err(Refusal::conflict(format!(
-                    "{}: was changed or deleted after the publication; revert that change first, or write a new set",
+                    "{}: was changed or deleted after the change set was published; \
+                     revert that change first, or create a new change set",
                     write.describe()
                 )));
             }
@@ -68,7 +69,8 @@ impl Runner<'_> {
 
         if changes.is_empty() {
             return Err(Refusal::conflict(
-                "the set has nothing to revert: a revert never lifts an exclusion or a revocation",
+                "the change set has nothing to revert, because a revert never lifts an exclusion or a revocation; \
+                 lift it in a separate change",
             ));
         }
 
@@ -102,11 +104,16 @@ impl Write {
     fn restore(&self, before: &Members, after: &Members) -> Result<Vec<Change>, Refusal> {
         let kind = if let Subject::Entity(kind, _) = self.subject { Some(kind) } else { None };
         if kind == Some(EntityKind::Metric) && before.contains_key("generation") {
-            return Err(Refusal::conflict(format!("{}: its earlier counts are gone", self.describe())));
+            return Err(Refusal::conflict(format!(
+                "{}: the change reset the metric, and its earlier counts are gone; \
+                 use a new change set to restore only its definition",
+                self.describe()
+            )));
         }
         if self.drops_count {
             return Err(Refusal::conflict(format!(
-                "{}: restoring a removed cap would restart its count at 0",
+                "{}: restoring a removed cap would restart its count at 0; \
+                 to accept that, add the cap in a new change set",
                 self.describe()
             )));
         }
@@ -142,9 +149,10 @@ impl Write {
                 let subject = Subject::Entity(*kind, format!("{id}{RECREATED_MARK}{revision}"));
                 Ok(Change { create: true, set: self.before.clone(), ..Change::of(&subject) })
             }
-            Subject::Entity(..) | Subject::Settings => {
-                Err(Refusal::conflict(format!("{}: its deletion is final", self.describe())))
-            }
+            Subject::Entity(..) | Subject::Settings => Err(Refusal::conflict(format!(
+                "{}: its deletion cannot be undone; create it again if you need it",
+                self.describe()
+            ))),
         }
     }
 

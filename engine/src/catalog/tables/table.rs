@@ -283,7 +283,11 @@ impl<K: TableKey, T> Table<K, T> {
     ) -> Result<Self, String> {
         // Each key below `next` belongs to a row or a retired id, or was skipped by an import.
         if (next as usize) < rows.len() + retired.len() {
-            return Err(format!("{next} keys were given to {} rows and {} that are gone", rows.len(), retired.len()));
+            return Err(format!(
+                "a table has assigned {next} keys, but has {} rows and {} deleted rows",
+                rows.len(),
+                retired.len()
+            ));
         }
         // Keys are skipped only before a new row.
         let highest = rows.iter().map(|row| row.key.index()).chain(retired.keys().copied()).max();
@@ -297,7 +301,7 @@ impl<K: TableKey, T> Table<K, T> {
         }
         for row in rows {
             if row.key.index() >= next || table.id_ever(row.key).is_some() || table.is_id_used(&row.id) {
-                return Err(format!("row {:?} has a key or id that cannot be", row.id));
+                return Err(format!("the row {:?} has a duplicate or invalid key or id", row.id));
             }
             table.ids.insert_cow(row.id.clone(), row.key.index());
             table.add_name(name(&row.body), row.key);

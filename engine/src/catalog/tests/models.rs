@@ -191,12 +191,12 @@ fn what_is_named_exists_and_what_exists_and_is_named_stays() {
         fixture.update(EntityKind::Flow, &id, &published).unwrap();
         fixture.apply(Op::PublishFlow { id: id.clone() }).unwrap();
         let named = fixture.delete(EntityKind::Model, "m", true).unwrap_err();
-        assert!(named.to_string().contains(&format!("decision flow {id} scores by it")), "{named}");
+        assert!(named.to_string().contains(&format!("decision flow {id} scores with this model")), "{named}");
         fixture.delete(EntityKind::Flow, &id, true).unwrap();
     }
     fixture.update(EntityKind::Offer, "o1", &eligibility(r#""churn-model""#)).unwrap();
     let named = fixture.delete(EntityKind::Model, "m", true).unwrap_err();
-    assert!(named.to_string().contains("the eligibility of offer o1 refers to it"), "{named}");
+    assert!(named.to_string().contains("the eligibility of the offer o1 uses this model"), "{named}");
     fixture.update(EntityKind::Offer, "o1", &eligibility("null")).unwrap();
     fixture.delete(EntityKind::Model, "m", false).unwrap();
 }
@@ -211,10 +211,10 @@ fn what_is_archived_keeps_no_model_and_does_not_come_back_without_it() {
     fixture.update(EntityKind::Offer, "o1", r#"{"eligibility":{"modelReference":"churn-model"}}"#).unwrap();
     fixture.update(EntityKind::Flow, "k", r#"{"status":"paused"}"#).unwrap();
     let named = fixture.delete(EntityKind::Model, "m", true).unwrap_err().to_string();
-    assert!(named.contains("flow k scores by it"), "{named}");
+    assert!(named.contains("flow k scores with this model"), "{named}");
     fixture.update(EntityKind::Flow, "k", r#"{"status":"archived"}"#).unwrap();
     let named = fixture.delete(EntityKind::Model, "m", true).unwrap_err().to_string();
-    assert!(named.contains("offer o1 refers to it"), "{named}");
+    assert!(named.contains("offer o1 uses this model"), "{named}");
     fixture.update(EntityKind::Offer, "o1", r#"{"status":"archived"}"#).unwrap();
     fixture.delete(EntityKind::Model, "m", false).unwrap();
     for status in ["active", "paused"] {
@@ -260,7 +260,7 @@ fn a_model_leaves_scoring_to_two_that_score_themselves_and_stay() {
     let itself = r#"{"config":{"champion":"both","challenger":"new"}}"#;
     assert_eq!(faults(&fixture.update(EntityKind::Model, "both", itself).unwrap_err()), ["/config/champion"]);
     let named = fixture.delete(EntityKind::Model, "old", true).unwrap_err();
-    assert!(named.to_string().contains("algorithm model both leaves scoring to it"), "{named}");
+    assert!(named.to_string().contains("algorithm model both uses this model as its champion"), "{named}");
     fixture.delete(EntityKind::Model, "both", false).unwrap();
     fixture.delete(EntityKind::Model, "old", false).unwrap();
 }
@@ -369,7 +369,7 @@ fn a_score_node_names_p_and_uplift_each_by_a_model_that_says_it() {
         publish("churn-model", "who").unwrap();
         for model in ["u", "m"] {
             let refusal = fixture.delete(EntityKind::Model, model, true).unwrap_err();
-            assert!(refusal.to_string().contains("decision flow f scores by it"), "{refusal}");
+            assert!(refusal.to_string().contains("decision flow f scores with this model"), "{refusal}");
         }
     }
     let reference = r#"{"eligibility":{"propensityThreshold":0.1,"modelReference":"who"}}"#;

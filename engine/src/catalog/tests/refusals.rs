@@ -115,7 +115,7 @@ fn a_placement_takes_no_types_that_leave_its_content_or_a_fallback_out() {
     let refusal = fixture.update(EntityKind::Placement, "top", r#"{"contentTypes":["image"]}"#).unwrap_err();
     let crate::catalog::Refusal::Conflict { faults, .. } = refusal else { panic!("{refusal}") };
     let named: Vec<(&str, &str)> =
-        faults.iter().map(|fault| (fault.pointer.as_str(), fault.message.split(' ').nth(1).unwrap())).collect();
+        faults.iter().map(|fault| (fault.pointer.as_str(), fault.message.split(' ').nth(2).unwrap())).collect();
     let at = "/contentTypes";
     assert_eq!(named, [(at, "a_html"), (at, "a_video"), (at, "hero")]);
     fixture.update(EntityKind::Placement, "top", r#"{"contentTypes":["image","html","video"]}"#).unwrap();

@@ -38,7 +38,9 @@ impl Authored for Activity {
         let key = self.key.get_or_insert_with(|| slug(&self.name, '-')).clone();
         text::check_key("key", &key, faults);
         if tenant.index.activity_keys.get(&key).is_some_and(|taken| Some(*taken) != context.key()) {
-            findings.conflicts.add_at("key", format!("another activity has the key {:?}", shown(&key)));
+            findings
+                .conflicts
+                .add_at("key", format!("another activity has the key {:?}; choose a different key", shown(&key)));
         }
 
         resolve::<Collection>(tenant, "collectionId", &mut self.collection_id, faults);
@@ -55,7 +57,10 @@ impl Authored for Activity {
                 faults.add_at("fallbackOfferId", "must be an active offer");
             }
             if placement.is_some_and(|placement| !fallback::is_served(tenant, offer, placement)) {
-                faults.add_at("fallbackOfferId", "has no active creative for the placement");
+                faults.add_at(
+                    "fallbackOfferId",
+                    "has no active creative for the activity's placement; add one to the fallback offer first",
+                );
             }
         }
 

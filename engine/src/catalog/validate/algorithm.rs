@@ -33,7 +33,7 @@ const USERS_SHOWN: usize = 10;
 /// the default would hide a broken parameter.
 fn refuse_null_numbers(given: &Value, complete: &Value, faults: &mut Faults) {
     match (given, complete) {
-        (Value::Null, Value::Number(_)) => faults.add("must be a number: leave the member out to use its default"),
+        (Value::Null, Value::Number(_)) => faults.add("must be a number, not null; omit the field to use its default"),
         (Value::List(given), Value::List(complete)) => {
             let pairs = given.iter().zip(complete.iter());
             faults.each(pairs, |(given, complete), faults| refuse_null_numbers(given, complete, faults));
@@ -78,7 +78,10 @@ impl Authored for AlgorithmModel {
 
             check_config(tenant, &key, &config, faults);
             if config.members().is_some() && member_of(tenant, &key).next().is_some() {
-                faults.add("a model that another one leaves scoring to cannot do so itself");
+                faults.add(
+                    "cannot have a champion and a challenger, because this model is itself the champion or \
+                     challenger of another model; create a separate model",
+                );
             }
             formula::check_reads(tenant, &names_read(&config), faults);
 
@@ -88,24 +91,35 @@ impl Authored for AlgorithmModel {
         });
 
         if tenant.index.model_keys.get(&key).is_some_and(|taken| Some(*taken) != context.key()) {
-            findings.conflicts.add_at("key", format!("another algorithm model has the key {:?}", shown(&key)));
+            findings.conflicts.add_at(
+                "key",
+                format!("another algorithm model has the key {:?}; choose a different key", shown(&key)),
+            );
         }
         if context.before.is_some_and(|row| row.body.key.as_ref() != Some(&key)) {
-            findings.conflicts.add_at("key", "cannot change: flows and offers name the model by it");
+            findings.conflicts.add_at(
+                "key",
+                "the key of a model cannot be changed, because flows and offers refer to it; create another model",
+            );
         }
 
         if let Some(objective) = other_objective(tenant, self)
             && let Some(user) = users(tenant, &key, propensity_models).next()
         {
-            let why = format!("{user}, which needs a probability, and the objective {objective} gives none");
+            let why = format!(
+                "{user} and needs a probability, but the objective {objective} does not produce one; \
+                 create a separate model"
+            );
             findings.conflicts.add_at("config", why);
         } else if context
             .before
             .is_some_and(|row| other_objective(tenant, &row.body).is_some() != other_objective(tenant, self).is_some())
             && let Some(user) = users(tenant, &key, named_by).next()
         {
-            let why =
-                format!("{user}, and only one of the old and the new model gives a probability: create another model");
+            let why = format!(
+                "{user}, so the model cannot switch between predicting a probability and predicting another value; \
+                 create another model"
+            );
             findings.conflicts.add_at("config", why);
         }
 
@@ -117,8 +131,9 @@ impl Authored for AlgorithmModel {
         if let (Some(before), Some(_)) = (context.before, self.typed())
             && learned_by(&before.body) != learned_by(self)
         {
-            let why = "of a model that learns, uplift or online_learner, neither features nor outcome change, and no other becomes one: what was counted is by \
-                       them; create another model";
+            let why = "the features and outcome of an uplift or online_learner model cannot be changed, and no model \
+                       can change to or from those types, because the learned data would no longer apply; create \
+                       another model";
             findings.conflicts.add_at("config", why);
         }
     }
@@ -137,9 +152,10 @@ impl Authored for AlgorithmModel {
         if let Some(key) = &row.body.key {
             let logging =
                 deletion.tenant.settings().training_data.iter().filter(|setting| setting.model_keys.contains(key));
-            let logging = logging.map(|_| "the setting trainingData logs its features".to_owned());
+            let logging = logging.map(|_| "the setting trainingData logs the features of this model".to_owned());
             let all = users(deletion.tenant, key, named_by).chain(logging);
-            all.take(USERS_SHOWN).for_each(|user| findings.conflicts.add(user));
+            all.take(USERS_SHOWN)
+                .for_each(|user| findings.conflicts.add(format!("{user}; remove that reference first")));
         }
     }
 }
@@ -153,7 +169,8 @@ pub(crate) fn check_named(tenant: &TenantCatalog, member: &str, key: Option<&str
     if model_type(tenant, member, key, faults) == Some(ModelType::Uplift) {
         faults.add_at(
             member,
-            "names a model of type uplift, which says no propensity: a score node names it in upliftModelKey",
+            "refers to an uplift model, which does not estimate a propensity; \
+             choose another model, or use this one as the upliftModelKey of a score node",
         );
     }
     let row = key.and_then(|key| tenant.model_by_key(key));
@@ -161,7 +178,10 @@ pub(crate) fn check_named(tenant: &TenantCatalog, member: &str, key: Option<&str
         let read = format!("model[{:?}]", key.unwrap_or_default());
         faults.add_at(
             member,
-            format!("names a model with the objective {objective}, which gives no probability: a score formula can read it as {read}"),
+            format!(
+                "refers to a model with the objective {objective}, which gives no probability; \
+                 choose another model, or read this one in a score formula as {read}"
+            ),
         );
     }
 }
@@ -182,10 +202,15 @@ pub(crate) fn check_read(tenant: &TenantCatalog, score: &ExpressionScore, faults
         let is_cut = |whole: &&String| whole.strip_prefix(key).is_some_and(|rest| rest.starts_with('-'));
         let is_written = |whole: &&String| score.formula.contains(&format!("{MODEL_PREFIX}.{whole}"));
         if let Some(whole) = tenant.index.model_keys.keys().filter(is_cut).find(is_written) {
-            faults.add_at("formula", format!("reads the hyphen in a model's key as a minus: write model[{whole:?}]"));
+            faults.add_at("formula", format!("reads the hyphen in a model's key as a minus; write model[{whole:?}]"));
         } else if model_type(tenant, "formula", Some(key), faults) == Some(ModelType::Uplift) {
-            faults
-                .add_at("formula", format!("reads the uplift model {key:?}: name it in upliftModelKey, and read tau"));
+            faults.add_at(
+                "formula",
+                format!(
+                    "cannot read the uplift model {key:?} directly; \
+                     set it as upliftModelKey, and use tau in the formula"
+                ),
+            );
         }
     }
 }
@@ -217,7 +242,7 @@ pub(crate) fn training_names(setting: Option<&TrainingData>) -> BTreeSet<String>
 pub(crate) fn check_uplift(tenant: &TenantCatalog, key: Option<&str>, faults: &mut Faults) {
     const MEMBER: &str = "upliftModelKey";
     if model_type(tenant, MEMBER, key, faults).is_some_and(|found| found != ModelType::Uplift) {
-        faults.add_at(MEMBER, "must name a model of type uplift");
+        faults.add_at(MEMBER, "must be the key of a model of type uplift");
     }
 }
 
@@ -296,9 +321,10 @@ fn users<'a>(
     });
     let offers = tenant.offers.iter().filter(|row| row.body.status != Status::Archived);
     let offers = offers.filter(move |row| row.body.eligibility.model_reference.as_deref() == Some(key));
-    let flows = flows.map(|row| format!("decision flow {} scores by it", row.id));
-    let offers = offers.map(|row| format!("the eligibility of offer {} refers to it", row.id));
-    let models = member_of(tenant, key).map(|id| format!("algorithm model {id} leaves scoring to it"));
+    let flows = flows.map(|row| format!("the decision flow {} scores with this model", row.id));
+    let offers = offers.map(|row| format!("the eligibility of the offer {} uses this model", row.id));
+    let models = member_of(tenant, key)
+        .map(|id| format!("the algorithm model {id} uses this model as its champion or challenger"));
     flows.chain(offers).chain(models)
 }
 
@@ -320,17 +346,17 @@ fn check_config(tenant: &TenantCatalog, own: &str, config: &ModelConfig, faults:
             text::check_range("percent", config.percent, 0.0, 100.0, faults);
             for (member, key) in [("champion", &config.champion), ("challenger", &config.challenger)] {
                 if key == own {
-                    faults.add_at(member, "must be another model than this one");
+                    faults.add_at(member, "must not be this model itself; choose another model");
                     continue;
                 }
                 check_named(tenant, member, Some(key), faults);
                 let row = tenant.model_by_key(key);
                 if row.is_some_and(|row| row.body.model_type == ModelType::ChampionChallenger) {
-                    faults.add_at(member, "must be a model that scores itself");
+                    faults.add_at(member, "must not be another champion_challenger model");
                 }
             }
             if config.champion == config.challenger {
-                faults.add_at("challenger", "must be another model than the champion");
+                faults.add_at("challenger", "must be a different model from the champion");
             }
         }
     }
@@ -366,12 +392,16 @@ fn is_own_expression(name: &str) -> bool {
 fn complete_trees(tenant: &TenantCatalog, config: &mut BoostedTrees, faults: &mut Faults) {
     let Some(forest) = tenant.forest(&config.file) else {
         let advice = "upload the file first, with proffer model import or POST /api/v1/model-files";
-        return faults.add_at("file", format!("no model file has this hash: {advice}"));
+        return faults.add_at("file", format!("no model file has this hash; {advice}"));
     };
     if config.calibrate && !forest.head.is_probability() {
         faults.add_at(
             "calibrate",
-            format!("needs a probability, and the objective {} gives none", forest.head.objective),
+            format!(
+                "requires a model that predicts a probability, which the objective {} does not; \
+                 set calibrate to false",
+                forest.head.objective
+            ),
         );
     }
     faults.within("features", |faults| {
@@ -386,14 +416,17 @@ fn complete_trees(tenant: &TenantCatalog, config: &mut BoostedTrees, faults: &mu
                 let reason = own.into_vec().pop().map_or(String::new(), |fault| format!(" ({})", fault.message));
                 faults.add_at(
                     name,
-                    format!("needs an expression, such as customer.age, because its name is not one{reason}"),
+                    format!(
+                        "needs an expression, such as customer.age, because the feature's name is not a valid \
+                         expression{reason}"
+                    ),
                 );
             }
         }
         for (name, expression) in config.features.iter().take(2 * limits::MODEL_FEATURES_MAX) {
             match forest.head.features.iter().any(|feature| feature.name == *name) {
                 true => formula::check_feature(tenant, name, expression, true, faults),
-                false => faults.add_at(name, "is not a feature of the file"),
+                false => faults.add_at(name, "is not a feature of the model file; correct the name, or remove it"),
             }
         }
     });
@@ -403,7 +436,7 @@ fn check_uplift_model(tenant: &TenantCatalog, config: &UpliftModel, faults: &mut
     if tenant.outcomes().get(&config.outcome).map_or(!faults.allows_stale(), |outcome| outcome.key == IMPRESSION) {
         faults.add_at(
             "outcome",
-            "must be an outcome of this tenant that customers can come to without the offer, such as conversion",
+            "must be an existing outcome that can also happen without the offer, such as conversion",
         );
     }
     if !config.features.is_empty() {
@@ -416,7 +449,10 @@ fn check_features(tenant: &TenantCatalog, features: &[StratumFeature], faults: &
     each("features", features, faults, |one, faults| {
         formula::check_feature(tenant, "expression", &one.expression, true, faults);
         if formula::is_of_offer(tenant, &one.expression) {
-            faults.add_at("expression", "reads the offer: only what is the same for all offers parts customers");
+            faults.add_at(
+                "expression",
+                "must not depend on the offer, because this model groups customers; use only customer or request data",
+            );
         }
         let bins: Vec<Bin<'_>> = one.bins.iter().map(|bin| Bin::new(bin.from, bin.to, &bin.values)).collect();
         check_bins(&bins, faults);
@@ -426,7 +462,10 @@ fn check_features(tenant: &TenantCatalog, features: &[StratumFeature], faults: &
     if strata > most {
         faults.add_at(
             "features",
-            format!("make {strata} groups of customers, one more than bins each, multiplied; at most {most}"),
+            format!(
+                "split customers into {strata} groups (the product of bins + 1 over all features), but the limit is \
+                 {most}; use fewer features or bins"
+            ),
         );
     }
 }
@@ -464,7 +503,10 @@ fn check_predictor(tenant: &TenantCatalog, one: &Predictor, faults: &mut Faults)
 
     if let Some(Gaussian { positive, negative }) = &one.gaussian {
         if !one.bins.is_empty() || one.otherwise.is_some() {
-            faults.add_at("gaussian", "takes the place of bins and otherwise: give it or them");
+            faults.add_at(
+                "gaussian",
+                "cannot be combined with \"bins\" or \"otherwise\"; remove gaussian or those fields",
+            );
         }
         faults.within("gaussian", |faults| {
             for (member, normal) in [("positive", positive), ("negative", negative)] {
@@ -537,18 +579,18 @@ fn check_bins(bins: &[Bin<'_>], faults: &mut Faults) {
     }
     faults.each_in("bins", bins.iter().enumerate().take(limits::MODEL_BINS_MAX), |(index, bin), faults| {
         if bin.from >= bin.to && bin.values.is_empty() {
-            faults.add("must have values, or from below to");
+            faults.add("must have \"values\", or a range in which \"from\" is less than \"to\"");
         } else if bin.from > bin.to {
-            faults.add_at("to", "must be above from");
+            faults.add_at("to", "must be greater than \"from\"");
         }
         let is_plain = |value: &Value| matches!(value, Value::Number(_) | Value::Bool(_) | Value::Text(_));
         if let Some(place) = bin.values.iter().position(|value| !is_plain(value)) {
             faults.within("values", |faults| {
-                faults.add_at(&place.to_string(), "must be a number, boolean or text");
+                faults.add_at(&place.to_string(), "must be a number, boolean or string");
             });
         }
         if let Some(other) = bins[..index].iter().position(|other| bin.meets(other)) {
-            faults.add(format!("holds values that bin {other} holds too"));
+            faults.add(format!("overlaps bin {other}; make sure that each value falls into only one bin"));
         }
     });
 }

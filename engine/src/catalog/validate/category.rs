@@ -79,7 +79,10 @@ impl Authored for SubCategory {
         let Some(category) = category else { return };
         let namesake = tenant.index.sub_category_names.get(&(category, self.name.clone()));
         if namesake.is_some_and(|key| Some(*key) != context.key()) {
-            let message = format!("another sub-category of the category is named {:?}", shown(&self.name));
+            let message = format!(
+                "another sub-category of the category is named {:?}; choose a different name",
+                shown(&self.name)
+            );
             findings.conflicts.add_at("name", message);
         }
 
@@ -87,7 +90,11 @@ impl Authored for SubCategory {
             && before.body.category_id != self.category_id
             && tenant.index.users(EntityRef::new(EntityKind::SubCategory, before.key)).next().is_some()
         {
-            findings.conflicts.add_at("categoryId", "cannot change while something refers to the sub-category");
+            findings.conflicts.add_at(
+                "categoryId",
+                "the sub-category cannot move to another category while it is in use; \
+                 remove the references to it first, or create a new sub-category",
+            );
         }
     }
 

@@ -14,8 +14,8 @@ impl Authored for Channel {
     fn check(&mut self, context: &Context<'_, Self>, findings: &mut Findings) {
         // Callers ask for a channel by name, and its opt-outs stay with its id.
         if !context.actor.admin && context.before.is_some_and(|old| old.body.name != self.name) {
-            let reason =
-                "only an admin may rename a channel: a new channel with the old name would not have its opt-outs";
+            let reason = "only an admin may rename a channel, because a new channel with the old name would not have \
+                          its opt-outs";
             findings.forbidden = Some(reason.to_owned());
         }
         let faults = &mut findings.faults;

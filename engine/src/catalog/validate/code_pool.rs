@@ -35,13 +35,20 @@ impl Authored for CodePool {
         if let Some(before) = context.before {
             let changes = [("offerId", before.body.offer_id != self.offer_id), ("kind", before.body.kind != self.kind)];
             for (member, _) in changes.into_iter().filter(|(_, is_changed)| *is_changed) {
-                faults.add_at(member, "cannot be changed: create another pool");
+                faults.add_at(member, "cannot be changed; create another pool");
             }
         } else if let Some(other) = offer.and_then(|offer| tenant.pool_of(offer)) {
-            findings.conflicts.add_at("offerId", format!("has the code pool {:?} already", other.body.name));
+            findings.conflicts.add_at(
+                "offerId",
+                format!(
+                    "the offer already has the code pool {:?}, and can have only one; \
+                     use that pool, or delete it first",
+                    other.body.name
+                ),
+            );
         }
         if offer.and_then(|offer| tenant.offers.get(offer)).is_some_and(|row| row.body.kind == OfferKind::Fallback) {
-            faults.add_at("offerId", "is a fallback offer, which cannot have codes");
+            faults.add_at("offerId", "is a fallback offer, which cannot have codes; choose another offer");
         }
 
         match (self.kind, &self.code) {
@@ -49,10 +56,15 @@ impl Authored for CodePool {
             (PoolKind::Shared, Some(code)) => {
                 check_code(code).unwrap_or_else(|reason| faults.add_at("code", reason));
                 if let Some(other) = tenant.shared_pool(code).filter(|other| Some(other.key) != context.key()) {
-                    findings.conflicts.add_at("code", format!("is the code of the pool {:?}", other.body.name));
+                    findings.conflicts.add_at(
+                        "code",
+                        format!("the code is already used by the pool {:?}; choose a different code", other.body.name),
+                    );
                 }
             }
-            (PoolKind::Generated | PoolKind::Imported, Some(_)) => faults.add_at("code", "is only for a shared pool"),
+            (PoolKind::Generated | PoolKind::Imported, Some(_)) => {
+                faults.add_at("code", "is allowed only for a shared pool; remove it, or set kind to shared")
+            }
             (PoolKind::Generated | PoolKind::Imported, None) => {}
         }
     }
@@ -88,8 +100,8 @@ impl Authored for CodePool {
 
     fn check_deletion(row: &Entity<PoolKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
         if row.body.kind != PoolKind::Shared && !deletion.force {
-            let message =
-                "customers would lose their personal codes for good; pause the pool, or delete it with ?force=true";
+            let message = "deleting the pool would permanently remove customers' personal codes; \
+                           pause the pool, or delete it with ?force=true";
             findings.conflicts.add_at("force", message);
         }
     }

@@ -22,7 +22,10 @@ impl Authored for Collection {
         text::check_words("allOf", &self.all_of, limits::LIST_ITEMS_MAX, faults);
         text::check_words("anyOf", &self.any_of, limits::LIST_ITEMS_MAX, faults);
         if self.is_everything() && context.before.is_some_and(|row| !row.body.is_everything()) {
-            faults.add("would hold every offer: keep a tag in allOf or anyOf, or an offer in offerIds, or pause the collection");
+            faults.add(
+                "the collection would include every offer; \
+                 keep a tag in allOf or anyOf or an offer in offerIds, or pause the collection",
+            );
         }
         text::check_count("offerIds", &self.offer_ids, limits::COLLECTION_OFFERS_MAX, faults);
         if self.offer_ids.len() <= limits::COLLECTION_OFFERS_MAX {

@@ -50,19 +50,26 @@ impl Authored for Creative {
             let placement = resolve::<Placement>(tenant, "placementId", reference, faults);
             if let Some(slot) = placement.and_then(|key| tenant.placements.get(key)) {
                 if channel.is_some() && slot.body.channel_id != self.channel_id {
-                    faults.add_at("placementId", "is a placement of another channel");
+                    faults.add_at(
+                        "placementId",
+                        "belongs to a different channel; choose a placement of the channel in channelId",
+                    );
                 }
                 // A placement may drop the content type of an archived creative.
                 if self.status != Status::Archived && !slot.body.admits(&self.content_type) {
                     let fits = slot.body.content_types.join(", ");
-                    let message = format!("does not fit placement {}, which takes {}", slot.id, shown(&fits));
+                    let message = format!(
+                        "is not allowed in the placement {}; use one of its content types: {}",
+                        slot.id,
+                        shown(&fits)
+                    );
                     faults.add_at("contentType", message);
                 }
             }
         }
 
         if let Some(place) = self.inspect_markup().unprotected {
-            faults.add_at("content", format!("escaping does not protect a placeholder in {place}"));
+            faults.add_at("content", format!("has a placeholder that cannot be escaped safely in {place}"));
         }
         if let Some(offer) = offer {
             // A creative whose field is gone by now can still be paused.
@@ -77,7 +84,10 @@ impl Authored for Creative {
         if let Some(before) = context.before
             && let Some(activity) = fallback::activity_unserved(tenant, before.key, &before.body, Some(self))
         {
-            let message = format!("activity {activity} would have no content for its fallback offer");
+            let message = format!(
+                "the activity {activity} would have no creative for its fallback offer; \
+                 first add another active creative for the activity's placement"
+            );
             findings.conflicts.add(message);
         }
     }
@@ -106,7 +116,10 @@ impl Authored for Creative {
 
     fn check_deletion(row: &Entity<CreativeKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
         if let Some(activity) = fallback::activity_unserved(deletion.tenant, row.key, &row.body, None) {
-            findings.conflicts.add(format!("activity {activity} would have no content for its fallback offer"));
+            findings.conflicts.add(format!(
+                "the activity {activity} would have no creative for its fallback offer; \
+                 first add another active creative for the activity's placement"
+            ));
         }
     }
 }
@@ -169,7 +182,11 @@ impl Creative {
         let fields = custom_fields(tenant, offer);
         findings.faults.each_in("personalization", &self.personalization, |name, faults| {
             if !fields.contains(name.as_str()) {
-                faults.add(format!("the offer's category has no custom field {:?}", shown(name)));
+                faults.add(format!(
+                    "the offer's category has no custom field {:?}; \
+                     check the spelling, or add the field to the category",
+                    shown(name)
+                ));
             }
         });
     }

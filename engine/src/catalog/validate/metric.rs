@@ -37,7 +37,7 @@ impl Authored for BehavioralMetric {
     fn check(&mut self, context: &Context<'_, Self>, findings: &mut Findings) {
         let faults = &mut findings.faults;
         if !text::is_identifier(&self.name) {
-            faults.add_at("name", "must be letters, digits and _, not starting with a digit");
+            faults.add_at("name", "must contain only letters, digits and underscores, and must not start with a digit");
         }
         text::check_description(&self.description, faults);
 
@@ -45,7 +45,7 @@ impl Authored for BehavioralMetric {
         text::check_distinct("events", &self.events, faults);
         check_outcomes(context.tenant, &self.outcomes, faults);
         if self.outcomes.is_empty() && self.events.is_empty() {
-            faults.add("must name outcomes or events");
+            faults.add("the metric has nothing to count; add at least one item to outcomes or events");
         }
 
         check_field(self, faults);
@@ -58,10 +58,13 @@ impl Authored for BehavioralMetric {
 
         let Some(before) = context.before.map(|row| &row.body) else { return };
         if before.name != self.name {
-            findings.conflicts.add_at("name", "the name of a metric never changes: others read it by that");
+            findings.conflicts.add_at(
+                "name",
+                "a metric cannot be renamed, because rules and formulas refer to it by name; create another metric",
+            );
         }
         if before.group_by != self.group_by {
-            findings.conflicts.add_at("groupBy", "what a metric counts apart by never changes: make another metric");
+            findings.conflicts.add_at("groupBy", "the groupBy of a metric cannot be changed; create another metric");
         }
 
         let resumes = before.status != Status::Active && self.status == Status::Active;
@@ -71,7 +74,10 @@ impl Authored for BehavioralMetric {
 
     fn check_deletion(row: &Entity<MetricKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
         if is_read(deletion.tenant, &row.body) {
-            findings.conflicts.add("a rule, policy, guardrail, model, formula or flow in force reads it");
+            findings.conflicts.add(
+                "the metric is used by a rule, policy, guardrail, model, formula or published flow; \
+                 remove it there first",
+            );
         }
     }
 }
@@ -91,9 +97,9 @@ fn check_outcomes(tenant: &TenantCatalog, outcomes: &[String], faults: &mut Faul
 fn check_field(metric: &BehavioralMetric, faults: &mut Faults) {
     let property = metric.field.strip_prefix(PROPERTIES).filter(|name| text::is_column_name(name));
     if metric.field != VALUE && property.is_none() {
-        faults.add_at("field", "must be value, or properties. and a name");
+        faults.add_at("field", "must be \"value\" or an event property such as properties.price");
     } else if metric.aggregation == Aggregation::Count && metric.field != VALUE {
-        faults.add_at("field", "a count needs no number");
+        faults.add_at("field", "is not used when aggregation is count; omit it, or choose another aggregation");
     }
 }
 
@@ -104,9 +110,9 @@ fn check_dimensions(group_by: &[Dimension], faults: &mut Faults) {
         let Dimension::Property(name) = by else { return };
         properties += 1;
         if !text::is_column_name(name) {
-            faults.add("must be properties. and letters, digits and _");
+            faults.add("must be an event property with a valid name, such as properties.brand");
         } else if properties > 1 {
-            faults.add("only one property can be named where a metric is read");
+            faults.add("is a second property, but a metric can be grouped by only one; remove it");
         }
     });
 }
@@ -116,11 +122,13 @@ fn check_condition(condition: &FilterCondition, faults: &mut Faults) {
     let property = condition.field.strip_prefix(PROPERTIES).filter(|name| text::is_column_name(name));
     let Some(kind) = fact.or(property.map(|_| Kind::Any)) else {
         let facts = FACTS.map(|(name, _)| name).join(", ");
-        return faults.add_at("field", format!("must be one of {facts}, or properties. and a name"));
+        return faults
+            .add_at("field", format!("must be one of {facts}, or an event property such as properties.brand"));
     };
     match condition.operator {
         FilterOperator::Compare(_) => filter::check_comparison(condition, kind, faults),
-        FilterOperator::Regex => faults.add_at("operator", "filters of metrics know no regular expressions"),
+        FilterOperator::Regex => faults
+            .add_at("operator", "cannot be regex in the filter of a metric; use another operator, such as contains"),
     }
 }
 

@@ -39,7 +39,10 @@ impl Authored for Placement {
         let Some(channel) = channel else { return };
         let taken = context.tenant.index.placement_keys.get(&(channel, key.clone()));
         if taken.is_some_and(|taken| Some(*taken) != context.key()) {
-            findings.conflicts.add_at("key", format!("another placement of the channel has the key {:?}", shown(&key)));
+            findings.conflicts.add_at(
+                "key",
+                format!("another placement of the channel has the key {:?}; choose a different key", shown(&key)),
+            );
         }
 
         if let Some(before) = context.before {
@@ -79,7 +82,11 @@ impl Placement {
         let tenant = context.tenant;
         let this = EntityRef::new(EntityKind::Placement, key);
         if before.channel_id != self.channel_id && tenant.index.users(this).next().is_some() {
-            findings.conflicts.add_at("channelId", "cannot change while something refers to the placement");
+            findings.conflicts.add_at(
+                "channelId",
+                "the placement cannot move to another channel while it is in use; \
+                 remove the references to it first, or create a new placement",
+            );
         }
 
         if before.content_types == self.content_types {
@@ -97,7 +104,11 @@ impl Placement {
             });
         for creative in misfits.take(MAX_FAULTS) {
             let content_type = shown(&creative.body.content_type);
-            let message = format!("creative {} was made for it with content type {content_type:?}", creative.id);
+            let message = format!(
+                "the creative {} uses this placement with the content type {content_type:?}; \
+                 keep that type, or change or archive the creative first",
+                creative.id
+            );
             findings.conflicts.add_at("contentTypes", message);
         }
 
@@ -117,7 +128,11 @@ impl Placement {
                 })
             });
         for activity in unserved {
-            let message = format!("activity {} would have no content for its fallback offer", activity.id);
+            let message = format!(
+                "the activity {} would have no creative for its fallback offer; \
+                 first add a creative with one of the new content types",
+                activity.id
+            );
             findings.conflicts.add_at("contentTypes", message);
         }
     }

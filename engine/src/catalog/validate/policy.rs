@@ -54,7 +54,11 @@ impl Authored for ContactPolicy {
                     && after.required_segments.is_empty()
                     && !before.required_segments.is_empty()
                 {
-                    faults.add_at("requiredSegments", "must not become empty: everybody would pass every policy");
+                    faults.add_at(
+                        "requiredSegments",
+                        "must not become empty, because the override would then apply to every customer; \
+                         keep a segment, or pause the policy",
+                    );
                 }
                 self.config = config.write();
             }
@@ -115,7 +119,7 @@ fn check_config(config: &mut PolicyConfig, tenant: &TenantCatalog, faults: &mut 
                 ("maxTotal", config.max_total),
             ];
             if limits.iter().all(|(_, limit)| limit.is_none()) {
-                faults.add("must hold at least one of maxPerDay, maxPerWeek, maxPerMonth, maxTotal");
+                faults.add("must have at least one of maxPerDay, maxPerWeek, maxPerMonth and maxTotal");
             }
             for (member, limit) in limits {
                 text::check_limit(member, limit, ROLLING_TIMES, faults);
@@ -126,7 +130,7 @@ fn check_config(config: &mut PolicyConfig, tenant: &TenantCatalog, faults: &mut 
         }
         PolicyConfig::BudgetExhausted(config) => {
             if !config.check_impressions && !config.check_daily_budget {
-                faults.add("must check impressions or the daily budget");
+                faults.add("must set checkImpressions or checkDailyBudget to true");
             }
         }
         PolicyConfig::OutcomeBased(config) => {
@@ -138,7 +142,10 @@ fn check_config(config: &mut PolicyConfig, tenant: &TenantCatalog, faults: &mut 
                     match tenant.outcomes().get(word) {
                         None => faults.add_at_with(&index.to_string(), || tenant.outcomes().unknown(word)),
                         Some(outcome) if outcome.key == IMPRESSION => {
-                            faults.add_at(&index.to_string(), "impressions are counted by other types of policy");
+                            faults.add_at(
+                                &index.to_string(),
+                                "cannot be impression; to limit impressions, use a frequency_cap or cooldown policy",
+                            );
                         }
                         Some(_) => {}
                     }
@@ -157,11 +164,11 @@ fn check_config(config: &mut PolicyConfig, tenant: &TenantCatalog, faults: &mut 
                         faults.add_at("end", "must differ from start");
                     }
                 }
-                (Some(_), None) => faults.add_at("end", "is required with start"),
-                (None, Some(_)) => faults.add_at("start", "is required with end"),
+                (Some(_), None) => faults.add_at("end", "is required when start is set"),
+                (None, Some(_)) => faults.add_at("start", "is required when end is set"),
                 (None, None) => {
                     if config.allowed_days.is_empty() {
-                        faults.add("must hold allowedDays, or start and end");
+                        faults.add("must have allowedDays, or both start and end");
                     }
                 }
             }
@@ -173,7 +180,7 @@ fn check_config(config: &mut PolicyConfig, tenant: &TenantCatalog, faults: &mut 
                 resolve_all::<Offer>(tenant, "offerIds", &mut config.offer_ids, faults);
             }
             if config.offer_ids.len() < 2 {
-                faults.add_at("offerIds", "must name at least two offers");
+                faults.add_at("offerIds", "must list at least two offers");
             }
         }
         PolicyConfig::CrossChannelCap(config) => {
@@ -211,7 +218,10 @@ fn check_strictness(config: &PolicyConfig, scopes: &[Scope], faults: &mut Faults
         | PolicyConfig::MetricCondition(_) => false,
     };
     if counts_by_scope && scopes.iter().any(|scope| scope.scope == ScopeKind::Subcategory) {
-        faults.add_at("enforcement", "a policy that counts by sub-category cannot be strict");
+        faults.add_at(
+            "enforcement",
+            "cannot be strict for a policy that counts by sub-category; use soft, or choose another scope",
+        );
     }
 }
 

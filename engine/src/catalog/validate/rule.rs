@@ -173,7 +173,13 @@ fn check_config(config: &RuleConfig, tenant: &TenantCatalog, faults: &mut Faults
             let name = config.field.strip_prefix("offer.").unwrap_or(&config.field);
             match condition::kind_of_offer_field(tenant, name, faults.allows_stale()) {
                 Some(kind) => condition::check(config.operator, &config.value, kind, faults),
-                None => faults.add_at("field", format!("no offer has a field {:?}", shown(name))),
+                None => faults.add_at(
+                    "field",
+                    format!(
+                        "no offer has a field {:?}; check the spelling, or add it to a category as a custom field",
+                        shown(name)
+                    ),
+                ),
             }
         }
     }

@@ -37,17 +37,23 @@ impl Authored for Schema {
             if !text::is_column_name(&field.name) {
                 faults.add_at(
                     "name",
-                    format!("must have 1 to {} bytes, and no space at its ends", limits::WORD_CHARS_MAX),
+                    format!(
+                        "must be 1 to {} bytes long, without control characters or leading or trailing spaces",
+                        limits::WORD_CHARS_MAX
+                    ),
                 );
             } else if !seen.insert(&field.name) {
-                faults.add_at("name", "is given twice");
+                faults.add_at("name", "is a duplicate; list each value only once");
             }
             if field.is_unique && !matches!(field.data_type, DataType::Varchar | DataType::Text) {
-                faults.add_at("dataType", "the unique field names a customer or a row: varchar or text");
+                faults.add_at(
+                    "dataType",
+                    "must be varchar or text for the unique field, which identifies a customer or a row",
+                );
             }
         });
         if self.fields.iter().filter(|field| field.is_unique).count() != 1 {
-            faults.add_at("fields", "exactly one field must be unique");
+            faults.add_at("fields", "must have exactly one field with isUnique set to true");
         }
 
         self.check_rows(context, findings);
@@ -72,7 +78,9 @@ impl Schema {
     fn check_rows(&self, context: &Context<'_, Self>, findings: &mut Findings) {
         let Some(before) = context.before else { return };
         if before.body.entity_type != self.entity_type {
-            findings.conflicts.add_at("entityType", "never changes; make another schema");
+            findings
+                .conflicts
+                .add_at("entityType", "the entityType of a schema cannot be changed; create another schema");
         }
         if context.tenant.reference.contains_key(&before.key) {
             let is_same = |(index, old): (usize, &SchemaField)| {
@@ -82,7 +90,8 @@ impl Schema {
                 self.fields.get(index).is_some_and(same)
             };
             if !before.body.fields.iter().enumerate().all(is_same) {
-                let message = "fields are only added, after the others, while there are rows; delete the rows first";
+                let message = "the existing fields of a schema cannot be changed while it has rows; \
+                               add new fields at the end, or delete the rows first";
                 findings.conflicts.add_at("fields", message);
             }
         }
@@ -101,11 +110,21 @@ impl Schema {
                     || unique_field.is_some_and(|field| field.name == source.lookup_key);
                 let gone = source.fields.iter().find(|name| !names.contains(name));
                 if !unique {
-                    let message = format!("a published flow looks rows up by {:?}", source.lookup_key);
+                    let message = format!(
+                        "a published flow looks up rows by {:?}, which must stay the unique field; \
+                         remove the schema from that flow and publish it first",
+                        source.lookup_key
+                    );
                     findings.conflicts.add_at("fields", message);
                 }
                 if let Some(name) = gone {
-                    findings.conflicts.add_at("fields", format!("a published flow loads {name:?}"));
+                    findings.conflicts.add_at(
+                        "fields",
+                        format!(
+                            "a published flow loads the field {name:?}; \
+                             keep the field, or first publish the flow without it"
+                        ),
+                    );
                 }
             }
         }

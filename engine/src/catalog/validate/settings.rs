@@ -70,7 +70,7 @@ pub(crate) fn check_dropped_evidence(ranges: &[DayRange], faults: &mut Faults) {
     text::check_count("droppedEvidence", ranges, limits::EVIDENCE_DROPS_MAX, faults);
     faults.within("droppedEvidence", |faults| {
         for (index, _) in ranges.iter().enumerate().filter(|(_, range)| range.to < range.from) {
-            faults.within(&index.to_string(), |faults| faults.add_at("to", "must not be before from"));
+            faults.within(&index.to_string(), |faults| faults.add_at("to", "must not be earlier than \"from\""));
         }
     });
 }
@@ -83,9 +83,9 @@ fn check_logged_attributes(names: &[String], faults: &mut Faults) {
             rule::check_attribute(&member, name, faults);
             if matches!(Name::from(name.as_str()).namespace, Namespace::Offer | Namespace::Metric | Namespace::Other(_))
             {
-                faults.add_at(&member, "must begin with customer., attributes. or context.");
+                faults.add_at(&member, "must start with \"customer.\", \"attributes.\" or \"context.\"");
             } else if names[..index].contains(name) {
-                faults.add_at(&member, "is given twice");
+                faults.add_at(&member, "is a duplicate; list each value only once");
             }
         }
     });
@@ -96,10 +96,13 @@ fn check_currencies(settings: &Settings, tenant: &TenantCatalog, faults: &mut Fa
         (Some(before), Some(after)) if before != after => faults.add_at(
             "reportingCurrency",
             format!(
-                "stored revenue is in {before} and would not be converted; to add {after} to it anyway, set null first"
+                "stored revenue is in {before} and would not be converted; \
+                 to switch to {after} anyway, set reportingCurrency to null first"
             ),
         ),
-        (_, None) if !settings.exchange_rates.is_empty() => faults.add_at("exchangeRates", "needs a reportingCurrency"),
+        (_, None) if !settings.exchange_rates.is_empty() => {
+            faults.add_at("exchangeRates", "can be set only if reportingCurrency is set")
+        }
         (_, _) => {}
     }
     faults.within("exchangeRates", |faults| {
@@ -108,7 +111,7 @@ fn check_currencies(settings: &Settings, tenant: &TenantCatalog, faults: &mut Fa
         }
         for (code, rate) in &settings.exchange_rates {
             match Currency::parse(code).filter(|currency| currency.to_string() == *code) {
-                None => faults.add_at(shown(code), "must be named by three capital letters, such as USD"),
+                None => faults.add_at(shown(code), "must be a currency code of three capital letters, such as USD"),
                 own if own == settings.reporting_currency && *rate != 1.0 => {
                     faults.add_at(code, "must be 1, because it is the reporting currency");
                 }
@@ -130,11 +133,14 @@ fn check_routes(settings: &mut Settings, tenant: &TenantCatalog, faults: &mut Fa
         if let (Some(channel), Some(placement)) = (channel, placement)
             && tenant.channel_of(placement) != Some(channel)
         {
-            faults.add_at("placementId", "is a placement of another channel");
+            faults.add_at(
+                "placementId",
+                "belongs to a different channel; choose a placement of the channel in channelId",
+            );
         }
         flow::check_named(tenant, "decisionFlowKey", Some(&route.decision_flow_key), faults);
         if !seen.insert((route.channel_id.clone(), route.placement_id.clone())) {
-            faults.add("is a second route for the same channel and placement");
+            faults.add("has the same channel and placement as an earlier route; remove one of them");
         }
     });
 }
@@ -144,14 +150,20 @@ fn check_outcomes(settings: &Settings, tenant: &TenantCatalog, faults: &mut Faul
     let fresh = settings.outcomes.iter().filter(|outcome| tenant.outcomes().is_new(&outcome.key)).count();
     let most = limits::CUSTOM_OUTCOMES_MAX;
     if fresh + tenant.outcomes().custom_count() > most {
-        return faults.add_at("outcomes", format!("a tenant has at most {most} outcomes in its life"));
+        return faults.add_at(
+            "outcomes",
+            format!(
+                "would exceed the tenant's limit of {most} custom outcomes, which includes removed ones; \
+                 reuse an earlier outcome key"
+            ),
+        );
     }
     faults.each_in("outcomes", &settings.outcomes, |outcome, faults| {
         text::check_key("key", &outcome.key, faults);
         if outcomes::BUILT_IN.iter().any(|(word, _)| *word == outcome.key) || outcome.key == "decision" {
-            faults.add_at("key", format!("{:?} is built in", outcome.key));
+            faults.add_at("key", format!("{:?} is built in; choose another key", outcome.key));
         } else if !seen.insert(&outcome.key) {
-            faults.add_at("key", "is given twice");
+            faults.add_at("key", "is a duplicate; list each value only once");
         }
     });
 }
@@ -176,7 +188,14 @@ pub(crate) fn check_removed_outcomes(settings: &Settings, tenant: &TenantCatalog
             if let CountOn::Outcome(word) = count_on
                 && removed.contains(word.as_str())
             {
-                conflicts.add_at("outcomes", format!("offer {} counts {word:?}", offer.id));
+                conflicts.add_at(
+                    "outcomes",
+                    format!(
+                        "the outcome {word:?} cannot be removed, because a cap or budget of the offer {} counts it; \
+                         change the offer first",
+                        offer.id
+                    ),
+                );
             }
         }
     }
@@ -185,7 +204,14 @@ pub(crate) fn check_removed_outcomes(settings: &Settings, tenant: &TenantCatalog
         if let Some(PolicyConfig::OutcomeBased(config)) = tenant.policy_config(policy.key).map(AsRef::as_ref)
             && let Some(word) = config.outcomes.iter().find(|word| removed.contains(word.as_str()))
         {
-            conflicts.add_at("outcomes", format!("contact policy {} looks at {word:?}", policy.id));
+            conflicts.add_at(
+                "outcomes",
+                format!(
+                    "the outcome {word:?} cannot be removed, because the contact policy {} uses it; \
+                     change the policy first",
+                    policy.id
+                ),
+            );
         }
     }
 }
@@ -196,6 +222,6 @@ pub(crate) fn check_unrouted(tenant: &TenantCatalog, id: &str, conflicts: &mut F
         route.channel_id.0 == id || route.placement_id.as_ref().is_some_and(|placement| placement.0 == id)
     });
     if is_routed {
-        conflicts.add("a route of the settings refers to it");
+        conflicts.add("a route in the settings uses this channel or placement; remove the route first");
     }
 }

@@ -21,7 +21,8 @@ use crate::model::site::{Site, SiteKind, SiteSlot, is_host_name, normal_origin};
 use crate::value::Value;
 
 /// The error message for a write to a site by an actor without the admin role.
-const ADMINS_ONLY: &str = "only an admin may write a site: it lets callers in without a key";
+const ADMINS_ONLY: &str =
+    "only an admin may create, change or delete a site, because a site allows calls without an API key";
 
 impl Authored for Site {
     const ROWS_MAX: usize = 100;
@@ -69,16 +70,17 @@ impl Authored for Site {
         settings::check_dropped_evidence(&self.dropped_evidence, faults);
 
         match (self.kind, &self.org_id) {
-            (SiteKind::Alloy, None) => {
-                faults.add_at("orgId", "is required: give the orgId of the page's configuration")
-            }
+            (SiteKind::Alloy, None) => faults.add_at(
+                "orgId",
+                "is required for a site of kind alloy; copy the orgId from the page's Alloy configuration",
+            ),
             (SiteKind::Alloy, Some(org)) if !is_plain_word(&org.replacen('@', "_", 1)) => {
                 faults.add_at("orgId", "must look like 0123ABCD@AdobeOrg");
             }
             _ => {}
         }
         if self.tcf_vendor_id.is_some_and(|id| !(1..=u32::from(u16::MAX)).contains(&id)) {
-            faults.add_at("tcfVendorId", format!("must be 1 to {}", u16::MAX));
+            faults.add_at("tcfVendorId", format!("must be from 1 to {}", u16::MAX));
         }
 
         let members = [
@@ -95,7 +97,10 @@ impl Authored for Site {
         faults.each_in("slots", self.slots.iter_mut().take(SITE_ITEMS_MAX), |slot, faults| {
             let Some(name) = check_slot(self.kind, slot, tenant, faults) else { return };
             if names.contains(&name) && !faults.allows_stale() {
-                faults.add("is asked for in the same way as an earlier slot");
+                faults.add(
+                    "matches the same requests as an earlier slot; \
+                     remove it, or give it another scope (on a kevel site, another adType, siteId or zoneId)",
+                );
             }
             names.push(name);
         });
@@ -124,7 +129,7 @@ pub(super) fn refuse_move<T: Authored>(
 ) -> Option<String> {
     let is_public = |activity| context.tenant.index.users_of_kind(activity, EntityKind::Site).next().is_some();
     let is_refused = !context.actor.admin && activities.into_iter().any(is_public);
-    is_refused.then(|| "only an admin may change the placement or channel behind a site's slot".to_owned())
+    is_refused.then(|| "only an admin may change the placement or channel of an activity that a site uses".to_owned())
 }
 
 /// Returns true for text that needs no escaping in a path or a cookie's name.
@@ -134,7 +139,7 @@ fn is_plain_word(text: &str) -> bool {
 }
 
 fn taken(site_key: &str) -> String {
-    format!("another site of this cluster has the siteKey {:?}", shown(site_key))
+    format!("another site of this cluster has the siteKey {:?}; choose a different key", shown(site_key))
 }
 
 fn check_origins(site: &mut Site, faults: &mut Faults) {
@@ -161,7 +166,10 @@ fn check_hosts(site: &Site, context: &Context<'_, Site>, faults: &mut Faults) {
         if !is_host_name(host) || host.len() > SITE_TEXT_CHARS_MAX {
             faults.add("must be a host name in lower case and without a port, such as offers.shop.example");
         } else if is_new && !context.tenant.quotas().may_claim_hosts {
-            faults.add("shuts other tenants out of this host: ask an operator to set the quota mayClaimHosts");
+            faults.add(
+                "would reserve the host for this tenant, which needs permission; \
+                 ask an operator to set the quota mayClaimHosts",
+            );
         }
     });
 }
@@ -169,7 +177,7 @@ fn check_hosts(site: &Site, context: &Context<'_, Site>, faults: &mut Faults) {
 /// Refuses members meant for another kind of site. Each item is `(name, is set, kind of site that uses the member)`.
 fn check_kind<const N: usize>(kind: SiteKind, members: [(&str, bool, SiteKind); N], faults: &mut Faults) {
     for (member, _, reader) in members.into_iter().filter(|(_, is_given, reader)| *is_given && *reader != kind) {
-        faults.add_at(member, format!("is only for sites of kind {}", reader.as_str()));
+        faults.add_at(member, format!("is allowed only for sites of kind {}", reader.as_str()));
     }
 }
 
@@ -181,7 +189,7 @@ fn check_events(site: &Site, tenant: &TenantCatalog, faults: &mut Faults) {
         match tenant.outcomes().get(&event.outcome).map(|outcome| outcome.key) {
             None if faults.allows_stale() => {}
             None => faults.add_at("outcome", tenant.outcomes().unknown(&event.outcome)),
-            Some(OPT_OUT) => faults.add_at("outcome", "must not be opt_out: use Kevel's optOut call"),
+            Some(OPT_OUT) => faults.add_at("outcome", "must not be opt_out; use Kevel's optOut call"),
             Some(_) => {}
         }
     });
@@ -220,10 +228,13 @@ fn check_slot(
     }
 
     if slot.scope.is_some() {
-        faults.add_at("scope", "is not for sites of kind kevel: give adType");
+        faults.add_at("scope", "is not allowed for sites of kind kevel; use adType instead");
     }
     if slot.ad_type.is_none() {
-        faults.add_at("adType", "is required: give one of the numbers in the placement's adTypes");
+        faults.add_at(
+            "adType",
+            "is required for a site of kind kevel; use one of the numbers that your requests send in adTypes",
+        );
     }
     Some((None, [Some(slot.ad_type?), slot.site_id, slot.zone_id]))
 }
@@ -248,7 +259,10 @@ pub(crate) fn check_names_are_free(catalog: &Catalog, own: &TenantId, op: &Op) -
     let hosts = member("hosts").and_then(Value::as_list).unwrap_or_default();
     let hosts: BTreeSet<_> = hosts.iter().filter_map(Value::as_text).collect();
     if let Some(host) = others().flat_map(|site| &site.body.hosts).find(|host| hosts.contains(host.as_str())) {
-        conflicts.add_at("hosts", format!("a site of another tenant has the host {:?}", shown(host)));
+        conflicts.add_at(
+            "hosts",
+            format!("a site of another tenant already uses the host {:?}; choose a different host", shown(host)),
+        );
     }
 
     Refusal::from_findings(Faults::new(), conflicts)

@@ -54,7 +54,10 @@ impl Catalog {
     pub(crate) fn check_key(&self, actor: &Actor) -> Result<(), Refusal> {
         match &actor.key {
             Some((home, id)) if self.tenants.get(home).is_none_or(|tenant| tenant.api_key(id).is_none()) => {
-                Err(Refusal::Forbidden(format!("the API key {id} was revoked")))
+                Err(Refusal::Forbidden(format!(
+                    "the API key {id} was revoked; \
+                     use a valid key, and recreate any change set that the revoked key wrote"
+                )))
             }
             Some(_) | None => Ok(()),
         }
@@ -173,14 +176,24 @@ fn create<T: Authored>(
     tenant.check_room()?;
     tenant.check_cells(T::KIND)?;
     if table.len() >= T::ROWS_MAX {
-        return Err(Refusal::conflict(format!("a tenant has at most {} of this kind", T::ROWS_MAX)));
+        return Err(Refusal::conflict(format!(
+            "the tenant has reached its limit of {} {}; delete unused ones first",
+            T::ROWS_MAX,
+            T::KIND.as_str()
+        )));
     }
     let Some(key) = table.next_key() else {
-        return Err(Refusal::conflict("all keys of this kind were given"));
+        return Err(Refusal::conflict(
+            "the tenant has used up all internal ids for this kind of entity, and deleting does not free them; \
+             import the catalog into a new tenant",
+        ));
     };
     let key = wanted_key.unwrap_or(key);
     if selects_channel(T::KIND) && table.is_name_taken(id, None) {
-        return Err(Refusal::conflict(format!("the id {id:?} is the name of another {}", T::KIND.noun())));
+        return Err(Refusal::conflict(format!(
+            "the id {id:?} is the name of another {}; choose a different id",
+            T::KIND.noun()
+        )));
     }
 
     let category_slug = (T::KIND == EntityKind::Category && id.is_empty()).then(|| slug(body.name(), '_'));
@@ -189,7 +202,9 @@ fn create<T: Authored>(
         None => {
             text::check_id(id)?;
             if table.is_id_used(id) {
-                return Err(Refusal::conflict(format!("the id {id:?} is or was in use")));
+                return Err(Refusal::conflict(format!(
+                    "the id {id:?} is in use, or belonged to a deleted entity; choose a different id"
+                )));
             }
             id.to_owned()
         }
@@ -337,9 +352,11 @@ fn mend<T: Authored>(value: &Value, faults: &[Fault]) -> Option<(T, Rest)> {
 fn check_name<T: Authored>(body: &T, context: &Context<'_, T>, findings: &mut Findings) {
     let shadowing = T::table(context.tenant).key_of(body.name()).filter(|key| Some(*key) != context.key());
     if selects_channel(T::KIND) && shadowing.is_some() {
-        findings.conflicts.add_at("name", format!("is the id of another {}", T::KIND.noun()));
+        findings
+            .conflicts
+            .add_at("name", format!("the name is the id of another {}; choose a different name", T::KIND.noun()));
     } else if T::UNIQUE_NAME && T::table(context.tenant).is_name_taken(body.name(), context.key()) {
-        let message = format!("another {} is named {:?}", T::KIND.noun(), body.name());
+        let message = format!("another {} is named {:?}; choose a different name", T::KIND.noun(), body.name());
         findings.conflicts.add_at("name", message);
     }
 }

@@ -176,7 +176,7 @@ impl TenantCatalog {
         let key = pool.key;
         let offer = self.offers.key_of(&pool.body.offer_id.0);
         let Some(offer) = offer.filter(|_| pool.body.kind == PoolKind::Imported) else {
-            return Err(Refusal::conflict("only a pool of the kind imported takes codes"));
+            return Err(Refusal::conflict("codes can be imported only into a pool of kind imported"));
         };
 
         let mut list = self.code_lists.get(&key).map_or_else(CodeList::default, |list| CodeList::clone(list));
@@ -186,7 +186,7 @@ impl TenantCatalog {
         let stored = if list.pending.0 == piece.import { list.pending.1.len() } else { 0 };
         if piece.index as usize > stored || piece.checked_against.is_some_and(|count| count != self.imported_total()) {
             return Err(Refusal::conflict(
-                "another import of codes ran meanwhile, and none of these were stored: import them again",
+                "another import of codes ran at the same time, so none of these codes were stored; import them again",
             ));
         }
 
@@ -195,7 +195,9 @@ impl TenantCatalog {
             list.push(Some(piece.import), piece.run.clone());
         }
         if list.len() + list.pending.1.iter().map(CodeRun::len).sum::<u64>() > IMPORTED_CODES_MAX {
-            return Err(Refusal::conflict(format!("a pool has at most {IMPORTED_CODES_MAX} codes")));
+            return Err(Refusal::conflict(format!(
+                "the pool would exceed its limit of {IMPORTED_CODES_MAX} codes; import fewer codes"
+            )));
         }
 
         if piece.checked_against.is_some() {

@@ -95,8 +95,11 @@ fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, mut conflicts: Fa
         for user in tenant.index.users(thing) {
             dependents += 1;
             if dependents > CASCADE_MAX {
+                let noun = target.kind.noun();
                 let advice = "move or delete some of them first";
-                return Err(Refusal::conflict(format!("more than {CASCADE_MAX} entities depend on it: {advice}")));
+                return Err(Refusal::conflict(format!(
+                    "more than {CASCADE_MAX} entities depend on this {noun}, too many for one deletion; {advice}"
+                )));
             }
 
             match fate(thing.kind, user.kind) {
@@ -116,7 +119,13 @@ fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, mut conflicts: Fa
                     }
                 }
                 Fate::Yields | Fate::Blocks => {
-                    conflicts.add(format!("{} {} refers to it", user.kind.noun(), id_of(tenant, user)));
+                    conflicts.add(format!(
+                        "the {} {} refers to the {} {}; remove that reference first",
+                        user.kind.noun(),
+                        id_of(tenant, user),
+                        thing.kind.noun(),
+                        id_of(tenant, thing)
+                    ));
                 }
             }
         }
@@ -139,7 +148,7 @@ fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, mut conflicts: Fa
             let what = id_of(tenant, user);
             let who = id_of(tenant, other);
             conflicts.add(format!(
-                "{} {who} refers to {} {what}, which goes with it",
+                "the {} {who} refers to the {} {what}, which would be deleted too; remove that reference first",
                 other.kind.noun(),
                 user.kind.noun()
             ));
@@ -162,7 +171,9 @@ fn check_size(tenant: &TenantCatalog, cascade: &Cascade) -> Result<(), Refusal> 
             let noun = user.kind.noun();
             let id = id_of(tenant, *user);
             let advice = format!("change or delete some of them first, such as {noun} {id}");
-            return Err(Refusal::conflict(format!("more than {mib} MiB of entities depend on it: {advice}")));
+            return Err(Refusal::conflict(format!(
+                "more than {mib} MiB of entities depend on this one, too much for one deletion; {advice}"
+            )));
         }
     }
     Ok(())
@@ -179,10 +190,16 @@ fn check_target<T: Authored>(
     let conflicts = &mut findings.conflicts;
     // A new entity of the same name would start without the opt-outs.
     if wish.has_history && !wish.force && T::KIND == EntityKind::Offer {
-        conflicts
-            .add_at("force", "it has impressions, outcomes or opt-outs; archive it, or delete it with ?force=true");
+        conflicts.add_at(
+            "force",
+            "the offer has impressions, outcomes or opt-outs; archive it, or delete it with ?force=true",
+        );
     } else if wish.has_history && !(wish.force && stamp.actor.admin) {
-        conflicts.add_at("force", "it has opt-outs; archive it, or have an admin delete it with ?force=true");
+        let noun = T::KIND.noun();
+        conflicts.add_at(
+            "force",
+            format!("the {noun} has opt-outs; archive it, or have an admin delete it with ?force=true"),
+        );
     }
     T::check_deletion(row, &Deletion { tenant, actor: stamp.actor, force: wish.force }, &mut findings);
     Refusal::from_findings(findings.faults, Faults::new())?;

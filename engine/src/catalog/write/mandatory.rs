@@ -316,9 +316,13 @@ impl<'a> Reach<'a> {
 
     fn refuse(&self, kind: EntityKind) -> Result<(), Refusal> {
         let Some(offer) = self.protected.iter().find(|offer| self.includes(offer)) else { return Ok(()) };
-        let hint = if kind == EntityKind::Policy { "; a limit with \"bypassable\": true leaves it alone" } else { "" };
+        let hint = if kind == EntityKind::Policy {
+            "; ask an admin, or use a limit with \"bypassable\": true, which does not apply to mandatory offers"
+        } else {
+            ""
+        };
         Err(Refusal::Forbidden(format!(
-            "only an admin may write this {}: the mandatory offer {:?} depends on it{hint}",
+            "only an admin may create, change or delete this {}, because it affects the mandatory offer {:?}{hint}",
             kind.noun(),
             offer.body.name
         )))

@@ -85,8 +85,8 @@ pub(crate) fn restore(
     piece: &FilePiece,
     at: Timestamp,
 ) -> Result<(), &'static str> {
-    const MALFORMED: &str = "a piece of the model file is malformed";
-    const INTERRUPTED: &str = "the upload of the model file was interrupted: upload the file again";
+    const MALFORMED: &str = "a part of the model file is malformed; upload the file again";
+    const INTERRUPTED: &str = "the upload of the model file was interrupted; upload the file again";
     match piece {
         FilePiece::Head(head, _) if !head.is_valid() => return Err(MALFORMED),
         FilePiece::Head(head, bytes) => {
@@ -134,16 +134,18 @@ impl TenantCatalog {
             let used = self.model_bytes() - freed;
             let quota = self.quotas().model_bytes;
 
-            let advice =
-                "a file is removed an hour after its upload if no model names it, or 28 days after its last use";
+            let advice = "a file that no model uses is removed an hour after its upload, or 28 days after its last use";
             if used.saturating_add(*bytes) > quota {
                 return Err(Refusal::conflict(format!(
-                    "the model needs {bytes} bytes, and {used} of the quota modelBytes ({quota}) are used: {advice}, \
-                     and an operator can raise the quota"
+                    "the model needs {bytes} bytes, and {used} of the quota modelBytes ({quota}) are used; \
+                     ask an operator to raise the quota, or delete unused models and wait: {advice}"
                 )));
             }
             if self.model_files.len() - unneeded.len() >= MODEL_FILES_MAX {
-                return Err(Refusal::conflict(format!("a tenant has at most {MODEL_FILES_MAX} model files: {advice}")));
+                return Err(Refusal::conflict(format!(
+                    "the tenant has reached its limit of {MODEL_FILES_MAX} model files; \
+                     delete unused models and wait: {advice}"
+                )));
             }
         }
 

@@ -103,9 +103,9 @@ fn check_cost(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults
         Ok(cost) => tenant.check_growth(tenant.cells_with(cost, 0), faults),
         Err(CostError::Unroll(caller, error)) => faults.add(blame(tenant, flow, *caller, error)),
         Err(CostError::TooLarge) => faults.add(format!(
-            "the published flows, paused ones too, would exceed the quota flowBytes of {quota}: \
-             each way and each caller counts again, so use fewer branches, calls or regex conditions, \
-             delete a flow, or ask an operator to raise it"
+            "the published flows, including paused ones, would exceed the quota flowBytes of {quota}, which counts \
+             each path and each calling flow separately; use fewer branches, calls or regex conditions, delete a \
+             flow, or ask an operator to raise the quota"
         )),
     }
     cost.is_ok()
@@ -114,19 +114,31 @@ fn check_cost(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults
 /// Returns the message for an error in `caller`, which is either the `flow` being published or one of its callers.
 fn blame(tenant: &TenantCatalog, flow: FlowKey, caller: FlowKey, error: &UnrollError) -> String {
     let other = tenant.flows.get(caller).filter(|_| caller != flow);
-    let whose = other.map(|row| format!("of the flow {:?}, which calls this one: ", row.body.key));
+    let whose = other.map(|row| format!("in the flow {:?}, which calls this one: ", row.body.key));
     format!("{}{}", whose.unwrap_or_default(), describe(error))
 }
 
 fn describe(error: &UnrollError) -> String {
     match error {
-        UnrollError::Cycle(keys) => format!("flows call each other: {}", keys.join(" -> ")),
+        UnrollError::Cycle(keys) => format!("flows call each other: {}; remove one of these calls", keys.join(" -> ")),
         UnrollError::Deep(keys) => {
-            format!("calls go deeper than {}: {}", limits::FLOW_CALLS_DEPTH_MAX, keys.join(" -> "))
+            format!(
+                "flow calls are nested more than {} levels deep: {}; remove a level",
+                limits::FLOW_CALLS_DEPTH_MAX,
+                keys.join(" -> ")
+            )
         }
-        UnrollError::Unknown(key) => format!("the flow {:?} was never published", shown(key)),
-        UnrollError::Long => format!("a way through it has more than {} nodes", limits::FLOW_STEPS_MAX),
-        UnrollError::Wide => format!("its conditionals make more than {} ways through it", limits::FLOW_WAYS_MAX),
+        UnrollError::Unknown(key) => {
+            format!("the flow {:?} was never published; publish it before you call it", shown(key))
+        }
+        UnrollError::Long => format!(
+            "a path through the flow and the flows that it calls has more than {} nodes; remove nodes or calls",
+            limits::FLOW_STEPS_MAX
+        ),
+        UnrollError::Wide => format!(
+            "the conditional nodes create more than {} paths through the flow; use fewer branches",
+            limits::FLOW_WAYS_MAX
+        ),
     }
 }
 
@@ -149,10 +161,17 @@ fn check_sum(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults:
     }
 
     if prefixes.len() > limits::PREFIXES_MAX {
-        faults.add(format!("the flows in force would load rows under more than {} prefixes", limits::PREFIXES_MAX));
+        faults.add(format!(
+            "the published flows would use more than {} different prefixes in enrich nodes; reuse an existing prefix",
+            limits::PREFIXES_MAX
+        ));
     }
     if names.len() > limits::FLOW_NAMES_READ_MAX {
-        faults.add(format!("the flows in force would read more than {} names", limits::FLOW_NAMES_READ_MAX));
+        faults.add(format!(
+            "the published flows would read more than {} different attributes and fields; \
+             read fewer, or delete unused flows",
+            limits::FLOW_NAMES_READ_MAX
+        ));
     }
 }
 
@@ -206,8 +225,10 @@ fn check_plans(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, fault
 
     if plans > limits::PLANS_MAX {
         let most = limits::PLANS_MAX;
-        faults
-            .add(format!("the flows in force would score in more than {most} ways (one for each channel overridden)"));
+        faults.add(format!(
+            "the published flows would have more than {most} different scoring configurations, counting one for each \
+             overridden channel; reuse a configuration, or remove overrides"
+        ));
     }
 }
 
@@ -252,7 +273,7 @@ fn append(
     Refusal::from_findings(faults, Faults::new())?;
     let config = config.expect("a draft without faults was read");
     if row.body.status == Status::Archived && !is_exported {
-        return Err(Refusal::conflict("an archived decision flow cannot be published"));
+        return Err(Refusal::conflict("an archived decision flow cannot be published; change its status first"));
     }
 
     let number = tenant.current_version(row.key).map_or(1, |version| version.number + 1);
@@ -314,7 +335,7 @@ fn count_patterns(value: &Value) -> usize {
 /// Validates a draft and reports all faults. Returns the config, with references resolved to ids, if it is readable.
 pub(super) fn check(tenant: &TenantCatalog, draft: &Value, faults: &mut Faults) -> Option<FlowConfig> {
     let Some(members) = draft.as_map() else {
-        faults.add("there is no draft to publish");
+        faults.add("there is no draft to publish; save a draftConfig first");
         return None;
     };
     if count_patterns(draft) > limits::FLOW_PATTERNS_MAX {
@@ -325,7 +346,7 @@ pub(super) fn check(tenant: &TenantCatalog, draft: &Value, faults: &mut Faults) 
     known_members(members, &["version", "flowConfig", "nodes"], faults);
     let version = members.get("version").and_then(Value::as_number);
     if version != Some(2.0) {
-        faults.add_at("version", "must be 2, the format of drafts");
+        faults.add_at("version", "must be 2, the only supported version of the flow format");
     }
 
     let settings = members.get("flowConfig").filter(|settings| !settings.is_null());
@@ -400,22 +421,25 @@ fn check_structure(nodes: &[Value], ids: &mut BTreeSet<String>, nested: bool, fa
         faults.within(&index.to_string(), |faults| {
             text::check_key("id", &node.id, faults);
             if !ids.insert(node.id.clone()) {
-                faults.add_at("id", format!("another node has the id {:?}", shown(&node.id)));
+                faults.add_at("id", format!("another node has the id {:?}; choose a different id", shown(&node.id)));
             }
             if !positions.insert(node.position) {
-                faults.add_at("position", "another node has the same position");
+                faults.add_at("position", "is already used by another node; give each node its own position");
             }
 
             let number = types.entry(node.node_type.as_str()).or_insert(0);
             *number += 1;
             if *number > 1 && !MANY.contains(&node.node_type.as_str()) {
-                faults.add_at("type", format!("a flow has one {} node", shown(&node.node_type)));
+                faults.add_at(
+                    "type",
+                    format!("a flow can have only one {} node; remove the others", shown(&node.node_type)),
+                );
             }
             if nested && node.node_type == "inventory" {
-                faults.add_at("type", "an inventory node cannot stand in a branch: use a filter, or call a flow");
+                faults.add_at("type", "an inventory node cannot be inside a branch; use a filter, or call a flow");
             }
             if nested && node.phase != 1 {
-                faults.add_at("phase", "branches are of phase 1");
+                faults.add_at("phase", "must be 1 for a node inside a branch");
             }
         });
     }
@@ -432,7 +456,7 @@ fn check_structure(nodes: &[Value], ids: &mut BTreeSet<String>, nested: bool, fa
         return;
     }
     if !types.contains_key("inventory") {
-        faults.add("must hold an inventory node");
+        faults.add("must include an inventory node");
     }
 
     let mut in_order: Vec<&(usize, RawNode)> = outlines.iter().collect();
@@ -440,13 +464,18 @@ fn check_structure(nodes: &[Value], ids: &mut BTreeSet<String>, nested: bool, fa
     if let Some((index, first)) = in_order.first()
         && first.node_type != "inventory"
     {
-        faults.within(&index.to_string(), |faults| faults.add_at("position", "the inventory node comes first"));
+        faults.within(&index.to_string(), |faults| {
+            faults.add_at("position", "must be after the position of the inventory node, which comes first")
+        });
     }
     for pair in in_order.windows(2) {
         let [(_, one), (index, next)] = pair else { continue };
         if next.phase < one.phase {
             faults.within(&index.to_string(), |faults| {
-                let message = format!("phase {} comes before phase {}", next.phase, one.phase);
+                let message = format!(
+                    "puts a node of phase {} after a node of phase {}; order the nodes by phase",
+                    next.phase, one.phase
+                );
                 faults.add_at("position", message);
             });
         }

@@ -13,7 +13,8 @@ use crate::model::settings::quotas::{Quotas, TableUse};
 use crate::time::DAY_MS;
 use crate::value::Value;
 
-const FEWER_CELLS: &str = "delete offers, or rules and filters that read offer fields, or ask an operator to raise it";
+const FEWER_CELLS: &str =
+    "delete offers, or rules and filters that read offer fields, or ask an operator to raise the quota";
 
 impl TenantCatalog {
     /// Returns the tenant's quotas.
@@ -62,7 +63,9 @@ impl TenantCatalog {
         if self.bytes() < self.quotas().catalog_bytes {
             return Ok(());
         }
-        Err(Refusal::conflict("the quota catalogBytes is used up: delete entities, or ask an operator to raise it"))
+        Err(Refusal::conflict(
+            "the quota catalogBytes is used up; delete entities, or ask an operator to raise the quota",
+        ))
     }
 
     /// Refuses a new or growing entity of a kind that adds cells, if `compiledCells` is used up.
@@ -70,7 +73,7 @@ impl TenantCatalog {
         use EntityKind::{Collection, Creative, Guardrail, Offer, Rule};
         let adds_cells = matches!(kind, Offer | Creative | Rule | Guardrail | Collection);
         if adds_cells && self.compiled_cells() >= self.quotas().compiled_cells {
-            return Err(Refusal::conflict(format!("the quota compiledCells is used up: {FEWER_CELLS}")));
+            return Err(Refusal::conflict(format!("the quota compiledCells is used up; {FEWER_CELLS}")));
         }
         Ok(())
     }
@@ -84,7 +87,9 @@ impl TenantCatalog {
     pub(crate) fn check_growth(&self, cells: u64, faults: &mut Faults) {
         let quota = self.quotas().compiled_cells;
         if cells > quota.max(self.compiled_cells()) {
-            faults.add(format!("needs {cells} compiled cells, and the quota compiledCells is {quota}: {FEWER_CELLS}"));
+            faults.add(format!(
+                "the catalog would need {cells} compiled cells, but the quota compiledCells is {quota}; {FEWER_CELLS}"
+            ));
         }
     }
 

@@ -42,13 +42,17 @@ impl TenantCatalog {
 
         let most = limits::REFERENCE_ROWS_MAX;
         if table.len() > most {
-            return Err(Refusal::conflict(format!("a reference schema has at most {most} rows")));
+            return Err(Refusal::conflict(format!(
+                "the reference schema would exceed its limit of {most} rows; delete rows, or send fewer"
+            )));
         }
 
         let most = limits::REFERENCE_BYTES_MAX;
         if others + table.bytes() > most {
             let most = most / 1_024 / 1_024;
-            return Err(Refusal::conflict(format!("the reference rows of a tenant take at most {most} MiB")));
+            return Err(Refusal::conflict(format!(
+                "the tenant's reference rows would exceed their limit of {most} MiB; delete rows, or send fewer"
+            )));
         }
         Ok(table)
     }
@@ -62,17 +66,20 @@ fn check(schema: &Schema, row: &ReferenceRow, faults: &mut Faults) {
         faults.within(&field.name, |faults| check_value(schema, field, value, faults));
     }
     if schema.fields[row.len().min(schema.fields.len())..].iter().any(|field| field.is_unique) {
-        faults.add("lacks the unique field");
+        faults.add("has no value for the schema's unique field");
     }
     if codec::encoded_len(row) > limits::ATTRIBUTE_BYTES {
-        faults.add(format!("must have at most {} bytes", limits::ATTRIBUTE_BYTES));
+        faults.add(format!("must be at most {} bytes in size", limits::ATTRIBUTE_BYTES));
     }
 }
 
 fn check_shared(schema: &Entity<SchemaKey, Schema>) -> Result<(), Refusal> {
     match schema.body.entity_type {
         SchemaEntity::Reference => Ok(()),
-        SchemaEntity::Customer => Err(Refusal::conflict("rows of customers lie with their profiles")),
+        SchemaEntity::Customer => Err(Refusal::conflict(
+            "this operation needs a reference schema, but the schema has entityType customer; \
+             change its rows through the customers' profiles",
+        )),
     }
 }
 

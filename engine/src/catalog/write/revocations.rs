@@ -23,7 +23,7 @@ impl TenantCatalog {
         let mut keep_switch = |member: &'static str, wanted: bool, state: &str| {
             let is_turned = patch.get(member).is_some_and(|sent| *or(sent, &Value::Bool(false)) == Value::Bool(wanted));
             if is_turned && patch.keys().any(|name| ![member, "id"].contains(&&**name)) {
-                let reason = format!("{state}: to change that, PUT {{\"{member}\": {wanted}}} with no other member");
+                let reason = format!("{state}; to change that, PUT {{\"{member}\": {wanted}}} with no other field");
                 kept.push(Kept { member, reason });
             }
         };
@@ -41,7 +41,8 @@ impl TenantCatalog {
             && (0.0..f64::from(stored)).contains(&sent)
             && sent.fract() == 0.0
         {
-            let reason = format!("stays at version {stored}: a lower version would make revoked tokens valid again");
+            let reason =
+                format!("stays at version {stored}, because a lower version would make revoked tokens valid again");
             kept.push(Kept { member: "tokenVersion", reason });
         }
 

@@ -33,7 +33,7 @@ impl TenantCatalog {
             Spender::Offer(key) => row(&self.offers, key),
             Spender::Metric(key) => row(&self.metrics, key),
             Spender::Arbitration => {
-                Some(("arbitration".to_owned(), "the optimal arbitration of so many slots and offers".to_owned()))
+                Some(("arbitration".to_owned(), "the optimal arbitration of this many slots and offers".to_owned()))
             }
         };
         found.unwrap_or_else(|| ("base-flow".to_owned(), "the rules and policies together".to_owned()))

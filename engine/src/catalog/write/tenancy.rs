@@ -31,10 +31,13 @@ impl Catalog {
         }
 
         if self.tenants.contains_key(id) {
-            return Err(Refusal::conflict(format!("tenant {id} exists")));
+            return Err(Refusal::conflict(format!("the tenant {id} already exists; choose a different id")));
         }
         if self.tenants.len() >= limits::TENANTS_MAX {
-            return Err(Refusal::conflict(format!("there are at most {} tenants", limits::TENANTS_MAX)));
+            return Err(Refusal::conflict(format!(
+                "the cluster has reached its limit of {} tenants; use an existing tenant or another cluster",
+                limits::TENANTS_MAX
+            )));
         }
 
         let state = TenantState {

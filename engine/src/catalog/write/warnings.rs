@@ -21,24 +21,30 @@ impl TenantCatalog {
         let mut warnings = Vec::new();
         if status == Status::Draft {
             let remedy = if kind == EntityKind::Flow { "publish it" } else { "set its status to active" };
-            warnings.push(format!("a draft {noun} is NOT LIVE: {remedy} to put it in force"));
+            warnings.push(format!("a draft {noun} is NOT LIVE; {remedy} to use it in decisions"));
         } else if kind == EntityKind::Collection
             && self.collections().by_id(id).is_some_and(|row| row.body.is_everything())
         {
-            warnings.push("a collection without tags and offers holds every offer".to_owned());
+            warnings.push(
+                "a collection without tags and offers includes every offer; add tags or offers to narrow it".to_owned(),
+            );
         }
 
         if let Some(offer) = self.offers().by_id(id).filter(|_| kind == EntityKind::Offer && status == Status::Active)
             && let Some(end) = &offer.body.schedule.end_date
             && Calendar::of(self.settings()).resolve_end(end) <= now
         {
-            warnings.push(format!("the offer {name:?} is active but NOT LIVE: its endDate {} has passed", end.0));
+            warnings.push(format!(
+                "the offer {name:?} is active but NOT LIVE: its endDate {} has passed; \
+                 extend the schedule, or archive the offer",
+                end.0
+            ));
         }
 
         if let Some(offer) = self.offers().by_id(id).filter(|_| kind == EntityKind::Offer)
             && let Some(fault) = self.custom_value_fault(&offer.body)
         {
-            warnings.push(format!("the custom values of the offer {name:?} do not fit its category: {fault}"));
+            warnings.push(format!("the custom fields of the offer {name:?} do not match its category: {fault}"));
         }
 
         if let Some(creative) = self.creatives().by_id(id).filter(|_| kind == EntityKind::Creative)
@@ -46,7 +52,8 @@ impl TenantCatalog {
             && let Some(site) = self.site_refusing_active_html(&creative.body.channel_id.0)
         {
             warnings.push(format!(
-                "the creative {name:?} is NOT SHOWN on the site {site:?}, which lacks allowActiveHtml: it has {active}"
+                "the creative {name:?} is NOT SHOWN on the site {site:?}, because its HTML contains {active}; \
+                 remove that, or set allowActiveHtml on the site"
             ));
         }
 
@@ -55,7 +62,8 @@ impl TenantCatalog {
             && !self.caps(offer).iter().any(|cap| cap.count_on.is_redemption())
         {
             warnings.push(format!(
-                "the codes of {name:?} can be redeemed WITHOUT LIMIT: their offer has no cap with countOn redemption"
+                "the codes of {name:?} can be redeemed WITHOUT LIMIT; \
+                 to limit them, give their offer a cap with countOn redemption"
             ));
         }
 
@@ -69,8 +77,10 @@ impl TenantCatalog {
                 && let Some(twin) = self.other_spelling(kind, name)
             {
                 let noun = kind.noun();
-                warnings
-                    .push(format!("the {noun} {name:?} differs from the {noun} {twin:?} only in case or white space"));
+                warnings.push(format!(
+                    "the {noun} {name:?} differs from the {noun} {twin:?} only in case or white space; \
+                     if they are meant to be the same, keep only one"
+                ));
             }
         }
 

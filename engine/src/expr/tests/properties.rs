@@ -215,11 +215,11 @@ fn refusal(source: &str) -> String {
 
 #[test]
 fn depth_bombs_are_refused() {
-    let too_deep = format!("nested more than {DEPTH_MAX} deep");
+    let too_deep = format!("the expression is nested more than {DEPTH_MAX} levels deep; simplify it");
     for open in ["(", "!", "-", "[", "min(", "1?", "1?2:", "a?(", "!(", "1+(", "1&&!(", "[-(", "1||1&&1==1<1+1*("] {
         let count = 4_000 / open.len();
         assert_eq!(refusal(&open.repeat(count)), too_deep, "{open}");
-        assert!(refusal(&open.repeat(5_000)).starts_with("longer than"), "{open}");
+        assert!(refusal(&open.repeat(5_000)).starts_with("the expression is longer than"), "{open}");
     }
 }
 
@@ -239,7 +239,10 @@ fn long_chains_do_not_nest_and_do_not_overflow() {
     assert_eq!(ast.to_string(), vec!["1"; NODES_MAX / 2].join(" + "));
     let mut nothing = Variables(std::array::from_fn(|_| Value::Null));
     assert_eq!(compile_with(&ast, &mut nothing, Folding::Off).eval(&nothing), Value::Number(256.0));
-    assert_eq!(refusal(&chain(NODES_MAX / 2 + 1)), format!("more than {NODES_MAX} values and operations"));
+    assert_eq!(
+        refusal(&chain(NODES_MAX / 2 + 1)),
+        format!("the expression has more than {NODES_MAX} values and operations; simplify it")
+    );
     let list = format!("[{}]", vec!["e"; NODES_MAX - 1].join(","));
     let program = compile(&parse(&list).expect("as many nodes as there may be"), &mut nothing);
     assert_eq!(program.eval(&nothing).as_list().map(<[Value]>::len), Some(NODES_MAX - 1));

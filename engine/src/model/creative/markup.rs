@@ -93,7 +93,7 @@ impl Inspection {
         let is_gap = |letter: char| letter.is_ascii_whitespace() || letter == '/';
         let (element, mut rest) =
             split_word(tag.strip_prefix('/').unwrap_or(tag), |letter| is_gap(letter) || letter == '>');
-        self.forbid(element, "the name of an element");
+        self.forbid(element, "the name of an element; use a fixed name");
         if !is_among(element, PASSIVE_ELEMENTS) {
             self.note_active(format_args!("the element {element}"));
         }
@@ -113,7 +113,7 @@ impl Inspection {
         rest = rest.strip_prefix('>').unwrap_or(rest);
         if is_among(element, "script style") && !tag.starts_with('/') {
             let (code, after) = rest.split_at(rest.find(&format!("</{element}")).unwrap_or(rest.len()));
-            self.forbid(code, "a script or style sheet: pass the value in a data- attribute");
+            self.forbid(code, "a script or style sheet; pass the value in a data- attribute");
             return after;
         }
         rest
@@ -127,14 +127,14 @@ impl Inspection {
         }
         let (value, after) = text
             .split_at(text.find(|letter: char| letter.is_ascii_whitespace() || letter == '>').unwrap_or(text.len()));
-        self.forbid(value, "an unquoted attribute: put quotes around the value");
+        self.forbid(value, "an unquoted attribute; put quotes around the value");
         (value, after)
     }
 
     fn check_attribute(&mut self, element: &str, name: &str, value: &str) {
-        self.forbid(name, "the name of an attribute");
+        self.forbid(name, "the name of an attribute; use a fixed name");
         if value.contains(QUOTING) {
-            self.forbid(value, "an attribute, with a quote or < in its fallback text: write &quot;, &#39; or &lt;");
+            self.forbid(value, "an attribute, with a quote or < in its fallback text; write &quot;, &#39; or &lt;");
         }
 
         let is_scripted = SCRIPTED_DATA.iter().any(|prefix| name.starts_with(prefix));
@@ -145,7 +145,7 @@ impl Inspection {
         {
             self.forbid(
                 value,
-                "an attribute that holds code, such as onclick or style: pass the value in a data- attribute",
+                "an attribute that contains code, such as onclick or style; pass the value in a data- attribute",
             );
         }
 
@@ -153,12 +153,12 @@ impl Inspection {
             let (start, _) = value.split_once(SLOT).unwrap_or((value, ""));
             let end = start.find([':', '/', '?', '#']);
             if is_among(element, "base embed link object script") && !start.contains('?') {
-                self.forbid(value, "the address of a script, style sheet or plug-in: move the value into the query");
+                self.forbid(value, "the address of a script, style sheet or plug-in; move the value into the query");
             } else if end.is_none() {
-                self.forbid(value, "the start of a link: begin the link with https:// or a path");
+                self.forbid(value, "the start of a link; begin the link with https:// or a path");
             }
             if may_run_code(&start[..end.map_or(start.len(), |end| end + 1)]) {
-                self.forbid(value, "a link that runs code");
+                self.forbid(value, "a link that runs code; begin the link with https:// or a path");
                 self.note_active(format_args!("a link that runs code"));
             }
         }

@@ -29,11 +29,15 @@ pub fn pieces(text: &str) -> Result<Vec<Piece<'_>>, String> {
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("{{") {
         let (name, after) = after.split_at(expression_end(after));
-        let Some((fallback, after)) = after.split_once("}}") else { return Err("{{ is not closed by }}".to_owned()) };
+        let Some((fallback, after)) = after.split_once("}}") else {
+            return Err("a placeholder's {{ is not closed by }}".to_owned());
+        };
         let name = name.trim();
         let fallback = fallback.strip_prefix('|').unwrap_or(fallback);
         if name.is_empty() {
-            return Err("{{ is followed by no name".to_owned());
+            return Err(
+                "a placeholder is empty; put a name between the braces, such as {{customer.firstName}}".to_owned()
+            );
         }
         if !before.is_empty() {
             pieces.push(Piece::Text(before));

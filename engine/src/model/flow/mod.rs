@@ -220,8 +220,14 @@ impl Field for FlowNode {
         let raw = RawNode::read(value, faults)?;
         let Some(kind) = NodeType::parse(&raw.node_type) else {
             let message = match raw.node_type.as_str() {
-                "extension_point" => "extension_point is refused: flows run no code from outside".to_owned(),
-                other => format!("node type {other:?} is not supported"),
+                "extension_point" => {
+                    "extension_point is not supported, because flows do not run external code; remove the node"
+                        .to_owned()
+                }
+                other => {
+                    let types: Vec<&str> = NodeType::ALL.iter().map(|kind| kind.as_str()).collect();
+                    format!("node type {other:?} is not supported; use one of {}", types.join(", "))
+                }
             };
             faults.add_at("type", message);
             return None;

@@ -30,14 +30,18 @@ pub enum Unmergeable {
     Itself,
     /// The source is itself the target of recent merges.
     #[error(
-        "other profiles were merged into this one within 30 days, or are being merged into it: their ids would lead nowhere"
+        "other profiles were merged into the source profile within 30 days, or are being merged into it; \
+         merge in the other direction, or wait until the 30 days have passed"
     )]
     Chained,
     /// The target has reached its limit of recent merges.
-    #[error("as many profiles were merged into this one within 30 days as may be")]
+    #[error(
+        "the target profile has reached its limit of 1,000 merges within 30 days; \
+         retry when earlier merges are older than that"
+    )]
     TooMany,
     /// The merge was canceled at the target.
-    #[error("the merge was given up")]
+    #[error("the merge was canceled before it finished; send it again")]
     GivenUp,
 }
 

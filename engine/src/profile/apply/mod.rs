@@ -103,16 +103,16 @@ pub struct Responded {
 #[derive(Clone, Debug, PartialEq, Encode, Decode, thiserror::Error)]
 pub enum Refusal {
     /// The command was decided by one leader and written to the log by another.
-    #[error("decided by another leader than the one that wrote it")]
+    #[error("the shard's leader changed during the decision; retry the request")]
     WrongLeader,
     /// The command was decided under a catalog revision older than the shard's fence. The caller must decide again.
-    #[error("decided under a revision before {need}")]
+    #[error("the catalog changed to revision {need} during the decision; retry the request")]
     Fenced {
         /// The oldest catalog revision that the shard accepts.
         need: Revision,
     },
     /// A cap or policy has no unit left. The caller must decide again without the affected offers.
-    #[error("a cap or policy has no unit left for {} offers", offers.len())]
+    #[error("{} offers reached a cap or contact policy during the decision; retry the request", offers.len())]
     CapRefused {
         /// The offers to exclude from the next attempt.
         offers: Vec<OfferKey>,
@@ -120,31 +120,32 @@ pub enum Refusal {
         caps: Vec<CapKey>,
     },
     /// The idempotency key was used before with another request body.
-    #[error("idempotency key was used with another body")]
+    #[error("the idempotency key was already used with a different body; use a new key for each new request")]
     IdempotencyConflict,
     /// The decision is in the log already.
-    #[error("decision is already applied")]
+    #[error("a decision with this id is already recorded; retry the request")]
     DecisionRepeated,
     /// The profile has reached its limit of idempotency keys for decisions.
-    #[error("as many idempotency keys are held as may be")]
+    #[error("the profile has reached its limit of idempotency keys; retry after older keys expire")]
     KeyTableFull,
     /// The tenant has reached its quota for this table in the shard.
-    #[error("the quota {} is used up", .0.as_str())]
+    #[error("the quota {} is used up; ask an operator to raise it", .0.as_str())]
     QuotaExceeded(ShardTable),
     /// The profile would have too many or too large attributes, segments, columns or rows.
     #[error(
         "the profile would exceed a limit: 1,000 attributes or segments, 64 KiB of either, or the size of its rows, \
-         orders or opt-outs. Calls from web pages may use half of each limit"
+         orders or opt-outs (half of each limit for calls from web pages); send less data, or remove some from the \
+         profile"
     )]
     ProfileTooLarge,
     /// The command contradicts itself.
     #[error("malformed command: {0}")]
     Malformed(String),
     /// The profile is being merged. The caller should retry shortly.
-    #[error("the profile is being merged")]
+    #[error("the profile is being merged; retry in a moment")]
     Moving,
     /// The profile was merged into another profile.
-    #[error("the profile was merged into {:?}", into.0)]
+    #[error("the profile was merged into {:?}; use that customer id", into.0)]
     Moved {
         /// The customer that the profile was merged into.
         into: CustomerId,
@@ -153,19 +154,25 @@ pub enum Refusal {
     #[error(transparent)]
     Unmergeable(Unmergeable),
     /// The leader is close to its memory limit.
-    #[error("the node is low on memory: it takes no new customers and no more data")]
+    #[error(
+        "the node is low on memory and accepts no new customers or data; \
+         retry later, or ask an operator to add memory"
+    )]
     MemoryLow,
     /// An order or refund does not fit the customer's earlier orders.
     #[error(transparent)]
     Order(#[from] OrderError),
     /// The shard does not hold the customer's slot. The caller must route the command again.
-    #[error("the shard does not hold the customer's slot at epoch {epoch}")]
+    #[error("the customer has moved to another shard (routing epoch {epoch}); retry the request")]
     WrongShard {
         /// The epoch of the shard's last handover.
         epoch: u64,
     },
     /// The profile has no room for another imported record.
-    #[error("the profile has no room for more history: it takes at most 16,384 imported records")]
+    #[error(
+        "the profile has no room for more history, because the limit is 16,384 imported records; \
+         import fewer records for this customer"
+    )]
     HistoryFull,
 }
 
@@ -459,7 +466,7 @@ impl<'a> Names<'a> {
             return Ok(symbol);
         }
         if name.is_empty() {
-            return Err(Refusal::Malformed("a name is empty".to_owned()));
+            return Err(Refusal::Malformed("the name of an attribute, segment or field must not be empty".to_owned()));
         }
         let symbol = self.known.map_or(Symbol(self.fresh.len() as u32), |known| known.next_after(self.last_fresh));
         if symbol.0 as usize >= NAMES_PER_TENANT {

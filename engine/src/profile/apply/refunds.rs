@@ -25,7 +25,8 @@ use crate::time::{Day, Timestamp};
 pub enum OrderError {
     /// The profile has no record of the order.
     #[error(
-        "this customer has no such order, or its record has expired; reporting an expired order again counts it twice"
+        "this customer has no such order, or its record has expired; \
+         check the orderId, but do not report an expired order again, which counts it twice"
     )]
     UnknownOrder,
     /// The refund has an amount, so it may be partial, but the order has no amount to compare it with.

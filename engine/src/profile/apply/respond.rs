@@ -26,7 +26,7 @@ use crate::time::{Day, Timestamp};
 impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn respond(&mut self, respond: &Respond) -> Result<Outcome, Refusal> {
         if respond.proposition.is_some_and(|(_, rank)| rank == 0) {
-            return Err(Refusal::Malformed("ranks count from 1".to_owned()));
+            return Err(Refusal::Malformed("the rank of a proposition must be 1 or greater".to_owned()));
         }
         let id = ProfileId { tenant: respond.tenant.clone(), customer: respond.customer.clone() };
         if let Some(first) = self.first_answer(KeyKind::Outcome, &id, &respond.idempotency)? {

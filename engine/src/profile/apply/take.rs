@@ -143,14 +143,21 @@ fn put_on_page(profile: &mut Profile, take: &Take, now: Timestamp, missing: &mut
 impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn take(&mut self, take: &Take) -> Result<Outcome, Refusal> {
         if take.enrollments.iter().any(|enrollment| enrollment.offers.len() > PROPOSITIONS_PER_TAKE) {
-            return Err(Refusal::Malformed("too many offers".to_owned()));
+            return Err(Refusal::Malformed(
+                "an experiment lists too many offers for one decision; request fewer offers or slots".to_owned(),
+            ));
         }
         let sizes = [take.propositions.len(), take.ghosts.len(), take.policies.len(), take.counts.len()];
         if sizes.into_iter().any(|len| len > PROPOSITIONS_PER_TAKE) {
-            return Err(Refusal::Malformed("too many propositions".to_owned()));
+            return Err(Refusal::Malformed(
+                "the decision has too many propositions or policies to record; request fewer offers or slots"
+                    .to_owned(),
+            ));
         }
         if take.idempotency.is_some() != take.answer.is_some() {
-            return Err(Refusal::Malformed("a key comes with the answer to a retry, and only then".to_owned()));
+            return Err(Refusal::Malformed(
+                "an idempotency key and its stored response must be sent together; report this as a bug".to_owned(),
+            ));
         }
         let id = ProfileId { tenant: take.tenant.clone(), customer: take.customer.clone() };
         let mut profile = self.open_active(&id)?;

@@ -69,7 +69,7 @@ impl<C> Decode<C> for Remarks {
     fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let bits = u8::decode(decoder)?;
         if bits > 3 {
-            return Err(DecodeError::OtherString(format!("{bits} are no remarks of a decision")));
+            return Err(DecodeError::OtherString(format!("a decision has the invalid flags {bits}")));
         }
         Ok(Remarks { budget_limited: bits & 1 != 0, degraded: bits & 2 != 0, over_budget: None })
     }

@@ -115,7 +115,11 @@ impl<C> Decode<C> for Merges {
                 && (known.away.is_none() || known.arrivals.is_empty())
                 && known.arrivals.len().max(known.former_ids.len()) <= MERGES_PER_PROFILE
         });
-        if is_sound { Ok(Merges(known)) } else { Err(DecodeError::Other("merges that contradict each other")) }
+        if is_sound {
+            Ok(Merges(known))
+        } else {
+            Err(DecodeError::Other("a profile's merge records contradict each other"))
+        }
     }
 }
 bincode::impl_borrow_decode!(Merges);

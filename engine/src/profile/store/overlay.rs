@@ -238,7 +238,7 @@ impl Overlay {
         through: Sequence,
         mut before_each: impl FnMut(&ShardState),
     ) -> Vec<LogRecord> {
-        assert!(self.can_commit(), "the overlay lacks some writes");
+        assert!(self.can_commit(), "the overlay lacks some writes; report this as a bug");
         let committed = self.pending.len().saturating_sub(self.last.0.saturating_sub(through.0) as usize);
         let mut records = Vec::with_capacity(committed);
         for writes in self.pending.drain(..committed) {

@@ -90,7 +90,7 @@ pub enum RestoreError {
     #[error(transparent)]
     Piece(#[from] DecodeError),
     /// Pieces are missing, doubled or contradict each other.
-    #[error("stored shard is not whole: {0}")]
+    #[error("the stored shard is corrupt: {0}")]
     Broken(&'static str),
 }
 
@@ -129,25 +129,25 @@ impl ShardState {
     pub fn decode_chunks<B: AsRef<[u8]>>(pieces: impl IntoIterator<Item = B>) -> Result<Self, RestoreError> {
         let mut state = ShardState::new();
         let mut pieces = pieces.into_iter();
-        let first = pieces.next().ok_or(RestoreError::Broken("no header"))?;
+        let first = pieces.next().ok_or(RestoreError::Broken("the header is missing"))?;
         let Piece::Header { log_time, fence, generation, level, share, forfeited_through } = read(first.as_ref())?
         else {
-            return Err(RestoreError::Broken("does not start with a header"));
+            return Err(RestoreError::Broken("the data does not start with a header"));
         };
         (state.log_time, state.fence, state.generation, state.level) = (log_time, fence, generation, level);
         (state.share, state.parcels.forfeited_through) = (share, forfeited_through);
         let mut ended = false;
         for piece in pieces {
             if ended {
-                return Err(RestoreError::Broken("goes on after its end"));
+                return Err(RestoreError::Broken("data follows the end marker"));
             }
             match read(piece.as_ref())? {
-                Piece::Header { .. } => return Err(RestoreError::Broken("two headers")),
+                Piece::Header { .. } => return Err(RestoreError::Broken("the header appears twice")),
                 Piece::Tenant { id, evidence } => {
                     let before = state.tenants.len();
                     let number = state.number_of(&id) as usize;
                     if number != before {
-                        return Err(RestoreError::Broken("a tenant twice"));
+                        return Err(RestoreError::Broken("a tenant appears twice"));
                     }
                     state.tenants[number].evidence = Arc::new(Evidence::of_head(evidence));
                 }
@@ -155,7 +155,7 @@ impl ShardState {
                     let symbols = Arc::make_mut(&mut state.restored(tenant)?.symbols);
                     for name in names {
                         if symbols.find(&name).is_some() {
-                            return Err(RestoreError::Broken("a name twice"));
+                            return Err(RestoreError::Broken("a name appears twice in a tenant's name table"));
                         }
                         symbols.push(name);
                     }
@@ -163,7 +163,7 @@ impl ShardState {
                 Piece::Keys { tenant, kind, parts } => {
                     let table = Arc::make_mut(&mut state.restored(tenant)?.keys[kind as usize]);
                     if !parts.into_iter().all(|part| table.restore(part)) {
-                        return Err(RestoreError::Broken("keys out of order"));
+                        return Err(RestoreError::Broken("the idempotency keys are out of order"));
                     }
                 }
                 Piece::Evidence { tenant, period, part } => {
@@ -178,7 +178,7 @@ impl ShardState {
                 Piece::Accounts(accounts) => {
                     for (id, account) in accounts {
                         if !account.is_sound() {
-                            return Err(RestoreError::Broken("an account spent more than it was granted"));
+                            return Err(RestoreError::Broken("a budget account spent more than it was granted"));
                         }
                         Arc::make_mut(&mut state.escrow).put(id, account);
                     }
@@ -192,13 +192,13 @@ impl ShardState {
                     }
                     for (tenant, customer, mut profile) in profiles {
                         let known = state.tenants.get(tenant as usize).map(|tenant| tenant.symbols.names());
-                        let names = known.ok_or(RestoreError::Broken("a profile of an unknown tenant"))?;
+                        let names = known.ok_or(RestoreError::Broken("a profile belongs to an unknown tenant"))?;
                         if profile.is_empty()
                             || profile
                                 .symbols()
                                 .any(|symbol| names.get(symbol.0 as usize).is_none_or(|name| name.is_empty()))
                         {
-                            return Err(RestoreError::Broken("a profile names what has no name"));
+                            return Err(RestoreError::Broken("a profile is empty or refers to an unknown name"));
                         }
                         profile.tidy();
                         state.put_entry(tenant, &customer, profile);
@@ -215,7 +215,7 @@ impl ShardState {
             }
         }
         if !ended {
-            return Err(RestoreError::Broken("ends early"));
+            return Err(RestoreError::Broken("the data is truncated"));
         }
         state.shrink();
         state.find_keys_due();
@@ -232,7 +232,7 @@ impl ShardState {
     }
 
     fn restored(&mut self, tenant: u32) -> Result<&mut Tenant, RestoreError> {
-        self.tenants.get_mut(tenant as usize).ok_or(RestoreError::Broken("a piece of an unknown tenant"))
+        self.tenants.get_mut(tenant as usize).ok_or(RestoreError::Broken("a record belongs to an unknown tenant"))
     }
 
     fn encode_profiles(&self, slot: Slot) -> impl Iterator<Item = Vec<u8>> + '_ {

@@ -38,18 +38,25 @@ pub(crate) fn kind_of_offer_field(tenant: &TenantCatalog, field: &str, allows_st
 /// Checks that `value` suits `operator` and the attribute's type `kind`. Decisions never convert between types.
 pub(crate) fn check(operator: Operator, value: &Value, kind: Kind, faults: &mut Faults) {
     if operator == Operator::Eq && value.as_text() == Some("") {
-        faults.add_at("value", "an empty text counts as missing: use not_exists, or is_null in a filter");
+        faults.add_at(
+            "value",
+            "must not be an empty string, which counts as missing; \
+             use the operator not_exists, or is_null in a filter",
+        );
     }
 
     let is_mixed = |items: &[Value]| items.iter().any(|item| item.kind() != items[0].kind());
     if operator == Operator::NotIn && kind == Kind::Any && value.as_list().is_some_and(is_mixed) {
-        faults.add_at("value", "must hold values of one type: nothing is converted, so nobody would pass");
+        faults.add_at(
+            "value",
+            "must contain values of one type, because types are not converted and no customer would match",
+        );
     }
 
     match operator {
         Operator::Exists | Operator::NotExists => {
             if !value.is_null() {
-                faults.add_at("value", format!("{} takes no value", operator.as_str()));
+                faults.add_at("value", format!("must be omitted for the operator {}", operator.as_str()));
             }
         }
         Operator::Eq | Operator::Neq => faults.within("value", |faults| check_scalar(value, kind, faults)),
@@ -61,13 +68,19 @@ pub(crate) fn check(operator: Operator, value: &Value, kind: Kind, faults: &mut 
             faults.within("value", |faults| check_members(value, kind, faults))
         }
         Operator::Contains | Operator::NotContains => match kind {
-            Kind::Number | Kind::Boolean | Kind::Moment => faults.add_at("operator", "needs a string or a list"),
+            Kind::Number | Kind::Boolean | Kind::Moment => faults.add_at(
+                "operator",
+                "applies only to a string or a list, and the compared field is neither; choose another operator",
+            ),
             Kind::Text | Kind::Texts => faults.within("value", |faults| check_scalar(value, Kind::Text, faults)),
             Kind::Any => faults.within("value", |faults| check_scalar(value, Kind::Any, faults)),
         },
         Operator::StartsWith | Operator::EndsWith => {
             if !matches!(kind, Kind::Text | Kind::Texts | Kind::Any) {
-                faults.add_at("operator", "needs a string");
+                faults.add_at(
+                    "operator",
+                    "applies only to a string, and the compared field has another type; choose another operator",
+                );
             }
             faults.within("value", |faults| check_scalar(value, Kind::Text, faults));
         }
@@ -80,7 +93,10 @@ pub(crate) fn check(operator: Operator, value: &Value, kind: Kind, faults: &mut 
 
 fn check_ordered(operator: Operator, kind: Kind, faults: &mut Faults) {
     if matches!(kind, Kind::Boolean | Kind::Texts) {
-        faults.add_at("operator", format!("{} does not apply to {}", operator.as_str(), kind.word()));
+        faults.add_at(
+            "operator",
+            format!("{} does not apply to {}; choose another operator", operator.as_str(), kind.word()),
+        );
     }
 }
 
@@ -88,7 +104,7 @@ fn check_scalar(value: &Value, kind: Kind, faults: &mut Faults) {
     if !matches!(value, Value::Bool(_) | Value::Number(_) | Value::Text(_)) {
         faults.add(format!("must be a string, number or boolean, not {}", value.kind()));
     } else if !kind.admits(value) {
-        faults.add(format!("must be {}: nothing is converted", kind.word()));
+        faults.add(format!("must be {} for this field and operator, because types are not converted", kind.word()));
     } else if value.as_text().is_some_and(|text| text.chars().count() > limits::TEXT_CHARS_MAX) {
         faults.add(format!("must have at most {} characters", limits::TEXT_CHARS_MAX));
     }
@@ -102,7 +118,10 @@ fn check_bound(value: &Value, kind: Kind, faults: &mut Faults) {
             if value.as_number().is_none() && !is_moment(value) {
                 faults.add("must be a number or an ISO 8601 date or date-time");
             } else if kind == Kind::Text && value.as_number().is_some() {
-                faults.add("must be an ISO 8601 date or date-time: the attribute is a string");
+                faults.add(
+                    "must be an ISO 8601 date or date-time, because a string attribute cannot be compared with a \
+                     number",
+                );
             }
         }
     }
@@ -125,7 +144,7 @@ fn check_members(value: &Value, kind: Kind, faults: &mut Faults) {
 
 fn check_interval(value: &Value, kind: Kind, faults: &mut Faults) {
     let Some([low, high]) = value.as_list() else {
-        faults.add("must be a list of two: lowest and highest");
+        faults.add("must be a list of two values: the lower bound and the upper bound");
         return;
     };
     faults.within("0", |faults| check_bound(low, kind, faults));
@@ -133,10 +152,12 @@ fn check_interval(value: &Value, kind: Kind, faults: &mut Faults) {
     match (low.as_number(), high.as_number()) {
         (Some(low), Some(high)) => {
             if low > high {
-                faults.add("the lowest is above the highest");
+                faults.add("has a lower bound that is greater than its upper bound; swap them");
             }
         }
         (None, None) => {}
-        (Some(_), None) | (None, Some(_)) => faults.add("both ends must be of the same type"),
+        (Some(_), None) | (None, Some(_)) => {
+            faults.add("must have two bounds of the same type: two numbers or two dates")
+        }
     }
 }

@@ -44,7 +44,15 @@ fn check_condition(lookups: &Lookups<'_>, condition: &FilterCondition, faults: &
     let kind = match &name.namespace {
         Namespace::Offer | Namespace::Bare => match condition::kind_of_offer_field(tenant, &name.path, allows_stale) {
             Some(kind) => kind,
-            None => return faults.add_at("field", format!("no offer has a field {:?}", shown(&name.path))),
+            None => {
+                return faults.add_at(
+                    "field",
+                    format!(
+                        "no offer has a field {:?}; check the spelling, or add it to a category as a custom field",
+                        shown(&name.path)
+                    ),
+                );
+            }
         },
         Namespace::Metric => match metric::misread(tenant, &name.path) {
             Some(why) => return faults.add_at("field", why),
@@ -61,7 +69,7 @@ pub(crate) fn check_comparison(condition: &FilterCondition, kind: Kind, faults: 
     match condition.operator {
         FilterOperator::Compare(Operator::Exists | Operator::NotExists) => {
             if !condition.value.is_null() {
-                faults.add_at("value", format!("{} takes no value", condition.operator.as_str()));
+                faults.add_at("value", format!("must be omitted for the operator {}", condition.operator.as_str()));
             }
         }
         FilterOperator::Compare(operator) => condition::check(operator, &condition.value, kind, faults),
@@ -71,7 +79,10 @@ pub(crate) fn check_comparison(condition: &FilterCondition, kind: Kind, faults: 
 
 fn check_pattern(condition: &FilterCondition, kind: Kind, faults: &mut Faults) {
     if !kind.may_be_text() {
-        faults.add_at("operator", "needs a string");
+        faults.add_at(
+            "operator",
+            "applies only to a string, and the compared field has another type; choose another operator",
+        );
     }
     match condition.value.as_text() {
         None => faults.add_at("value", format!("must be a regular expression, not {}", condition.value.kind())),

@@ -36,13 +36,18 @@ pub(crate) fn check_fields(tenant: &TenantCatalog, fields: &[CustomField], fault
             let Some((ast, yields)) = read(formula, &known, faults) else { return };
             let wanted = field.output_type.map_or(Type::Any, output);
             if !yields.fits(wanted) {
-                faults.add(format!("yields a {yields}, not a {wanted}"));
+                faults.add(format!(
+                    "returns a {yields}, but outputType requires a {wanted}; change the formula or outputType"
+                ));
             }
 
             for name in ast.names() {
                 let unknown = name.namespace == Namespace::Bare && !types.contains_key(name.path.as_str());
                 if unknown {
-                    faults.add(format!("the category has no custom field {:?}", name.path));
+                    faults.add(format!(
+                        "the category has no custom field {:?}; check the spelling, or add the field to the category",
+                        name.path
+                    ));
                 }
             }
             metric::check_read(tenant, &ast, faults);
@@ -57,13 +62,21 @@ pub(crate) fn check_fields(tenant: &TenantCatalog, fields: &[CustomField], fault
         faults.within(&place.to_string(), |faults| faults.add_at("formula", why));
     };
     match order(&reads) {
-        Err(cycle) => refuse(&cycle[0], format!("computed fields depend on each other: {}", cycle.join(" -> "))),
+        Err(cycle) => refuse(
+            &cycle[0],
+            format!("computed fields depend on each other: {}; remove one of these references", cycle.join(" -> ")),
+        ),
         Ok(order) => {
             let most = limits::COMPUTED_DEPTH_MAX;
             if let Some((name, depth)) = depths(&reads, &order).into_iter().find(|(_, depth)| *depth > most) {
                 refuse(
                     name,
-                    format!("builds on {} computed fields below each other, more than {}", depth - 1, most - 1),
+                    format!(
+                        "depends on a chain of {} computed fields, but the limit is {}; \
+                         combine some of their formulas",
+                        depth - 1,
+                        most - 1
+                    ),
                 );
             }
         }
@@ -106,13 +119,17 @@ pub(crate) fn check_placeholder(lookups: &Lookups<'_>, source: &str, fields: &BT
                     if is_strict && !is_built_in_of(name) && !fields.contains(path.as_str()) =>
                 {
                     found.add(format!(
-                        "the offer's category has no custom field {path:?}; an attribute is customer.{path}"
+                        "the offer's category has no custom field {path:?}; \
+                         add the field, or write customer.{path} for a customer's attribute"
                     ));
                 }
                 Namespace::Other(prefix)
                     if (is_strict || namespace.prefix() == Some(MODEL_PREFIX)) && !lookups.is_loaded(prefix) =>
                 {
-                    found.add(format!("{prefix:?} is none of customer, offer, attributes, context and metric, and no published flow loads it"));
+                    found.add(format!(
+                        "unknown prefix {prefix:?}; \
+                         use customer, offer, attributes, context, metric, or a prefix that a published flow loads"
+                    ));
                 }
                 _ => {}
             }
@@ -133,7 +150,7 @@ pub(crate) fn check_number(tenant: &TenantCatalog, member: &str, source: &str, f
 /// If the feature has `bins`, text is allowed too.
 pub(crate) fn check_feature(tenant: &TenantCatalog, member: &str, source: &str, bins: bool, faults: &mut Faults) {
     let wanted: Wanted = match bins {
-        true => (&[Type::Number, Type::Bool, Type::Text], "a number, boolean or text"),
+        true => (&[Type::Number, Type::Bool, Type::Text], "a number, boolean or string"),
         false => (&[Type::Number, Type::Bool], "a number or boolean"),
     };
     check_expression(tenant, member, source, wanted, &[], faults);
@@ -155,7 +172,7 @@ fn check_expression(
         let Some((ast, yields)) = read(source, &|_: &Name| Type::Any, faults) else { return };
         let (types, description) = wanted;
         if !types.iter().any(|wanted| yields.fits(*wanted)) {
-            faults.add(format!("yields a {yields}, not {description}"));
+            faults.add(format!("must return {description}, but returns a {yields}"));
         }
         check_names(tenant, &ast, words, faults);
     });
@@ -178,12 +195,21 @@ pub(crate) fn check_branch(tenant: &TenantCatalog, member: &str, source: &str, f
     let Ok(ast) = expr::parse(source) else { return };
     if let Some(name) = fields_read(&ast).next() {
         let name = name.to_string();
-        faults
-            .add_at(member, format!("reads {name:?} of an offer: a branch is taken once for all offers, use a filter"));
+        faults.add_at(
+            member,
+            format!(
+                "cannot read the offer field {name:?}, because a branch is chosen once for all offers; \
+                 use a filter node instead"
+            ),
+        );
     }
     let mut metrics = ast.names().filter(|name| name.namespace == Namespace::Metric);
     if let Some(name) = metrics.find(|name| metric::is_by_candidate(tenant, &name.path)) {
-        let why = format!("{:?} differs from offer to offer: a branch is taken once for all offers", name.to_string());
+        let why = format!(
+            "cannot read {:?}, which differs from offer to offer, because a branch is chosen once for all offers; \
+             use a filter node instead",
+            name.to_string()
+        );
         faults.add_at(member, why);
     }
 }
@@ -203,7 +229,10 @@ pub(crate) fn names_read(source: &str) -> Vec<String> {
 pub(crate) fn check_reads(tenant: &TenantCatalog, names: &BTreeSet<String>, faults: &mut Faults) {
     let most = limits::NAMES_READ_MAX;
     if !names.is_empty() && tenant.index.reads_with(names) > most {
-        faults.add(format!("rules and formulas of a tenant read at most {most} different names"));
+        faults.add(format!(
+            "the tenant's rules and formulas would read more than {most} different attributes and fields; \
+             delete unused rules or formulas"
+        ));
     } else {
         tenant.check_columns(tenant.index.new_fields(names), faults);
     }
@@ -213,16 +242,22 @@ pub(crate) fn check_reads(tenant: &TenantCatalog, names: &BTreeSet<String>, faul
 fn check_names(tenant: &TenantCatalog, ast: &Ast, words: &[&str], faults: &mut Faults) {
     // Only a score formula has words.
     if words.is_empty() && ast.names().any(|name| name.namespace.prefix() == Some(MODEL_PREFIX)) {
-        faults.add("reads a model, which only the formula of a score node can do");
+        faults.add("cannot read a model; move the model to the formula of a score node");
     }
     for name in fields_read(ast).filter(|name| !words.contains(&name.to_string().as_str())) {
         if faults.allows_stale() || tenant.index.kinds_of_field(&name.path).next().is_some() {
             continue;
         }
         if !is_built_in(&name.path) && name.path != "category" {
-            faults.add(format!("no offer has a field {:?}", name.path));
+            faults.add(format!(
+                "no offer has a field {:?}; check the spelling, or add it to a category as a custom field",
+                name.path
+            ));
         } else if name.namespace == Namespace::Bare {
-            faults.add(format!("{0:?} alone is a custom field: an offer's own is offer.{0}", name.path));
+            faults.add(format!(
+                "no custom field is named {0:?}; write offer.{0} for the offer's built-in field",
+                name.path
+            ));
         }
     }
     metric::check_read(tenant, ast, faults);

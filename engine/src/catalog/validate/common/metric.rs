@@ -18,10 +18,11 @@ pub(crate) fn misread(tenant: &TenantCatalog, path: &str) -> Option<String> {
         return Some(format!("no behavioral metric is named {:?}", shown(path)));
     };
     match (metric.property(), group) {
-        (Some(property), None) => {
-            Some(format!("the metric counts apart by {PROPERTIES}{property}: name one of its groups"))
-        }
-        (None, Some(_)) => Some("the metric has no groups that are named".to_owned()),
+        (Some(property), None) => Some(format!(
+            "the metric is grouped by {PROPERTIES}{property}; \
+             add the group to read, as metric.NAME.GROUP in an expression or as \"group\" in a condition"
+        )),
+        (None, Some(_)) => Some("the metric is not grouped by a property; remove the group".to_owned()),
         (Some(_), Some(_)) | (None, None) => None,
     }
 }

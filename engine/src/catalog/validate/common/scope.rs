@@ -26,7 +26,7 @@ pub(crate) fn check(
     faults: &mut Faults,
 ) {
     if !scopes.is_empty() && (scope.is_some() || scope_id.is_some()) {
-        faults.add_at("scopes", "give either scope and scopeId or scopes");
+        faults.add_at("scopes", "cannot be combined with scope or scopeId; use only one of the two forms");
     }
     if scopes.is_empty() {
         check_one(tenant, scope.unwrap_or(ScopeKind::Global), scope_id, faults);
@@ -40,19 +40,22 @@ pub(crate) fn check(
 /// Refuses an edit that would make a rule or policy global by removing its last scope.
 pub(crate) fn check_not_emptied(before: &[Scope], scope: Option<ScopeKind>, scopes: &[Scope], faults: &mut Faults) {
     if !before.is_empty() && scopes.is_empty() && scope.is_none() {
-        faults.add_at("scopes", r#"must not become empty: to apply it to everything, set "scope": "global" too"#);
+        faults.add_at(
+            "scopes",
+            "must not become empty; to apply the rule or policy to everything, also set \"scope\": \"global\"",
+        );
     }
 }
 
 fn check_one(tenant: &TenantCatalog, kind: ScopeKind, id: &mut Option<Ref>, faults: &mut Faults) {
     let Some(reference) = id else {
         if kind != ScopeKind::Global {
-            faults.add_at("scopeId", format!("is required for scope {}", kind.as_str()));
+            faults.add_at("scopeId", format!("is required when scope is {}", kind.as_str()));
         }
         return;
     };
     match kind {
-        ScopeKind::Global => faults.add_at("scopeId", "the global scope has no id"),
+        ScopeKind::Global => faults.add_at("scopeId", "must be omitted when scope is global"),
         ScopeKind::Segment => {
             if reference.0.trim().is_empty() || reference.0.chars().count() > limits::WORD_CHARS_MAX {
                 faults.add_at("scopeId", "must be the name of a segment");

@@ -15,7 +15,7 @@ pub(crate) fn check_name(member: &str, text: &str, faults: &mut Faults) {
     if text.trim().is_empty() {
         faults.add_at(member, "must not be empty");
     } else if text.chars().any(steers_display) {
-        faults.add_at(member, "must have no control characters");
+        faults.add_at(member, "must not contain control characters");
     } else {
         check_length(member, text, limits::NAME_CHARS_MAX, faults);
     }
@@ -79,7 +79,7 @@ pub(crate) fn check_distinct<T: Ord>(member: &str, items: &[T], faults: &mut Fau
     let mut seen = BTreeSet::new();
     faults.each_in(member, items, |item, faults| {
         if !seen.insert(item) {
-            faults.add("is given twice");
+            faults.add("is a duplicate; list each value only once");
         }
     });
 }
@@ -87,14 +87,14 @@ pub(crate) fn check_distinct<T: Ord>(member: &str, items: &[T], faults: &mut Fau
 /// Checks that a number is from `least` to `most`.
 pub(crate) fn check_range(member: &str, number: f64, least: f64, most: f64, faults: &mut Faults) {
     if !(least..=most).contains(&number) {
-        faults.add_at(member, format!("must be from {least} to {most}"));
+        faults.add_at(member, format!("must be from {least} to {most}, but is {number}"));
     }
 }
 
 /// Checks that a number is above 0 and at most `most`.
 pub(crate) fn check_positive(member: &str, number: f64, most: f64, faults: &mut Faults) {
     if !(number > 0.0 && number <= most) {
-        faults.add_at(member, format!("must be greater than 0 and at most {most}"));
+        faults.add_at(member, format!("must be greater than 0 and at most {most}, but is {number}"));
     }
 }
 
@@ -108,8 +108,12 @@ pub(crate) fn check_limit(member: &str, limit: Option<u64>, most: u64, faults: &
 /// Checks that the `window` of a cap or metric suits its period.
 pub(crate) fn check_window(per: CapPer, window: Option<CapWindow>, faults: &mut Faults) {
     match (per, window) {
-        (CapPer::Hours(_), Some(CapWindow::Calendar)) => faults.add_at("window", "hours are always rolling"),
-        (CapPer::Lifetime, Some(CapWindow::Rolling)) => faults.add_at("window", "a lifetime does not roll"),
+        (CapPer::Hours(_), Some(CapWindow::Calendar)) => {
+            faults.add_at("window", "must be rolling when the period is a number of hours")
+        }
+        (CapPer::Lifetime, Some(CapWindow::Rolling)) => {
+            faults.add_at("window", "cannot be rolling when the period is lifetime; omit window")
+        }
         _ => {}
     }
 }
@@ -126,7 +130,7 @@ pub(crate) fn check_weekdays(member: &str, days: &[u8], faults: &mut Faults) {
     check_distinct(member, days, faults);
     faults.each_in(member, days, |day, faults| {
         if *day > 6 {
-            faults.add("must be a weekday from 0 (Sunday) to 6");
+            faults.add("must be a weekday from 0 (Sunday) to 6 (Saturday)");
         }
     });
 }
@@ -134,7 +138,7 @@ pub(crate) fn check_weekdays(member: &str, days: &[u8], faults: &mut Faults) {
 /// Checks a key that requests and formulas use: 1–64 bytes of `[A-Za-z0-9_-]`.
 pub(crate) fn check_key(member: &str, key: &str, faults: &mut Faults) {
     if key == GLOBAL_HOLDOUT {
-        faults.add_at(member, "is reserved for settings.globalHoldout: choose another key");
+        faults.add_at(member, "is reserved for settings.globalHoldout; choose another key");
     }
     let fits = (1..=64).contains(&key.len())
         && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-');
@@ -175,7 +179,7 @@ struct Size {
 impl Size {
     fn count(&mut self, value: &Value, depth: usize) -> Result<(), String> {
         if depth > limits::BODY_DEPTH_MAX {
-            return Err(format!("must have at most {} levels", limits::BODY_DEPTH_MAX));
+            return Err(format!("the body must be nested at most {} levels deep", limits::BODY_DEPTH_MAX));
         }
 
         self.values += 1;
@@ -183,7 +187,7 @@ impl Size {
             Value::Null | Value::Bool(_) => {}
             Value::Number(number) => {
                 if !number.is_finite() {
-                    return Err("numbers must be finite".to_owned());
+                    return Err("all numbers in the body must be finite".to_owned());
                 }
             }
             Value::Text(text) => self.text_bytes += text.len(),
@@ -201,10 +205,10 @@ impl Size {
         }
 
         if self.values > limits::BODY_VALUES_MAX {
-            return Err(format!("must have at most {} values", limits::BODY_VALUES_MAX));
+            return Err(format!("the body must have at most {} JSON values", limits::BODY_VALUES_MAX));
         }
         if self.text_bytes > limits::BODY_TEXT_BYTES_MAX {
-            return Err(format!("must have at most {} bytes of text", limits::BODY_TEXT_BYTES_MAX));
+            return Err(format!("the body must have at most {} bytes of text", limits::BODY_TEXT_BYTES_MAX));
         }
         Ok(())
     }

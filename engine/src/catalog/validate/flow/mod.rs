@@ -45,16 +45,23 @@ impl Authored for DecisionFlow {
         }
 
         if tenant.index.flow_keys.get(&self.key).is_some_and(|taken| Some(*taken) != context.key()) {
-            let message = format!("another decision flow has the key {:?}", shown(&self.key));
+            let message = format!("another decision flow has the key {:?}; choose a different key", shown(&self.key));
             findings.conflicts.add_at("key", message);
         }
         if context.before.is_some_and(|row| row.body.key != self.key) {
-            findings.conflicts.add_at("key", "cannot change: requests, activities and experiments use it");
+            findings.conflicts.add_at(
+                "key",
+                "the key of a decision flow cannot be changed, because requests, activities and experiments refer to \
+                 it; create another flow",
+            );
         }
 
         let published = context.key().is_some_and(|key| !tenant.flow_versions(key).is_empty());
         if self.status == Status::Active && !published {
-            findings.conflicts.add_at("status", "a decision flow becomes active by publishing it");
+            findings.conflicts.add_at(
+                "status",
+                "a decision flow that was never published cannot be set to active; publish it instead",
+            );
         }
 
         let was_archived = context.before.filter(|row| row.body.status == Status::Archived);
@@ -63,7 +70,8 @@ impl Authored for DecisionFlow {
             && let Some(model) = algorithm::missing(tenant, &version.config)
         {
             let message = format!(
-                "it scores by the algorithm model {:?}, which is gone or gives no probability: make one with that key",
+                "the flow scores with the algorithm model {:?}, which was deleted or gives no probability; \
+                 first create a model with that key that predicts a probability",
                 shown(&model)
             );
             findings.conflicts.add_at("status", message);
@@ -109,7 +117,9 @@ impl Authored for DecisionFlow {
         let settings = deletion.tenant.settings();
         let is_routed = settings.routes.iter().any(|route| route.decision_flow_key == row.body.key);
         if is_routed || settings.default_flow_key.as_ref() == Some(&row.body.key) {
-            findings.conflicts.add("the settings refer to it");
+            findings
+                .conflicts
+                .add("the flow is used by defaultFlowKey or routes in the settings; remove it there first");
         }
     }
 }

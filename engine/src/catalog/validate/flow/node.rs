@@ -31,7 +31,7 @@ pub(crate) fn check(lookups: &Lookups<'_>, node: &mut FlowNode, faults: &mut Fau
     let tenant = lookups.tenant;
     match node.node.kind().phase() {
         Some(phase) if node.phase != phase => {
-            faults.add_at("phase", format!("a node of type {} belongs to phase {phase}", node.node.type_name()));
+            faults.add_at("phase", format!("must be {phase} for a node of type {}", node.node.type_name()));
         }
         None if !(1..=3).contains(&node.phase) => faults.add_at("phase", "must be 1, 2 or 3"),
         Some(_) | None => {}
@@ -59,13 +59,16 @@ pub(crate) fn check(lookups: &Lookups<'_>, node: &mut FlowNode, faults: &mut Fau
 fn check_conditional(lookups: &Lookups<'_>, config: &mut Conditional, faults: &mut Faults) {
     let always = config.branches.iter().position(|branch| formula::is_literal(&branch.when, &[Value::Bool(true)]));
     let never_taken = |always: usize| {
-        format!("is never taken, because branch {always} always is: remove it, or give branch {always} a condition")
+        format!(
+            "is never reached, because the condition of branch {always} is always true; \
+             remove this branch, or change that condition"
+        )
     };
     text::check_not_empty("branches", &config.branches, faults);
     faults.each_in("branches", config.branches.iter_mut().enumerate(), |(index, branch), faults| {
         formula::check_branch(lookups.tenant, "when", &branch.when, faults);
         if formula::is_literal(&branch.when, &[Value::Bool(false), Value::Null]) {
-            faults.add_at("when", "is never true: remove the branch, or say when it is taken");
+            faults.add_at("when", "is never true; change the condition, or remove the branch");
         }
         if let Some(always) = always.filter(|always| *always < index) {
             faults.add(never_taken(always));
@@ -86,7 +89,7 @@ fn check_inventory(tenant: &TenantCatalog, config: &mut Inventory, faults: &mut 
     ];
     for (member, count, scope) in lists {
         if count > 0 && config.scope != scope {
-            faults.add_at(member, format!("needs scope {}", scope.as_str()));
+            faults.add_at(member, format!("is allowed only when scope is {}", scope.as_str()));
         }
         if count > limits::COLLECTION_OFFERS_MAX {
             faults.add_at(member, format!("must have at most {} items", limits::COLLECTION_OFFERS_MAX));
@@ -95,10 +98,10 @@ fn check_inventory(tenant: &TenantCatalog, config: &mut Inventory, faults: &mut 
 
     match config.scope {
         InventoryScope::Category if config.category_ids.is_empty() && config.sub_category_ids.is_empty() => {
-            faults.add_at("categoryIds", "scope category needs categoryIds or subCategoryIds");
+            faults.add_at("categoryIds", "is required when scope is category, unless subCategoryIds is set");
         }
         InventoryScope::Manual if config.offer_ids.is_empty() => {
-            faults.add_at("offerIds", "scope manual needs offerIds");
+            faults.add_at("offerIds", "is required when scope is manual");
         }
         InventoryScope::All | InventoryScope::Category | InventoryScope::Manual => {}
     }
@@ -107,7 +110,7 @@ fn check_inventory(tenant: &TenantCatalog, config: &mut Inventory, faults: &mut 
     resolve_all::<SubCategory>(tenant, "subCategoryIds", &mut config.sub_category_ids, faults);
     resolve_all::<Offer>(tenant, "offerIds", &mut config.offer_ids, faults);
     if config.include_statuses != [Status::Active] {
-        faults.add_at("includeStatuses", "must be [\"active\"]: only active offers are decided on");
+        faults.add_at("includeStatuses", "must be [\"active\"], because decisions consider only active offers");
     }
 }
 
@@ -121,9 +124,9 @@ fn check_enrich(lookups: &Lookups<'_>, config: &mut Enrich, faults: &mut Faults)
 fn check_source(lookups: &Lookups<'_>, source: &mut EnrichSource, faults: &mut Faults) {
     let tenant = lookups.tenant;
     if !text::is_identifier(&source.prefix) {
-        faults.add_at("prefix", "must be letters, digits and _, not starting with a digit");
+        faults.add_at("prefix", "must contain only letters, digits and underscores, and must not start with a digit");
     } else if ["offer", "attributes", "context", "metric", MODEL_PREFIX].contains(&source.prefix.as_str()) {
-        faults.add_at("prefix", format!("{:?} means something else", source.prefix));
+        faults.add_at("prefix", format!("{:?} is reserved; choose another prefix", source.prefix));
     }
 
     let schema = resolve::<Schema>(tenant, "schemaId", &mut source.schema_id, faults);
@@ -154,8 +157,12 @@ fn check_source(lookups: &Lookups<'_>, source: &mut EnrichSource, faults: &mut F
 fn check_selection<T: Authored>(tenant: &TenantCatalog, config: &mut Selection, faults: &mut Faults) {
     text::check_count("ids", &config.ids, limits::COLLECTION_OFFERS_MAX, faults);
     match config.mode {
-        SelectionMode::All if !config.ids.is_empty() => faults.add_at("ids", "needs mode selected"),
-        SelectionMode::Selected if config.ids.is_empty() => faults.add_at("ids", "mode selected needs ids"),
+        SelectionMode::All if !config.ids.is_empty() => {
+            faults.add_at("ids", "is allowed only when mode is \"selected\"")
+        }
+        SelectionMode::Selected if config.ids.is_empty() => {
+            faults.add_at("ids", "must not be empty when mode is \"selected\"")
+        }
         SelectionMode::All | SelectionMode::Selected => {}
     }
     resolve_all::<T>(tenant, "ids", &mut config.ids, faults);
@@ -164,7 +171,7 @@ fn check_selection<T: Authored>(tenant: &TenantCatalog, config: &mut Selection, 
 fn check_score(tenant: &TenantCatalog, config: &mut Score, faults: &mut Faults) {
     match (&config.formula, config.method) {
         (Some(weights), _) => faults.within("formula", |faults| check_weights(weights, faults)),
-        (None, ScoreMethod::Formula) => faults.add_at("formula", "method formula needs weights"),
+        (None, ScoreMethod::Formula) => faults.add_at("formula", "must contain the weights when method is \"formula\""),
         (None, ScoreMethod::PriorityWeighted | ScoreMethod::Propensity) => {}
     }
 
@@ -186,13 +193,13 @@ fn check_score(tenant: &TenantCatalog, config: &mut Score, faults: &mut Faults) 
             resolve::<Category>(tenant, "category", category, faults);
         }
         if one.channel.is_none() && one.category.is_none() && one.product_type.is_none() {
-            faults.add("must name a channel, category or productType");
+            faults.add("must have at least one of channel, category and productType");
         }
 
         if let Some(weights) = &one.formula {
             faults.within("formula", |faults| check_weights(weights, faults));
         } else if one.method == Some(ScoreMethod::Formula) && !has_weights {
-            faults.add_at("formula", "method formula needs weights");
+            faults.add_at("formula", "must contain the weights when method is \"formula\"");
         }
         algorithm::check_named(tenant, "modelKey", one.model_key.as_deref(), faults);
     });
@@ -269,7 +276,10 @@ fn check_properties(tenant: &TenantCatalog, config: &SetProperties, faults: &mut
         }
         for (name, expression) in &config.set {
             if !text::is_identifier(name) {
-                faults.add_at(name, "a property is named with letters, digits and _, not starting with a digit");
+                faults.add_at(
+                    name,
+                    "must have a name of only letters, digits and underscores that does not start with a digit",
+                );
             }
             formula::check_value(tenant, name, expression, faults);
         }

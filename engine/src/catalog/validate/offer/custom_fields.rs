@@ -28,11 +28,15 @@ pub(crate) fn check_schema(tenant: &TenantCatalog, fields: &[CustomField], fault
         let mut seen = BTreeSet::new();
         faults.each(fields, |field, faults| {
             if !text::is_identifier(&field.name) {
-                faults.add_at("name", "must be letters, digits and _, not starting with a digit");
+                faults.add_at(
+                    "name",
+                    "must contain only letters, digits and underscores, and must not start with a digit",
+                );
             } else if RESERVED.contains(&field.name.as_str()) {
-                faults.add_at("name", format!("{:?} is a word of the expression language", field.name));
+                faults
+                    .add_at("name", format!("{:?} is a reserved word in expressions; choose another name", field.name));
             } else if !seen.insert(&field.name) {
-                faults.add_at("name", "is given twice");
+                faults.add_at("name", "is a duplicate; list each value only once");
             }
             text::check_length("label", &field.label, limits::NAME_CHARS_MAX, faults);
             check_type(field, faults);
@@ -46,28 +50,28 @@ fn check_type(field: &CustomField, faults: &mut Faults) {
         text::check_words("options", &field.options, limits::LIST_ITEMS_MAX, faults);
         text::check_distinct("options", &field.options, faults);
         if field.options.is_empty() {
-            faults.add_at("options", "a select field needs options");
+            faults.add_at("options", "is required for a field of type select");
         }
     } else if !field.options.is_empty() {
-        faults.add_at("options", "only a select field has options");
+        faults.add_at("options", "is allowed only for a field of type select");
     }
     let computed = field.field_type == CustomFieldType::Computed;
     if computed {
         if field.formula.as_ref().is_none_or(|formula| formula.trim().is_empty()) {
-            faults.add_at("formula", "a computed field needs a formula");
+            faults.add_at("formula", "is required for a computed field");
         }
         if field.output_type.is_none() {
-            faults.add_at("outputType", "a computed field needs an output type: number or text");
+            faults.add_at("outputType", "is required for a computed field; use number or text");
         }
         if field.required {
-            faults.add_at("required", "a computed field cannot be required");
+            faults.add_at("required", "must be false for a computed field");
         }
     } else {
         if field.formula.is_some() {
-            faults.add_at("formula", "only a computed field has a formula");
+            faults.add_at("formula", "is allowed only for a computed field");
         }
         if field.output_type.is_some() {
-            faults.add_at("outputType", "only a computed field has an output type");
+            faults.add_at("outputType", "is allowed only for a computed field");
         }
     }
 }
@@ -84,7 +88,11 @@ pub(crate) fn check_values<K>(
         let Some(schema) = schema else {
             for (name, value) in &offer.custom_fields {
                 if before.is_none_or(|row| row.body.custom_fields.get(name) != Some(value)) {
-                    faults.add_at(name, "an offer without a category has no custom fields");
+                    faults.add_at(
+                        name,
+                        "cannot be set, because the offer has no category; \
+                         choose a category that defines this custom field",
+                    );
                 }
             }
             return;
@@ -93,7 +101,10 @@ pub(crate) fn check_values<K>(
             schema.iter().map(|field| (&field.name, field)).collect_by_insert();
         for (name, value) in &offer.custom_fields {
             match by_name.get(name) {
-                None => faults.add_at(name, "is no custom field of the category"),
+                None => faults.add_at(
+                    name,
+                    "is not a custom field of the offer's category; remove it, or add it to the category",
+                ),
                 Some(field) => faults.within(name, |faults| check_value(field, value, faults)),
             }
         }
@@ -115,7 +126,11 @@ pub(crate) fn check_exported_values(offer: &Offer, faults: &mut Faults) {
         }
         for (name, value) in &offer.custom_fields {
             if !text::is_identifier(name) {
-                faults.add_at(name, "is no custom field of the category");
+                faults.add_at(
+                    name,
+                    "is not a valid name for a custom field; \
+                     use letters, digits and underscores, and do not start with a digit",
+                );
             } else if !matches!(value, Value::Null | Value::Bool(_) | Value::Number(_)) {
                 faults.within(name, |faults| text::check_text(value, faults));
             }

@@ -128,7 +128,9 @@ impl Authored for Offer {
             findings.forbidden = Some("only an admin may delete a mandatory offer".to_owned());
         }
         if row.body.emergency_excluded && !deletion.force {
-            findings.conflicts.add_at("force", "it has an emergency exclusion; archive it, or force the deletion");
+            findings
+                .conflicts
+                .add_at("force", "the offer has an emergency exclusion; archive it, or delete it with ?force=true");
         }
     }
 
@@ -148,16 +150,17 @@ impl Offer {
     fn check_authority(&self, context: &Context<'_, Self>, findings: &mut Findings) {
         let was_mandatory = context.before.is_some_and(|row| row.body.mandatory);
         if (self.mandatory || was_mandatory) && !context.actor.admin {
-            findings.forbidden = Some("only an admin may write a mandatory offer".to_owned());
+            findings.forbidden = Some("only an admin may create or change a mandatory offer".to_owned());
         }
     }
 
     fn check_tag_quota(&self, tenant: &TenantCatalog, findings: &mut Findings) {
         let fresh = self.tags.iter().filter(|tag| tenant.index.tags.get(*tag).is_none()).count();
         if fresh > 0 && (tenant.index.tags.len() + fresh) as u64 > tenant.quotas().tags {
-            findings
-                .conflicts
-                .add_at("tags", "the quota tags is used up: use tags that exist, or ask an operator to raise it");
+            findings.conflicts.add_at(
+                "tags",
+                "the quota tags is used up; reuse existing tags, or ask an operator to raise the quota",
+            );
         }
     }
 
@@ -173,9 +176,18 @@ impl Offer {
         };
         if !allowed {
             let message = match context.before {
-                None => "an offer cannot be created archived".to_owned(),
+                None => "a new offer cannot have the status archived; create it as draft or active".to_owned(),
                 Some(row) => {
-                    format!("an offer cannot go from {} to {}", row.body.status.as_str(), self.status.as_str())
+                    let remedy = match row.body.status {
+                        Draft => "activate or archive it instead",
+                        Active | Paused => "pause or archive it instead",
+                        Archived => "create a new offer instead",
+                    };
+                    format!(
+                        "the status of an offer cannot change from {} to {}; {remedy}",
+                        row.body.status.as_str(),
+                        self.status.as_str()
+                    )
                 }
             };
             findings.conflicts.add_at("status", message);
@@ -215,7 +227,7 @@ impl Offer {
         faults.each_in("caps", self.caps.iter_mut().take(limits::CAPS_MAX), |cap, faults| {
             check_cap(cap, tenant, faults);
             if !keys.insert(caps::effective_key(cap)) {
-                faults.add_at("key", "is the key of another cap of this offer");
+                faults.add_at("key", "is already used by another cap of this offer; give each cap its own key");
             }
         });
     }
@@ -231,7 +243,7 @@ impl Offer {
                 ("frequencyCaps", self.frequency_caps != FrequencyCaps::default()),
             ];
             for (member, _) in constraints.into_iter().filter(|(_, given)| *given) {
-                findings.faults.add_at(member, "a fallback offer carries no constraint");
+                findings.faults.add_at(member, "cannot be set on a fallback offer, which must always be available");
             }
             if self.mandatory {
                 findings.faults.add_at("mandatory", "a fallback offer cannot be mandatory");
@@ -240,7 +252,9 @@ impl Offer {
 
         let Some(before) = context.before else { return };
         if self.kind == OfferKind::Fallback && context.tenant.pool_of(before.key).is_some() {
-            findings.conflicts.add_at("kind", "an offer with a code pool cannot be a fallback offer");
+            findings
+                .conflicts
+                .add_at("kind", "an offer with a code pool cannot be a fallback offer; delete the pool first");
         }
 
         if self.kind == OfferKind::Fallback && self.status == Status::Active {
@@ -248,7 +262,13 @@ impl Offer {
         }
         if let Some((activity, _)) = fallback::activities_of(context.tenant, before.key).next() {
             let member = if self.kind == OfferKind::Fallback { "status" } else { "kind" };
-            findings.conflicts.add_at(member, format!("activity {activity} needs it as an active fallback offer"));
+            findings.conflicts.add_at(
+                member,
+                format!(
+                    "the activity {activity} needs this offer as an active fallback offer; \
+                     give the activity another fallback offer first"
+                ),
+            );
         }
     }
 
@@ -272,18 +292,34 @@ impl Offer {
                 }
                 (Some(named), Some(id)) => {
                     if is_known && named.id != id.0 {
-                        faults.add_at("category", format!("is category {}, not the one in categoryId", named.id));
+                        faults.add_at(
+                            "category",
+                            format!(
+                                "refers to the category {}, which differs from categoryId; \
+                                 send only one of the two fields",
+                                named.id
+                            ),
+                        );
                     }
                 }
                 (None, Some(_)) => {
                     if is_known {
-                        faults.add_at("category", "is not the name of the category in categoryId");
+                        faults.add_at(
+                            "category",
+                            "is not the name of the category in categoryId; send only one of the two fields",
+                        );
                     }
                 }
                 (None, None) => {
                     text::check_name("category", &name, faults);
                     if tenant.categories.len() >= CATEGORIES_MAX {
-                        faults.add_at("category", format!("a tenant has at most {CATEGORIES_MAX} categories"));
+                        faults.add_at(
+                            "category",
+                            format!(
+                                "would create a category, but the tenant has reached its limit of {CATEGORIES_MAX} \
+                                 categories; use an existing one"
+                            ),
+                        );
                     }
                     let slug = slug(&name, '_');
                     let id = derive_category_id(tenant, &slug);
@@ -298,7 +334,10 @@ impl Offer {
         {
             let parent = &tenant.sub_categories.get(sub_category).expect("a resolved key has a row").body.category_id;
             if is_known && self.category_id.as_ref() != Some(parent) {
-                faults.add_at("subCategoryId", "is a sub-category of another category");
+                faults.add_at(
+                    "subCategoryId",
+                    "does not belong to the offer's category; choose another sub-category, or change the category",
+                );
             }
         }
 
@@ -407,7 +446,7 @@ fn check_counted(count_on: &CountOn, tenant: &TenantCatalog, faults: &mut Faults
     if let CountOn::Outcome(word) = count_on
         && tenant.outcomes().get(word).is_none()
     {
-        let message = || format!("must be decision or an outcome: {}", tenant.outcomes().unknown(word));
+        let message = || format!("must be \"decision\" or an outcome: {}", tenant.outcomes().unknown(word));
         faults.add_at_with("countOn", message);
     }
 }

@@ -18,13 +18,19 @@ pub(crate) fn check(offer: &Offer, faults: &mut Faults) {
 
 fn cap_fault(cap: &Cap, has_end: bool) -> Option<&'static str> {
     if cap.scope == CapScope::Profile {
-        Some("a cap per customer cannot be paced: set scope to global, or leave pacing out")
+        Some("a cap per customer cannot be paced; set scope to global, or omit pacing")
     } else if cap.enforcement.unwrap_or(cap.count_on.default_enforcement()) == Enforcement::Soft {
-        Some("a soft cap cannot be paced: set enforcement to strict, or leave pacing out")
+        Some("a soft cap cannot be paced; set enforcement to strict, or omit pacing")
     } else if effective_window(cap.per, cap.window) == CapWindow::Rolling {
-        Some("a rolling cap has no end to plan for: set per to day, week or month and window to calendar")
+        Some(
+            "a rolling cap cannot be paced, because its period never ends; \
+             set per to day, week or month and window to calendar",
+        )
     } else if cap.per == CapPer::Lifetime && !has_end {
-        Some("a lifetime cap needs an end to plan for: set schedule.endDate, or set per to day, week or month")
+        Some(
+            "a lifetime cap cannot be paced without an end date; \
+             set schedule.endDate, or set per to day, week or month",
+        )
     } else {
         None
     }
@@ -32,13 +38,14 @@ fn cap_fault(cap: &Cap, has_end: bool) -> Option<&'static str> {
 
 fn budget_fault(budget: &Budget, has_end: bool) -> Option<&'static str> {
     if budget.max_impressions.is_none() && budget.max_daily_budget.is_none() {
-        Some("there is nothing to pace: set maxDailyBudget or maxImpressions, or set pacing to asap")
+        Some("there is nothing to pace; set maxDailyBudget or maxImpressions, or set pacing to asap")
     } else if budget.max_daily_budget.is_some() && budget.count_on.default_enforcement() == Enforcement::Soft {
         Some(
-            "a budget that counts outcomes is soft and cannot be paced: set countOn to impression, or use a strict cap in caps",
+            "a budget that counts outcomes is soft and cannot be paced; \
+             set countOn to impression, or use a strict cap in caps",
         )
     } else if budget.max_impressions.is_some() && !has_end {
-        Some("maxImpressions needs an end to plan for: set schedule.endDate, or move that limit to caps")
+        Some("maxImpressions cannot be paced without an end date; set schedule.endDate, or move that limit to caps")
     } else {
         None
     }
