@@ -42,7 +42,7 @@ pub enum Scalar<'a> {
     Text(Cow<'a, str>),
 }
 
-/// The members of a [`Value::Map`].
+/// The fields of a [`Value::Map`].
 pub type Members = BTreeMap<Arc<str>, Value>;
 
 impl Value {
@@ -83,7 +83,7 @@ impl Value {
         if let Value::Text(text) = self { Some(text) } else { None }
     }
 
-    /// Returns an object's members, or `None` for any other kind of value.
+    /// Returns an object's fields, or `None` for any other kind of value.
     pub fn as_map(&self) -> Option<&Members> {
         if let Value::Map(members) = self { Some(members) } else { None }
     }
@@ -93,7 +93,7 @@ impl Value {
         if let Value::List(items) = self { Some(items) } else { None }
     }
 
-    /// Applies a JSON Merge Patch (RFC 7396): objects are merged, null removes a member, anything else replaces.
+    /// Applies a JSON Merge Patch (RFC 7396): objects are merged, null removes a field, anything else replaces.
     #[must_use]
     pub fn merge_patch(&self, patch: &Value) -> Value {
         let Some(changes) = patch.as_map() else { return patch.clone() };
@@ -107,7 +107,7 @@ impl Value {
         Value::Map(Arc::new(members))
     }
 
-    /// Returns the JSON Merge Patch that turns `self` into `target`. It has a null for each member that `target` lacks.
+    /// Returns the JSON Merge Patch that turns `self` into `target`. It has a null for each field that `target` lacks.
     #[must_use]
     pub fn patch_to(&self, target: &Value) -> Value {
         let (Some(own), Some(members)) = (self.as_map(), target.as_map()) else { return target.clone() };

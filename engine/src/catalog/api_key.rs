@@ -50,7 +50,7 @@ impl ApiKey {
     }
 
     /// Returns true if this is an admin key whose current secret is valid at the given time.
-    pub fn lets_an_admin_in(&self, at: Timestamp) -> bool {
+    pub fn grants_admin_access(&self, at: Timestamp) -> bool {
         self.roles.contains(&Role::Admin) && self.secret.until > at
     }
 
@@ -167,8 +167,8 @@ impl ApiKeys {
 
     pub(crate) fn revoke(&mut self, id: &str, at: Timestamp) -> Result<Changed, Refusal> {
         let key = self.by_id.get(id).ok_or_else(|| not_found(id))?;
-        let is_left = self.iter().any(|other| other.id != id && other.lets_an_admin_in(at));
-        if key.lets_an_admin_in(at) && !is_left {
+        let has_other_admin = self.iter().any(|other| other.id != id && other.grants_admin_access(at));
+        if key.grants_admin_access(at) && !has_other_admin {
             return Err(Refusal::conflict(
                 "the last API key with the role admin cannot be revoked; \
                  create another admin key first, or rotate this one",

@@ -90,14 +90,14 @@ pub enum Op {
         /// The entity's JSON body, as the client sent it.
         body: Value,
     },
-    /// Updates an entity. Each member of the patch replaces the stored member, and null restores its default.
-    /// The members in [`EntityKind::merged_members`] are merged instead.
+    /// Updates an entity. Each field of the patch replaces the stored field, and null restores its default.
+    /// The fields in [`EntityKind::merged_members`] are merged instead.
     Update {
         /// The kind of the entity.
         kind: EntityKind,
         /// The entity's id.
         id: String,
-        /// The members to replace.
+        /// The fields to replace.
         patch: Value,
         /// If set, the command is refused unless the entity has this revision.
         expected: Option<Revision>,
@@ -128,7 +128,7 @@ pub enum Op {
     },
     /// Updates the tenant's settings.
     UpdateSettings {
-        /// The members to replace.
+        /// The fields to replace.
         patch: Value,
         /// If set, the command is refused unless the settings have this revision.
         expected: Option<Revision>,

@@ -20,24 +20,24 @@ pub(crate) trait Authored: Stored + Record + bincode::Encode + Clone + PartialEq
     const ROWS_MAX: usize;
     /// True if two rows may not have the same name.
     const UNIQUE_NAME: bool;
-    /// Members that reads add and writes ignore, in addition to `id`, `revision` and the other common ones.
+    /// Fields that reads add and writes ignore, in addition to `id`, `revision` and the other common ones.
     const READ_ONLY: &'static [&'static str] = &[];
-    /// Object members that an update merges with the stored value, as a JSON Merge Patch (RFC 7396) does.
+    /// Object fields that an update merges with the stored value, as a JSON Merge Patch (RFC 7396) does.
     /// Each holds several independent limits, so a change of one must not erase the others.
     const MERGED: &'static [&'static str] = &[];
-    /// Pairs `(a, b)` of members: if `a` is unreadable, faults in `b` are not reported. `(a, a)` means that the items
+    /// Pairs `(a, b)` of fields: if `a` is unreadable, faults in `b` are not reported. `(a, a)` means that the items
     /// of the list `a` are checked only if all of them are readable.
     const DEPENDENT: &'static [(&'static str, &'static str)] = &[];
 
-    /// Returns a valid substitute for each required member, so that a body with unreadable members can be checked.
+    /// Returns a valid substitute for each required field, so that a body with unreadable fields can be checked.
     fn stand_in() -> Value {
         Value::map([("name", Value::text("-"))])
     }
 
-    /// Removes the stored members that a patch makes obsolete, before the two are merged.
+    /// Removes the stored fields that a patch makes obsolete, before the two are merged.
     fn forget(_stored: &mut Members, _patch: &Members) {}
 
-    /// Returns the members of `stored` with `patch` applied. `patch` must hold no read-only members.
+    /// Returns the fields of `stored` with `patch` applied. `patch` must hold no read-only fields.
     fn merge(stored: &Self, patch: &Members) -> Members {
         let Value::Map(stored) = stored.write() else { unreachable!("records write maps") };
         let mut merged = Arc::unwrap_or_clone(stored);
@@ -74,12 +74,12 @@ pub(crate) trait Authored: Stored + Record + bincode::Encode + Clone + PartialEq
         vec![Touched::Shared]
     }
 
-    /// Finds an entity by its authored `key` member, for kinds that have one.
+    /// Finds an entity by its authored `key` field, for kinds that have one.
     fn find_by_key<'t>(_tenant: &'t TenantCatalog, _key: &str) -> Option<&'t Arc<Entity<Self::Key, Self>>> {
         None
     }
 
-    /// Returns the computed members that a read adds to the entity's body.
+    /// Returns the computed fields that a read adds to the entity's body.
     fn computed_members(_row: &Entity<Self::Key, Self>, _tenant: &TenantCatalog) -> Vec<(&'static str, Value)> {
         Vec::new()
     }
@@ -110,7 +110,7 @@ pub(crate) struct Context<'a, T: Authored> {
     pub(crate) actor: &'a Actor,
     /// The stored row, for updates.
     pub(crate) before: Option<&'a Entity<T::Key, T>>,
-    /// True if a new entity comes with an id and every member, as in an export. It may be in a state that only later
+    /// True if a new entity comes with an id and every field, as in an export. It may be in a state that only later
     /// writes lead to, such as archived.
     pub(crate) is_exported: bool,
 }
@@ -176,11 +176,11 @@ pub(crate) fn resolve_all<T: Authored>(tenant: &TenantCatalog, member: &str, lis
 }
 
 /// Returns the entity that a stored reference names.
-pub(crate) fn thing_of<T: Authored>(tenant: &TenantCatalog, reference: &Ref) -> Option<EntityRef> {
+pub(crate) fn entity_ref_of<T: Authored>(tenant: &TenantCatalog, reference: &Ref) -> Option<EntityRef> {
     T::table(tenant).key_of(&reference.0).map(|key| EntityRef::new(T::KIND, key))
 }
 
 /// Returns true if a stored reference names an entity that is not among `deleted`.
 pub(crate) fn survives<T: Authored>(tenant: &TenantCatalog, reference: &Ref, deleted: &BTreeSet<EntityRef>) -> bool {
-    thing_of::<T>(tenant, reference).is_some_and(|entity| !deleted.contains(&entity))
+    entity_ref_of::<T>(tenant, reference).is_some_and(|entity| !deleted.contains(&entity))
 }

@@ -57,12 +57,12 @@ impl EntityKind {
         for_kind!(self, Body => Body::shape())
     }
 
-    /// Returns the object members that an update merges with the stored value, as a JSON Merge Patch (RFC 7396) does.
+    /// Returns the object fields that an update merges with the stored value, as a JSON Merge Patch (RFC 7396) does.
     pub fn merged_members(self) -> &'static [&'static str] {
         for_kind!(self, Body => Body::MERGED)
     }
 
-    /// Returns the names of the writable members of this kind.
+    /// Returns the names of the writable fields of this kind.
     pub fn authored_members(self) -> Vec<&'static str> {
         let read_only = for_kind!(self, Body => Body::READ_ONLY);
         let Shape::Object(declaration) = self.shape() else { unreachable!("entities are objects") };
@@ -169,7 +169,7 @@ impl TenantCatalog {
         Ok(page)
     }
 
-    /// Returns an entity as the API shows it, with system fields and computed members.
+    /// Returns an entity as the API shows it, with system fields and computed fields.
     pub(crate) fn show<T: Authored>(&self, row: &Entity<T::Key, T>) -> Value {
         let Value::Map(members) = row.body.write() else { unreachable!("records write maps") };
         let mut members = Arc::unwrap_or_clone(members);

@@ -44,7 +44,7 @@ pub fn terms_of(cap: &CapDefinition, span: Span) -> Terms {
 }
 
 /// Number of times that an offer's schedule is sampled in each time slice of a pacing timetable.
-const LOOKS_PER_SLICE: usize = 12;
+const SAMPLES_PER_SLICE: usize = 12;
 /// Longest period in which pacing follows an offer's weekdays and hours. Longer periods are sampled too coarsely.
 const HOURS_KNOWN_MS: i64 = 42 * DAY_MS;
 
@@ -67,8 +67,8 @@ pub fn timetable_of(
         // After a downtime, an account also spans the periods that were missed.
         Some(period) => Span { from: span.from.max(calendar.span_at(period, span.until.plus_ms(-1)).from), ..span },
         None => {
-            let began = pacer.map_or(now, |pacer| pacer.timetable().period.from.min(now));
-            let from = calendar.span_at(Period::Day, hours.from.max(began)).from;
+            let start = pacer.map_or(now, |pacer| pacer.timetable().period.from.min(now));
+            let from = calendar.span_at(Period::Day, hours.from.max(start)).from;
             Span { from, until: hours.until.max(from.plus_ms(1)) }
         }
     };
@@ -81,7 +81,7 @@ pub fn timetable_of(
     let (open, open_percent) =
         match hours.local == LocalHours::ALWAYS || period.until.since_ms(period.from) > HOURS_KNOWN_MS {
             true => (dates, vec![100; slices]),
-            false => look_at_hours(calendar, &hours, period, dates, slices),
+            false => sample_open_hours(calendar, &hours, period, dates, slices),
         };
 
     let learns = cap.pacing == Pacing::Value && matches!(cap.per, CapPer::Day | CapPer::Week);
@@ -89,22 +89,28 @@ pub fn timetable_of(
 }
 
 /// Samples an offer's scheduled hours, and returns [`Timetable::open`] and [`Timetable::open_percent`].
-fn look_at_hours(calendar: &Calendar, hours: &OpenHours, period: Span, dates: Span, slices: usize) -> (Span, Vec<u8>) {
-    let looks = slices * LOOKS_PER_SLICE;
-    let at = |look: usize| period.from.plus_ms(period.until.since_ms(period.from) * look as i64 / looks as i64);
-    let is_open = |look| {
-        let (weekday, minute) = calendar.wall_clock(at(look));
-        dates.contains(at(look)) && hours.local.include(weekday, minute)
+fn sample_open_hours(
+    calendar: &Calendar,
+    hours: &OpenHours,
+    period: Span,
+    dates: Span,
+    slices: usize,
+) -> (Span, Vec<u8>) {
+    let samples = slices * SAMPLES_PER_SLICE;
+    let at = |sample: usize| period.from.plus_ms(period.until.since_ms(period.from) * sample as i64 / samples as i64);
+    let is_open = |sample| {
+        let (weekday, minute) = calendar.wall_clock(at(sample));
+        dates.contains(at(sample)) && hours.local.include(weekday, minute)
     };
 
-    let open: Vec<bool> = (0..looks).map(is_open).collect();
+    let open: Vec<bool> = (0..samples).map(is_open).collect();
     let Some((first, last)) = open.iter().position(|open| *open).zip(open.iter().rposition(|open| *open)) else {
         return (Span { from: dates.from, until: dates.from }, vec![0; slices]);
     };
 
     let percent = |slice: usize| {
-        let within = (slice * LOOKS_PER_SLICE).max(first)..((slice + 1) * LOOKS_PER_SLICE).min(last + 1);
-        (100 * within.clone().filter(|look| open[*look]).count()).checked_div(within.len()).unwrap_or(0) as u8
+        let within = (slice * SAMPLES_PER_SLICE).max(first)..((slice + 1) * SAMPLES_PER_SLICE).min(last + 1);
+        (100 * within.clone().filter(|sample| open[*sample]).count()).checked_div(within.len()).unwrap_or(0) as u8
     };
     (Span { from: at(first), until: at(last + 1).min(dates.until) }, (0..slices).map(percent).collect())
 }

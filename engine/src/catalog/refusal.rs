@@ -18,12 +18,12 @@ pub enum Refusal {
     /// The tenant or entity does not exist (404).
     #[error("{0} not found")]
     NotFound(String),
-    /// The input is well formed, but clashes with what is stored: duplicates, lifecycle, dependents (409).
+    /// The input is well formed, but conflicts with what is stored: duplicates, lifecycle, dependents (409).
     #[error("conflict: {message}")]
     Conflict {
         /// The message of the first conflict.
         message: String,
-        /// All conflicts, each with a JSON pointer to the member that caused it, if any.
+        /// All conflicts, each with a JSON pointer to the field that caused it, if any.
         faults: Vec<Fault>,
     },
     /// The entity's revision differs from the revision that the caller expected (412).
@@ -58,7 +58,7 @@ impl Refusal {
         }
     }
 
-    /// Returns a conflict that concerns no particular member of the body.
+    /// Returns a conflict that concerns no particular field of the body.
     pub(crate) fn conflict(message: impl Into<String>) -> Self {
         let message = message.into();
         Refusal::Conflict { faults: vec![Fault { pointer: String::new(), message: message.clone() }], message }

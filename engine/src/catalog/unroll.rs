@@ -84,15 +84,17 @@ impl<'a> InForce<'a> {
 
     /// Checks the calls of `flows` for cycles and excessive depth. The error names the first failing flow. O(calls).
     pub(crate) fn check_calls(&self, flows: &[FlowKey]) -> Result<(), (FlowKey, UnrollError)> {
-        let mut fine = std::collections::BTreeMap::new();
-        flows.iter().try_for_each(|flow| self.check_below(&mut vec![*flow], &mut fine).map_err(|error| (*flow, error)))
+        let mut checked_depths = std::collections::BTreeMap::new();
+        flows.iter().try_for_each(|flow| {
+            self.check_below(&mut vec![*flow], &mut checked_depths).map_err(|error| (*flow, error))
+        })
     }
 
-    /// Checks the calls of the last flow in `path`. `fine` holds the call depth at which each flow passed the check.
+    /// Checks the calls of the last flow in `path`. `checked_depths` has the depth at which each flow passed.
     fn check_below(
         &self,
         path: &mut Vec<FlowKey>,
-        fine: &mut std::collections::BTreeMap<FlowKey, usize>,
+        checked_depths: &mut std::collections::BTreeMap<FlowKey, usize>,
     ) -> Result<(), UnrollError> {
         let Some(flow) = path.last().copied() else { return Ok(()) };
         let Some(config) = self.config(flow) else { return Err(UnrollError::Unknown(self.key_of(flow))) };
@@ -109,14 +111,14 @@ impl<'a> InForce<'a> {
             if path.len() > limits::FLOW_CALLS_DEPTH_MAX {
                 return Err(UnrollError::Deep(named(path)));
             }
-            if fine.get(&called).is_some_and(|depth| *depth >= path.len()) {
+            if checked_depths.get(&called).is_some_and(|depth| *depth >= path.len()) {
                 continue;
             }
 
             path.push(called);
-            self.check_below(path, fine)?;
+            self.check_below(path, checked_depths)?;
             path.pop();
-            fine.insert(called, path.len());
+            checked_depths.insert(called, path.len());
         }
 
         Ok(())

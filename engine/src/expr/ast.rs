@@ -215,8 +215,8 @@ impl Ast {
         fmt::from_fn(|out| self.write(id, CONDITIONAL, out)).to_string()
     }
 
-    /// Writes the node `id`, in parentheses if its precedence is below `least`.
-    fn write(&self, id: NodeId, least: u8, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// Writes the node `id`, in parentheses if its precedence is below `min`.
+    fn write(&self, id: NodeId, min: u8, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = &self.node(id).kind;
         let binds = match kind {
             NodeKind::Conditional(..) => CONDITIONAL,
@@ -224,7 +224,7 @@ impl Ast {
             _ => UNARY,
         };
 
-        if binds < least {
+        if binds < min {
             out.write_char('(')?;
         }
 
@@ -259,7 +259,7 @@ impl Ast {
             }
         }
 
-        if binds < least {
+        if binds < min {
             out.write_char(')')?;
         }
         Ok(())

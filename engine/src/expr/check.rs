@@ -172,7 +172,7 @@ impl Checker<'_> {
                 "a locale such as de or en-GB",
             );
         }
-        function.yields().unwrap_or_else(|| {
+        function.result_type().unwrap_or_else(|| {
             arguments.iter().map(|argument| self.known(*argument)).reduce(Type::join).unwrap_or(Type::Null)
         })
     }

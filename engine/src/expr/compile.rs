@@ -110,29 +110,29 @@ pub(super) enum Folding {
 }
 
 pub(super) fn compile_with(ast: &Ast, resolver: &mut dyn Resolver, folding: Folding) -> Program {
-    let mut parts = Vec::with_capacity(ast.nodes().len());
+    let mut node_values = Vec::with_capacity(ast.nodes().len());
     for node in ast.nodes() {
-        let part = match &node.kind {
-            NodeKind::Literal(value) => Part::Known(value.clone()),
+        let node_value = match &node.kind {
+            NodeKind::Literal(value) => NodeValue::Known(value.clone()),
             NodeKind::Name(name) => match resolver.resolve(name) {
-                Source::Constant(value) => Part::Known(value),
-                Source::Fact(slot) => Part::Read(Instruction::Fact(slot)),
-                Source::Offer(field) => Part::Read(Instruction::Offer(field)),
+                Source::Constant(value) => NodeValue::Known(value),
+                Source::Fact(slot) => NodeValue::Read(Instruction::Fact(slot)),
+                Source::Offer(field) => NodeValue::Read(Instruction::Offer(field)),
             },
             operation => match folding {
-                Folding::On => fold(operation, &parts).map_or(Part::Computed, Part::Known),
-                Folding::Off => Part::Computed,
+                Folding::On => fold(operation, &node_values).map_or(NodeValue::Computed, NodeValue::Known),
+                Folding::Off => NodeValue::Computed,
             },
         };
-        parts.push(part);
+        node_values.push(node_value);
     }
-    let mut emitter = Emitter { ast, parts, code: Vec::new(), constants: Vec::new() };
+    let mut emitter = Emitter { ast, node_values, code: Vec::new(), constants: Vec::new() };
     emitter.emit(ast.root());
     emitter.finish()
 }
 
 /// The information that the compiler has about the value of one node of the syntax tree.
-enum Part {
+enum NodeValue {
     /// The value is a constant.
     Known(Value),
     /// The value comes from a single read of a fact or an offer field.
@@ -142,10 +142,10 @@ enum Part {
 }
 
 /// Returns the value of an operation, if its constant operands determine it.
-fn fold(operation: &NodeKind, parts: &[Part]) -> Option<Value> {
-    let known = |id: NodeId| match &parts[id.index()] {
-        Part::Known(value) => Some(value),
-        Part::Read(_) | Part::Computed => None,
+fn fold(operation: &NodeKind, node_values: &[NodeValue]) -> Option<Value> {
+    let known = |id: NodeId| match &node_values[id.index()] {
+        NodeValue::Known(value) => Some(value),
+        NodeValue::Read(_) | NodeValue::Computed => None,
     };
     let all = |ids: &[NodeId]| ids.iter().map(|id| known(*id).map(Cow::Borrowed)).collect::<Option<Vec<_>>>();
     match operation {
@@ -202,20 +202,20 @@ fn absorb(operator: BinaryOperator, operand: &Value) -> Option<Value> {
 
 struct Emitter<'a> {
     ast: &'a Ast,
-    parts: Vec<Part>,
+    node_values: Vec<NodeValue>,
     code: Vec<Instruction>,
     constants: Vec<Value>,
 }
 
 impl Emitter<'_> {
     fn emit(&mut self, id: NodeId) {
-        match &self.parts[id.index()] {
-            Part::Known(value) => {
+        match &self.node_values[id.index()] {
+            NodeValue::Known(value) => {
                 let value = value.clone();
                 self.emit_constant(value);
             }
-            Part::Read(instruction) => self.code.push(*instruction),
-            Part::Computed => self.emit_operation(id),
+            NodeValue::Read(instruction) => self.code.push(*instruction),
+            NodeValue::Computed => self.emit_operation(id),
         }
     }
 
@@ -278,7 +278,7 @@ impl Emitter<'_> {
     }
 
     fn emit_conditional(&mut self, condition: NodeId, then: NodeId, otherwise: NodeId) {
-        if let Part::Known(value) = &self.parts[condition.index()] {
+        if let NodeValue::Known(value) = &self.node_values[condition.index()] {
             let taken = if *value == Value::Bool(true) { then } else { otherwise };
             return self.emit(taken);
         }

@@ -122,7 +122,7 @@ impl Function {
     }
 
     /// Returns the type of the result, which may also be null. `None` for `coalesce`, which has its arguments' type.
-    pub(super) fn yields(self) -> Option<Type> {
+    pub(super) fn result_type(self) -> Option<Type> {
         let (_, _, result) = self.signature();
         result
     }

@@ -59,11 +59,11 @@ impl<'t, 's> Parser<'t, 's> {
         })
     }
 
-    /// Parses operands joined by operators whose precedence is at least `least`.
-    fn operation(&mut self, least: u8) -> Parsed {
+    /// Parses operands joined by operators whose precedence is at least `min`.
+    fn operation(&mut self, min: u8) -> Parsed {
         let mut left = self.operand()?;
         while let Some(&Lexeme { token: Token::Binary(operator), position, .. }) = self.lexemes.first()
-            && operator.precedence() >= least
+            && operator.precedence() >= min
         {
             self.advance();
             let right = self.operation(operator.precedence() + 1)?;
@@ -215,9 +215,9 @@ fn unexpected(lexeme: &Lexeme<'_>) -> SourceError {
 fn describe(arity: &RangeInclusive<usize>) -> String {
     let plural = |count: usize| if count == 1 { "argument" } else { "arguments" };
     match (*arity.start(), *arity.end()) {
-        (least, most) if least == most => format!("{least} {}", plural(least)),
-        (least, usize::MAX) => format!("at least {least} {}", plural(least)),
-        (least, most) => format!("{least} to {most} arguments"),
+        (min, max) if min == max => format!("{min} {}", plural(min)),
+        (min, usize::MAX) => format!("at least {min} {}", plural(min)),
+        (min, max) => format!("{min} to {max} arguments"),
     }
 }
 

@@ -275,7 +275,7 @@ mod tests {
     #[test]
     fn only_small_classes_ignore_case() {
         for small in [r"(?i)^[\w.-]+@[^@]+\.(de|com)$", r"(?i)\p{Greek}+.\w\S", r"\p{L}\p{L}\p{L}"] {
-            assert!(!Pattern::new(small).is_err_and(|why| why.contains("ignore case")), "{small}");
+            assert!(!Pattern::new(small).is_err_and(|reason| reason.contains("ignore case")), "{small}");
         }
         for large in [r"(?i)\p{L}\p{L}\p{L}", r"a(?i:[\s\S])", r"(?i)[a[^b]]", r"(?i)[a-\x{60000}]", r"(?i)\PL"] {
             assert!(Pattern::new(large).unwrap_err().contains("ignore case"), "{large}");

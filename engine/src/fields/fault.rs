@@ -37,7 +37,7 @@ pub struct Faults {
 
 /// The maximum number of faults reported for one input.
 pub const MAX_FAULTS: usize = 100;
-/// The maximum number of characters of a member's name in a pointer. It keeps errors for huge names small.
+/// The maximum number of characters of a field's name in a pointer. It keeps errors for huge names small.
 const STEP_CHARS_MAX: usize = 256;
 
 impl Faults {
@@ -74,12 +74,12 @@ impl Faults {
         }
     }
 
-    /// Adds a fault at member `name` of the current position.
+    /// Adds a fault at field `name` of the current position.
     pub fn add_at(&mut self, name: &str, message: impl Into<String>) {
         self.within(name, |faults| faults.add(message));
     }
 
-    /// Adds a fault at member `name`, and builds its costly message only if the fault is kept.
+    /// Adds a fault at field `name`, and builds its costly message only if the fault is kept.
     pub fn add_at_with(&mut self, name: &str, message: impl FnOnce() -> String) {
         if !self.is_full() {
             self.add_at(name, message());
@@ -106,12 +106,12 @@ impl Faults {
         }
     }
 
-    /// Like [`Faults::each`], for the list in member `name`.
+    /// Like [`Faults::each`], for the list in field `name`.
     pub fn each_in<T>(&mut self, name: &str, items: impl IntoIterator<Item = T>, check: impl FnMut(T, &mut Self)) {
         self.within(name, |faults| faults.each(items, check));
     }
 
-    /// Runs `read` with the position moved to the member or list index `name`.
+    /// Runs `read` with the position moved to the field or list index `name`.
     pub fn within<T>(&mut self, name: &str, read: impl FnOnce(&mut Self) -> T) -> T {
         let length = self.path.len();
         self.descend(name);

@@ -1,7 +1,7 @@
 //! Records: structs that are read from a [`Value`], written to one and described by a single declaration.
 //!
 //! `record!` declares each field once, with its type, wire name and default. The reader that it generates collects
-//! *all* faults with their JSON pointers, including unknown members. `choice!` does the same for enums of words, and
+//! *all* faults with their JSON pointers, including unknown fields. `choice!` does the same for enums of words, and
 //! `bounded!` for whole numbers in a range.
 
 use std::collections::BTreeMap;
@@ -22,16 +22,16 @@ pub trait Field: Sized {
     fn shape() -> Shape;
 }
 
-/// A [`Field`] that is an object with named members.
+/// A [`Field`] that is an object with named fields.
 pub trait Record: Field {
-    /// Wire names of all members, in declaration order.
+    /// Wire names of all fields, in declaration order.
     const MEMBERS: &'static [&'static str];
 
-    /// Returns the record's name, documentation and members.
+    /// Returns the record's name, documentation and fields.
     fn declaration() -> Declaration;
 }
 
-/// Reads the `value` of member `name`. If it is absent or null, returns `default`, or adds a fault if there is no default.
+/// Reads the `value` of field `name`. If it is absent or null, returns `default`, or adds a fault if there is no default.
 pub fn read_member<T: Field>(
     value: Option<&Value>,
     name: &str,
@@ -48,7 +48,7 @@ pub fn read_member<T: Field>(
     }
 }
 
-/// Returns the value of each name in `known`, and adds a fault for each other member.
+/// Returns the value of each name in `known`, and adds a fault for each other field.
 pub fn known_members<'a, const N: usize>(
     members: &'a Members,
     known: &[&str; N],
@@ -72,7 +72,7 @@ fn wrong_kind<T>(expected: &str, value: &Value, faults: &mut Faults) -> Option<T
 
 /// Declares a record, one field per row: `pub name: Type => "wireName" [= default] [; limit]...,`.
 ///
-/// A member without a default is required. `Value as Config` keeps a member as written and describes it by
+/// A field without a default is required. `Value as Config` keeps a field as written and describes it by
 /// `Config::payload()`. Doc comments become descriptions in the OpenAPI document, so write them for API users.
 #[macro_export]
 macro_rules! record {
@@ -141,7 +141,7 @@ macro_rules! record {
 }
 pub(crate) use record;
 
-/// Implements `Default` for records by reading `{}`, which gives every member its default.
+/// Implements `Default` for records by reading `{}`, which gives every field its default.
 macro_rules! default_is_empty {
     ($($ty:ty),+) => {$(
         impl Default for $ty {
@@ -278,11 +278,11 @@ macro_rules! integer {
     ($($ty:ty),+) => {$(
         impl Field for $ty {
             fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
-                let least = <$ty>::MIN as f64;
-                let most = (<$ty>::MAX as f64).min(MAX_SAFE_INTEGER);
+                let min = <$ty>::MIN as f64;
+                let max = (<$ty>::MAX as f64).min(MAX_SAFE_INTEGER);
                 match value.as_number() {
-                    Some(number) if number.fract() == 0.0 && number >= least && number <= most => Some(number as $ty),
-                    Some(_) => { faults.add(format!("must be a whole number from {least} to {most}")); None }
+                    Some(number) if number.fract() == 0.0 && number >= min && number <= max => Some(number as $ty),
+                    Some(_) => { faults.add(format!("must be a whole number from {min} to {max}")); None }
                     None => wrong_kind("a whole number", value, faults),
                 }
             }

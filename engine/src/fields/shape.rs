@@ -31,13 +31,13 @@ pub enum Shape {
     Words(Vec<&'static str>),
     /// A list whose items have this shape.
     List(Box<Shape>),
-    /// An object with arbitrary member names, whose values have this shape.
+    /// An object with arbitrary field names, whose values have this shape.
     Map(Box<Shape>),
     /// A value of this shape, or null.
     Nullable(Box<Shape>),
     /// A value of any one of these shapes.
     Either(Vec<Shape>),
-    /// An object whose members are declared.
+    /// An object whose fields are declared.
     Object(Declaration),
 }
 
@@ -61,35 +61,35 @@ impl Shape {
     }
 }
 
-/// The name, documentation and members of a record type.
+/// The name, documentation and fields of a record type.
 #[derive(Clone, Copy, Debug)]
 pub struct Declaration {
     /// Module and name of the type.
     pub path: &'static str,
     /// The type's doc attributes, as source text.
     pub docs: &'static str,
-    /// Returns the members. This is a function because records can be recursive.
+    /// Returns the fields. This is a function because records can be recursive.
     pub members: fn() -> Vec<Member>,
 }
 
-/// A member of a record type.
+/// A field of a record type.
 #[derive(Clone, Debug)]
 pub struct Member {
-    /// The member's name in JSON.
+    /// The field's name in JSON.
     pub name: &'static str,
-    /// The member's doc attributes, as source text.
+    /// The field's doc attributes, as source text.
     pub docs: &'static str,
-    /// The shape of the member's value.
+    /// The shape of the field's value.
     pub shape: Shape,
-    /// The value used if the member is absent; `None`: the member is required.
+    /// The value used if the field is absent; `None`: the field is required.
     pub default: Option<Value>,
-    /// For a member that is kept as raw JSON, the structure that the catalog validates it against.
+    /// For a field that is kept as raw JSON, the structure that the catalog validates it against.
     pub payload: Option<Payload>,
-    /// Further limits on the member's value.
+    /// Further limits on the field's value.
     pub limits: Vec<Limit>,
 }
 
-/// A limit that a member's type does not express. It only describes: the catalog's validation enforces it.
+/// A limit that a field's type does not express. It only describes: the catalog's validation enforces it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Limit {
     /// The number, or each number of the list, is from the first bound to the second.
@@ -100,25 +100,25 @@ pub enum Limit {
     Items(usize, usize),
     /// The text is a key: 1 to 64 letters, digits, `-` or `_`.
     Key,
-    /// The member may be omitted, but null does not select its default.
+    /// The field may be omitted, but null does not select its default.
     NotNull,
-    /// At least one of the record's members with this limit must be given.
+    /// At least one of the record's fields with this limit must be given.
     Alternative,
 }
 
 impl Member {
-    /// Returns an undocumented member without a default.
+    /// Returns an undocumented field without a default.
     pub const fn required(name: &'static str, shape: Shape) -> Member {
         Member { name, docs: "", shape, default: None, payload: None, limits: Vec::new() }
     }
 }
 
-/// The expected structure of a member that is kept as raw JSON and validated later by the catalog.
+/// The expected structure of a field that is kept as raw JSON and validated later by the catalog.
 #[derive(Clone, Debug)]
 pub enum Payload {
     /// A config whose fields depend on a type word in the same record.
     Tagged {
-        /// Name of the member that holds the type word.
+        /// Name of the field that holds the type word.
         tag: &'static str,
         /// The possible types, each with the shape of its config.
         variants: Vec<Variant>,
@@ -136,6 +136,6 @@ pub struct Variant {
     pub docs: &'static str,
     /// The shapes that the config may have. Most types have one.
     pub forms: Vec<Shape>,
-    /// A limit that this type puts on another member of the record, with that member's name.
+    /// A limit that this type puts on another field of the record, with that field's name.
     pub narrows: Option<(&'static str, Limit)>,
 }

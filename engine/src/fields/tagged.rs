@@ -1,8 +1,8 @@
-//! Tagged configs: a `config` member whose fields depend on a type word beside it, as in rules and flow nodes.
+//! Tagged configs: a `config` field whose fields depend on a type word beside it, as in rules and flow nodes.
 
 /// Declares the types of a tagged config, one row each: `Variant(Config) => "word",`.
 ///
-/// The first enum gets the type words, and names the member that holds them. The second enum gets the typed configs,
+/// The first enum gets the type words, and names the field that holds them. The second enum gets the typed configs,
 /// with their reader, writer and schema. A row's doc comment describes the type in the OpenAPI document.
 ///
 /// A row that ends in `or Variant(Config) if test` has a second form, which is read if `test(config)` is true.

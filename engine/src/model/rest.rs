@@ -1,5 +1,5 @@
 //! The remainder of a body after its unreadable parts are removed. The remainder can still be validated, so one bad
-//! member or list item does not hide other faults.
+//! field or list item does not hide other faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,19 +8,19 @@ use crate::fields::fault::{Fault, Faults};
 use crate::fields::record::Field;
 use crate::value::{Members, Value};
 
-/// The members of a request body that remain after its unreadable parts are removed.
+/// The fields of a request body that remain after its unreadable parts are removed.
 #[derive(Debug)]
 pub struct Rest {
     members: Members,
-    /// Members for which no more faults are reported, because an earlier fault may have caused them.
+    /// Fields for which no more faults are reported, because an earlier fault may have caused them.
     suspect: BTreeSet<String>,
     /// For each list that lost items, the original indexes of the remaining items.
     kept: BTreeMap<String, Vec<usize>>,
 }
 
 impl Rest {
-    /// Removes the parts of `members` that have `faults`: a single list item if possible, otherwise the whole member. A
-    /// list for which `is_whole` is true is always removed whole. O(members + faults).
+    /// Removes the parts of `members` that have `faults`: a single list item if possible, otherwise the whole field. A
+    /// list for which `is_whole` is true is always removed whole. O(fields + faults).
     pub fn of(members: &Members, faults: &[Fault], is_whole: fn(&str) -> bool) -> Rest {
         let mut rest = Rest { members: members.clone(), suspect: BTreeSet::new(), kept: BTreeMap::new() };
         let mut bad_items: BTreeMap<&str, BTreeSet<usize>> = BTreeMap::new();
@@ -62,7 +62,7 @@ impl Rest {
         self.suspect.insert(member.to_owned());
     }
 
-    /// Reads the remainder as a `T`, taking missing members from `stand_in`.
+    /// Reads the remainder as a `T`, taking missing fields from `stand_in`.
     pub fn read<T: Field>(&self, stand_in: &Members) -> Option<T> {
         let mut members = self.members.clone();
         for (name, value) in stand_in {
@@ -87,7 +87,7 @@ impl Rest {
     }
 }
 
-/// Returns the top-level member that a fault points into, and the item's index if that member is a list.
+/// Returns the top-level field that a fault points into, and the item's index if that field is a list.
 pub(crate) fn place_of(fault: &Fault) -> (&str, Option<usize>) {
     let mut steps = fault.pointer.split('/').skip(1);
     (steps.next().unwrap_or(""), steps.next().and_then(|step| step.parse().ok()))

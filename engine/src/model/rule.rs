@@ -235,7 +235,7 @@ record! {
 }
 
 record! {
-    /// One condition of an `any_condition` rule. Its members mean the same as in an `attribute_condition` rule.
+    /// One condition of an `any_condition` rule. Its fields mean the same as in an `attribute_condition` rule.
     pub struct AttributeTest {
         /// The attribute to test, such as `age` or `context.device`.
         pub attribute: String => "attribute",

@@ -71,7 +71,7 @@ pub async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
 pub async fn create_key(ctx: Arc<RequestContext>) -> HandlerResult {
     let tenant = TenantId::new(ctx.param("tenant"));
     let now = ctx.handle().time()?;
-    let is_administered = authored(&ctx, &tenant)?.api_keys().any(|key| key.lets_an_admin_in(now));
+    let is_administered = authored(&ctx, &tenant)?.api_keys().any(|key| key.grants_admin_access(now));
     create_for(&ctx, &tenant, if is_administered { &[Role::Operator, Role::Monitor] } else { Role::ALL }).await
 }
 

@@ -293,7 +293,7 @@ impl Runner<'_> {
 
     /// Runs a set's changes for `publisher`, if the set may be published and has the effect that it had when it was saved.
     fn publish(&self, set: ChangeSet, publisher: &Signature) -> Result<Outcome, Refusal> {
-        let is_approved = set.approval.as_ref().is_some_and(|approval| self.still_holds(approval));
+        let is_approved = set.approval.as_ref().is_some_and(|approval| self.is_still_valid(approval));
         if self.current().settings().require_approval && !is_approved {
             let reason = if set.approval.is_some() {
                 ", because its approver's key was revoked, rotated or has expired"
@@ -305,7 +305,7 @@ impl Runner<'_> {
             )));
         }
 
-        if !self.still_holds(publisher) {
+        if !self.is_still_valid(publisher) {
             return Err(Refusal::Forbidden(
                 "the API key that scheduled the change set was revoked, rotated or has expired; \
                  publish or schedule the set again with a valid key"
@@ -314,7 +314,7 @@ impl Runner<'_> {
         }
         set.authors.iter().try_for_each(|author| self.catalog.check_key(author))?;
 
-        // Without an approval, nobody has said that an admin's draft is ready.
+        // Without an approval, nobody has confirmed that an admin's draft is ready.
         let admin = set.has_only_admins() && (is_approved || publisher.actor.admin);
         let actor = Actor { admin, ..publisher.actor.clone() };
         let run = self.as_actor(&actor).run_saved(self.current(), &set)?;
@@ -324,7 +324,7 @@ impl Runner<'_> {
     }
 
     /// Returns false if the key of an action was revoked or rotated since, or has expired. A rotation answers a theft.
-    fn still_holds(&self, Signature { actor, at }: &Signature) -> bool {
+    fn is_still_valid(&self, Signature { actor, at }: &Signature) -> bool {
         actor.key.as_ref().is_none_or(|(home, id)| {
             let key = self.catalog.tenant(home).and_then(|tenant| tenant.api_key(id));
             key.is_some_and(|key| key.secret.created_at <= *at && self.stamp.at < key.secret.until)

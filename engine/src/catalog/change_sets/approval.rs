@@ -23,7 +23,7 @@ impl TenantCatalog {
     }
 
     /// Returns the operation to apply for a direct write. If the tenant requires approval, an update is cut down to the
-    /// members that need none.
+    /// fields that need none.
     ///
     /// # Errors
     /// [`Refusal::Forbidden`] if the write needs an approved change set.
@@ -68,7 +68,7 @@ impl TenantCatalog {
     }
 }
 
-/// Returns the exempt members of `patch`; `None` if it has none, or if another member differs from its `stored` value.
+/// Returns the exempt fields of `patch`; `None` if it has none, or if another field differs from its `stored` value.
 fn exempt_part(patch: &Value, stored: &Value, is_exempt: impl Fn(&str, &Value) -> bool) -> Option<Value> {
     let stored = stored.as_map()?;
     let members = patch.as_map()?.iter();

@@ -20,7 +20,7 @@ record! {
         pub kind: String => "kind",
         /// Id or name of the entity. Omit it for a new entity, or choose the new id and set `create`.
         pub id: Option<String> => "id" = None,
-        /// The members to change, or the whole body of a new entity.
+        /// The fields to change, or the whole body of a new entity.
         pub set: Value => "set" = Value::Null,
         /// Creates the entity under the given `id`.
         pub create: bool => "create" = false,

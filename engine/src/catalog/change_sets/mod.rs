@@ -77,9 +77,9 @@ pub struct Write {
     pub subject: Subject,
     /// The entity's name; after the change, unless it is deleted.
     pub name: String,
-    /// The old values of the members that change; null for a new entity.
+    /// The old values of the fields that change; null for a new entity.
     pub before: Value,
-    /// The new values of the members that change; null for a deleted entity.
+    /// The new values of the fields that change; null for a deleted entity.
     pub after: Value,
     /// For an existing offer, the keys of the caps that start counting at 0.
     pub new_caps: Vec<String>,
@@ -89,7 +89,7 @@ pub struct Write {
     base: Option<Revision>,
     /// For an offer, a hash of the revisions of its creatives and rules before the change.
     dependents: Digest,
-    /// A hash of the entity after the change, without the members that a revert leaves alone.
+    /// A hash of the entity after the change, without the fields that a revert leaves alone.
     result: Digest,
 }
 

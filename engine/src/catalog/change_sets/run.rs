@@ -21,9 +21,9 @@ use crate::limits::{CHANGE_SET_WORK_BYTES, FLOW_PUBLICATION_WORK_BYTES, WRITE_WO
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// The members that [`State`] adds to a flow: the number of its newest version, and that version's content.
+/// The fields that [`State`] adds to a flow: the number of its newest version, and that version's content.
 pub(super) const FLOW_VERSION: [&str; 2] = ["publishedVersion", "publishedConfig"];
-/// The members that may change after a publication without being a conflict for its revert.
+/// The fields that may change after a publication without being a conflict for its revert.
 const UNCOMPARED: [&str; 5] =
     ["emergencyExcluded", "trustClaimedIds", "tokenVersion", "requireApproval", FLOW_VERSION[0]];
 
@@ -54,7 +54,7 @@ impl State {
         state
     }
 
-    /// Returns a hash of the members that a revert compares.
+    /// Returns a hash of the fields that a revert compares.
     pub(super) fn digest(&self) -> Digest {
         let members = self.members.as_map().into_iter().flatten();
         digest(&members.filter(|(name, _)| !UNCOMPARED.contains(&&***name)).collect::<Vec<_>>())
@@ -93,7 +93,7 @@ pub(super) struct Failure {
     index: usize,
     /// The words that name the change's subject.
     subject: String,
-    /// The member of the change that the refusal's pointers start from.
+    /// The field of the change that the refusal's pointers start from.
     member: &'static str,
     pub(super) refusal: Refusal,
 }
@@ -127,11 +127,11 @@ impl Runner<'_> {
             let base = State::of(before, &subject);
             let member = if change.set.is_null() { "" } else { "/set" };
             let new_name = change.set.as_map().and_then(|body| body.get("name")?.as_text()).filter(|_| change.create);
-            let words = match (&subject, new_name) {
+            let description = match (&subject, new_name) {
                 (Subject::Entity(kind, _), Some(name)) => format!("the new {} {:?}", kind.noun(), shown(name)),
                 _ => subject.describe(&base.name),
             };
-            let fail = |member, refusal| Failure { index, subject: words.clone(), member, refusal };
+            let fail = |member, refusal| Failure { index, subject: description.clone(), member, refusal };
 
             let revision = base.revision.map(|revision| revision.0).filter(|_| !change.create);
             if change.revision.is_some() && change.revision != revision {
@@ -273,7 +273,7 @@ impl Write {
 }
 
 impl Failure {
-    /// Returns the refusal of a request that has the changes in its member `changes`.
+    /// Returns the refusal of a request that has the changes in its field `changes`.
     pub(super) fn in_request(self) -> Refusal {
         let Failure { index, subject, member, refusal } = self;
         let locate = |faults: Vec<Fault>| {

@@ -100,7 +100,7 @@ impl Write {
         Write { subject: Subject::Entity(*kind, id), ..self.clone() }
     }
 
-    /// Returns the changes that give the updated members their old values.
+    /// Returns the changes that give the updated fields their old values.
     fn restore(&self, before: &Members, after: &Members) -> Result<Vec<Change>, Refusal> {
         let kind = if let Subject::Entity(kind, _) = self.subject { Some(kind) } else { None };
         if kind == Some(EntityKind::Metric) && before.contains_key("generation") {

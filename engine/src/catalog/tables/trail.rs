@@ -20,7 +20,7 @@ choice! {
     pub enum Action {
         /// The subject was created.
         Create => "create",
-        /// Members of the subject were replaced.
+        /// Fields of the subject were replaced.
         Update => "update",
         /// The subject was deleted.
         Delete => "delete",
@@ -55,9 +55,9 @@ pub struct TrailEntry {
     pub id: String,
     /// The kind and id of each other entity that the same command changed. Long lists are truncated.
     pub also: Vec<(EntityKind, String)>,
-    /// The old values of the members that changed.
+    /// The old values of the fields that changed.
     pub before: Value,
-    /// The new values of the members that changed.
+    /// The new values of the fields that changed.
     pub after: Value,
     /// The hash of the previous entry. All zeros for the first entry.
     pub previous: [u8; 32],

@@ -111,7 +111,7 @@ const IDS: [&str; 20] = [
     "new",
 ];
 
-/// A write with mostly known members and arbitrary values.
+/// A write with mostly known fields and arbitrary values.
 fn any_op() -> impl Strategy<Value = Op> {
     let kind = prop::sample::select(EntityKind::ALL.to_vec());
     let body = kind.prop_flat_map(|kind| {
@@ -137,7 +137,7 @@ fn any_op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// Patches of one plausible member each, so that many are accepted.
+/// Patches of one plausible field each, so that many are accepted.
 fn plausible_op() -> impl Strategy<Value = Op> {
     let patches = vec![
         (EntityKind::Offer, "o1", r#"{"tags":["x","b"],"subCategoryId":"sub_house"}"#),

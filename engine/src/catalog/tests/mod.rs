@@ -101,7 +101,7 @@ impl Fixture {
         self.apply(Op::Delete { kind, id: id.to_owned(), force, has_history: false })
     }
 
-    /// A member of the object as reads show it.
+    /// A field of the object as reads show it.
     pub(super) fn member(&self, kind: EntityKind, id: &str, name: &str) -> Value {
         let shown = self.tenant().get(kind, id).unwrap();
         shown.as_map().unwrap().get(name).cloned().unwrap()

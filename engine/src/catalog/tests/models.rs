@@ -342,7 +342,7 @@ fn what_an_uplift_model_counted_by_never_changes() {
     }
     let refusal = fixture.update(EntityKind::Model, "m", r#"{"modelType":"uplift","config":{}}"#).unwrap_err();
     assert_eq!(summary(&refusal), ("conflict", vec!["/config".into()]), "what says a P never says none");
-    // A fault is told as one.
+    // A fault is reported as one.
     let refusal = fixture.update(EntityKind::Model, "u", &config(r#","learner":"z""#)).unwrap_err();
     assert_eq!(summary(&refusal), ("invalid", vec!["/config/learner".into()]));
 }

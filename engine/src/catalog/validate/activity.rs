@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::catalog::entity::{Authored, Context, Findings, resolve, thing_of};
+use crate::catalog::entity::{Authored, Context, Findings, entity_ref_of, resolve};
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::refusal::shown;
 use crate::catalog::slug::slug;
@@ -70,9 +70,9 @@ impl Authored for Activity {
     fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
         let flow = self.decision_flow_key.as_deref().and_then(|key| tenant.flow_by_key(key));
         [
-            thing_of::<Collection>(tenant, &self.collection_id),
-            thing_of::<Placement>(tenant, &self.placement_id),
-            thing_of::<Offer>(tenant, &self.fallback_offer_id),
+            entity_ref_of::<Collection>(tenant, &self.collection_id),
+            entity_ref_of::<Placement>(tenant, &self.placement_id),
+            entity_ref_of::<Offer>(tenant, &self.fallback_offer_id),
             flow.map(|row| EntityRef::new(EntityKind::Flow, row.key)),
         ]
         .into_iter()

@@ -65,9 +65,10 @@ impl Authored for AlgorithmModel {
         let key = self.key.get_or_insert_with(|| slug(&self.name, '-')).clone();
         text::check_key("key", &key, faults);
 
-        // What stands was checked when it was written.
-        let stands = |row: &Entity<_, Self>| row.body.model_type == self.model_type && row.body.config == self.config;
-        let is_new = !context.before.is_some_and(stands);
+        // An unchanged config was checked when it was written.
+        let is_unchanged =
+            |row: &Entity<_, Self>| row.body.model_type == self.model_type && row.body.config == self.config;
+        let is_new = !context.before.is_some_and(is_unchanged);
         faults.within("config", |faults| {
             let Some(mut config) = ModelConfig::read(self.model_type, &self.config, faults).filter(|_| is_new) else {
                 return;
@@ -106,21 +107,21 @@ impl Authored for AlgorithmModel {
         if let Some(objective) = other_objective(tenant, self)
             && let Some(user) = users(tenant, &key, propensity_models).next()
         {
-            let why = format!(
+            let reason = format!(
                 "{user} and needs a probability, but the objective {objective} does not produce one; \
                  create a separate model"
             );
-            findings.conflicts.add_at("config", why);
+            findings.conflicts.add_at("config", reason);
         } else if context
             .before
             .is_some_and(|row| other_objective(tenant, &row.body).is_some() != other_objective(tenant, self).is_some())
             && let Some(user) = users(tenant, &key, named_by).next()
         {
-            let why = format!(
+            let reason = format!(
                 "{user}, so the model cannot switch between predicting a probability and predicting another value; \
                  create another model"
             );
-            findings.conflicts.add_at("config", why);
+            findings.conflicts.add_at("config", reason);
         }
 
         let learned_by = |body: &Self| match body.typed() {
@@ -131,10 +132,10 @@ impl Authored for AlgorithmModel {
         if let (Some(before), Some(_)) = (context.before, self.typed())
             && learned_by(&before.body) != learned_by(self)
         {
-            let why = "the features and outcome of an uplift or online_learner model cannot be changed, and no model \
-                       can change to or from those types, because the learned data would no longer apply; create \
-                       another model";
-            findings.conflicts.add_at("config", why);
+            let reason = "the features and outcome of an uplift or online_learner model cannot be changed, and no \
+                          model can change to or from those types, because the learned data would no longer apply; \
+                          create another model";
+            findings.conflicts.add_at("config", reason);
         }
     }
 
@@ -458,13 +459,13 @@ fn check_features(tenant: &TenantCatalog, features: &[StratumFeature], faults: &
         check_bins(&bins, faults);
     });
     let strata = strata(features);
-    let most = limits::MODEL_STRATA_MAX;
-    if strata > most {
+    let max = limits::MODEL_STRATA_MAX;
+    if strata > max {
         faults.add_at(
             "features",
             format!(
                 "split customers into {strata} groups (the product of bins + 1 over all features), but the limit is \
-                 {most}; use fewer features or bins"
+                 {max}; use fewer features or bins"
             ),
         );
     }
@@ -554,8 +555,8 @@ impl<'a> Bin<'a> {
     /// Creates a bin. A bin with values but without bounds has an empty numeric range.
     fn new(from: Option<f64>, to: Option<f64>, values: &'a [Value]) -> Self {
         let is_range = from.is_some() || to.is_some();
-        let (least, most) = if is_range { (f64::NEG_INFINITY, f64::INFINITY) } else { (0.0, 0.0) };
-        Bin { from: from.unwrap_or(least), to: to.unwrap_or(most), values }
+        let (min, max) = if is_range { (f64::NEG_INFINITY, f64::INFINITY) } else { (0.0, 0.0) };
+        Bin { from: from.unwrap_or(min), to: to.unwrap_or(max), values }
     }
 
     fn holds(&self, value: &Value) -> bool {

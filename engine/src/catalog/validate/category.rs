@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::catalog::entity::{Authored, Context, Findings, resolve, thing_of};
+use crate::catalog::entity::{Authored, Context, Findings, entity_ref_of, resolve};
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::refusal::{Touched, shown};
 use crate::catalog::tables::index::EntityRef;
@@ -77,8 +77,8 @@ impl Authored for SubCategory {
 
         let category = resolve::<Category>(tenant, "categoryId", &mut self.category_id, &mut findings.faults);
         let Some(category) = category else { return };
-        let namesake = tenant.index.sub_category_names.get(&(category, self.name.clone()));
-        if namesake.is_some_and(|key| Some(*key) != context.key()) {
+        let same_name = tenant.index.sub_category_names.get(&(category, self.name.clone()));
+        if same_name.is_some_and(|key| Some(*key) != context.key()) {
             let message = format!(
                 "another sub-category of the category is named {:?}; choose a different name",
                 shown(&self.name)
@@ -99,7 +99,7 @@ impl Authored for SubCategory {
     }
 
     fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
-        thing_of::<Category>(tenant, &self.category_id).into_iter().collect()
+        entity_ref_of::<Category>(tenant, &self.category_id).into_iter().collect()
     }
 
     fn reindex(tenant: &mut TenantCatalog, key: SubCategoryKey, before: Option<&Self>, after: Option<&Self>) {

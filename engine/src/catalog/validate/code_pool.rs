@@ -1,6 +1,6 @@
 //! Validates code pools.
 
-use crate::catalog::entity::{Authored, Context, Deletion, Findings, resolve, thing_of};
+use crate::catalog::entity::{Authored, Context, Deletion, Findings, entity_ref_of, resolve};
 use crate::catalog::refusal::Touched;
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tables::table::TableKey;
@@ -70,7 +70,7 @@ impl Authored for CodePool {
     }
 
     fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
-        thing_of::<Offer>(tenant, &self.offer_id).into_iter().collect()
+        entity_ref_of::<Offer>(tenant, &self.offer_id).into_iter().collect()
     }
 
     fn reindex(tenant: &mut TenantCatalog, key: PoolKey, before: Option<&Self>, after: Option<&Self>) {

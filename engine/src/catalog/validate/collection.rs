@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::catalog::entity::{Authored, Context, Findings, resolve_all, survives, thing_of};
+use crate::catalog::entity::{Authored, Context, Findings, entity_ref_of, resolve_all, survives};
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
@@ -34,7 +34,7 @@ impl Authored for Collection {
     }
 
     fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
-        self.offer_ids.iter().filter_map(|offer| thing_of::<Offer>(tenant, offer)).collect()
+        self.offer_ids.iter().filter_map(|offer| entity_ref_of::<Offer>(tenant, offer)).collect()
     }
 
     fn unlink(&mut self, tenant: &TenantCatalog, deleted: &BTreeSet<EntityRef>) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::catalog::entity::{Authored, Context, Deletion, Findings, resolve, thing_of};
+use crate::catalog::entity::{Authored, Context, Deletion, Findings, entity_ref_of, resolve};
 use crate::catalog::refusal::{Touched, shown};
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
@@ -95,9 +95,9 @@ impl Authored for Creative {
     fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
         let placement = self.placement_id.as_ref();
         [
-            thing_of::<Offer>(tenant, &self.offer_id),
-            thing_of::<Channel>(tenant, &self.channel_id),
-            placement.and_then(|placement| thing_of::<Placement>(tenant, placement)),
+            entity_ref_of::<Offer>(tenant, &self.offer_id),
+            entity_ref_of::<Channel>(tenant, &self.channel_id),
+            placement.and_then(|placement| entity_ref_of::<Placement>(tenant, placement)),
         ]
         .into_iter()
         .flatten()
@@ -128,7 +128,7 @@ impl Authored for Creative {
 fn check_template(lookups: &Lookups<'_>, content: &Value, fields: &BTreeSet<&str>, faults: &mut Faults) {
     match content {
         Value::Text(text) => match template::pieces(text) {
-            Err(why) => faults.add(why),
+            Err(reason) => faults.add(reason),
             Ok(pieces) => {
                 for piece in pieces {
                     if let Piece::Slot { name, .. } = piece

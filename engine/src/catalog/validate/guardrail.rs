@@ -23,7 +23,7 @@ impl Authored for Guardrail {
         text::check_name("name", &self.name, faults);
         text::check_description(&self.description, faults);
         text::check_range("multiplier", self.multiplier, 0.1, 1.0, faults);
-        // What stands was checked when it was written: one whose field is gone by now can still be switched off.
+        // Skip an unchanged expression, so that a guardrail whose field is gone by now can still be switched off.
         if context.before.is_some_and(|row| row.body.expression == self.expression) {
             return;
         }

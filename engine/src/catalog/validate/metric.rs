@@ -51,8 +51,8 @@ impl Authored for BehavioralMetric {
         check_field(self, faults);
         text::check_window(self.per, self.window, faults);
         if let Some(filters) = &self.filters {
-            let most = limits::METRIC_CONDITIONS_MAX;
-            faults.within("filters", |faults| filter::check_group(filters, most, &check_condition, faults));
+            let max = limits::METRIC_CONDITIONS_MAX;
+            faults.within("filters", |faults| filter::check_group(filters, max, &check_condition, faults));
         }
         check_dimensions(&self.group_by, faults);
 

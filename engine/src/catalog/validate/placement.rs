@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::catalog::entity::{Authored, Context, Deletion, Findings, resolve, thing_of};
+use crate::catalog::entity::{Authored, Context, Deletion, Findings, entity_ref_of, resolve};
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::refusal::shown;
 use crate::catalog::slug::slug;
@@ -57,7 +57,7 @@ impl Authored for Placement {
     }
 
     fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
-        thing_of::<Channel>(tenant, &self.channel_id).into_iter().collect()
+        entity_ref_of::<Channel>(tenant, &self.channel_id).into_iter().collect()
     }
 
     fn reindex(tenant: &mut TenantCatalog, key: PlacementKey, before: Option<&Self>, after: Option<&Self>) {
@@ -94,7 +94,7 @@ impl Placement {
         }
 
         let mut fits = BTreeMap::new();
-        let misfits = tenant
+        let incompatible = tenant
             .index
             .users_of_kind(this, EntityKind::Creative)
             .filter_map(|user| tenant.creatives.get(user.key()))
@@ -102,7 +102,7 @@ impl Placement {
             .filter(|row| {
                 !*fits.entry(row.body.content_type.clone()).or_insert_with(|| self.admits(&row.body.content_type))
             });
-        for creative in misfits.take(MAX_FAULTS) {
+        for creative in incompatible.take(MAX_FAULTS) {
             let content_type = shown(&creative.body.content_type);
             let message = format!(
                 "the creative {} uses this placement with the content type {content_type:?}; \
@@ -119,7 +119,7 @@ impl Placement {
             .filter_map(|user| tenant.activities.get(user.key()))
             .filter(|row| {
                 let offer = tenant.offers.key_of(&row.body.fallback_offer_id.0);
-                // Content made for the placement is looked at above.
+                // Creatives made for the placement are checked above.
                 offer.is_some_and(|offer| {
                     *is_lost.entry(offer).or_insert_with(|| {
                         let supply = Supply::of_offer(tenant, offer);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::catalog::entity::{Authored, Context, Findings, resolve_all, survives, thing_of};
+use crate::catalog::entity::{Authored, Context, Findings, entity_ref_of, resolve_all, survives};
 use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
@@ -66,11 +66,11 @@ impl Authored for ContactPolicy {
     }
 
     fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
-        let mut things = scope::references(tenant, &self.all_scopes());
+        let mut entities = scope::references(tenant, &self.all_scopes());
         if let Some(PolicyConfig::MutualExclusion(config)) = self.config() {
-            things.extend(config.offer_ids.iter().filter_map(|offer| thing_of::<Offer>(tenant, offer)));
+            entities.extend(config.offer_ids.iter().filter_map(|offer| entity_ref_of::<Offer>(tenant, offer)));
         }
-        things
+        entities
     }
 
     fn update_dependents(tenant: &mut TenantCatalog, key: PolicyKey, _before: Option<&Self>, after: Option<&Self>) {

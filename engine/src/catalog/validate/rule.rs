@@ -37,7 +37,7 @@ impl Authored for QualificationRule {
             scope::check_not_emptied(&before.body.scopes, self.scope, &self.scopes, faults);
         }
 
-        // What stands was checked when it was written: a rule whose field is gone by now can still be switched off.
+        // Skip an unchanged config, so that a rule whose field is gone by now can still be switched off.
         if context.before.is_some_and(|row| row.body.rule_type == self.rule_type && row.body.config == self.config) {
             return;
         }
@@ -187,12 +187,12 @@ fn check_config(config: &RuleConfig, tenant: &TenantCatalog, faults: &mut Faults
     text::check_range("boost", config.boost(), 0.0, 10.0, faults);
 }
 
-/// Checks the members `attribute` and `value` of a condition.
+/// Checks the fields `attribute` and `value` of a condition.
 fn check_test(attribute: &str, test: &Condition, tenant: &TenantCatalog, faults: &mut Faults) {
     check_attribute("attribute", attribute, faults);
     let name = Name::from(attribute).to_string();
-    if let Some(why) = name.strip_prefix("metric.").and_then(|path| metric::misread(tenant, path)) {
-        faults.add_at("attribute", why);
+    if let Some(reason) = name.strip_prefix("metric.").and_then(|path| metric::reference_error(tenant, path)) {
+        faults.add_at("attribute", reason);
     }
     let kind = if faults.allows_stale() { Kind::Any } else { Lookups::new(tenant).kind_of_attribute(attribute) };
     condition::check(test.operator, &test.expected, kind, faults);

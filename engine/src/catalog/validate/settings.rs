@@ -48,8 +48,8 @@ pub(crate) fn check(settings: &mut Settings, tenant: &TenantCatalog, faults: &mu
     text::check_range("fatigueStrength", settings.fatigue_strength, 0.0, limits::FATIGUE_STRENGTH_MAX, faults);
     flow::check_named(tenant, "defaultFlowKey", settings.default_flow_key.as_deref(), faults);
 
-    let most = f64::from(limits::EVIDENCE_DAYS_MAX);
-    text::check_range("evidenceDays", f64::from(settings.evidence_days), 1.0, most, faults);
+    let max = f64::from(limits::EVIDENCE_DAYS_MAX);
+    text::check_range("evidenceDays", f64::from(settings.evidence_days), 1.0, max, faults);
     check_dropped_evidence(&settings.dropped_evidence, faults);
     check_logged_attributes(&settings.logged_attributes, faults);
 
@@ -148,12 +148,12 @@ fn check_routes(settings: &mut Settings, tenant: &TenantCatalog, faults: &mut Fa
 fn check_outcomes(settings: &Settings, tenant: &TenantCatalog, faults: &mut Faults) {
     let mut seen = BTreeSet::new();
     let fresh = settings.outcomes.iter().filter(|outcome| tenant.outcomes().is_new(&outcome.key)).count();
-    let most = limits::CUSTOM_OUTCOMES_MAX;
-    if fresh + tenant.outcomes().custom_count() > most {
+    let max = limits::CUSTOM_OUTCOMES_MAX;
+    if fresh + tenant.outcomes().custom_count() > max {
         return faults.add_at(
             "outcomes",
             format!(
-                "would exceed the tenant's limit of {most} custom outcomes, which includes removed ones; \
+                "would exceed the tenant's limit of {max} custom outcomes, which includes removed ones; \
                  reuse an earlier outcome key"
             ),
         );

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::catalog::Catalog;
 use crate::catalog::command::Op;
-use crate::catalog::entity::{Authored, Context, Deletion, Findings, resolve, thing_of};
+use crate::catalog::entity::{Authored, Context, Deletion, Findings, entity_ref_of, resolve};
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::outcomes::OPT_OUT;
 use crate::catalog::refusal::{Refusal, shown};
@@ -108,7 +108,7 @@ impl Authored for Site {
 
     fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
         let mut activities: Vec<_> =
-            self.slots.iter().filter_map(|slot| thing_of::<Activity>(tenant, &slot.activity_id)).collect();
+            self.slots.iter().filter_map(|slot| entity_ref_of::<Activity>(tenant, &slot.activity_id)).collect();
         activities.sort_unstable();
         activities.dedup();
         activities
@@ -122,7 +122,7 @@ impl Authored for Site {
 }
 
 /// Returns the reason why the actor may not move these activities to another place, if a site shows one of them.
-/// The site's pages would get another channel's content, and its cookie banner would lift that channel's opt-outs.
+/// The site's pages would get another channel's creatives, and its cookie banner would lift that channel's opt-outs.
 pub(super) fn refuse_move<T: Authored>(
     context: &Context<'_, T>,
     activities: impl IntoIterator<Item = EntityRef>,
@@ -174,7 +174,7 @@ fn check_hosts(site: &Site, context: &Context<'_, Site>, faults: &mut Faults) {
     });
 }
 
-/// Refuses members meant for another kind of site. Each item is `(name, is set, kind of site that uses the member)`.
+/// Refuses fields meant for another kind of site. Each item is `(name, is set, kind of site that uses the field)`.
 fn check_kind<const N: usize>(kind: SiteKind, members: [(&str, bool, SiteKind); N], faults: &mut Faults) {
     for (member, _, reader) in members.into_iter().filter(|(_, is_given, reader)| *is_given && *reader != kind) {
         faults.add_at(member, format!("is allowed only for sites of kind {}", reader.as_str()));

@@ -98,8 +98,8 @@ impl Catalog {
                 for_kind!(*kind, Body => update::<Body>(tenant, id, patch, *expected, stamp))?
             }
             Op::Delete { kind, id, force, has_history } => {
-                let wish = delete::Wish { force: *force, has_history: *has_history };
-                for_kind!(*kind, Body => delete::delete::<Body>(tenant, id, wish, stamp))?
+                let options = delete::DeleteOptions { force: *force, has_history: *has_history };
+                for_kind!(*kind, Body => delete::delete::<Body>(tenant, id, options, stamp))?
             }
             Op::PublishFlow { id } => publish::publish(tenant, id, stamp)?,
             Op::RestoreFlow { id } => publish::restore(tenant, id, stamp)?,
@@ -132,11 +132,11 @@ impl Catalog {
     }
 }
 
-/// Read-only members that responses add to an entity. Writes ignore them.
+/// Read-only fields that responses add to an entity. Writes ignore them.
 pub(crate) const READ_ONLY: [&str; 8] =
     ["id", NUMERIC_ID, "createdAt", "updatedAt", "revision", "warnings", "newCaps", "overBy"];
 
-/// Returns the members of a write, without those in [`READ_ONLY`] and in the kind's own list `read_only`.
+/// Returns the fields of a write, without those in [`READ_ONLY`] and in the kind's own list `read_only`.
 fn writable(body: &Value, read_only: &[&str]) -> Result<Members, Refusal> {
     text::check_body(body)?;
     let Value::Map(members) = body else {
@@ -254,7 +254,7 @@ fn update<T: Authored>(
     Ok(changed)
 }
 
-/// Returns the [`writable`] members of a patch, without those for which the entity keeps its value.
+/// Returns the [`writable`] fields of a patch, without those for which the entity keeps its value.
 fn effective_patch(
     tenant: &TenantCatalog,
     kind: EntityKind,
@@ -282,7 +282,7 @@ fn new_caps(before: &[CapDefinition], after: &[CapDefinition]) -> Vec<String> {
     after.iter().filter(is_new).map(|cap| cap.key.clone()).collect()
 }
 
-/// Returns the faults that a stored body already has in the members that `merged` leaves unchanged. They come from
+/// Returns the faults that a stored body already has in the fields that `merged` leaves unchanged. They come from
 /// later changes elsewhere, such as to a category's custom fields, and must not block an update such as a pause.
 fn standing_faults<T: Authored>(context: &Context<'_, T>, stored: &T, merged: &Value) -> BTreeSet<Fault> {
     let mut standing = BTreeSet::new();
@@ -299,7 +299,7 @@ fn standing_faults<T: Authored>(context: &Context<'_, T>, stored: &T, merged: &V
     standing
 }
 
-/// Keeps only the faults in members that have the same value `before` and `after` a write.
+/// Keeps only the faults in fields that have the same value `before` and `after` a write.
 fn retain_unchanged(faults: &mut BTreeSet<Fault>, before: &Value, after: &Value) {
     faults.retain(|fault| {
         let [old, new] = [before, after].map(|body| body.as_map()?.get(place_of(fault).0));
@@ -307,14 +307,14 @@ fn retain_unchanged(faults: &mut BTreeSet<Fault>, before: &Value, after: &Value)
     });
 }
 
-/// Parses and validates a whole body. If some members are unreadable, the others are still validated.
+/// Parses and validates a whole body. If some fields are unreadable, the others are still validated.
 fn check<T: Authored>(
     context: &Context<'_, T>,
     value: &Value,
     mut faults: Faults,
 ) -> Result<(T, Option<NewCategory>), Refusal> {
     if let Some(mut body) = T::read(value, &mut faults) {
-        // Readable, but perhaps with unknown members.
+        // Readable, but perhaps with unknown fields.
         let mut findings = Findings { faults, ..Findings::default() };
         body.check(context, &mut findings);
         check_name(&body, context, &mut findings);
@@ -325,7 +325,7 @@ fn check<T: Authored>(
         return Ok((body, findings.new_category));
     }
     let mut faults = faults.into_vec();
-    if let Some((mut body, rest)) = mend::<T>(value, &faults) {
+    if let Some((mut body, rest)) = read_valid_parts::<T>(value, &faults) {
         let mut findings = Findings::default();
         body.check(context, &mut findings);
         if let Some(reason) = findings.forbidden {
@@ -336,8 +336,8 @@ fn check<T: Authored>(
     Err(Refusal::Invalid(faults))
 }
 
-/// Reads a body without its unreadable parts, with stand-ins for missing required members.
-fn mend<T: Authored>(value: &Value, faults: &[Fault]) -> Option<(T, Rest)> {
+/// Reads a body without its unreadable parts, with stand-ins for missing required fields.
+fn read_valid_parts<T: Authored>(value: &Value, faults: &[Fault]) -> Option<(T, Rest)> {
     let Value::Map(stand_in) = T::stand_in() else { return None };
     let mut rest = Rest::of(value.as_map()?, faults, |member| T::DEPENDENT.contains(&(member, member)));
     let body = rest.read(&stand_in)?;

@@ -1,4 +1,4 @@
-//! Writes an audit entry for each accepted command, with the members that changed.
+//! Writes an audit entry for each accepted command, with the fields that changed.
 
 use std::sync::Arc;
 
@@ -121,7 +121,7 @@ impl TenantCatalog {
     }
 }
 
-/// Returns `before` and `after` without the members that are equal in both.
+/// Returns `before` and `after` without the fields that are equal in both.
 pub(crate) fn differing(before: Value, after: Value) -> (Value, Value) {
     let (Value::Map(old), Value::Map(new)) = (&before, &after) else { return (before, after) };
     let without = |these: &Members, others: &Members| {

@@ -142,9 +142,9 @@ impl TenantCatalog {
             + self.models.len()
             + more_columns;
         let columns = columns as u64 + flows.columns + self.collections.len() as u64 / COLLECTIONS_PER_COLUMN;
-        let ruled = (self.offers.len() + self.creatives.len() + self.index.bindings) as u64;
+        let rule_targets = (self.offers.len() + self.creatives.len() + self.index.bindings) as u64;
         // The base flow selects all rules.
-        self.offers.len() as u64 * columns + ruled * flows.selections + self.index.bindings as u64
+        self.offers.len() as u64 * columns + rule_targets * flows.selections + self.index.bindings as u64
     }
 
     /// Recomputes the cost of the published flows. Call this after a flow is published or deleted.

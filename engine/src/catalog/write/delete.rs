@@ -20,7 +20,7 @@ use crate::model::Entity;
 
 /// The options of a deletion.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wish {
+pub(crate) struct DeleteOptions {
     pub(crate) force: bool,
     pub(crate) has_history: bool,
 }
@@ -29,36 +29,36 @@ pub(crate) struct Wish {
 pub(crate) fn delete<T: Authored>(
     tenant: &mut TenantCatalog,
     id: &str,
-    wish: Wish,
+    options: DeleteOptions,
     stamp: &Stamp<'_>,
 ) -> Result<Changed, Refusal> {
     let row = Arc::clone(T::table(tenant).by_id(id).ok_or_else(|| Refusal::not_found(T::KIND, id))?);
     mandatory::check_write(tenant, stamp, id, Some(&row.body), None)?;
     let target = EntityRef::new(T::KIND, row.key);
-    let conflicts = check_target(tenant, &row, wish, stamp)?;
-    let cascade = plan(tenant, target, wish, conflicts)?;
-    Ok(carry_out(tenant, target, id, &cascade, stamp))
+    let conflicts = check_target(tenant, &row, options, stamp)?;
+    let cascade = plan(tenant, target, options, conflicts)?;
+    Ok(execute(tenant, target, id, &cascade, stamp))
 }
 
 /// Removes `target`, whose id is `id`, and changes its dependents as planned. Cannot fail.
-fn carry_out(tenant: &mut TenantCatalog, target: EntityRef, id: &str, cascade: &Cascade, stamp: &Stamp<'_>) -> Changed {
-    let mut done = Changed { kind: Some(target.kind), ..Changed::plain(id, Vec::new()) };
+fn execute(tenant: &mut TenantCatalog, target: EntityRef, id: &str, cascade: &Cascade, stamp: &Stamp<'_>) -> Changed {
+    let mut changed = Changed { kind: Some(target.kind), ..Changed::plain(id, Vec::new()) };
     // What refers goes before what it refers to, so that every reference still resolves: kinds are declared in that order.
     for (user, targets) in &cascade.unlinked {
-        for_kind!(user.kind, Body => unlink::<Body>(tenant, *user, targets, stamp, &mut done));
+        for_kind!(user.kind, Body => unlink::<Body>(tenant, *user, targets, stamp, &mut changed));
     }
-    for user in cascade.gone.iter().rev().chain([&target]) {
-        for_kind!(user.kind, Body => remove::<Body>(tenant, *user, &mut done));
+    for user in cascade.deleted.iter().rev().chain([&target]) {
+        for_kind!(user.kind, Body => remove::<Body>(tenant, *user, &mut changed));
     }
-    done.also.retain(|(kind, other)| (*kind, other.as_str()) != (target.kind, id));
-    Changed { effect: Touched::normalize(done.effect), ..done }
+    changed.also.retain(|(kind, other)| (*kind, other.as_str()) != (target.kind, id));
+    Changed { effect: Touched::normalize(changed.effect), ..changed }
 }
 
 /// The dependents that a deletion also affects.
 #[derive(Default)]
 struct Cascade {
     /// The entities that are deleted with the target.
-    gone: BTreeSet<EntityRef>,
+    deleted: BTreeSet<EntityRef>,
     /// The entities that stay, each with the deleted entities that it must stop referencing.
     unlinked: std::collections::BTreeMap<EntityRef, BTreeSet<EntityRef>>,
 }
@@ -87,12 +87,17 @@ fn fate(target: EntityKind, user: EntityKind) -> Fate {
 }
 
 /// Plans the deletion of `target`. Refuses it if a dependent blocks it, or if there are `conflicts` already.
-fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, mut conflicts: Faults) -> Result<Cascade, Refusal> {
+fn plan(
+    tenant: &TenantCatalog,
+    target: EntityRef,
+    options: DeleteOptions,
+    mut conflicts: Faults,
+) -> Result<Cascade, Refusal> {
     let mut cascade = Cascade::default();
     let mut pending = vec![target];
     let mut dependents = 0;
-    while let Some(thing) = pending.pop() {
-        for user in tenant.index.users(thing) {
+    while let Some(entity) = pending.pop() {
+        for user in tenant.index.users(entity) {
             dependents += 1;
             if dependents > CASCADE_MAX {
                 let noun = target.kind.noun();
@@ -102,20 +107,20 @@ fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, mut conflicts: Fa
                 )));
             }
 
-            match fate(thing.kind, user.kind) {
+            match fate(entity.kind, user.kind) {
                 Fate::Forgets => {
-                    cascade.unlinked.entry(user).or_default().insert(thing);
+                    cascade.unlinked.entry(user).or_default().insert(entity);
                 }
                 Fate::Follows => {
-                    if cascade.gone.insert(user) {
+                    if cascade.deleted.insert(user) {
                         pending.push(user);
                     }
                 }
-                Fate::Yields if wish.force => {
-                    if user.kind == EntityKind::Creative && cascade.gone.insert(user) {
+                Fate::Yields if options.force => {
+                    if user.kind == EntityKind::Creative && cascade.deleted.insert(user) {
                         pending.push(user);
                     } else if user.kind != EntityKind::Creative {
-                        cascade.unlinked.entry(user).or_default().insert(thing);
+                        cascade.unlinked.entry(user).or_default().insert(entity);
                     }
                 }
                 Fate::Yields | Fate::Blocks => {
@@ -123,8 +128,8 @@ fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, mut conflicts: Fa
                         "the {} {} refers to the {} {}; remove that reference first",
                         user.kind.noun(),
                         id_of(tenant, user),
-                        thing.kind.noun(),
-                        id_of(tenant, thing)
+                        entity.kind.noun(),
+                        id_of(tenant, entity)
                     ));
                 }
             }
@@ -135,7 +140,7 @@ fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, mut conflicts: Fa
     // What loses everything that it was about goes instead of turning global.
     let unlinked = std::mem::take(&mut cascade.unlinked);
     for (user, targets) in unlinked {
-        if cascade.gone.contains(&user) {
+        if cascade.deleted.contains(&user) {
             continue;
         }
         if !is_only_about(tenant, user, &targets) {
@@ -145,15 +150,15 @@ fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, mut conflicts: Fa
 
         // What names it does not lose everything with it, and a flow in force cannot be changed.
         for other in tenant.index.users(user) {
-            let what = id_of(tenant, user);
-            let who = id_of(tenant, other);
+            let user_id = id_of(tenant, user);
+            let other_id = id_of(tenant, other);
             conflicts.add(format!(
-                "the {} {who} refers to the {} {what}, which would be deleted too; remove that reference first",
+                "the {} {other_id} refers to the {} {user_id}, which would be deleted too; remove that reference first",
                 other.kind.noun(),
                 user.kind.noun()
             ));
         }
-        cascade.gone.insert(user);
+        cascade.deleted.insert(user);
     }
 
     Refusal::from_findings(Faults::new(), conflicts)?;
@@ -163,7 +168,7 @@ fn plan(tenant: &TenantCatalog, target: EntityRef, wish: Wish, mut conflicts: Fa
 /// Refuses a deletion whose dependents are too large in total to rewrite. O(`CASCADE_BYTES_MAX` + one entity).
 fn check_size(tenant: &TenantCatalog, cascade: &Cascade) -> Result<(), Refusal> {
     let mut bytes = 0;
-    for user in cascade.gone.iter().chain(cascade.unlinked.keys()) {
+    for user in cascade.deleted.iter().chain(cascade.unlinked.keys()) {
         bytes +=
             for_kind!(user.kind, Body => Body::table(tenant).get(user.key()).map_or(0, |row| decoded_size(&row.body)));
         if bytes > CASCADE_BYTES_MAX {
@@ -183,41 +188,41 @@ fn check_size(tenant: &TenantCatalog, cascade: &Cascade) -> Result<(), Refusal> 
 fn check_target<T: Authored>(
     tenant: &TenantCatalog,
     row: &Entity<T::Key, T>,
-    wish: Wish,
+    options: DeleteOptions,
     stamp: &Stamp<'_>,
 ) -> Result<Faults, Refusal> {
     let mut findings = Findings::default();
     let conflicts = &mut findings.conflicts;
     // A new entity of the same name would start without the opt-outs.
-    if wish.has_history && !wish.force && T::KIND == EntityKind::Offer {
+    if options.has_history && !options.force && T::KIND == EntityKind::Offer {
         conflicts.add_at(
             "force",
             "the offer has impressions, outcomes or opt-outs; archive it, or delete it with ?force=true",
         );
-    } else if wish.has_history && !(wish.force && stamp.actor.admin) {
+    } else if options.has_history && !(options.force && stamp.actor.admin) {
         let noun = T::KIND.noun();
         conflicts.add_at(
             "force",
             format!("the {noun} has opt-outs; archive it, or have an admin delete it with ?force=true"),
         );
     }
-    T::check_deletion(row, &Deletion { tenant, actor: stamp.actor, force: wish.force }, &mut findings);
+    T::check_deletion(row, &Deletion { tenant, actor: stamp.actor, force: options.force }, &mut findings);
     Refusal::from_findings(findings.faults, Faults::new())?;
     findings.forbidden.map_or(Ok(findings.conflicts), |reason| Err(Refusal::Forbidden(reason)))
 }
 
-pub(crate) fn id_of(tenant: &TenantCatalog, thing: EntityRef) -> String {
-    for_kind!(thing.kind, Body => {
-        Body::table(tenant).get(thing.key()).map(|row| row.id.clone()).unwrap_or_default()
+pub(crate) fn id_of(tenant: &TenantCatalog, entity: EntityRef) -> String {
+    for_kind!(entity.kind, Body => {
+        Body::table(tenant).get(entity.key()).map(|row| row.id.clone()).unwrap_or_default()
     })
 }
 
 /// Removes a row and everything derived from it.
-fn remove<T: Authored>(tenant: &mut TenantCatalog, thing: EntityRef, done: &mut Changed) {
-    let key: T::Key = thing.key();
+fn remove<T: Authored>(tenant: &mut TenantCatalog, entity: EntityRef, changed: &mut Changed) {
+    let key: T::Key = entity.key();
     let Some(row) = T::table(tenant).get(key).cloned() else { return };
     if T::KIND == EntityKind::Flow {
-        retire_versions(tenant, thing.key());
+        retire_versions(tenant, entity.key());
     }
 
     tenant.remember(&row);
@@ -225,14 +230,14 @@ fn remove<T: Authored>(tenant: &mut TenantCatalog, thing: EntityRef, done: &mut 
     tenant.index.bindings -= row.body.bindings();
 
     // While everything is still in place: references resolve.
-    done.effect.extend(T::touched(tenant, key, Some(&row.body), None));
+    changed.effect.extend(T::touched(tenant, key, Some(&row.body), None));
     let references = row.body.references(tenant);
     T::reindex(tenant, key, Some(&row.body), None);
     T::update_dependents(tenant, key, Some(&row.body), None);
-    tenant.index.repoint(thing, &references, &[]);
+    tenant.index.repoint(entity, &references, &[]);
 
     T::table_mut(tenant).remove(key, row.body.name());
-    done.also.push((T::KIND, row.id.clone()));
+    changed.also.push((T::KIND, row.id.clone()));
 }
 
 /// Records the versions of a deleted flow in the history, and stops counting their bytes.
@@ -256,11 +261,11 @@ fn unlink<T: Authored>(
     user: EntityRef,
     deleted: &BTreeSet<EntityRef>,
     stamp: &Stamp<'_>,
-    done: &mut Changed,
+    changed: &mut Changed,
 ) {
     let Some(row) = T::table(tenant).get(user.key()).cloned() else { return };
-    let mut changed = stamp.revise(&row, row.body.clone());
-    changed.body.unlink(tenant, deleted);
-    put(tenant, changed, Some(&row.body), &mut done.effect);
-    done.also.push((T::KIND, row.id.clone()));
+    let mut revised = stamp.revise(&row, row.body.clone());
+    revised.body.unlink(tenant, deleted);
+    put(tenant, revised, Some(&row.body), &mut changed.effect);
+    changed.also.push((T::KIND, row.id.clone()));
 }

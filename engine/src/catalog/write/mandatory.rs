@@ -40,7 +40,7 @@ const HARMLESS_KINDS: [EntityKind; 7] = [
 /// The fields of an entity that no decision reads, so that changing them affects no mandatory offer.
 const COSMETIC: [&str; 5] = ["description", "icon", "color", "ordinal", "draftConfig"];
 
-/// A mandatory offer that is neither expired nor archived. Drafts are included, so editors cannot add content to them.
+/// A mandatory offer that is neither expired nor archived. Drafts count, so editors cannot add creatives to them.
 type Protected = Entity<OfferKey, Offer>;
 
 /// Refuses an editor's write that affects a mandatory offer. `before` is `None` on creation, and `after` on deletion.

@@ -75,9 +75,9 @@ fn check_calls(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, fault
     // Those that call it directly, and those that call them.
     let mut callers = vec![flow];
     let mut seen = BTreeSet::from([flow]);
-    let mut looked_at = 0;
-    while let Some(caller) = callers.get(looked_at).copied() {
-        looked_at += 1;
+    let mut visited = 0;
+    while let Some(caller) = callers.get(visited).copied() {
+        visited += 1;
         let users = tenant.index.users_of_kind(EntityRef::new(EntityKind::Flow, caller), EntityKind::Flow);
         for user in users.map(|user| user.key::<FlowKey>()) {
             if seen.insert(user) {
@@ -89,7 +89,7 @@ fn check_calls(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, fault
     let Err((caller, error)) = InForce::with(tenant, flow, config).check_calls(&callers) else { return true };
     // A call of a flow that does not exist is reported at its node.
     if !matches!(&error, UnrollError::Unknown(key) if tenant.flow_by_key(key).is_none()) {
-        faults.add(blame(tenant, flow, caller, &error));
+        faults.add(describe_in_caller(tenant, flow, caller, &error));
     }
     false
 }
@@ -101,7 +101,7 @@ fn check_cost(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults
     let cost = FlowCost::of(tenant, InForce::with(tenant, flow, config), quota.max(tenant.index.flows.bytes));
     match &cost {
         Ok(cost) => tenant.check_growth(tenant.cells_with(cost, 0), faults),
-        Err(CostError::Unroll(caller, error)) => faults.add(blame(tenant, flow, *caller, error)),
+        Err(CostError::Unroll(caller, error)) => faults.add(describe_in_caller(tenant, flow, *caller, error)),
         Err(CostError::TooLarge) => faults.add(format!(
             "the published flows, including paused ones, would exceed the quota flowBytes of {quota}, which counts \
              each path and each calling flow separately; use fewer branches, calls or regex conditions, delete a \
@@ -112,10 +112,10 @@ fn check_cost(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, faults
 }
 
 /// Returns the message for an error in `caller`, which is either the `flow` being published or one of its callers.
-fn blame(tenant: &TenantCatalog, flow: FlowKey, caller: FlowKey, error: &UnrollError) -> String {
+fn describe_in_caller(tenant: &TenantCatalog, flow: FlowKey, caller: FlowKey, error: &UnrollError) -> String {
     let other = tenant.flows.get(caller).filter(|_| caller != flow);
-    let whose = other.map(|row| format!("in the flow {:?}, which calls this one: ", row.body.key));
-    format!("{}{}", whose.unwrap_or_default(), describe(error))
+    let prefix = other.map(|row| format!("in the flow {:?}, which calls this one: ", row.body.key));
+    format!("{}{}", prefix.unwrap_or_default(), describe(error))
 }
 
 fn describe(error: &UnrollError) -> String {
@@ -217,16 +217,16 @@ fn check_plans(tenant: &TenantCatalog, flow: FlowKey, config: &FlowConfig, fault
             }
         });
 
-        // Flows that cannot be unrolled are told as such.
+        // Flows that cannot be unrolled get their own error.
         if counted.is_err() {
             return;
         }
     }
 
     if plans > limits::PLANS_MAX {
-        let most = limits::PLANS_MAX;
+        let max = limits::PLANS_MAX;
         faults.add(format!(
-            "the published flows would have more than {most} different scoring configurations, counting one for each \
+            "the published flows would have more than {max} different scoring configurations, counting one for each \
              overridden channel; reuse a configuration, or remove overrides"
         ));
     }

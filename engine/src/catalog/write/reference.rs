@@ -40,18 +40,18 @@ impl TenantCatalog {
         let others: usize = self.reference.values().map(ReferenceTable::bytes).sum::<usize>() - table.bytes();
         rows.iter().for_each(|row| table.put(row.clone()));
 
-        let most = limits::REFERENCE_ROWS_MAX;
-        if table.len() > most {
+        let max = limits::REFERENCE_ROWS_MAX;
+        if table.len() > max {
             return Err(Refusal::conflict(format!(
-                "the reference schema would exceed its limit of {most} rows; delete rows, or send fewer"
+                "the reference schema would exceed its limit of {max} rows; delete rows, or send fewer"
             )));
         }
 
-        let most = limits::REFERENCE_BYTES_MAX;
-        if others + table.bytes() > most {
-            let most = most / 1_024 / 1_024;
+        let max = limits::REFERENCE_BYTES_MAX;
+        if others + table.bytes() > max {
+            let max = max / 1_024 / 1_024;
             return Err(Refusal::conflict(format!(
-                "the tenant's reference rows would exceed their limit of {most} MiB; delete rows, or send fewer"
+                "the tenant's reference rows would exceed their limit of {max} MiB; delete rows, or send fewer"
             )));
         }
         Ok(table)

@@ -4,7 +4,7 @@ use crate::catalog::kinds::EntityKind;
 use crate::catalog::tenant::TenantCatalog;
 use crate::value::{Members, Value};
 
-/// A member whose new value an update ignores, because the value would undo a revocation.
+/// A field whose new value an update ignores, because the value would undo a revocation.
 pub(crate) struct Kept {
     pub(crate) member: &'static str,
     /// The end of the warning: says which value stays, and how to change it.
@@ -12,17 +12,18 @@ pub(crate) struct Kept {
 }
 
 impl TenantCatalog {
-    /// Returns the members of an update that would undo a revocation.
+    /// Returns the fields of an update that would undo a revocation.
     ///
-    /// `tokenVersion` never decreases. A safety flag can be reversed only by an update with no other member but `id`.
+    /// `tokenVersion` never decreases. A safety flag can be reversed only by an update with no other field but `id`.
     pub(crate) fn kept(&self, kind: EntityKind, id: &str, patch: &Members) -> Vec<Kept> {
         let offer = self.offers().by_id(id).filter(|_| kind == EntityKind::Offer);
         let site = self.sites().by_id(id).filter(|_| kind == EntityKind::Site);
 
         let mut kept = Vec::new();
         let mut keep_switch = |member: &'static str, wanted: bool, state: &str| {
-            let is_turned = patch.get(member).is_some_and(|sent| *or(sent, &Value::Bool(false)) == Value::Bool(wanted));
-            if is_turned && patch.keys().any(|name| ![member, "id"].contains(&&**name)) {
+            let is_reversed =
+                patch.get(member).is_some_and(|sent| *or(sent, &Value::Bool(false)) == Value::Bool(wanted));
+            if is_reversed && patch.keys().any(|name| ![member, "id"].contains(&&**name)) {
                 let reason = format!("{state}; to change that, PUT {{\"{member}\": {wanted}}} with no other field");
                 kept.push(Kept { member, reason });
             }

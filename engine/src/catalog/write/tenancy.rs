@@ -25,8 +25,8 @@ impl Catalog {
         let fits = (1..=limits::TENANT_ID_BYTES_MAX).contains(&id.0.len())
             && id.0.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte));
         if !fits {
-            let most = limits::TENANT_ID_BYTES_MAX;
-            let message = format!("must be 1 to {most} lower-case letters, digits, dashes or underscores");
+            let max = limits::TENANT_ID_BYTES_MAX;
+            let message = format!("must be 1 to {max} lower-case letters, digits, dashes or underscores");
             return Err(Refusal::invalid("/tenant", message));
         }
 
@@ -52,7 +52,7 @@ impl Catalog {
     }
 }
 
-/// Updates the tenant's settings with the members of `patch`.
+/// Updates the tenant's settings with the fields of `patch`.
 pub(crate) fn update_settings(
     tenant: &mut TenantCatalog,
     patch: &Value,

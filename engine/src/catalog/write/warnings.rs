@@ -74,11 +74,11 @@ impl TenantCatalog {
 
         for (member, kind) in [("name", kind), ("category", EntityKind::Category)] {
             if let Some(name) = sent.get(member).and_then(Value::as_text)
-                && let Some(twin) = self.other_spelling(kind, name)
+                && let Some(similar) = self.other_spelling(kind, name)
             {
                 let noun = kind.noun();
                 warnings.push(format!(
-                    "the {noun} {name:?} differs from the {noun} {twin:?} only in case or white space; \
+                    "the {noun} {name:?} differs from the {noun} {similar:?} only in case or white space; \
                      if they are meant to be the same, keep only one"
                 ));
             }

@@ -198,8 +198,8 @@ fn write_expression(choices: &mut Choices<'_>, out: &mut String, depth: usize) {
             out.push_str(function.as_str());
             out.push('(');
             let arity = function.arity();
-            let most = (*arity.end()).min(*arity.start() + 3);
-            write_separated(choices, out, *arity.start()..=most, &part);
+            let max = (*arity.end()).min(*arity.start() + 3);
+            write_separated(choices, out, *arity.start()..=max, &part);
             out.push(')');
         }
     }

@@ -173,7 +173,7 @@ impl Quotas {
 
     pub(crate) fn check(&self, faults: &mut Faults) {
         let seconds = |ms: i64| (ms / SECOND_MS).unsigned_abs();
-        for (member, value, most) in [
+        for (member, value, max) in [
             ("names", self.names, NAMES_PER_TENANT as u64),
             ("decisionSteps", self.decision_steps.into(), DECISION_STEPS_MAX.into()),
             ("decisionKeySeconds", self.decision_key_seconds.into(), seconds(DAY_MS)),
@@ -181,8 +181,8 @@ impl Quotas {
             ("historySeconds", self.history_seconds.into(), seconds(RETENTION_MS)),
             ("visitorIdleSeconds", self.visitor_idle_seconds.into(), seconds(RETENTION_MS)),
         ] {
-            if !(1..=most).contains(&value) {
-                faults.add_at(member, format!("must be from 1 to {most}"));
+            if !(1..=max).contains(&value) {
+                faults.add_at(member, format!("must be from 1 to {max}"));
             }
         }
     }

@@ -19,20 +19,20 @@ pub(crate) fn check(lookups: &Lookups<'_>, filter: &FilterGroup, faults: &mut Fa
     check_group(filter, limits::FILTER_CONDITIONS_MAX, &check, faults);
 }
 
-/// Checks that a group has at most `most` conditions and no empty group, and runs `check` for each condition.
+/// Checks that a group has at most `max` conditions and no empty group, and runs `check` for each condition.
 pub(crate) fn check_group(
     group: &FilterGroup,
-    most: usize,
+    max: usize,
     check: &dyn Fn(&FilterCondition, &mut Faults),
     faults: &mut Faults,
 ) {
-    if group.conditions().len() > most {
-        return faults.add_at("conditions", format!("must have at most {most} conditions"));
+    if group.conditions().len() > max {
+        return faults.add_at("conditions", format!("must have at most {max} conditions"));
     }
     text::check_not_empty("conditions", &group.conditions, faults);
     faults.each_in("conditions", &group.conditions, |term, faults| match term {
         FilterTerm::Condition(condition) => check(condition, faults),
-        FilterTerm::Group(group) => check_group(group, most, check, faults),
+        FilterTerm::Group(group) => check_group(group, max, check, faults),
     });
 }
 
@@ -54,8 +54,8 @@ fn check_condition(lookups: &Lookups<'_>, condition: &FilterCondition, faults: &
                 );
             }
         },
-        Namespace::Metric => match metric::misread(tenant, &name.path) {
-            Some(why) => return faults.add_at("field", why),
+        Namespace::Metric => match metric::reference_error(tenant, &name.path) {
+            Some(reason) => return faults.add_at("field", reason),
             None => Kind::Number,
         },
         _ if allows_stale => Kind::Any,
@@ -90,8 +90,8 @@ fn check_pattern(condition: &FilterCondition, kind: Kind, faults: &mut Faults) {
             faults.add_at("value", format!("must have at most {} characters", limits::TEXT_CHARS_MAX));
         }
         Some(_) => {
-            if let Err(why) = condition.pattern() {
-                faults.add_at("value", why);
+            if let Err(reason) = condition.pattern() {
+                faults.add_at("value", reason);
             }
         }
     }

@@ -33,11 +33,11 @@ pub(crate) fn check_fields(tenant: &TenantCatalog, fields: &[CustomField], fault
             return;
         };
         faults.within("formula", |faults| {
-            let Some((ast, yields)) = read(formula, &known, faults) else { return };
+            let Some((ast, result_type)) = read(formula, &known, faults) else { return };
             let wanted = field.output_type.map_or(Type::Any, output);
-            if !yields.fits(wanted) {
+            if !result_type.fits(wanted) {
                 faults.add(format!(
-                    "returns a {yields}, but outputType requires a {wanted}; change the formula or outputType"
+                    "returns a {result_type}, but outputType requires a {wanted}; change the formula or outputType"
                 ));
             }
 
@@ -57,9 +57,9 @@ pub(crate) fn check_fields(tenant: &TenantCatalog, fields: &[CustomField], fault
         });
     });
 
-    let mut refuse = |name: &str, why: String| {
+    let mut refuse = |name: &str, reason: String| {
         let place = fields.iter().position(|field| field.name == name).unwrap_or(0);
-        faults.within(&place.to_string(), |faults| faults.add_at("formula", why));
+        faults.within(&place.to_string(), |faults| faults.add_at("formula", reason));
     };
     match order(&reads) {
         Err(cycle) => refuse(
@@ -67,15 +67,15 @@ pub(crate) fn check_fields(tenant: &TenantCatalog, fields: &[CustomField], fault
             format!("computed fields depend on each other: {}; remove one of these references", cycle.join(" -> ")),
         ),
         Ok(order) => {
-            let most = limits::COMPUTED_DEPTH_MAX;
-            if let Some((name, depth)) = depths(&reads, &order).into_iter().find(|(_, depth)| *depth > most) {
+            let max = limits::COMPUTED_DEPTH_MAX;
+            if let Some((name, depth)) = depths(&reads, &order).into_iter().find(|(_, depth)| *depth > max) {
                 refuse(
                     name,
                     format!(
                         "depends on a chain of {} computed fields, but the limit is {}; \
                          combine some of their formulas",
                         depth - 1,
-                        most - 1
+                        max - 1
                     ),
                 );
             }
@@ -169,10 +169,10 @@ fn check_expression(
     faults: &mut Faults,
 ) {
     faults.within(member, |faults| {
-        let Some((ast, yields)) = read(source, &|_: &Name| Type::Any, faults) else { return };
+        let Some((ast, result_type)) = read(source, &|_: &Name| Type::Any, faults) else { return };
         let (types, description) = wanted;
-        if !types.iter().any(|wanted| yields.fits(*wanted)) {
-            faults.add(format!("must return {description}, but returns a {yields}"));
+        if !types.iter().any(|wanted| result_type.fits(*wanted)) {
+            faults.add(format!("must return {description}, but returns a {result_type}"));
         }
         check_names(tenant, &ast, words, faults);
     });
@@ -205,12 +205,12 @@ pub(crate) fn check_branch(tenant: &TenantCatalog, member: &str, source: &str, f
     }
     let mut metrics = ast.names().filter(|name| name.namespace == Namespace::Metric);
     if let Some(name) = metrics.find(|name| metric::is_by_candidate(tenant, &name.path)) {
-        let why = format!(
+        let reason = format!(
             "cannot read {:?}, which differs from offer to offer, because a branch is chosen once for all offers; \
              use a filter node instead",
             name.to_string()
         );
-        faults.add_at(member, why);
+        faults.add_at(member, reason);
     }
 }
 
@@ -227,10 +227,10 @@ pub(crate) fn names_read(source: &str) -> Vec<String> {
 
 /// Checks that reading `names` keeps the tenant's rules and formulas within their limits on distinct names.
 pub(crate) fn check_reads(tenant: &TenantCatalog, names: &BTreeSet<String>, faults: &mut Faults) {
-    let most = limits::NAMES_READ_MAX;
-    if !names.is_empty() && tenant.index.reads_with(names) > most {
+    let max = limits::NAMES_READ_MAX;
+    if !names.is_empty() && tenant.index.reads_with(names) > max {
         faults.add(format!(
-            "the tenant's rules and formulas would read more than {most} different attributes and fields; \
+            "the tenant's rules and formulas would read more than {max} different attributes and fields; \
              delete unused rules or formulas"
         ));
     } else {
@@ -278,9 +278,9 @@ fn is_built_in_of(name: &Name) -> bool {
 
 fn read(source: &str, types: &dyn Fn(&Name) -> Type, faults: &mut Faults) -> Option<(Ast, Type)> {
     let ast = expr::parse(source).map_err(|error| faults.add(error.to_string())).ok()?;
-    let yields =
+    let result_type =
         expr::check(&ast, types).map_err(|errors| errors.iter().for_each(|error| faults.add(error.to_string())));
-    Some((ast, yields.ok()?))
+    Some((ast, result_type.ok()?))
 }
 
 fn output(output: OutputType) -> Type {

@@ -13,7 +13,7 @@ fn named<'a>(tenant: &'a TenantCatalog, path: &'a str) -> Option<(&'a Behavioral
 }
 
 /// Returns an error message if `path` names no metric, or if its group does not suit the metric.
-pub(crate) fn misread(tenant: &TenantCatalog, path: &str) -> Option<String> {
+pub(crate) fn reference_error(tenant: &TenantCatalog, path: &str) -> Option<String> {
     let Some((metric, group)) = named(tenant, path) else {
         return Some(format!("no behavioral metric is named {:?}", shown(path)));
     };
@@ -30,8 +30,8 @@ pub(crate) fn misread(tenant: &TenantCatalog, path: &str) -> Option<String> {
 /// Checks the metrics that an expression reads.
 pub(crate) fn check_read(tenant: &TenantCatalog, ast: &Ast, faults: &mut Faults) {
     for name in ast.names().filter(|name| name.namespace == Namespace::Metric) {
-        if let Some(why) = misread(tenant, &name.path) {
-            faults.add(why);
+        if let Some(reason) = reference_error(tenant, &name.path) {
+            faults.add(reason);
         }
     }
 }
@@ -41,9 +41,9 @@ pub(crate) fn check_named(tenant: &TenantCatalog, metric: &str, group: Option<&s
     let path = Name::of_metric(metric, group).path;
     if metric.contains('.') {
         faults.add_at("metric", format!("no behavioral metric is named {:?}", shown(metric)));
-    } else if let Some(why) = misread(tenant, &path) {
+    } else if let Some(reason) = reference_error(tenant, &path) {
         let is_known = tenant.metrics.by_name(metric).is_some();
-        faults.add_at(if is_known { "group" } else { "metric" }, why);
+        faults.add_at(if is_known { "group" } else { "metric" }, reason);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::catalog::entity::{resolve, thing_of};
+use crate::catalog::entity::{entity_ref_of, resolve};
 use crate::catalog::refusal::Touched;
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
@@ -80,12 +80,12 @@ pub(crate) fn target(tenant: &TenantCatalog, scope: &Scope) -> Option<EntityRef>
     let id = scope.scope_id.as_ref()?;
     match scope.scope {
         ScopeKind::Global | ScopeKind::Segment => None,
-        ScopeKind::Channel => thing_of::<Channel>(tenant, id),
-        ScopeKind::Category => thing_of::<Category>(tenant, id),
-        ScopeKind::Subcategory => thing_of::<SubCategory>(tenant, id),
-        ScopeKind::Offer => thing_of::<Offer>(tenant, id),
-        ScopeKind::Creative => thing_of::<Creative>(tenant, id),
-        ScopeKind::Placement => thing_of::<Placement>(tenant, id),
+        ScopeKind::Channel => entity_ref_of::<Channel>(tenant, id),
+        ScopeKind::Category => entity_ref_of::<Category>(tenant, id),
+        ScopeKind::Subcategory => entity_ref_of::<SubCategory>(tenant, id),
+        ScopeKind::Offer => entity_ref_of::<Offer>(tenant, id),
+        ScopeKind::Creative => entity_ref_of::<Creative>(tenant, id),
+        ScopeKind::Placement => entity_ref_of::<Placement>(tenant, id),
     }
 }
 

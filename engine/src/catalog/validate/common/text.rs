@@ -14,7 +14,7 @@ use crate::value::Value;
 pub(crate) fn check_name(member: &str, text: &str, faults: &mut Faults) {
     if text.trim().is_empty() {
         faults.add_at(member, "must not be empty");
-    } else if text.chars().any(steers_display) {
+    } else if text.chars().any(is_display_control) {
         faults.add_at(member, "must not contain control characters");
     } else {
         check_length(member, text, limits::NAME_CHARS_MAX, faults);
@@ -23,15 +23,15 @@ pub(crate) fn check_name(member: &str, text: &str, faults: &mut Faults) {
 
 /// Returns true for a character that can hide or reorder other text in a terminal. Tabs and line feeds are allowed,
 /// because spreadsheet cells contain them.
-fn steers_display(letter: char) -> bool {
+fn is_display_control(letter: char) -> bool {
     letter.is_control() && !matches!(letter, '\t' | '\n') || matches!(letter, '\u{202d}' | '\u{202e}')
 }
 
-/// Checks that a text has at most `most` characters.
-pub(crate) fn check_length(member: &str, text: &str, most: usize, faults: &mut Faults) {
+/// Checks that a text has at most `max` characters.
+pub(crate) fn check_length(member: &str, text: &str, max: usize, faults: &mut Faults) {
     // Bytes are at least as many as characters: counting is for texts near the limit only.
-    if text.len() > most && text.chars().count() > most {
-        faults.add_at(member, format!("must have at most {most} characters"));
+    if text.len() > max && text.chars().count() > max {
+        faults.add_at(member, format!("must have at most {max} characters"));
     }
 }
 
@@ -47,10 +47,10 @@ pub(crate) fn check_text(value: &Value, faults: &mut Faults) {
     }
 }
 
-/// Checks that a list has at most `most` items.
-pub(crate) fn check_count<T>(member: &str, items: &[T], most: usize, faults: &mut Faults) {
-    if items.len() > most {
-        faults.add_at(member, format!("must have at most {most} items"));
+/// Checks that a list has at most `max` items.
+pub(crate) fn check_count<T>(member: &str, items: &[T], max: usize, faults: &mut Faults) {
+    if items.len() > max {
+        faults.add_at(member, format!("must have at most {max} items"));
     }
 }
 
@@ -61,11 +61,11 @@ pub(crate) fn check_not_empty<T>(member: &str, items: &[T], faults: &mut Faults)
     }
 }
 
-/// Checks a list of tags or segments: at most `most` words, none empty or too long.
-pub(crate) fn check_words(member: &str, words: &[String], most: usize, faults: &mut Faults) {
+/// Checks a list of tags or segments: at most `max` words, none empty or too long.
+pub(crate) fn check_words(member: &str, words: &[String], max: usize, faults: &mut Faults) {
     faults.within(member, |faults| {
-        if words.len() > most {
-            faults.add(format!("must have at most {most} items"));
+        if words.len() > max {
+            faults.add(format!("must have at most {max} items"));
             return;
         }
         for (index, word) in words.iter().enumerate() {
@@ -84,24 +84,24 @@ pub(crate) fn check_distinct<T: Ord>(member: &str, items: &[T], faults: &mut Fau
     });
 }
 
-/// Checks that a number is from `least` to `most`.
-pub(crate) fn check_range(member: &str, number: f64, least: f64, most: f64, faults: &mut Faults) {
-    if !(least..=most).contains(&number) {
-        faults.add_at(member, format!("must be from {least} to {most}, but is {number}"));
+/// Checks that a number is from `min` to `max`.
+pub(crate) fn check_range(member: &str, number: f64, min: f64, max: f64, faults: &mut Faults) {
+    if !(min..=max).contains(&number) {
+        faults.add_at(member, format!("must be from {min} to {max}, but is {number}"));
     }
 }
 
-/// Checks that a number is above 0 and at most `most`.
-pub(crate) fn check_positive(member: &str, number: f64, most: f64, faults: &mut Faults) {
-    if !(number > 0.0 && number <= most) {
-        faults.add_at(member, format!("must be greater than 0 and at most {most}, but is {number}"));
+/// Checks that a number is above 0 and at most `max`.
+pub(crate) fn check_positive(member: &str, number: f64, max: f64, faults: &mut Faults) {
+    if !(number > 0.0 && number <= max) {
+        faults.add_at(member, format!("must be greater than 0 and at most {max}, but is {number}"));
     }
 }
 
-/// Checks that a limit, if there is one, is at most `most`.
-pub(crate) fn check_limit(member: &str, limit: Option<u64>, most: u64, faults: &mut Faults) {
-    if limit.is_some_and(|limit| limit > most) {
-        faults.add_at(member, format!("must be at most {most}"));
+/// Checks that a limit, if there is one, is at most `max`.
+pub(crate) fn check_limit(member: &str, limit: Option<u64>, max: u64, faults: &mut Faults) {
+    if limit.is_some_and(|limit| limit > max) {
+        faults.add_at(member, format!("must be at most {max}"));
     }
 }
 
@@ -161,8 +161,8 @@ pub(crate) fn check_id(id: &str) -> Result<(), Refusal> {
     if fits {
         return Ok(());
     }
-    let most = limits::ID_BYTES_MAX;
-    Err(Refusal::invalid("/id", format!("must be 1 to {most} letters, digits, dots, colons, dashes or underscores")))
+    let max = limits::ID_BYTES_MAX;
+    Err(Refusal::invalid("/id", format!("must be 1 to {max} letters, digits, dots, colons, dashes or underscores")))
 }
 
 /// Checks a body's depth, number of values and amount of text, so that later checks can traverse it safely.

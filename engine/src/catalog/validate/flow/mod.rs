@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::calendar::iso;
-use crate::catalog::entity::{Authored, Context, Deletion, Findings, thing_of};
+use crate::catalog::entity::{Authored, Context, Deletion, Findings, entity_ref_of};
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::refusal::{Touched, shown};
 use crate::catalog::tables::index::{EntityRef, rekey};
@@ -133,32 +133,36 @@ pub(crate) fn check_named(tenant: &TenantCatalog, member: &str, key: Option<&str
 
 /// Returns the entities that a flow config references. Its references must be resolved.
 pub(crate) fn references_of(tenant: &TenantCatalog, config: &FlowConfig) -> Vec<EntityRef> {
-    let mut things = Vec::new();
+    let mut entities = Vec::new();
     for node in config.all_nodes() {
         match &node.node {
             Node::Inventory(inventory) => {
-                things.extend(inventory.category_ids.iter().filter_map(|id| thing_of::<Category>(tenant, id)));
-                things.extend(inventory.sub_category_ids.iter().filter_map(|id| thing_of::<SubCategory>(tenant, id)));
-                things.extend(inventory.offer_ids.iter().filter_map(|id| thing_of::<Offer>(tenant, id)));
+                entities.extend(inventory.category_ids.iter().filter_map(|id| entity_ref_of::<Category>(tenant, id)));
+                entities.extend(
+                    inventory.sub_category_ids.iter().filter_map(|id| entity_ref_of::<SubCategory>(tenant, id)),
+                );
+                entities.extend(inventory.offer_ids.iter().filter_map(|id| entity_ref_of::<Offer>(tenant, id)));
             }
             Node::Enrich(enrich) => {
-                things.extend(enrich.sources.iter().filter_map(|source| thing_of::<Schema>(tenant, &source.schema_id)));
+                entities.extend(
+                    enrich.sources.iter().filter_map(|source| entity_ref_of::<Schema>(tenant, &source.schema_id)),
+                );
             }
             Node::Qualify(selection) => {
-                things.extend(selection.ids.iter().filter_map(|id| thing_of::<QualificationRule>(tenant, id)));
+                entities.extend(selection.ids.iter().filter_map(|id| entity_ref_of::<QualificationRule>(tenant, id)));
             }
             Node::ContactPolicy(selection) => {
-                things.extend(selection.ids.iter().filter_map(|id| thing_of::<ContactPolicy>(tenant, id)));
+                entities.extend(selection.ids.iter().filter_map(|id| entity_ref_of::<ContactPolicy>(tenant, id)));
             }
             Node::Score(score) => {
                 for one in &score.overrides {
-                    things.extend(one.channel.as_ref().and_then(|id| thing_of::<Channel>(tenant, id)));
-                    things.extend(one.category.as_ref().and_then(|id| thing_of::<Category>(tenant, id)));
+                    entities.extend(one.channel.as_ref().and_then(|id| entity_ref_of::<Channel>(tenant, id)));
+                    entities.extend(one.category.as_ref().and_then(|id| entity_ref_of::<Category>(tenant, id)));
                 }
             }
             Node::CallFlow(call) => {
                 let called = tenant.flow_by_key(&call.flow_key);
-                things.extend(called.map(|row| EntityRef::new(EntityKind::Flow, row.key)));
+                entities.extend(called.map(|row| EntityRef::new(EntityKind::Flow, row.key)));
             }
             Node::MatchCreatives(_)
             | Node::Filter(_)
@@ -172,7 +176,7 @@ pub(crate) fn references_of(tenant: &TenantCatalog, config: &FlowConfig) -> Vec<
             | Node::Response(_) => {}
         }
     }
-    things
+    entities
 }
 
 /// Returns the names that filters, conditions, properties and formulas of a flow read.

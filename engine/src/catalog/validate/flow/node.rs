@@ -262,8 +262,8 @@ fn check_relevance(relevance: &Relevance, faults: &mut Faults) {
 }
 
 fn check_rank(config: &Rank, faults: &mut Faults) {
-    let most = f64::from(limits::RANK_CANDIDATES_MAX);
-    text::check_range("maxCandidates", f64::from(config.max_candidates), 1.0, most, faults);
+    let max = f64::from(limits::RANK_CANDIDATES_MAX);
+    text::check_range("maxCandidates", f64::from(config.max_candidates), 1.0, max, faults);
 }
 
 fn check_properties(tenant: &TenantCatalog, config: &SetProperties, faults: &mut Faults) {

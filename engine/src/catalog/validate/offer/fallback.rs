@@ -1,4 +1,4 @@
-//! Keeps each fallback offer able to fill the slots that name it: no write may remove the content that they need.
+//! Keeps each fallback offer able to fill the slots that name it: no write may remove the creatives that they need.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,7 +72,7 @@ pub(crate) fn activities_of(tenant: &TenantCatalog, offer: OfferKey) -> impl Ite
         .map(|row| (row.id.as_str(), &row.body))
 }
 
-/// Returns the first activity that loses its fallback content if the creative changes to `after` (`None`: deleted).
+/// Returns the first activity that loses its fallback creative if the creative changes to `after` (`None`: deleted).
 /// O(activities + content types of their placements + creatives of the offer).
 pub(crate) fn activity_unserved<'a>(
     tenant: &'a TenantCatalog,

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use crate::calendar::Calendar;
 use crate::catalog::caps;
-use crate::catalog::entity::{Authored, Context, Deletion, Findings, NewCategory, resolve, thing_of};
+use crate::catalog::entity::{Authored, Context, Deletion, Findings, NewCategory, entity_ref_of, resolve};
 use crate::catalog::refusal::Touched;
 use crate::catalog::slug::slug;
 use crate::catalog::tables::index::EntityRef;
@@ -82,10 +82,10 @@ impl Authored for Offer {
     }
 
     fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
-        let category = self.category_id.as_ref().and_then(|id| thing_of::<Category>(tenant, id));
-        let sub_category = self.sub_category_id.as_ref().and_then(|id| thing_of::<SubCategory>(tenant, id));
+        let category = self.category_id.as_ref().and_then(|id| entity_ref_of::<Category>(tenant, id));
+        let sub_category = self.sub_category_id.as_ref().and_then(|id| entity_ref_of::<SubCategory>(tenant, id));
         let placements = self.caps.iter().filter_map(|cap| cap.placement_id.as_ref());
-        let placements = placements.filter_map(|id| thing_of::<Placement>(tenant, id));
+        let placements = placements.filter_map(|id| entity_ref_of::<Placement>(tenant, id));
         category.into_iter().chain(sub_category).chain(placements).collect()
     }
 
@@ -136,11 +136,11 @@ impl Authored for Offer {
 
     fn unlink(&mut self, tenant: &TenantCatalog, deleted: &BTreeSet<EntityRef>) {
         let is_deleted = |entity: Option<EntityRef>| entity.is_some_and(|entity| deleted.contains(&entity));
-        if is_deleted(self.category_id.as_ref().and_then(|id| thing_of::<Category>(tenant, id))) {
+        if is_deleted(self.category_id.as_ref().and_then(|id| entity_ref_of::<Category>(tenant, id))) {
             self.category_id = None;
             self.sub_category_id = None;
         }
-        if is_deleted(self.sub_category_id.as_ref().and_then(|id| thing_of::<SubCategory>(tenant, id))) {
+        if is_deleted(self.sub_category_id.as_ref().and_then(|id| entity_ref_of::<SubCategory>(tenant, id))) {
             self.sub_category_id = None;
         }
     }
@@ -344,9 +344,9 @@ impl Offer {
         if context.is_exported {
             custom_fields::check_exported_values(self, faults);
         } else if is_known {
-            let made = findings.new_category.is_some();
+            let is_new_category = findings.new_category.is_some();
             let schema = category.and_then(|key| tenant.categories.get(key)).map(|row| &*row.body.custom_fields);
-            let schema = if made { Some(&[] as &[_]) } else { schema };
+            let schema = if is_new_category { Some(&[] as &[_]) } else { schema };
             custom_fields::check_values(self, schema, context.before, faults);
         }
     }
@@ -419,8 +419,8 @@ fn check_cap(cap: &mut Cap, tenant: &TenantCatalog, faults: &mut Faults) {
     }
 
     let rolling = caps::effective_window(cap.per, cap.window) == CapWindow::Rolling;
-    let most = if rolling && cap.scope == CapScope::Profile { limits::ROLLING_TIMES } else { limits::CAP_LIMIT_MAX };
-    text::check_limit("limit", Some(cap.limit), most, faults);
+    let max = if rolling && cap.scope == CapScope::Profile { limits::ROLLING_TIMES } else { limits::CAP_LIMIT_MAX };
+    text::check_limit("limit", Some(cap.limit), max, faults);
     text::check_window(cap.per, cap.window, faults);
     text::check_reservation_seconds(cap.reservation_seconds, faults);
 
