@@ -12,7 +12,7 @@ use proffer_engine::profile::store::handover::regroup;
 
 use crate::catalog::roster::SurvivingReplica;
 use crate::catalog::roster::change::too_old;
-use crate::maintenance::offline::{replicas_of, unread};
+use crate::maintenance::offline::{disk_error, replicas_of};
 use crate::ports::Ports;
 use crate::ports::offload;
 use crate::raft::groups::RaftGroups;
@@ -32,7 +32,8 @@ use crate::types::limits::GENERATION_GRACE_MS;
 /// unreadable.
 pub async fn begin_alone(ports: Ports, accept_loss: bool, by: String) -> Result<String, StartError> {
     let disk = Arc::clone(&ports.disk);
-    let found = offload::try_call(&*ports.offload, move || identity::read_if_present(&*disk)).await.map_err(unread)?;
+    let found =
+        offload::try_call(&*ports.offload, move || identity::read_if_present(&*disk)).await.map_err(disk_error)?;
     check_level(found.as_ref().map_or(Level::FIRST, |identity| identity.notes.level))?;
     let belonging = found
         .and_then(|identity| identity.cluster)
@@ -80,7 +81,7 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
     let disk = Arc::clone(&ports.disk);
     let entropy = Arc::clone(&ports.entropy);
     let identity =
-        offload::try_call(&*ports.offload, move || identity::start(&*disk, &*entropy)).await.map_err(unread)?;
+        offload::try_call(&*ports.offload, move || identity::start(&*disk, &*entropy)).await.map_err(disk_error)?;
     let replicas = replicas_of(ports, identity.log, identity.notes.unsynced).await?;
     let identity_store = NodeIdentityStore::new(identity, Arc::clone(&ports.disk), Arc::clone(&ports.offload));
 
@@ -88,7 +89,7 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
     let groups = RaftGroups::new(node, founding, assigned.clone(), replicas.clone());
     let mut found = BTreeMap::new();
     for (group, replica) in &assigned {
-        let last = groups.last_of(*replica, *group).await.map_err(unread)?;
+        let last = groups.last_of(*replica, *group).await.map_err(disk_error)?;
         found.extend(last.map(|last| (*group, (*replica, last))));
     }
 
@@ -99,7 +100,7 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
              use another node's data directory, or restore a backup",
         )
     })?;
-    let (source, mut catalog) = groups.catalog_of(survivor).await.map_err(unread)?;
+    let (source, mut catalog) = groups.catalog_of(survivor).await.map_err(disk_error)?;
     check_level(catalog.roster().level())?;
     catalog
         .begin_alone(&SurvivingReplica { node, found: found.clone(), by }, now, last)
@@ -112,7 +113,7 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
     let mut states = Vec::new();
     for shard in map.all() {
         states.push(match found.get(&shard.into()) {
-            Some((replica, _)) => groups.shard_of(shard, *replica).await.map_err(unread)?.1,
+            Some((replica, _)) => groups.shard_of(shard, *replica).await.map_err(disk_error)?.1,
             None => founding.empty_shard(shard),
         });
     }
@@ -130,13 +131,13 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
         } else {
             transplant((heir, ReplicaNode { node }), (term_floor, 1), Box::new(state), &replicas).await
         };
-        recovered.map_err(unread)?;
+        recovered.map_err(disk_error)?;
     }
 
     let recovery = roster.recovery(Group::Meta).expect("it was begun anew just now");
     let heir = recovery.founder;
     let term_floor = recovery.term_floor();
-    groups.force_recover_catalog(source, heir, term_floor, catalog).await.map_err(unread)?;
+    groups.force_recover_catalog(source, heir, term_floor, catalog).await.map_err(disk_error)?;
 
     let heirs: BTreeMap<Group, u64> =
         roster.recoveries().map(|(group, recovery)| (group, recovery.founder)).collect_by_insert();
@@ -146,9 +147,9 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
         belonging.assigned = heirs;
         belonging.peers.clear();
     });
-    settled.await.map_err(unread)?;
+    settled.await.map_err(disk_error)?;
 
-    replicas.log.close().await.map_err(unread)?;
+    replicas.log.close().await.map_err(disk_error)?;
     Ok(format!(
         "node n{node} is now the cluster's only node; start it, and let other nodes join with empty data directories"
     ))

@@ -9,7 +9,7 @@ use crate::storage::log::{Log, LogOptions};
 use crate::types::error::StartError;
 use crate::types::timing::Timing;
 
-pub(crate) fn unread(reason: impl ToString) -> StartError {
+pub(crate) fn disk_error(reason: impl ToString) -> StartError {
     StartError::recovery("the data directory", reason)
 }
 
@@ -23,7 +23,7 @@ pub(crate) async fn replicas_of(
     was_unsynced: bool,
 ) -> Result<ReplicaPorts, StartError> {
     let options = LogOptions { expected: log, ..LogOptions::default() };
-    let (log, _) = Log::open(options, ports.into()).await.map_err(unread)?;
+    let (log, _) = Log::open(options, ports.into()).await.map_err(disk_error)?;
     let carrier = Arc::new(PeerCarrier(PeerLinks::default()));
-    ReplicaPorts::open(ports, log, carrier, Timing::Fast, was_unsynced).await.map_err(unread)
+    ReplicaPorts::open(ports, log, carrier, Timing::Fast, was_unsynced).await.map_err(disk_error)
 }

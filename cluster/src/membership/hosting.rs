@@ -33,7 +33,7 @@ pub(crate) struct Hosting {
     /// The highest feature level that this node supports.
     pub(crate) can: Level,
     /// The groups assigned to this node whose replicas could not be started.
-    pub(crate) unbegun: BTreeSet<Group>,
+    pub(crate) unstarted: BTreeSet<Group>,
 }
 
 impl Hosting {
@@ -104,7 +104,7 @@ impl Hosting {
             .await?;
         }
 
-        for group in std::mem::take(&mut self.unbegun) {
+        for group in std::mem::take(&mut self.unstarted) {
             self.begin(group).await?;
         }
         let assigned = self.groups.assigned();
@@ -212,7 +212,7 @@ impl Hosting {
             );
             self.groups.unassign(group).await;
             self.supervisor.unhost(group).await;
-            self.unbegun.remove(&group);
+            self.unstarted.remove(&group);
 
             let catalog = self.supervisor.catalog().await.ok_or("this node's replica of the catalog is restarting")?;
             if catalog.roster().recovery(group) != Some(recovery) {
@@ -266,7 +266,7 @@ impl Hosting {
     async fn leave(&mut self, group: Group, replica: u64) -> Result<(), String> {
         tracing::info!(%group, replica, "removing a replica from this node");
         self.change_belonging(|belonging| belonging.retire(group, replica)).await?;
-        self.unbegun.remove(&group);
+        self.unstarted.remove(&group);
         self.groups.unassign(group).await;
         self.supervisor.unhost(group).await;
         Ok(())
@@ -285,7 +285,7 @@ impl Hosting {
     async fn begin(&mut self, group: Group) -> Result<(), String> {
         let recovered = self.supervisor.host(group, &*self.groups).await;
         recovered.map_err(|error| {
-            self.unbegun.insert(group);
+            self.unstarted.insert(group);
             error.to_string()
         })
     }

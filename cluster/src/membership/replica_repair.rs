@@ -52,11 +52,11 @@ pub(crate) async fn open_log(
         Err(OpenError::Corrupt(corruptions)) => corruptions,
         Err(error) => return Err(StartError::recovery(what, error)),
     };
-    let Some(hurt) = hurt(&identity, &corruptions) else {
+    let Some(corrupt) = corrupt_groups(&identity, &corruptions) else {
         return Err(StartError::recovery(what, OpenError::Corrupt(corruptions)));
     };
     let words = OpenError::Corrupt(corruptions.clone()).to_string();
-    tracing::error!(reason = %words, groups = ?hurt.keys().collect::<Vec<_>>(), "discarding corrupt replicas; they will be rebuilt from other nodes");
+    tracing::error!(reason = %words, groups = ?corrupt.keys().collect::<Vec<_>>(), "discarding corrupt replicas; they will be rebuilt from other nodes");
     let can_report =
         corruptions.iter().all(|corruption| corruption.group.is_some()) && !is(InjectedFault::ReplicaIdReused);
     let kept = identity_store.change(|identity| {
@@ -64,7 +64,7 @@ pub(crate) async fn open_log(
             identity.log = None;
         }
         if let Some(cluster) = &mut identity.cluster {
-            hurt.keys().for_each(|group| cluster.give_up(*group));
+            corrupt.keys().for_each(|group| cluster.give_up(*group));
         }
     });
     kept.await.map_err(|error| StartError::recovery("the data directory's identity", error))?;
@@ -78,20 +78,20 @@ pub(crate) async fn open_log(
         LogOptions { expected: None, ..options }
     };
     let (log, recovery) = Log::open(options, ports).await.map_err(|error| StartError::recovery(what, error))?;
-    Ok((log, recovery, hurt))
+    Ok((log, recovery, corrupt))
 }
 
 /// Returns the corrupt groups, each with a reason; `None` if this node has the only copy of one of them.
-fn hurt(identity: &DiskIdentity, corruptions: &[Corruption]) -> Option<GivenUp> {
+fn corrupt_groups(identity: &DiskIdentity, corruptions: &[Corruption]) -> Option<GivenUp> {
     let cluster = identity.cluster.as_ref()?;
-    let mut hurt = GivenUp::new();
+    let mut corrupt = GivenUp::new();
     for (group, replica) in &cluster.assigned {
         let is_of = |corruption: &&Corruption| corruption.group.is_none_or(|whose| whose.0 == *replica);
         if let Some(corruption) = corruptions.iter().find(is_of) {
-            hurt.insert(*group, format!("the replica's write-ahead log is corrupt: {corruption}"));
+            corrupt.insert(*group, format!("the replica's write-ahead log is corrupt: {corruption}"));
         }
     }
-    hurt.keys().all(|group| !identity.notes.alone.contains(group)).then_some(hurt)
+    corrupt.keys().all(|group| !identity.notes.alone.contains(group)).then_some(corrupt)
 }
 
 /// Renames the log's files, so that startup ignores them but they remain available for diagnosis.

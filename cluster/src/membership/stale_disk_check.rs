@@ -106,7 +106,7 @@ fn in_words(reach: &Reach) -> String {
 }
 
 /// Sends this node's replica progress to the other nodes, and stores theirs. Runs until the task is dropped.
-pub(crate) async fn testify(
+pub(crate) async fn exchange_progress(
     leader_client: LeaderClient,
     groups: Arc<RaftGroups>,
     stale_disk_check: Arc<StaleDiskCheck>,

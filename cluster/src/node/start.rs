@@ -32,7 +32,7 @@ use crate::membership::peer_admission::RosterAdmission;
 use crate::membership::reconcile::{OwnStart, Reconcile};
 use crate::membership::replica_repair;
 use crate::membership::scaling::drive_handovers;
-use crate::membership::stale_disk_check::{StaleDiskCheck, testify};
+use crate::membership::stale_disk_check::{StaleDiskCheck, exchange_progress};
 use crate::membership::step_down::StepDown;
 use crate::meta::failure_detector::Heartbeats;
 use crate::meta::leader::Context as MetaContext;
@@ -431,7 +431,7 @@ fn meet(node: &mut Built, config: &Config, ports: &Ports, standing: Standing) {
         supervisor: node.supervisor.clone(),
         peers,
         leader_client: leader_client.clone(),
-        unbegun: BTreeSet::new(),
+        unstarted: BTreeSet::new(),
         can,
     };
 
@@ -457,7 +457,7 @@ fn meet(node: &mut Built, config: &Config, ports: &Ports, standing: Standing) {
     task::spawn_in(&mut tasks, step_down.run());
     task::spawn_in(
         &mut tasks,
-        testify(leader_client.clone(), Arc::clone(&groups), stale_disk_check, identity_store, roster.clone()),
+        exchange_progress(leader_client.clone(), Arc::clone(&groups), stale_disk_check, identity_store, roster.clone()),
     );
     task::spawn_in(&mut tasks, hosting.run(roster));
     task::spawn_in(&mut tasks, routing::forward_undelivered(leader_client.clone()));

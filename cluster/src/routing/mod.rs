@@ -50,7 +50,6 @@ pub(crate) use grantor::NearestGrantor;
 pub(crate) use leadership_gossip::gossip_leadership;
 pub(crate) use learning::learn_from_others;
 pub(crate) use local::Local;
-pub(crate) use message::PeerAnswer as Answer;
 pub(crate) use message::{Message, PeerAnswer, Recipient, ToRecover};
 pub(crate) use node_request::{ToLeader, ToNode};
 pub(crate) use undelivered::forward_undelivered;

@@ -16,7 +16,7 @@ use super::checking::{Checker, Contents, State};
 use crate::catalog::state::MetaState;
 use crate::client::erasure::ErasureList;
 use crate::client::opt_outs::{ExportedOptOut, LastErasures};
-use crate::maintenance::offline::{replicas_of, unread};
+use crate::maintenance::offline::{disk_error, replicas_of};
 use crate::ports::Ports;
 use crate::ports::offload::{self, Pool};
 use crate::ports::propose::Pieces;
@@ -88,15 +88,15 @@ pub async fn restore(
         return Err(StartError::Config(format!("--shards must be from 1 to {SHARDS_MAX}")));
     }
     let disk = Arc::clone(&ports.disk);
-    let there = offload::try_call(&*ports.offload, move || disk.list()).await.map_err(unread)?;
-    if let Some(name) = there.first() {
+    let files = offload::try_call(&*ports.offload, move || disk.list()).await.map_err(disk_error)?;
+    if let Some(name) = files.first() {
         return Err(StartError::Config(format!(
             "the data directory is not empty (it contains {name:?}); give a new or empty directory"
         )));
     }
-    let unsound = |error: ArchiveError| StartError::Config(error.to_string());
+    let invalid_backup = |error: ArchiveError| StartError::Config(error.to_string());
     let opened = offload::call(&*ports.offload, Pool::Bulk, move || Reader::open(from)).await;
-    let reader = opened.map_err(unread)?.map_err(unsound)?;
+    let reader = opened.map_err(disk_error)?.map_err(invalid_backup)?;
     let Manifest { founding, taken_at } = reader.manifest;
     let key = founding.slot_key();
     if erased.as_ref().is_some_and(|list| list.key_id != key.fingerprint()) {
@@ -107,7 +107,7 @@ pub async fn restore(
         ));
     }
     let read = offload::call(&*ports.offload, Pool::Bulk, move || read_states(reader)).await;
-    let (contents, mut catalog, mut states) = read.map_err(unread)?.map_err(unsound)?;
+    let (contents, mut catalog, mut states) = read.map_err(disk_error)?.map_err(invalid_backup)?;
 
     let lost = Span { from: taken_at, until: ports.clock.wall().max(taken_at) };
     let restored = Some(Restored { number: ports.entropy.u64(), lost });
@@ -145,18 +145,18 @@ pub async fn restore(
     for (number, ((group, replica), pieces)) in groups.into_iter().enumerate() {
         let entry = contents.groups.get(number).map_or(1, |group| group.entry);
         let index = if group == Group::Meta { entry + REVISIONS_LOST_MAX } else { entry };
-        let begun = transplant((replica, ReplicaNode { node: FOUNDER }), (1, index), pieces, &replicas).await;
-        begun.map_err(|reason| unread(format!("{group}: {reason}")))?;
+        let written = transplant((replica, ReplicaNode { node: FOUNDER }), (1, index), pieces, &replicas).await;
+        written.map_err(|reason| disk_error(format!("{group}: {reason}")))?;
     }
     let log = replicas.log.id();
-    replicas.log.close().await.map_err(unread)?;
+    replicas.log.close().await.map_err(disk_error)?;
     let disk_id = u128::from(ports.entropy.u64()) << 64 | u128::from(ports.entropy.u64());
     let belonging = Belonging::founder(founding);
     // What lies here lies nowhere else.
     let notes = Notes { alone: belonging.assigned.keys().copied().collect(), level, ..Notes::default() };
     let identity = DiskIdentity { disk_id, boots: 0, log: Some(log), cluster: Some(belonging), notes };
     let disk = Arc::clone(&ports.disk);
-    offload::try_call(&*ports.offload, move || identity::remember(&*disk, &identity)).await.map_err(unread)?;
+    offload::try_call(&*ports.offload, move || identity::remember(&*disk, &identity)).await.map_err(disk_error)?;
     Ok((contents, replayed))
 }
 

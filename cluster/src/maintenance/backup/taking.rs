@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::archive::{GroupHead, Manifest, Writer};
 use crate::client::handle::Handle;
-use crate::routing::{Answer, LeaderClient, ToLeader, ToNode, soon};
+use crate::routing::{LeaderClient, PeerAnswer, ToLeader, ToNode, soon};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::limits::{BACKUP_BATCH_MS, BACKUP_ERASURES_MS, BACKUP_HOLD_MS};
@@ -22,7 +22,7 @@ pub struct Backup {
     writer: Option<Writer>,
     /// The file's first bytes, until they are taken.
     first: Option<Vec<u8>>,
-    parts: VecDeque<Part>,
+    parts: VecDeque<RemoteSnapshot>,
 }
 
 impl std::fmt::Debug for Backup {
@@ -32,7 +32,7 @@ impl std::fmt::Debug for Backup {
 }
 
 /// The portion of a group's snapshot that has not been fetched yet.
-struct Part {
+struct RemoteSnapshot {
     group: Group,
     /// The node that holds the snapshot.
     node: u64,
@@ -58,8 +58,8 @@ impl Handle {
         leader_client.call(Group::Meta, &ToLeader::Hold { backup: number }, deadline).await?;
         let cut = async |group| {
             let answer = leader_client.call(group, &ToLeader::Cut { backup: number }, deadline).await?;
-            let Answer::Cut { node, position } = answer else { return Err(Error::Unknown) };
-            Ok(Part { group, node, position, fetched: 0 })
+            let PeerAnswer::Cut { node, position } = answer else { return Err(Error::Unknown) };
+            Ok(RemoteSnapshot { group, node, position, fetched: 0 })
         };
         // The ledger after everything that was granted out of it.
         let shards = try_join_all(self.local().shard_map().all().map(|shard| cut(Group::Shard(shard)))).await?;
@@ -79,10 +79,10 @@ impl Backup {
             return Ok(Some(first));
         }
         let Some(part) = self.parts.front_mut() else { return Ok(self.writer.take().map(Writer::finish)) };
-        let Part { group, node, position, fetched } = *part;
+        let RemoteSnapshot { group, node, position, fetched } = *part;
         let deadline = Instant::now() + Duration::from_millis(BACKUP_BATCH_MS);
         let fetch = ToNode::Fetch { backup: self.number, group, from: fetched };
-        let Answer::Pieces(pieces, left) = self.leader_client.call_node(node, fetch, deadline).await? else {
+        let PeerAnswer::Pieces(pieces, left) = self.leader_client.call_node(node, fetch, deadline).await? else {
             return Err(Error::Unknown);
         };
         part.fetched += pieces.len() as u64;

@@ -7,7 +7,7 @@ use proffer_engine::profile::command::{Leader, Position};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 
-use super::step::{CaughtUp, Doing, next_step};
+use super::step::{CaughtUp, NextAction, next_step};
 use crate::catalog::roster::{Configured, Roster};
 use crate::raft::{HandOver, Replica, Step};
 use crate::types::group::Group;
@@ -105,15 +105,15 @@ impl Drive {
 
         let patience = Duration::from_millis(CATCH_UP_MS_MAX);
         let doing = next_step(leader.replica, self.group, &members, roster, &self.caught_up, &*context.is_fit);
-        if doing != Doing::Wait || self.filling.as_ref().is_some_and(|(_, since)| since.elapsed() > patience) {
+        if doing != NextAction::Wait || self.filling.as_ref().is_some_and(|(_, since)| since.elapsed() > patience) {
             // They have it, or somebody else shall have a turn.
             self.filling = None;
         }
 
         match doing {
-            Doing::Nothing => Ok(RECONCILE_IDLE_MS),
-            Doing::Wait => Ok(RECONCILE_MS),
-            Doing::Step(step) => {
+            NextAction::Nothing => Ok(RECONCILE_IDLE_MS),
+            NextAction::Wait => Ok(RECONCILE_MS),
+            NextAction::Step(step) => {
                 // Without its replica of the meta group a node does not hear of any other: that one waits for nobody.
                 if let Step::AddLearners(_) = step
                     && self.group != Group::Meta
@@ -135,8 +135,8 @@ impl Drive {
                     }
                 }
             }
-            Doing::HandOver(to) => hand_over(replica, self.group, to).await,
-            Doing::Report(report) => {
+            NextAction::HandOver(to) => hand_over(replica, self.group, to).await,
+            NextAction::Report(report) => {
                 let is_reported = self.reported.is_some_and(|(at, targets, when)| {
                     (at, targets) == (report.at, report.targets)
                         && when.elapsed() < Duration::from_millis(REPORT_AGAIN_MS)

@@ -23,7 +23,7 @@ use crate::types::group::Group;
 use crate::types::limits::{DELIVERY_MS, FILLING_MAX, RECONCILE_MS, SETTLED_MS};
 use crate::types::task;
 pub(crate) use drive::{Context, OwnStart, run};
-pub use step::{CaughtUp, Doing, next_step};
+pub use step::{CaughtUp, NextAction, next_step};
 
 /// Keeps the membership of each Raft group that this node leads in line with the roster, with one reconciliation loop
 /// per group.

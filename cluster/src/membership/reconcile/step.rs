@@ -11,7 +11,7 @@ use crate::types::limits::CAUGHT_UP_ENTRIES;
 
 /// The next action to take.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Doing {
+pub enum NextAction {
     /// The group matches its target.
     Nothing,
     /// Wait for a commit, or for a replica to catch up.
@@ -53,15 +53,15 @@ pub fn next_step(
     roster: &Roster,
     caught_up: &CaughtUp,
     is_fit: impl Fn(u64) -> bool,
-) -> Doing {
-    let Some(record) = roster.group(group) else { return Doing::Nothing };
+) -> NextAction {
+    let Some(record) = roster.group(group) else { return NextAction::Nothing };
     if roster.has_left(own) {
         // It is about to end: what the group is to become now is no concern of its generation's.
-        return Doing::Nothing;
+        return NextAction::Nothing;
     }
     let seen = Seen { own, members, roster, record, caught_up, is_fit: &is_fit };
     if !members.is_committed {
-        return Doing::Wait;
+        return NextAction::Wait;
     }
     if members.is_joint {
         return seen.finish();
@@ -85,53 +85,53 @@ struct Seen<'a> {
 
 impl Seen<'_> {
     /// Returns the step that completes an interrupted membership change.
-    fn finish(&self) -> Doing {
+    fn finish(&self) -> NextAction {
         let next = &self.members.next_voters;
         match self.heir(next).filter(|_| !next.contains(&self.own)) {
-            Some(heir) => Doing::HandOver(heir),
-            None => Doing::Step(Step::SetVoters(next.clone())),
+            Some(heir) => NextAction::HandOver(heir),
+            None => NextAction::Step(Step::SetVoters(next.clone())),
         }
     }
 
     /// Returns the next step toward `target`; `None` if the target is reached.
-    fn toward(&self, target: &roster::Members) -> Option<Doing> {
+    fn toward(&self, target: &roster::Members) -> Option<NextAction> {
         let members = self.members;
         let missing = target.all().filter(|replica| !members.nodes.contains_key(replica));
         let missing: BTreeMap<u64, ReplicaNode> = missing
             .filter_map(|replica| Some((replica, ReplicaNode { node: self.roster.node_of(replica)? })))
             .collect_by_insert();
         if !missing.is_empty() {
-            return Some(Doing::Step(Step::AddLearners(missing)));
+            return Some(NextAction::Step(Step::AddLearners(missing)));
         }
 
         let mut promoted = target.voters.difference(&members.voters);
         if promoted.any(|replica| !self.caught_up.steady.contains(replica)) {
             // Voting while it lacks much, it would keep commands waiting, in a small group all of them.
-            return Some(Doing::Wait);
+            return Some(NextAction::Wait);
         }
         if members.voters != target.voters {
             return Some(self.set_voters(target));
         }
         if !members.voters.contains(&self.own) {
-            return Some(self.heir(&target.voters).map_or(Doing::Wait, Doing::HandOver));
+            return Some(self.heir(&target.voters).map_or(NextAction::Wait, NextAction::HandOver));
         }
 
         let superfluous: BTreeSet<u64> =
             members.nodes.keys().copied().filter(|replica| !target.contains(*replica)).collect();
-        (!superfluous.is_empty()).then_some(Doing::Step(Step::Remove(superfluous)))
+        (!superfluous.is_empty()).then_some(NextAction::Step(Step::Remove(superfluous)))
     }
 
     /// Returns the step that changes the voters. The leader must be a voter both before and after it.
-    fn set_voters(&self, target: &roster::Members) -> Doing {
+    fn set_voters(&self, target: &roster::Members) -> NextAction {
         if target.voters.contains(&self.own) {
-            return Doing::Step(Step::SetVoters(target.voters.clone()));
+            return NextAction::Step(Step::SetVoters(target.voters.clone()));
         }
         if let Some(heir) = self.heir(&target.voters) {
-            return Doing::HandOver(heir);
+            return NextAction::HandOver(heir);
         }
         // None of those that stay can lead: the new ones vote beside this one until one of them does.
         let both: BTreeSet<u64> = target.voters.iter().copied().chain([self.own]).collect();
-        if both == self.members.voters { Doing::Wait } else { Doing::Step(Step::SetVoters(both)) }
+        if both == self.members.voters { NextAction::Wait } else { NextAction::Step(Step::SetVoters(both)) }
     }
 
     /// Returns the best successor among the voters in `among` that have nearly caught up. A replica on a healthy node
@@ -150,22 +150,22 @@ impl Seen<'_> {
         self.members.behind.get(&replica).is_some_and(|behind| *behind <= CAUGHT_UP_ENTRIES)
     }
 
-    fn report(&self, group: Group) -> Doing {
+    fn report(&self, group: Group) -> NextAction {
         let members = self.members;
-        let Some(at) = members.at else { return Doing::Wait };
+        let Some(at) = members.at else { return NextAction::Wait };
         let learners = members.nodes.keys().copied().filter(|replica| !members.voters.contains(replica)).collect();
         let members = roster::Members { voters: members.voters.clone(), learners };
-        Doing::Report(Configured { group, members, at, targets: self.record.targets })
+        NextAction::Report(Configured { group, members, at, targets: self.record.targets })
     }
 
     /// Once the members match the target, returns the step that moves leadership to the intended node.
-    fn lead_as_wanted(&self, group: Group) -> Doing {
+    fn lead_as_wanted(&self, group: Group) -> NextAction {
         let wanted = self.record.leader.filter(|node| (self.is_fit)(*node));
         let wanted = wanted.and_then(|node| self.roster.replica_on(group, node));
         match wanted.filter(|replica| *replica != self.own && self.members.voters.contains(replica)) {
-            Some(replica) if self.has_caught_up(replica) => Doing::HandOver(replica),
-            Some(_) => Doing::Wait,
-            None => Doing::Nothing,
+            Some(replica) if self.has_caught_up(replica) => NextAction::HandOver(replica),
+            Some(_) => NextAction::Wait,
+            None => NextAction::Nothing,
         }
     }
 }
@@ -228,11 +228,11 @@ mod tests {
             caught_up: &CaughtUp::default(),
             is_fit: &|_| true,
         };
-        let Doing::Report(report) = seen.report(GROUP) else { panic!("it can be reported") };
+        let NextAction::Report(report) = seen.report(GROUP) else { panic!("it can be reported") };
         roster.configure(&report).unwrap();
     }
 
-    fn does(own: u64, members: &Members, roster: &Roster) -> Doing {
+    fn does(own: u64, members: &Members, roster: &Roster) -> NextAction {
         let mut caught_up = CaughtUp::default();
         caught_up.observe(members);
         caught_up.observe(members);
@@ -247,26 +247,26 @@ mod tests {
     fn one_becomes_three_in_one_joint_change_once_the_new_ones_have_nearly_everything_twice() {
         let (mut roster, of, nodes) = roster();
         aim(&mut roster, &nodes[..3], &[], None);
-        let Doing::Step(Step::AddLearners(added)) = does(1, &members(&of[..1], &[]), &roster) else { panic!() };
+        let NextAction::Step(Step::AddLearners(added)) = does(1, &members(&of[..1], &[]), &roster) else { panic!() };
         assert_eq!(added, [1, 2].map(|which| (of[which], ReplicaNode { node: nodes[which] })).into());
         let mut learning = members(&of[..1], &of[1..3]);
         let mut caught_up = CaughtUp::default();
         for (behind, expected) in [
-            (CAUGHT_UP_ENTRIES + 1, Doing::Wait),
-            (CAUGHT_UP_ENTRIES, Doing::Wait),
-            (CAUGHT_UP_ENTRIES, Doing::Step(Step::SetVoters(of[..3].iter().copied().collect()))),
+            (CAUGHT_UP_ENTRIES + 1, NextAction::Wait),
+            (CAUGHT_UP_ENTRIES, NextAction::Wait),
+            (CAUGHT_UP_ENTRIES, NextAction::Step(Step::SetVoters(of[..3].iter().copied().collect()))),
         ] {
             learning.behind.insert(of[2], behind);
             caught_up.observe(&learning);
             assert_eq!(next_step(1, GROUP, &learning, &roster, &caught_up, |_| true), expected);
         }
         learning.behind.remove(&of[2]);
-        assert_eq!(does(1, &learning, &roster), Doing::Wait, "it is not heard");
+        assert_eq!(does(1, &learning, &roster), NextAction::Wait, "it is not heard");
         let reached = members(&of[..3], &[]);
-        let Doing::Report(report) = does(1, &reached, &roster) else { panic!() };
+        let NextAction::Report(report) = does(1, &reached, &roster) else { panic!() };
         assert_eq!((report.members.voters, report.at), (of[..3].iter().copied().collect(), at(7)));
         report_members(&mut roster, &reached);
-        assert_eq!(does(1, &reached, &roster), Doing::Nothing);
+        assert_eq!(does(1, &reached, &roster), NextAction::Nothing);
     }
 
     #[test]
@@ -274,10 +274,10 @@ mod tests {
         let (mut roster, of, nodes) = roster();
         aim(&mut roster, &nodes[..1], &[], None);
         let all = members(&of[..3], &[]);
-        assert_eq!(does(1, &Members { is_committed: false, ..all.clone() }, &roster), Doing::Wait);
+        assert_eq!(does(1, &Members { is_committed: false, ..all.clone() }, &roster), NextAction::Wait);
         let joint = Members { is_joint: true, next_voters: set([1, of[1]]), ..all.clone() };
-        assert_eq!(does(1, &joint, &roster), Doing::Step(Step::SetVoters(set([1, of[1]]))));
-        assert_eq!(does(of[2], &joint, &roster), Doing::HandOver(1), "one that is to go does not finish it");
+        assert_eq!(does(1, &joint, &roster), NextAction::Step(Step::SetVoters(set([1, of[1]]))));
+        assert_eq!(does(of[2], &joint, &roster), NextAction::HandOver(1), "one that is to go does not finish it");
     }
 
     #[test]
@@ -285,28 +285,28 @@ mod tests {
         let (mut roster, of, nodes) = roster();
         report_members(&mut roster, &members(&of[..3], &[]));
         aim(&mut roster, &nodes[1..4], &[], Some(nodes[2]));
-        let Doing::Step(Step::AddLearners(_)) = does(1, &members(&of[..3], &[]), &roster) else { panic!() };
+        let NextAction::Step(Step::AddLearners(_)) = does(1, &members(&of[..3], &[]), &roster) else { panic!() };
         let mut ready = members(&of[..3], &of[3..4]);
-        assert_eq!(does(1, &ready, &roster), Doing::HandOver(of[2]), "the one that should lead");
+        assert_eq!(does(1, &ready, &roster), NextAction::HandOver(of[2]), "the one that should lead");
         ready.behind.insert(of[2], CAUGHT_UP_ENTRIES + 1);
-        assert_eq!(does(1, &ready, &roster), Doing::HandOver(of[1]), "or another");
-        assert_eq!(does(of[1], &ready, &roster), Doing::Step(Step::SetVoters(of[1..4].iter().copied().collect())));
+        assert_eq!(does(1, &ready, &roster), NextAction::HandOver(of[1]), "or another");
+        assert_eq!(does(of[1], &ready, &roster), NextAction::Step(Step::SetVoters(of[1..4].iter().copied().collect())));
         let replaced = members(&of[1..4], &of[..1]);
-        assert_eq!(does(of[1], &replaced, &roster), Doing::Step(Step::Remove(set([1]))));
-        assert_eq!(does(1, &replaced, &roster), Doing::HandOver(of[2]), "a leader that does not vote any more");
+        assert_eq!(does(of[1], &replaced, &roster), NextAction::Step(Step::Remove(set([1]))));
+        assert_eq!(does(1, &replaced, &roster), NextAction::HandOver(of[2]), "a leader that does not vote any more");
     }
 
     #[test]
     fn a_single_voter_moves_by_way_of_two() {
         let (mut roster, of, nodes) = roster();
         aim(&mut roster, &nodes[1..2], &[], None);
-        assert_eq!(does(1, &members(&of[..1], &of[1..2]), &roster), Doing::Step(Step::SetVoters(set([1, of[1]]))));
+        assert_eq!(does(1, &members(&of[..1], &of[1..2]), &roster), NextAction::Step(Step::SetVoters(set([1, of[1]]))));
         let mut both = members(&of[..2], &[]);
-        assert_eq!(does(1, &both, &roster), Doing::HandOver(of[1]));
+        assert_eq!(does(1, &both, &roster), NextAction::HandOver(of[1]));
         both.behind.remove(&of[1]);
-        assert_eq!(does(1, &both, &roster), Doing::Wait);
+        assert_eq!(does(1, &both, &roster), NextAction::Wait);
         both.behind.insert(of[1], 0);
-        assert_eq!(does(of[1], &both, &roster), Doing::Step(Step::SetVoters(set([of[1]]))));
+        assert_eq!(does(of[1], &both, &roster), NextAction::Step(Step::SetVoters(set([of[1]]))));
     }
 
     #[test]
@@ -314,14 +314,14 @@ mod tests {
         let (mut roster, of, nodes) = roster();
         aim(&mut roster, &nodes[..1], &[], None);
         let other = members(&of[..3], &of[3..4]);
-        let Doing::Report(report) = does(1, &other, &roster) else { panic!("{:?}", does(1, &other, &roster)) };
+        let NextAction::Report(report) = does(1, &other, &roster) else { panic!("{:?}", does(1, &other, &roster)) };
         assert_eq!(report.members.learners, set([of[3]]));
         roster.configure(&report).unwrap();
-        assert_eq!(does(1, &other, &roster), Doing::Nothing);
+        assert_eq!(does(1, &other, &roster), NextAction::Nothing);
         aim(&mut roster, &nodes[..2], &[], None);
         aim(&mut roster, &nodes[..3], &nodes[3..4], None);
         assert_eq!(roster.group(GROUP).unwrap().target, None);
-        assert!(matches!(does(1, &other, &roster), Doing::Report(_)), "so that what was placed meanwhile can go");
+        assert!(matches!(does(1, &other, &roster), NextAction::Report(_)), "so that what was placed meanwhile can go");
     }
 
     #[test]
@@ -332,11 +332,11 @@ mod tests {
         aim(&mut roster, &nodes[..3], &[], Some(nodes[1]));
         report_members(&mut roster, &Members { at: Some(at(8)), ..three.clone() });
         three.at = Some(at(8));
-        assert_eq!(does(1, &three, &roster), Doing::HandOver(of[1]));
-        assert_eq!(does(of[1], &three, &roster), Doing::Nothing);
+        assert_eq!(does(1, &three, &roster), NextAction::HandOver(of[1]));
+        assert_eq!(does(of[1], &three, &roster), NextAction::Nothing);
         let caught_up = CaughtUp::default();
-        assert_eq!(next_step(1, GROUP, &three, &roster, &caught_up, |node| node != nodes[1]), Doing::Nothing);
+        assert_eq!(next_step(1, GROUP, &three, &roster, &caught_up, |node| node != nodes[1]), NextAction::Nothing);
         three.behind.remove(&of[1]);
-        assert_eq!(does(1, &three, &roster), Doing::Wait, "it is not heard");
+        assert_eq!(does(1, &three, &roster), NextAction::Wait, "it is not heard");
     }
 }

@@ -128,17 +128,17 @@ impl Recovered {
         let payload = format::payload(bytes, at, &header).unwrap_or_default();
         let frame_bytes = u32::try_from(RECORD_HEADER_BYTES + header.payload_bytes).unwrap_or(u32::MAX);
         let place = FramePosition { segment, offset, frame_bytes };
-        let rot = |what: String| Corruption { segment, offset, group: Some(group), what };
+        let corruption = |what: String| Corruption { segment, offset, group: Some(group), what };
         match header.kind {
             Kind::Entry if sound => self.index.append(group, index, place)?,
             Kind::Entry => {
-                let rot = rot(format!("entry {index} has a wrong checksum"));
-                self.index.note_rotten_entry(group, index, place, rot)?;
+                let corruption = corruption(format!("entry {index} has a wrong checksum"));
+                self.index.note_rotten_entry(group, index, place, corruption)?;
             }
             Kind::State if sound => self.index.set_state(group, payload.to_vec()),
-            Kind::State => {
-                self.index.note_rotten_state(group, rot("a replica's state record has a wrong checksum".to_owned()))
-            }
+            Kind::State => self
+                .index
+                .note_rotten_state(group, corruption("a replica's state record has a wrong checksum".to_owned())),
             Kind::Truncate => self.index.truncate(group, index)?,
             Kind::Purge => self.index.purge(group, index),
             Kind::Destroy => self.index.destroy(group),
@@ -146,13 +146,13 @@ impl Recovered {
                 Ok(checkpoint) => {
                     if !self.index.check_in(group, index, checkpoint) {
                         let what = "a checkpoint contradicts the earlier segments".to_owned();
-                        self.index.note_rotten_checkpoint(group, rot(what));
+                        self.index.note_rotten_checkpoint(group, corruption(what));
                     }
                 }
-                Err(error) => self.index.note_rotten_checkpoint(group, rot(error.to_string())),
+                Err(error) => self.index.note_rotten_checkpoint(group, corruption(error.to_string())),
             },
             Kind::Checkpoint => {
-                self.index.note_rotten_checkpoint(group, rot("a checkpoint has a wrong checksum".to_owned()));
+                self.index.note_rotten_checkpoint(group, corruption("a checkpoint has a wrong checksum".to_owned()));
             }
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use proffer_cluster::catalog::command::MetaOp;
 use proffer_cluster::catalog::roster::Configured;
-use proffer_cluster::membership::reconcile::{CaughtUp, Doing, next_step};
+use proffer_cluster::membership::reconcile::{CaughtUp, NextAction, next_step};
 use proffer_cluster::raft::{Members, ReplicaNode};
 use proffer_engine::profile::command::{Leader, Position};
 
@@ -176,9 +176,9 @@ impl Moves {
         caught_up.observe(&members);
         caught_up.observe(&members);
         match next_step(leader, GROUP, &members, &roster, &caught_up, |_| true) {
-            Doing::Nothing | Doing::Wait | Doing::HandOver(_) => {}
-            Doing::Step(step) => self.change(state, leader, step),
-            Doing::Report(report) => state.report(report),
+            NextAction::Nothing | NextAction::Wait | NextAction::HandOver(_) => {}
+            NextAction::Step(step) => self.change(state, leader, step),
+            NextAction::Report(report) => state.report(report),
         }
     }
 
