@@ -105,10 +105,7 @@ impl MetaLeader {
             let job = self.jobs.get_mut(&id).expect("it was found above");
             match result {
                 Err(_) => {
-                    tracing::error!(
-                        ?command,
-                        "changing the catalog panicked, so the change is refused; report this as a bug"
-                    );
+                    tracing::error!("changing the catalog panicked, so the change is refused; report this as a bug");
                     job.answers[index] = Some(Err(Error::Poisonous));
                     self.try_again_from_committed(revision);
                     space.take(0);

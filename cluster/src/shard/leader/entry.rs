@@ -158,7 +158,6 @@ impl ShardLeader {
         ran.map_err(|_| {
             tracing::error!(
                 shard = self.context.shard.0,
-                command = ?command,
                 "applying a write to a shard panicked, so the write is refused; report this as a bug"
             );
             // The overlay may be half written.
