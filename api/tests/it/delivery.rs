@@ -90,6 +90,27 @@ async fn a_burst_is_sampled_and_an_offer_that_the_sample_missed_is_no_trouble() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_missing_creative_is_a_trouble_but_a_creative_for_a_quiet_channel_is_not() {
+    let node = Node::start().await;
+    let web = node.create("channels", r#"{"name": "web"}"#).await;
+    let kiosk = node.create("channels", r#"{"name": "kiosk"}"#).await;
+    node.create("placements", &json!({"name": "hero", "channelId": web}).to_string()).await;
+    for (name, channel, status) in [("Bike", &web, "active"), ("Book", &kiosk, "active"), ("Pen", &web, "draft")] {
+        let offer = node.create("offers", &json!({"name": name, "status": "active"}).to_string()).await;
+        let creative = json!({"name": name, "offerId": offer, "channelId": channel, "status": status, "content": name});
+        node.create("creatives", &creative.to_string()).await;
+    }
+
+    for number in 0..60 {
+        let body = json!({"customerId": format!("c{number}"), "channel": "web", "placements": ["hero"]});
+        node.ok("POST", "/api/v1/recommend", &body.to_string()).await;
+        sleep(Duration::from_millis(110)).await;
+    }
+
+    assert_eq!(troubles(&node).await, json!([["neverQualifies", "Pen", "creative"]]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn stopped_offers_and_spent_budgets_are_troubles_and_paused_offers_are_not() {
     let node = Node::start().await;
     let cap = json!([{"scope": "global", "limit": 1, "countOn": "decision"}]);

@@ -40,7 +40,7 @@ async function troubles({ signal }) {
     ...suspendedChangeSets.map(({ id, name, problem }) => [link(named(name), "changes", { id }), badge("bad", "Not published"), named(problem)]),
     ...items.map((trouble) => [
       offerLink(trouble),
-      trouble.reason?.stage === "creative" ? badge("warn", "No matching content") : badge(...KINDS[trouble.kind]),
+      trouble.reason?.stage === "creative" ? badge("warn", "No active creative") : badge(...KINDS[trouble.kind]),
       explain(trouble),
     ]),
   ];

@@ -6,11 +6,14 @@ use std::sync::Arc;
 use proffer_cluster::TenantView;
 use proffer_cluster::delivery::{Bucket, Count, DeliveryQuery, DeliveryReport, Fate, Window};
 use proffer_cluster::requests::{Gathered, Spending};
+use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::collections::SortDyn;
 use proffer_engine::keys::OfferKey;
 use proffer_engine::model::offer::{Offer, OfferKind};
 use proffer_engine::model::{Entity, Status};
-use proffer_engine::profile::command::decision::RemovalReason::{Contended, Coupled, LostTie, Outscored, Paced};
+use proffer_engine::profile::command::decision::RemovalReason::{
+    Contended, Coupled, Creative, LostTie, Outscored, Paced,
+};
 use proffer_engine::time::Timestamp;
 
 use super::delivery::{DeliveryReason, is_running, reasons, sum};
@@ -90,8 +93,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let total = found.len();
 
     let items = found.into_iter().take(limit).map(|(kind, offer, budget)| {
-        let counts: Vec<_> =
-            last_day.counts(offer.key).iter().copied().filter(|((_, fate), _)| is_running(*fate)).collect();
+        let counts = last_day.counts(&ctx.view.catalog, offer.key);
         let is_never_proposed = matches!(kind, TroubleKind::NeverQualifies | TroubleKind::NeverChosen);
         let reason = reasons(&ctx.view.catalog, &counts).into_iter().next().filter(|_| is_never_proposed);
         Trouble { kind, offer_id: &offer.id, offer_name: &offer.body.name, budget, reason }
@@ -119,7 +121,8 @@ fn troubles_of(
     now: Timestamp,
 ) -> impl Iterator<Item = (TroubleKind, Option<Forecast>)> + use<> {
     let is_stopped = offer.body.emergency_excluded;
-    let never_proposed = last_day.never_proposed(offer.key).filter(|_| offer.body.kind == OfferKind::General);
+    let never_proposed =
+        last_day.never_proposed(&view.catalog, offer.key).filter(|_| offer.body.kind == OfferKind::General);
     let own = if is_stopped { Some(TroubleKind::Stopped) } else { never_proposed };
     let of_budget = move |budget: Forecast| {
         let kind = match budget.pace {
@@ -153,17 +156,23 @@ impl LastDay {
         }
     }
 
-    fn counts(&self, offer: OfferKey) -> &[((OfferKey, Fate), Count)] {
-        self.samples.as_ref().map_or(&[], |samples| samples.of(offer))
+    /// Returns the counts of the decisions that an offer was meant for. An offer with an active creative is not meant
+    /// for other channels and placements, so their decisions are left out.
+    fn counts(&self, catalog: &TenantCatalog, offer: OfferKey) -> Vec<((OfferKey, Fate), Count)> {
+        let has_creative = catalog.creatives_of(offer).any(|creative| creative.body.status == Status::Active);
+        let is_elsewhere = |fate: Fate| has_creative && matches!(fate, Fate::Removed(Creative));
+
+        let counts = self.samples.iter().flat_map(|samples| samples.of(offer)).copied();
+        counts.filter(|((_, fate), _)| is_running(*fate) && !is_elsewhere(*fate)).collect()
     }
 
     /// Classifies an offer that was never proposed: it either never reached the ranking, or always lost there.
-    fn never_proposed(&self, offer: OfferKey) -> Option<TroubleKind> {
-        let counts = self.counts(offer);
-        if self.proposed.contains(&offer) || sum(counts, is_running).samples < NEVER_PROPOSED_SAMPLES_MIN {
+    fn never_proposed(&self, catalog: &TenantCatalog, offer: OfferKey) -> Option<TroubleKind> {
+        let counts = self.counts(catalog, offer);
+        if self.proposed.contains(&offer) || sum(&counts, |_| true).samples < NEVER_PROPOSED_SAMPLES_MIN {
             return None;
         }
-        let ranked = sum(counts, |fate| {
+        let ranked = sum(&counts, |fate| {
             matches!(fate, Fate::Withheld | Fate::Removed(Outscored | LostTie | Paced(_) | Coupled | Contended))
         });
         Some(if ranked.samples == 0 { TroubleKind::NeverQualifies } else { TroubleKind::NeverChosen })
