@@ -1,4 +1,4 @@
-//! Compresses the files of the console, the browser client and the demo's shop, and writes their tables for `src/lib.rs`.
+//! Compresses the files of the Studio, the browser client and the demo's shop, and writes their tables for `src/lib.rs`.
 
 use std::error::Error;
 

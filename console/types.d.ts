@@ -81,7 +81,7 @@ declare global {
     actions(...buttons: Child[]): void;
   }
 
-  /** A screen of the console. */
+  /** A screen of the Studio. */
   interface ConsoleScreen {
     path: string;
     title: string;

@@ -1,6 +1,6 @@
 //! # proffer-console
 //!
-//! Serves the files of the web console from memory (docs/adr/0049). The console itself is in `web/`.
+//! Serves the files of the Studio from memory (docs/adr/0049). The Studio itself is in `web/`.
 //! It is a client of the API, so this crate knows nothing of the cluster.
 //!
 //! It serves the browser client and the demo's shop in the same way. Both are in `clients/typescript`.
@@ -14,12 +14,12 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Status
 
 pub use self::sign_in::SignIn;
 
-/// The path of the console's page.
+/// The path of the Studio's page.
 pub const PATH: &str = "/console";
 /// The path of the demo's shop.
 pub const SHOP_PATH: &str = "/demo/shop";
 
-/// The document in which the console previews a creative.
+/// The document in which the Studio previews a creative.
 const PREVIEW: &str = "preview.html";
 /// The Content Security Policy of the preview: no scripts, forms or frames, but inline styles and remote images.
 const PREVIEW_POLICY: &str = "default-src 'none'; style-src 'self' 'unsafe-inline'; img-src https: http: data:; \
@@ -37,7 +37,7 @@ pub struct Folder {
     path: &'static str,
     files: &'static [File],
     headers: HeaderMap,
-    /// The content of `sign-in.json`, which only the console has.
+    /// The content of `sign-in.json`, which only the Studio has.
     sign_in: Option<String>,
 }
 
@@ -66,11 +66,11 @@ fn response_of(content_type: &'static str, body: Vec<u8>) -> Response<Vec<u8>> {
 
 impl File {
     /// Returns the file in the form that a request's headers ask for.
-    fn answer(&self, asked: &HeaderMap) -> Response<Vec<u8>> {
+    fn answer(&self, request_headers: &HeaderMap) -> Response<Vec<u8>> {
         let mut response = response_of(self.content_type, Vec::new());
-        if items(asked, header::IF_NONE_MATCH).any(|etag| etag == self.etag) {
+        if items(request_headers, header::IF_NONE_MATCH).any(|etag| etag == self.etag) {
             *response.status_mut() = StatusCode::NOT_MODIFIED;
-        } else if items(asked, header::ACCEPT_ENCODING).any(|coding| coding == "gzip") {
+        } else if items(request_headers, header::ACCEPT_ENCODING).any(|coding| coding == "gzip") {
             *response.body_mut() = self.gzip.to_vec();
             response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
         } else {
@@ -83,13 +83,13 @@ impl File {
 
     fn decompress(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        GzDecoder::new(self.gzip).read_to_end(&mut bytes).expect("the build compressed it");
+        GzDecoder::new(self.gzip).read_to_end(&mut bytes).expect("the build script wrote valid gzip");
         bytes
     }
 }
 
 impl Folder {
-    /// Returns the web console. With `sign_in`, it offers sign-in by OpenID Connect besides API keys.
+    /// Returns the Studio. With `sign_in`, it offers sign-in by OpenID Connect besides API keys.
     pub fn console(sign_in: Option<&SignIn>) -> Self {
         Folder {
             path: PATH,
@@ -122,7 +122,7 @@ impl Folder {
     }
 
     /// Returns the response to a request for one of the folder's files; `None` for any other request.
-    /// The console also answers `/`, with a redirect to its page.
+    /// The Studio also answers `/`, with a redirect to its page.
     pub fn answer<B>(&self, request: &Request<B>) -> Option<Response<Vec<u8>>> {
         if self.path == PATH && request.uri().path() == "/" && request.method() == Method::GET {
             return Response::builder().status(StatusCode::FOUND).header(header::LOCATION, PATH).body(Vec::new()).ok();

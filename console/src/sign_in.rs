@@ -1,18 +1,18 @@
-//! The settings of the console's sign-in by OpenID Connect (docs/adr/0066).
+//! The settings of the Studio's sign-in by OpenID Connect (docs/adr/0066).
 
 use http::Uri;
 
 /// The settings with which the browser runs the authorization code flow.
 #[derive(Clone, Debug)]
 pub struct SignIn {
-    /// The settings as the console reads them.
+    /// The settings as the Studio reads them.
     pub(crate) json: String,
-    /// The provider's origins, which the console may call.
+    /// The provider's origins, which the Studio may call.
     pub(crate) origins: Vec<String>,
 }
 
 impl SignIn {
-    /// Creates the settings for a public client. The console sends the node the ID token if `audience` is the client's
+    /// Creates the settings for a public client. The Studio sends the node the ID token if `audience` is the client's
     /// id, and otherwise the access token. `token_url` replaces the token endpoint of the provider's metadata.
     ///
     /// # Errors
@@ -40,7 +40,12 @@ fn origin(url: &str) -> Result<String, String> {
         let is_safe = scheme == "https" || scheme == "http" && ["localhost", "127.0.0.1"].contains(&uri.host()?);
         (is_plain && is_safe).then(|| format!("{scheme}://{authority}"))
     });
-    origin.ok_or_else(|| format!("sign-in needs a URL that starts with https://, or one of localhost, but got {url:?}"))
+    origin.ok_or_else(|| {
+        format!(
+            "the identity provider URL {url:?} cannot be used for sign-in to the Studio; use https:// (or http:// for \
+             localhost) and a host name without wildcards or credentials"
+        )
+    })
 }
 
 #[cfg(test)]

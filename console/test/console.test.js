@@ -1,4 +1,4 @@
-// Uses the console in Chromium, against a demo of three nodes with hostile names. The tests run in order, and the last one kills a node.
+// Uses the Studio in Chromium, against a demo of three nodes with hostile names. The tests run in order, and the last one kills a node.
 // They write a picture of each screen to the folder `PICTURES`, if that is set.
 
 import assert from "node:assert/strict";
@@ -179,7 +179,7 @@ test("a newcomer learns in four clicks why a customer misses an offer, and what 
   assert.match(await page.locator("footer pre").textContent(), /\$PROFFER_KEY.*"assume":{"income":60000}/s);
 });
 
-test("the API explorer marks a wrong member, and leads on to the impression", async () => {
+test("the API explorer marks a wrong field, and leads on to the impression", async () => {
   const page = await open("call", { key: keys.channel });
   await page.getByLabel("customerId").fill("first-call");
   await page.getByLabel("channel", { exact: true }).fill("nowhere");

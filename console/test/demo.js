@@ -19,7 +19,7 @@ export async function eventually(what, probe) {
   throw new Error(`not within three minutes: ${what}`);
 }
 
-/** Runs `proffer` with these arguments until the demo has filled its screens. Returns its console's URL, its nodes, and a function that ends it. */
+/** Runs `proffer` with these arguments until the demo has filled its screens. Returns its Studio's URL, its nodes, and a function that ends it. */
 export async function startDemo(...args) {
   const demo = launch(args);
   const consoleUrl = await demo.waitForOutput(/^http.*\/console#.*(?=\n)/m);

@@ -1,4 +1,4 @@
-// Opens the console in Chromium, and watches for what no test may cause.
+// Opens the Studio in Chromium, and watches for what no test may cause.
 
 import assert from "node:assert/strict";
 

@@ -14,7 +14,7 @@ await click(page, "link", "+ New Offer");
 await fill(page, "Name", "Tea for two");
 await fill(page, "Per week", "3");
 await fill(page, "Total limit", "5,000");
-await click(page, "button", "+ Content");
+await click(page, "button", "+ Creative");
 await fill(page, "Headline", "Tea, {{customer.name|friend}}?");
 await fill(page, "Text", "The second pot is on us.");
 await fill(page, "Picture URL", "/demo/shop/teapot.svg");
@@ -28,6 +28,6 @@ for (const [attribute, values] of [
 }
 await page.getByRole("heading", { name: "Audience" }).click();
 await page.setViewportSize({ width: 1280, height: 1180 });
-await page.getByRole("heading", { name: "Content" }).evaluate((element) => scrollBy(0, element.getBoundingClientRect().top - 34));
+await page.getByRole("heading", { name: "Creatives" }).evaluate((element) => scrollBy(0, element.getBoundingClientRect().top - 34));
 await save("studio");
 await Promise.all([browser.close(), demo.stop()]);

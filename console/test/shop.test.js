@@ -89,7 +89,7 @@ test("a visitor reaches the caps and gets the fallback, and three visitors use u
   const { spent, reserved } = await api(origin, `/api/v1/offers/${VOUCHER}/budget`);
   assert.deepEqual({ spent, reserved }, { spent: 3, reserved: 0 });
 
-  await page.getByRole("link", { name: "Ask the console why" }).click();
+  await page.getByRole("link", { name: "Ask the Studio why" }).click();
   await page.getByRole("button", { name: "Use the key of a demo" }).click();
   await page.locator("main").getByText(COLD_BREW).first().waitFor();
 });

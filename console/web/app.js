@@ -1,4 +1,4 @@
-// The frame of the console: the menu, the page's heading, and the choice of a screen by the URL's fragment.
+// The frame of the Studio: the menu, the page's heading, and the choice of a screen by the URL's fragment.
 
 import { READ, may, session, signOut } from "./lib/api.js";
 import { loadKinds } from "./lib/catalog.js";

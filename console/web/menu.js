@@ -1,4 +1,4 @@
-// The screens of the console, and their places in the menu.
+// The screens of the Studio, and their places in the menu.
 
 import { customers } from "./data/customers.js";
 import { traces } from "./data/traces.js";

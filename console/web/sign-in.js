@@ -49,7 +49,7 @@ async function discover() {
 
 /** Returns a new flow, and the provider's URL that starts it. @type {(statePrefix: string) => Promise<[Flow, string]>} */
 async function beginFlow(statePrefix) {
-  if (!isSecureContext) throw new Error("Single sign-on needs the console to be served over HTTPS.");
+  if (!isSecureContext) throw new Error("Single sign-on needs the Studio to be served over HTTPS.");
   const flow = { state: statePrefix + randomText(), nonce: randomText(), verifier: randomText(), fragment: location.hash };
   const url = new URL((await discover()).authorization_endpoint);
   const query = {

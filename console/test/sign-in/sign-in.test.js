@@ -1,4 +1,4 @@
-// Signs in to the console at a real OpenID Connect provider, in Chromium.
+// Signs in to the Studio at a real OpenID Connect provider, in Chromium.
 
 import assert from "node:assert/strict";
 import { generateKeyPairSync } from "node:crypto";

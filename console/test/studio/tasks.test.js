@@ -59,7 +59,7 @@ test("a launch takes at most 25 clicks and fields; it is counted, approved, meas
   const steps = [
     () => click(page, "link", "+ New Offer"),
     () => fill(page, "Name", "Gold bonus"),
-    () => click(page, "button", "+ Content"),
+    () => click(page, "button", "+ Creative"),
     () => fill(page, "Headline", "Your bonus"),
     () => fill(page, "Picture URL", `${PICTURES}/bonus.svg`),
     () => click(page, "button", "+ Condition"),
@@ -235,7 +235,7 @@ test("an error appears at its field, and input survives it, a visit to another p
   assert.deepEqual([description, budget.maxImpressions, emergencyExcluded], ["Half an hour of typing", 5000, true]);
 });
 
-test("the builder never rewrites a rule that it cannot show, and keeps the members that a row hides", async () => {
+test("the builder never rewrites a rule that it cannot show, and keeps the fields that a row hides", async () => {
   const config = { attribute: "tier", operator: "in", value: ["GOLD"], ignoreCase: true, onMissing: "pass" };
   const others = [
     rule("Text", { ruleType: "expression", config: { expression: "customer.age  >  1 || true" } }),
@@ -456,7 +456,7 @@ test("every kind of entity has a list, and a form for each of its types", async 
   }
 });
 
-test("a kind that the console has never heard of gets a screen", async () => {
+test("a kind that the Studio has never heard of gets a screen", async () => {
   const page = await newPage(browser, [node.url]);
   await page.route("**/openapi.json", async (route) => {
     const document = await (await route.fetch()).json();

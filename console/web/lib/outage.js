@@ -29,7 +29,7 @@ export async function watchNode(banner) {
     const links = [...others].map(([node, url]) => h("li", {}, h("a", { href: url + location.hash }, `Open this view on ${node}`), ` (${url})`));
     const advice = links.length
       ? [h("ul", {}, links), p("You will have to sign in there.")]
-      : p("No other console is known. This page keeps trying.");
+      : p("No other node is known to serve the Studio. This page keeps trying.");
     show(banner, isDown && notice("bad", h("p", { class: "lead" }, "This node does not answer. What you see may be out of date."), advice));
   };
   // A form may change the URL while the user types.

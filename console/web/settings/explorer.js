@@ -158,7 +158,7 @@ async function editor(view, route) {
   const given = Object(parseValue(view.params.get("body") ?? JSON.stringify(example)));
   const fields = (/** @type {string[]} */ names) => row(names.map((name) => memberField(name, properties[name], given[name], known[name])));
   const rest = Object.keys(properties).filter((name) => !common.includes(name) && !REFUSED[route]?.includes(name));
-  const more = details("More members", fields(rest));
+  const more = details("More fields", fields(rest));
   more.open = rest.some((name) => name in given);
 
   const [out, generated] = [output(), h("div")];

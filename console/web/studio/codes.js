@@ -27,7 +27,7 @@ export function poolControls(view, { base, cursor }) {
         const switched = watched(kind, () => (code.set(undefined), redraw()));
         return [
           fixed(kind, "Type", choice(switched, KINDS)),
-          kind.get() === "shared" && labeled(code, "Code", textInput(code, { required: true }), "Content shows it as {{promotion.code}}."),
+          kind.get() === "shared" && labeled(code, "Code", textInput(code, { required: true }), "A creative shows it as {{promotion.code}}."),
         ];
       }),
     code: () => null,

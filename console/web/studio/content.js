@@ -79,12 +79,12 @@ function creativeForm(view, part, places, isOpen, removed) {
   const { cursor } = part;
   const nameOf = (/** @type {string} */ member) => places.find(({ id }) => id === part.value[member])?.name;
   const place = () => [nameOf("channelId"), nameOf("placementId")].filter(Boolean).join(", ");
-  part.derived = () => (part.value.name ? {} : { name: `${part.draft.main.value.name ?? "Content"} on ${place()}` });
+  part.derived = () => (part.value.name ? {} : { name: `${part.draft.main.value.name ?? "Creative"} on ${place()}` });
   const heading = h("span");
   const showHeading = () =>
     show(
       heading,
-      h("b", {}, named(place() || "New content")),
+      h("b", {}, named(place() || "New creative")),
       " ",
       named(part.value.content?.title ?? part.value.name ?? ""),
       part.value.status !== "active" && ` (${part.value.status})`,
@@ -103,7 +103,7 @@ function creativeForm(view, part, places, isOpen, removed) {
   });
   const custom = { name: () => labeled(cursor.at("name"), "Creative name", textInput(cursor.at("name"), { placeholder: "Automatic" })) };
   const more = objectFields({ view, custom }, kindOf("creatives").schema, cursor, { only: ["name", "status", "split", "weight"] });
-  const element = details(heading, fields(where, contentFields(cursor)), details("More options", more), row(button("Remove this content", removed)));
+  const element = details(heading, fields(where, contentFields(cursor)), details("More options", more), row(button("Remove this creative", removed)));
   element.addEventListener("change", showHeading);
   showHeading();
   return holding(cursor, Object.assign(element, { open: isOpen, className: "item" }));
@@ -129,11 +129,11 @@ export function contentCard(view, draft, places) {
     };
     return [
       parts.map((part) => creativeForm(view, part, places, parts.length === 1 || part.isEdited, () => (part.remove(), redraw()))),
-      parts.length === 0 && hint("Add what customers see, for each channel or placement. A placement shows only offers that have content for it."),
+      parts.length === 0 && hint("Add what customers see, for each channel or placement. A placement shows only offers that have a creative for it."),
       channels.length
-        ? row(button("+ Content", add))
+        ? row(button("+ Creative", add))
         : hint("First ", link("create a channel", "channels", { new: true }), ". This form keeps what you have typed."),
     ];
   });
-  return card("Content", list);
+  return card("Creatives", list);
 }

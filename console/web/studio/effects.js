@@ -142,7 +142,7 @@ const SAID = [
 /** Returns the sentences about an entity as a change leaves it. @type {(view: View, kind: string, entity: Json) => Child} */
 function sentencesOf(view, kind, entity) {
   if (kind === "offers") return p(scheduleSentence(entity.schedule), " ", limitSentences(entity));
-  if (kind === "creatives") return [hint("Content of ", entityLink(view, "offers", entity.offerId)), preview(entity).element];
+  if (kind === "creatives") return [hint("Creative of ", entityLink(view, "offers", entity.offerId)), preview(entity).element];
   if (kind === "contact-policies")
     return [entity.ruleType === "time_window" && p(contactHoursSentence(entity.config)), hint("Applies to: ", scopeText(view, entity))];
   if (kind !== "qualification-rules") return null;

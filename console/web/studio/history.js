@@ -15,7 +15,7 @@ const CHANGES_LISTED = 60;
 /** Says in a few words what some changes did. @param {Api["OfferChange"][]} changes */
 function headline(changes) {
   const phrase = (/** @type {Api["OfferChange"]} */ { kind, before, after }) => {
-    if (kind !== "offers") return kind === "creatives" ? ["content"] : ["rules"];
+    if (kind !== "offers") return kind === "creatives" ? ["creatives"] : ["rules"];
     const names = Object.keys(Object(after)).filter((name) => !SYSTEM_MEMBERS.includes(name));
     return before ? names.map((name) => label(name.replace(/Id$/, "")).toLowerCase()) : [];
   };

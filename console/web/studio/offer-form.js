@@ -1,4 +1,4 @@
-// The form of one offer: basics, content, audience, schedule and limits.
+// The form of one offer: basics, creatives, audience, schedule and limits.
 
 import { findEntity, kindOf, listAll, variantsOf } from "../lib/catalog.js";
 import {
@@ -201,7 +201,7 @@ function summary(draft, data) {
     h("h3", {}, "How often"),
     p(limitSentences(offer)),
     h("h3", {}, "What"),
-    p(creatives.length ? `${count(creatives.length, "creative")}.` : "No content yet."),
+    p(creatives.length ? `${count(creatives.length, "creative")}.` : "No creatives yet."),
   ];
 }
 
