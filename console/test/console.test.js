@@ -166,14 +166,14 @@ test("a newcomer learns in four clicks why a customer misses an offer, and what 
   await page.getByLabel("Offer (optional)").click();
   await page.keyboard.type("beans");
   await click(page, "button", "Why?");
-  await sees(page, 'The rule "Beans need an income above 50,000" stops it.');
+  await sees(page, 'The rule "Premium beans target incomes from €50,000" stops it.');
   await sees(page, "42000");
   await inspect(page, "why-not");
   await page.getByText("Change an attribute").click();
   await page.getByLabel("Profile attributes").fill("income = 60000");
   await click(page, "button", "Why?");
   // Its rank depends on what the demo has learned.
-  await sees(page, /ann would get "5 off a bag of beans", in place|The customer qualifies/);
+  await sees(page, /ann would get "€5 off a bag of beans", in place|The customer qualifies/);
   await inspect(page, "why-assumed");
   await page.getByText("API calls").click();
   assert.match(await page.locator("footer pre").textContent(), /\$PROFFER_KEY.*"assume":{"income":60000}/s);

@@ -10,9 +10,9 @@ import { after, afterEach, before, test } from "node:test";
 import axe from "axe-core";
 
 import { api, eventually, launch, startBrowser, startNode } from "./demo.js";
-import { extendTimeouts } from "./page.js";
+import { extendTimeouts, menu, sees, settled } from "./page.js";
 
-const [COLD_BREW, TEA, PASTRIES] = ["Cold brew, buy one get one", "Afternoon tea, buy one get one", "2 off pastries"];
+const [COLD_BREW, TEA, PASTRIES] = ["Cold brew, buy one get one", "Afternoon tea, buy one get one", "€2 off pastries"];
 const [VOUCHER, FALLBACK] = ["A free coffee", "Meet our roaster"];
 
 let browser, demo, shopUrl, origin;
@@ -63,6 +63,33 @@ async function inspect(page, picture) {
   if (process.env.PICTURES) await page.screenshot({ path: `${process.env.PICTURES}/${picture}.png`, fullPage: true });
 }
 
+test("the demo's Studio leads to the shop, and shows steady results, a currency and no false alarm", async () => {
+  const page = await newPage();
+  await page.goto(`${origin}/console#/demo`);
+  assert.equal(origin + (await page.getByRole("link", { name: "Open the shop" }).getAttribute("href")), shopUrl);
+  await page.getByRole("columnheader", { name: "Revenue (EUR)" }).waitFor();
+  await settled(page);
+  await inspect(page, "demo-welcome");
+
+  const trends = await page.locator(".trend").allTextContents();
+  assert.ok(trends.length >= 10 && trends.every((trend) => /^[+−]?\d\d?%$/.test(trend)), trends.join(" "));
+
+  // One budget is too small on purpose, and the weakest offers do lose every ranking.
+  const { items } = await api(origin, "/api/v1/troubles");
+  assert.deepEqual(
+    items.filter(({ kind }) => !["budgetEarly", "neverChosen"].includes(kind)),
+    [],
+  );
+
+  await menu(page, "Flows");
+  await sees(page, "Channel mobile");
+  assert.equal(await page.getByText("Not routed").count(), 0);
+
+  await menu(page, "Experiments");
+  await sees(page, "Revenue per customer (EUR)");
+  assert.equal(await page.getByText("No request is routed").count(), 0);
+});
+
 test("a visitor reaches the caps and gets the fallback, and three visitors use up the global cap", async () => {
   const page = await newPage();
   const views = [await view(page, 2, () => page.goto(shopUrl))];
@@ -74,7 +101,7 @@ test("a visitor reaches the caps and gets the fallback, and three visitors use u
     views.map(([hero]) => hero),
     [COLD_BREW, TEA, COLD_BREW, TEA, FALLBACK],
   );
-  assert.deepEqual(views.map(([, side]) => side).sort(), [PASTRIES, PASTRIES, VOUCHER, FALLBACK, FALLBACK]);
+  assert.deepEqual(views.map(([, side]) => side).sort(), [VOUCHER, FALLBACK, FALLBACK, PASTRIES, PASTRIES]);
   assert.match(await note(page), /the fallback offer steps in/);
   assert.deepEqual(await page.locator("#caps .seen").allTextContents(), ["2 of 2", "2 of 2", "2 of 2", "1 of 3"]);
   await inspect(page, "shop-fallback");

@@ -95,15 +95,15 @@ pub const HEAD_BYTES_MAX: usize = 32 * 1024;
 pub const PADDING_BYTES: usize = 256 * 1024;
 /// Number of distinct visitors in a demo. Later visits reuse the same visitors.
 pub const DEMO_VISITORS: usize = 20_000;
-/// Number of past days that the demo fills with visits.
-pub const DEMO_DAYS: i64 = 14;
-/// Minimum number of visits on each of those days.
-pub const DEMO_DAILY_VISITS: usize = 50;
+/// Number of past days that the demo fills with visits. With today, they make the two weeks that the dashboard compares.
+pub const DEMO_DAYS: i64 = 13;
+/// Typical number of visits on each of those days.
+pub const DEMO_DAILY_VISITS: usize = 80;
 /// Number of those visits that run at the same time.
 pub const DEMO_VISITS_AT_ONCE: usize = 16;
 /// Number of visits that the demo of a cluster makes without a pause, to fill the Studio's screens.
 pub const DEMO_FIRST_VISITS: usize = 1_000;
-/// Pause between a demo's visits after the initial burst.
+/// Pause between a demo cluster's visits after the initial burst.
 pub const DEMO_VISIT_PAUSE: Duration = Duration::from_secs(2);
 
 /// Returns the factor by which a test extends the time limits of a request, from `PROFFER_TEST_SLOWDOWN` (docs/testing.md).

@@ -9,7 +9,7 @@ const VOUCHER = "A free coffee";
 const CAPS = [
   { title: "Cold brew, buy one get one", limit: 2, isGlobal: false },
   { title: "Afternoon tea, buy one get one", limit: 2, isGlobal: false },
-  { title: "2 off pastries", limit: 2, isGlobal: false },
+  { title: "€2 off pastries", limit: 2, isGlobal: false },
   { title: VOUCHER, limit: 3, isGlobal: true },
 ];
 const CALLS_SHOWN = 6;

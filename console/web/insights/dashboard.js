@@ -1,6 +1,7 @@
 // The dashboard: results, and what needs attention.
 
 import { MONITOR, READ, call, may } from "../lib/api.js";
+import { firstPage } from "../lib/catalog.js";
 import { badge, card, h, hint, href, link, linkButton, named, p, table, tabs } from "../lib/dom.js";
 import { forecastSentence, number, stageName, wholePercent } from "../lib/format.js";
 import { missingNodes, offerLink, region, roleHint } from "../lib/widgets.js";
@@ -98,28 +99,36 @@ export const dashboard = {
   },
 };
 
+/** Returns the demo's first steps. Only the default data of `proffer demo` has a shop. @param {View} view */
+async function welcomeCards(view) {
+  const sites = await firstPage(view, "sites");
+  const hasShop = sites.items.some(({ siteKey }) => siteKey === "demo-shop");
+
+  /** @type {(title: string, text: string, action: Child) => Child} */
+  const step = (title, text, action) => card(title, hint(text), p(action));
+  return h(
+    "div",
+    { class: "columns welcome" },
+    hasShop &&
+      step(
+        "Visit the shop",
+        "See offers on a web page, reach their caps, and redeem a code.",
+        h("a", { href: "/demo/shop", target: "_blank", class: "button" }, "Open the shop"),
+      ),
+    step("Launch an offer", "Choose its audience, set its limits, and publish it.", linkButton("Create an offer", "offers", { new: true })),
+    step("Review a change", "See what a colleague's change would do before you approve it.", linkButton("Open the inbox", "changes")),
+    step(
+      "Ask why",
+      "See what one customer gets, and what removed other offers.",
+      linkButton("Ask about a customer", "customers", { customer: "member-1", channel: "web" }),
+    ),
+  );
+}
+
 /** @type {ConsoleScreen} */
 export const demo = {
   path: "demo",
   title: "Welcome to the demo",
   needs: [READ],
-  render(view) {
-    /** @type {(title: string, text: string, verb: string, path: string, query?: Query) => Child} */
-    const step = (title, text, verb, path, query) => card(title, hint(text), p(linkButton(verb, path, query)));
-    return [
-      h(
-        "div",
-        { class: "columns" },
-        step("1. Launch an offer", "Choose its audience, see how many qualify, set its limits, and publish it.", "Create an offer", "offers", {
-          new: true,
-        }),
-        step("2. Review a change", "See what a colleague's change would do before you approve it.", "Open the inbox", "changes"),
-        step("3. Ask why", "See what one customer gets, and what removed each other offer.", "Ask about a customer", "customers", {
-          customer: "member-1",
-          channel: "web",
-        }),
-      ),
-      dashboard.render(view),
-    ];
-  },
+  render: (view) => [region(view, () => welcomeCards(view)), dashboard.render(view)],
 };

@@ -7,6 +7,7 @@ import { badge, card, details, field, go, h, hint, link, named, notice, p, row, 
 import { label, number, percent, points, time } from "../lib/format.js";
 import { offerLink, region } from "../lib/widgets.js";
 import { loadRouting, unusedNote } from "../studio/routing.js";
+import { currencySuffix } from "./reports.js";
 
 const OFFERS_LISTED = 100;
 /** The built-in outcomes that an experiment can count. */
@@ -99,11 +100,12 @@ async function experiment(view, key, outcome) {
     ),
   );
   const routing = await loadRouting(view);
+  const currency = await currencySuffix(view);
   return [
     results.flows.map(({ decisionFlowKey, enabled }) => enabled && unusedNote(routing, decisionFlowKey)),
     results.complete || notice("warn", p("A part of the cluster did not answer, so some customers are missing.")),
     verdict(results, outcome),
-    table(`Arms of ${key}`, ["Arm", "#Customers", "#Converted", "#Rate", "#95% interval", "#Revenue a customer"], arms),
+    table(`Arms of ${key}`, ["Arm", "#Customers", "#Converted", "#Rate", "#95% interval", `#Revenue per customer${currency}`], arms),
     phaseNote(results, key),
     flows,
     results.notes.length > 0 &&

@@ -72,6 +72,15 @@ const inUse = (measures, rows) => measures.filter((measure) => !["spend", "redem
 /** @type {(measure: Measure, value: number) => string} */
 const formatted = (measure, value) => (measure === "clickRate" ? percent(value) : number(value));
 
+/** Returns the text that follows the title of an amount of money, such as ` (EUR)`. @param {View} view */
+export async function currencySuffix(view) {
+  const { reportingCurrency } = await cached(view, "settings", () => call("get", "/api/v1/settings", { signal: view.signal }));
+  return reportingCurrency ? ` (${reportingCurrency})` : "";
+}
+
+/** @type {(measure: Measure, currency: string) => string} */
+const measureTitle = (measure, currency) => MEASURES[measure] + (measure === "revenue" ? currency : "");
+
 /** Returns the change against the previous period. @type {(now: number, before: number) => Child} */
 function trend(now, before) {
   if (!before) return h("span", { class: "trend" }, "–");
@@ -97,12 +106,8 @@ const caveats = ({ incompleteDays, keptFrom }) => [
 export async function overview(view, period) {
   if (!(lengthOf(period) >= 1 && lengthOf(period) <= DAYS_MAX))
     throw new Error(`Choose a first day that is not after the last one, and at most ${DAYS_MAX} days.`);
-  const [[now, before], { reportingCurrency }] = await Promise.all([
-    bothPeriods(view, period, "day"),
-    cached(view, "settings", () => call("get", "/api/v1/settings", { signal: view.signal })),
-  ]);
-  const titleOf = (/** @type {Measure} */ measure) =>
-    MEASURES[measure] + (measure === "revenue" && reportingCurrency ? ` (${reportingCurrency})` : "");
+  const [[now, before], currency] = await Promise.all([bothPeriods(view, period, "day"), currencySuffix(view)]);
+  const titleOf = (/** @type {Measure} */ measure) => measureTitle(measure, currency);
   const days = Array.from({ length: lengthOf(period) }, (_, index) => plusDays(period.from, index));
   /** @type {(report: Api["OfferReport"], date: string, measure: Measure) => number} */
   const valueOn = ({ items }, date, measure) =>
@@ -163,7 +168,7 @@ export async function overview(view, period) {
 
 /** Returns the sums of a period by some groups. @type {(view: View, period: Period, groups: string[], limit?: number) => Promise<Child>} */
 export async function breakdown(view, period, groups, limit = ROWS_SHOWN) {
-  const [{ items }, before] = await bothPeriods(view, period, groups.join());
+  const [[{ items }, before], currency] = await Promise.all([bothPeriods(view, period, groups.join()), currencySuffix(view)]);
   if (!items.length) return empty("No results in this period", hint("Results appear as soon as a channel asks for offers."));
   const keyOf = (/** @type {Row} */ row, shift = 0) =>
     groups.map((group) => (group === "day" ? plusDays(row.day ?? "", shift) : row[GROUPS[group][2]])).join();
@@ -183,7 +188,11 @@ export async function breakdown(view, period, groups, limit = ROWS_SHOWN) {
   const measures = inUse(limit === ROWS_SHOWN ? /** @type {Measure[]} */ (Object.keys(MEASURES)) : HEADLINE, items);
   /** @type {import("../lib/list.js").Column<Row>[]} */
   const columns = measures.flatMap((measure) => [
-    { title: `#${MEASURES[measure]}`, sort: (row) => row[measure], cell: (row) => (row[measure] == null ? "–" : formatted(measure, row[measure])) },
+    {
+      title: `#${measureTitle(measure, currency)}`,
+      sort: (row) => row[measure],
+      cell: (row) => (row[measure] == null ? "–" : formatted(measure, row[measure])),
+    },
     ...(measure === "impressions"
       ? [{ title: "#vs. previous", cell: (/** @type {Row} */ row) => trend(row.impressions ?? 0, earlier.get(keyOf(row)) ?? 0) }]
       : []),

@@ -1,4 +1,4 @@
-//! `proffer demo`: starts a node with sample data, explains some decisions, and keeps serving.
+//! `proffer demo`: starts a node with sample data, prints one decision, and keeps serving.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -8,6 +8,7 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressStyle};
+use proffer_api::answers::RecommendAnswer;
 use proffer_cluster::types::task;
 use serde_json::Value;
 
@@ -15,8 +16,9 @@ use crate::cli::{serve, table};
 use crate::client::{Client, Target, typed};
 use crate::compose::{Composition, Node};
 use crate::demo::history::{self, LateClock};
-use crate::demo::{coffee, open_bandit, shop, visitors};
+use crate::demo::{coffee, open_bandit, propositions, shop, visitors};
 use crate::first_key::DEV_KEY;
+use crate::limits::DEMO_DAYS;
 
 /// Arguments of `proffer demo`.
 #[derive(Debug, clap::Args)]
@@ -30,6 +32,9 @@ pub struct DemoArgs {
     /// File with members to load instead of generated ones (rewards): one JSON object per line with age, gender, income, became_member_on, id.
     #[arg(long, value_name = "FILE")]
     members: Option<PathBuf>,
+    /// Also print sample decisions in full, with each score's factors and the reason for each removed offer.
+    #[arg(long)]
+    explain: bool,
 }
 
 /// Sample data sets.
@@ -60,93 +65,131 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
     serve::announce(&node, true)?;
     let url = node.url.clone();
     let client = Client::new(Target::dev(url.clone()))?;
-    let (example, visits) = match args.data {
+
+    writeln!(std::io::stdout(), "Loading sample data...")?;
+    let visitors = match args.data {
         Data::Rewards => {
-            let members = members.unwrap_or_else(coffee::members);
-            coffee::load(&client, &members).await?;
             // The history's visits run concurrently, so the models differ after it. Before it, every run prints the same.
-            let example = show_rewards(&client, &members).await?;
-            visitors::prepare(&client).await?;
-            let visits = history::replay(&client, &clock).await?;
-            history::ask_for_approval(&client).await?;
-            (example, visits)
+            show_rewards(&client, &members.unwrap_or_else(coffee::members), args.explain).await?;
+            let visits = add_history(&client, &clock).await?;
+            shop::load(&client).await?;
+            Some(task::spawn(history::keep_visiting(client, visits)))
         }
-        Data::OpenBandit => (show_open_bandit(&client).await?, 0),
+        Data::OpenBandit => {
+            show_open_bandit(&client, args.explain).await?;
+            None
+        }
     };
-    if has_shop {
-        shop::load(&client).await?;
-    }
-    writeln!(
-        std::io::stdout(),
-        "Still serving. Ask it yourself (Ctrl-C ends it):\n\n  curl -s '{url}/api/v1/recommend?explain=true' -H 'X-API-Key: {DEV_KEY}' \\\n    -H 'Content-Type: application/json' \\\n    -d '{example}'\n"
-    )?;
+
     let stopped = serve::stop_signal();
+    writeln!(std::io::stdout(), "The demo is ready. Press Ctrl-C to stop it.\n")?;
     if has_shop {
-        writeln!(std::io::stdout(), "Click through a shop, and see caps work:\n{url}{}\n", proffer_console::SHOP_PATH)?;
+        writeln!(std::io::stdout(), "See the offers in a sample shop:\n{url}{}", proffer_console::SHOP_PATH)?;
     }
     invite(&url)?;
-    let visitors = has_shop.then(|| task::spawn(visitors::run(vec![client], visits)));
+
     stopped.await?;
     visitors.inspect(|visitors| visitors.abort());
     node.stop().await
 }
 
-/// Prints the URL of the console's demo page on a line of its own.
+/// Prints the URL of the Studio's demo page on a line of its own.
 pub(super) fn invite(url: &str) -> std::io::Result<()> {
-    writeln!(std::io::stdout(), "Or open the console:\n{url}{}#/demo", proffer_console::PATH)
+    writeln!(std::io::stdout(), "Open the Studio:\n{url}{}#/demo", proffer_console::PATH)
 }
 
 /// Reads the members of the rewards program from a file. Errors name the file and the line.
 fn read_members(file: &Path) -> anyhow::Result<Vec<Value>> {
-    let lines = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let lines =
+        std::fs::read_to_string(file).with_context(|| format!("cannot read the --members file {}", file.display()))?;
     let numbered = lines.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty());
     let members = numbered
         .map(|(line, number)| coffee::recorded_member(line).with_context(|| format!("{}:{number}", file.display())));
     let members = members.collect::<anyhow::Result<Vec<_>>>()?;
-    ensure!(!members.is_empty(), "{} has no members", file.display());
+    ensure!(!members.is_empty(), "the --members file {} has no members; add one JSON object per line", file.display());
     Ok(members)
 }
 
-async fn show_rewards(client: &Client, members: &[Value]) -> anyhow::Result<String> {
-    let mut out = std::io::stdout().lock();
-    writeln!(out, "10 offers, {} members. The best offers for three of them, and why:\n", members.len())?;
-    for (member, channel) in members.iter().zip(["web", "email", "mobile"]) {
-        let customer = member["customerId"].as_str().context("a member has an id")?;
-        let answer = client.post("/recommend?explain=true", &coffee::request(customer, channel)).await?;
-        let known = member["attributes"].as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
-        let known: Vec<_> =
-            known.map(|(name, value)| format!("{name} {}", value.to_string().trim_matches('"'))).collect();
-        writeln!(out, "{customer} on {channel}:\n{}", known.join(", "))?;
-        writeln!(out, "{}", table::decision(&typed(&answer)?))?;
-    }
-    let customer = members.first().and_then(|member| member["customerId"].as_str()).context("there are members")?;
+/// Makes a decision, and prints its request and its offers. With `explain`, prints the whole explanation.
+async fn show_decision(client: &Client, request: &Value, explain: bool) -> anyhow::Result<()> {
+    let body = client.post("/recommend?explain=true", request).await?;
+    let answer: RecommendAnswer<'_> = typed(&body)?;
+
     let url = &client.target().url;
+    let mut out = std::io::stdout().lock();
+    writeln!(out, "\nAsk for a customer's best offers:")?;
+    writeln!(out, "  curl {url}/api/v1/recommend \\")?;
+    writeln!(out, "    -H 'X-API-Key: {DEV_KEY}' -H 'Content-Type: application/json' \\")?;
+    writeln!(out, "    -d '{request}'\n")?;
+    if explain {
+        write!(out, "{}", table::decision(&answer))?;
+        return Ok(());
+    }
+
+    let funnel = answer.meta.funnel;
     writeln!(
         out,
-        "For any member:\n\n  proffer decide --simulate --flow rewards --channel web \\\n    --url {url} --customer {customer}\n"
+        "{} candidates → {} qualified → {} proposed",
+        funnel.total_candidates, funnel.after_qualification, answer.count
     )?;
-    Ok(coffee::request(customer, "web").to_string())
+    for entry in propositions(&answer) {
+        writeln!(out, "  {}. {:<34} score {:.2}", entry.rank, entry.offer_name, entry.score.0)?;
+    }
+
+    let mut removed = answer.explanation.iter().flat_map(|explanation| &explanation.removed);
+    if let Some(entry) = removed.find(|entry| entry.stage == "qualification") {
+        writeln!(out, "  Ruled out: {} ({})", entry.offer_name, entry.detail)?;
+    }
+    Ok(())
 }
 
-async fn show_open_bandit(client: &Client) -> anyhow::Result<String> {
+/// Announces a slow step, and returns its progress bar. Only a terminal shows the bar.
+fn start_step(title: &str, length: u64) -> anyhow::Result<ProgressBar> {
+    writeln!(std::io::stdout(), "\n{title}...")?;
+    Ok(ProgressBar::new(length).with_style(ProgressStyle::with_template("{bar:40} {percent}%")?))
+}
+
+/// Loads the rewards program, and prints one decision. With `explain`, prints one for each of three channels.
+async fn show_rewards(client: &Client, members: &[Value], explain: bool) -> anyhow::Result<()> {
+    coffee::load(client, members).await?;
+
+    let count = if explain { 3 } else { 1 };
+    for (member, channel) in members.iter().zip(["email", "web", "mobile"]).take(count) {
+        let customer = member["customerId"].as_str().context("a sample customer has no id; report this bug")?;
+        show_decision(client, &coffee::request(customer, channel), explain).await?;
+    }
+    Ok(())
+}
+
+/// Gives the rewards program its past visits and a change to approve. Returns the number of visits.
+async fn add_history(client: &Client, clock: &LateClock) -> anyhow::Result<usize> {
+    let progress = start_step("Simulating two weeks of visits", DEMO_DAYS as u64 + 1)?;
+    visitors::prepare(client).await?;
+    let visits = history::replay(client, clock, || progress.inc(1)).await?;
+    history::ask_for_approval(client).await?;
+    progress.finish_and_clear();
+    Ok(visits)
+}
+
+/// Loads the Open Bandit data, prints one decision, and replays the log.
+async fn show_open_bandit(client: &Client, explain: bool) -> anyhow::Result<()> {
     open_bandit::load(client).await?;
     let customer = open_bandit::first_customer()?;
-    let answer = client.post("/recommend?explain=true", &open_bandit::request(&customer)).await?;
-    writeln!(std::io::stdout(), "{}", table::decision(&typed(&answer)?))?;
-    let progress = ProgressBar::new(ROWS as u64)
-        .with_style(ProgressStyle::with_template("replaying visits {bar:30} {pos}/{len} {per_sec}")?);
+    show_decision(client, &open_bandit::request(&customer), explain).await?;
+
+    let progress = start_step(&format!("Replaying {ROWS} logged visits"), ROWS as u64)?;
     let replayed = open_bandit::replay(client, ROWS, |rows| progress.set_position(rows as u64)).await?;
     progress.finish_and_clear();
+
     writeln!(
         std::io::stdout(),
-        "{} logged visits replayed, {} propositions,\n{} of them the logged item at its position ({} clicks recorded).\n\
-         No offer twice in an answer, none above its cap.\nA click rate could not be read off this log: it shows what another policy chose.\n",
-        replayed.rows,
+        "Of {} proposed offers, {} matched the log, with {} clicks.\n\
+         These numbers give no click rate, because another system chose the logged items.",
         replayed.propositions,
         replayed.matches,
         replayed.clicks
     )?;
-    Ok(open_bandit::request(&customer).to_string())
+    Ok(())
 }
 
 #[cfg(test)]

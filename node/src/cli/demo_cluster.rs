@@ -40,7 +40,7 @@ pub async fn run(args: DemoClusterArgs) -> anyhow::Result<()> {
     let mut nodes = Vec::new();
     let running = async {
         show(&args, directory.path(), &mut nodes).await?;
-        let visitors = visitors::run(nodes.iter().map(|node| node.client.clone()).collect(), 0);
+        let visitors = visitors::run(nodes.iter().map(|node| node.client.clone()).collect());
         tokio::select! {
             biased;
             watched = watch(&mut nodes) => watched,

@@ -12,7 +12,7 @@ use crate::client::Client;
 const DEMO_MEMBERS: usize = 1_000;
 /// Seed of the members that the demos generate.
 const DEMO_SEED: u64 = 7;
-/// The placeholder age of a member who has not given an age.
+/// The placeholder for an unknown age in a file of members.
 const AGE_UNKNOWN: u64 = 118;
 
 struct Sample {
@@ -28,18 +28,19 @@ struct Sample {
 
 const CHANNELS: [&str; 4] = ["web", "email", "mobile", "social"];
 
+/// The offers. Their business values are far apart, so that a few lucky clicks do not reorder them from week to week.
 #[rustfmt::skip]
 const OFFERS: [Sample; 10] = [
     Sample { name: "Double espresso, second one free", product_type: "bogo", channels: &["email", "mobile", "social"], reward: 9, difficulty: 9, days: 7, priority: 70, business_value: 80 },
-    Sample { name: "Weekend brunch for two", product_type: "bogo", channels: &CHANNELS, reward: 12, difficulty: 12, days: 5, priority: 75, business_value: 85 },
+    Sample { name: "Weekend brunch for two", product_type: "bogo", channels: &CHANNELS, reward: 12, difficulty: 12, days: 5, priority: 75, business_value: 95 },
     Sample { name: "Cold brew, buy one get one", product_type: "bogo", channels: &["web", "email", "mobile"], reward: 5, difficulty: 5, days: 7, priority: 60, business_value: 60 },
-    Sample { name: "Afternoon tea, buy one get one", product_type: "bogo", channels: &CHANNELS, reward: 5, difficulty: 5, days: 5, priority: 55, business_value: 60 },
-    Sample { name: "5 off a bag of beans", product_type: "discount", channels: &["web", "email"], reward: 5, difficulty: 20, days: 10, priority: 65, business_value: 75 },
-    Sample { name: "3 off breakfast", product_type: "discount", channels: &CHANNELS, reward: 3, difficulty: 7, days: 7, priority: 60, business_value: 55 },
-    Sample { name: "2 off lunch", product_type: "discount", channels: &CHANNELS, reward: 2, difficulty: 10, days: 10, priority: 55, business_value: 50 },
-    Sample { name: "2 off pastries", product_type: "discount", channels: &["web", "email", "mobile"], reward: 2, difficulty: 8, days: 7, priority: 50, business_value: 45 },
+    Sample { name: "Afternoon tea, buy one get one", product_type: "bogo", channels: &CHANNELS, reward: 5, difficulty: 5, days: 5, priority: 55, business_value: 45 },
+    Sample { name: "€5 off a bag of beans", product_type: "discount", channels: &["web", "email"], reward: 5, difficulty: 20, days: 10, priority: 65, business_value: 75 },
+    Sample { name: "€3 off breakfast", product_type: "discount", channels: &CHANNELS, reward: 3, difficulty: 7, days: 7, priority: 50, business_value: 36 },
+    Sample { name: "€2 off lunch", product_type: "discount", channels: &CHANNELS, reward: 2, difficulty: 10, days: 10, priority: 50, business_value: 30 },
+    Sample { name: "€2 off pastries", product_type: "discount", channels: &["web", "email", "mobile"], reward: 2, difficulty: 8, days: 7, priority: 50, business_value: 28 },
     Sample { name: "New: single-origin flight", product_type: "informational", channels: &["web", "email", "mobile"], reward: 0, difficulty: 0, days: 4, priority: 35, business_value: 25 },
-    Sample { name: "New shop in your quarter", product_type: "informational", channels: &["email", "mobile", "social"], reward: 0, difficulty: 0, days: 3, priority: 30, business_value: 20 },
+    Sample { name: "New shop in your neighborhood", product_type: "informational", channels: &["email", "mobile", "social"], reward: 0, difficulty: 0, days: 3, priority: 30, business_value: 20 },
 ];
 
 /// Returns a pseudorandom number that depends only on the seed, the member and the purpose.
@@ -50,22 +51,19 @@ pub(super) fn draw(seed: u64, member: usize, purpose: &str) -> u64 {
 /// Generates the profile of member `number`. One member in eight has no age and no income.
 pub fn member(seed: u64, number: usize) -> Value {
     let is_known = !draw(seed, number, "told").is_multiple_of(8);
-    let age = 18 + (draw(seed, number, "age a") % 42) + (draw(seed, number, "age b") % 42);
+    let age = 18 + (draw(seed, number, "age a") % 26) + (draw(seed, number, "age b") % 26);
     let income = 30_000 + (draw(seed, number, "income a") % 46) * 1_000 + (draw(seed, number, "income b") % 46) * 1_000;
     let gender = ["F", "M", "M", "F", "O"][(draw(seed, number, "gender") % 5) as usize];
-    let year = 2013 + draw(seed, number, "year") % 6;
-    let month = 1 + draw(seed, number, "month") % 12;
-    let day = 1 + draw(seed, number, "day") % 28;
+    let membership_years = 6 - draw(seed, number, "year") % 6;
     let tier = ["gold", "silver", "silver", "basic", "basic"][(draw(seed, number, "gold") % 5) as usize];
     let country = ["DE", "DE", "AT", "CH", "FR", "NL"][(draw(seed, number, "country") % 6) as usize];
     json!({
         "customerId": format!("member-{number}"),
         "attributes": {
-            "age": if is_known { age } else { AGE_UNKNOWN },
+            "age": if is_known { json!(age) } else { Value::Null },
             "income": if is_known { json!(income) } else { Value::Null },
             "gender": if is_known { json!(gender) } else { Value::Null },
-            "memberSince": format!("{year}-{month:02}-{day:02}"),
-            "membershipYears": 2019 - year,
+            "membershipYears": membership_years,
             "tier": tier,
             "country": country,
         },
@@ -84,13 +82,16 @@ pub fn members() -> Vec<Value> {
 /// When the line is not JSON, or lacks a valid `id` or `became_member_on`.
 pub fn recorded_member(line: &str) -> anyhow::Result<Value> {
     let member: Value = serde_json::from_str(line)?;
-    let since = member["became_member_on"].as_str().context("became_member_on must be text like 20170715")?;
-    let since =
-        jiff::civil::Date::strptime("%Y%m%d", since).context("became_member_on must be a date like 20170715")?;
-    member["id"].as_str().filter(|id| !id.is_empty()).context("id must be text that is not empty")?;
+    let since = member["became_member_on"]
+        .as_str()
+        .context("the field became_member_on must be a string such as \"20170715\"")?;
+    let since = jiff::civil::Date::strptime("%Y%m%d", since)
+        .context("the field became_member_on must be a date such as \"20170715\"")?;
+    member["id"].as_str().filter(|id| !id.is_empty()).context("the field id must be a non-empty string")?;
+    let age = member.get("age").filter(|age| age.as_u64() != Some(AGE_UNKNOWN));
     Ok(json!({
         "customerId": member["id"],
-        "attributes": {"age": member["age"], "income": member["income"], "gender": member["gender"],
+        "attributes": {"age": age, "income": member["income"], "gender": member["gender"],
                        "memberSince": since.to_string(), "membershipYears": 2019 - since.year()},
     }))
 }
@@ -110,7 +111,7 @@ pub async fn load(client: &Client, members: &[Value]) -> anyhow::Result<()> {
         json!({"name": "Rewards", "customFields": [
             {"name": "reward", "type": "number", "required": true}, {"name": "difficulty", "type": "number", "required": true},
             {"name": "headline", "type": "computed", "outputType": "text",
-             "formula": "reward > 0 ? concat(\"Spend \", difficulty, \", get \", reward) : \"Just so you know\""}]}),
+             "formula": "reward > 0 ? concat(\"Spend €\", difficulty, \", get €\", reward) : \"Just so you know\""}]}),
     )
     .await?;
     let mut offers = Vec::new();
@@ -139,10 +140,10 @@ pub async fn load(client: &Client, members: &[Value]) -> anyhow::Result<()> {
         offers.push(offer);
     }
     let rules = [
-        ("Beans need an income above 50,000", &offers[4], "income", "gte", json!(50_000)),
-        ("Brunch is for those who told their age", &offers[1], "age", "lt", json!(AGE_UNKNOWN)),
+        ("Premium beans target incomes from €50,000", &offers[4], "income", "gte", json!(50_000)),
+        ("Brunch includes prosecco, so it is for adults", &offers[1], "age", "gte", json!(18)),
         ("Brunch needs two years of membership", &offers[1], "membershipYears", "gte", json!(2)),
-        ("Espresso deal up to 60 years", &offers[0], "age", "between", json!([18, 60])),
+        ("Espresso is for new members", &offers[0], "membershipYears", "between", json!([0, 2])),
     ];
     for (name, offer, attribute, operator, value) in rules {
         let body = json!({"name": name, "ruleType": "attribute_condition", "scope": "offer", "scopeId": offer, "stage": "eligibility",
@@ -171,7 +172,7 @@ pub async fn load(client: &Client, members: &[Value]) -> anyhow::Result<()> {
             {"id": "qualify", "type": "qualify", "phase": 1, "position": 2, "config": {"mode": "all"}},
             {"id": "contact", "type": "contact_policy", "phase": 1, "position": 3, "config": {"mode": "all"}},
             {"id": "score", "type": "score", "phase": 2, "position": 4, "config": {"method": "formula", "formula": {
-                "propensityWeight": 0.4, "relevanceWeight": 0.15, "impactWeight": 0.35, "emphasisWeight": 0.1}}},
+                "propensityWeight": 0.15, "relevanceWeight": 0.15, "impactWeight": 0.5, "emphasisWeight": 0.2}}},
             {"id": "rank", "type": "rank", "phase": 2, "position": 5, "config": {"method": "topN", "maxCandidates": 3}},
             {"id": "compute", "type": "compute", "phase": 3, "position": 6, "config": {}},
             {"id": "out", "type": "response", "phase": 3, "position": 7, "config": {"responseFormat": "standard"}}]}}))
@@ -205,6 +206,8 @@ mod tests {
         let member = recorded_member(line).unwrap();
         assert_eq!(member["attributes"]["memberSince"], "2017-07-15");
         assert_eq!((&member["customerId"], &member["attributes"]["membershipYears"]), (&json!("m1"), &json!(2)));
+        assert_eq!(member["attributes"]["age"], 55);
+        assert!(recorded_member(&line.replace("55", "118")).unwrap()["attributes"]["age"].is_null());
         assert!(recorded_member("{}").is_err());
     }
 

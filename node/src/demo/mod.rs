@@ -26,9 +26,12 @@ async fn create(client: &Client, collection: &str, body: Value) -> anyhow::Resul
         }
         let created = client.post(&format!("/{collection}"), &body).await;
         is_in_doubt |= created.as_ref().is_err_and(|error| error.downcast_ref().is_some_and(Problem::is_in_doubt));
-        created?["id"].as_str().map(str::to_owned).with_context(|| format!("{collection}: answer without id"))
+        created?["id"]
+            .as_str()
+            .map(str::to_owned)
+            .with_context(|| format!("POST /{collection} returned no id; report this bug"))
     };
-    retrying(create).await.with_context(|| format!("creating {collection} {body}"))
+    retrying(create).await.with_context(|| format!("cannot add the sample entity {body} to {collection}"))
 }
 
 /// Returns the id of the entity that has the same name as `body`.

@@ -62,7 +62,10 @@ fn visits() -> anyhow::Result<Vec<Visit>> {
             customer: format!("{user}-{}", *nth / VISITS_PER_CUSTOMER),
             features,
             item: record[0].to_owned(),
-            position: record[1].parse::<usize>()?.checked_sub(1).context("positions count from 1")?,
+            position: record[1]
+                .parse::<usize>()?
+                .checked_sub(1)
+                .context("the built-in Open Bandit log has the invalid position 0; report this bug")?,
             clicked: &record[2] == "1",
         });
         *nth += 1;
@@ -154,7 +157,7 @@ pub fn request(customer: &str) -> Value {
 /// # Errors
 /// When the embedded data cannot be read.
 pub fn first_customer() -> anyhow::Result<String> {
-    Ok(visits()?.into_iter().next().context("the log has rows")?.customer)
+    Ok(visits()?.into_iter().next().context("the built-in Open Bandit log is empty; report this bug")?.customer)
 }
 
 /// Replays the first `rows` visits of the log.
@@ -169,7 +172,10 @@ pub async fn replay(client: &Client, rows: usize, mut progress: impl FnMut(usize
         let answer = typed(&body)?;
         let decisions = propositions(&answer);
         let offers: BTreeSet<&str> = decisions.iter().map(|decision| decision.offer_id).collect_by_insert();
-        ensure!(offers.len() == decisions.len(), "row {index}: an offer twice in one answer: {body}");
+        ensure!(
+            offers.len() == decisions.len(),
+            "the decision for Open Bandit row {index} proposed an offer twice; report this bug: {body}"
+        );
         replayed.propositions += decisions.len();
         let here = decisions.iter().find(|decision| decision.placement == Some(POSITIONS[visit.position]));
         if let Some(decision) = here {
@@ -177,7 +183,12 @@ pub async fn replay(client: &Client, rows: usize, mut progress: impl FnMut(usize
             respond(client, &answer, decision.rank, "impression", &format!("row-{index}-seen")).await?;
             let times = shown.entry((visit.customer.clone(), name.clone())).or_default();
             *times += 1;
-            ensure!(*times <= DAILY_CAP, "row {index}: {name} shown {times} times to {}", visit.customer);
+            ensure!(
+                *times <= DAILY_CAP,
+                "at Open Bandit row {index}, the offer {name:?} was shown {times} times to {}, above its daily cap of \
+                 {DAILY_CAP}; report this bug",
+                visit.customer
+            );
             if name == format!("item {}", visit.item) {
                 replayed.matches += 1;
                 if visit.clicked {

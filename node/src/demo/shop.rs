@@ -22,7 +22,7 @@ pub async fn load(client: &Client) -> anyhow::Result<()> {
     retrying(async || client.post("/import", &catalog).await).await?;
     publish(client, "shop").await?;
     let url = &client.target().url;
-    let (_, port) = url.rsplit_once(':').context("the node's address has a port")?;
+    let (_, port) = url.rsplit_once(':').context("the demo node's URL has no port; report this bug")?;
     let local = ["127.0.0.1", "localhost"].map(|host| format!("http://{host}:{port}"));
     let origins: BTreeSet<&String> = local.iter().chain([url]).collect_by_insert();
     // One person plays all visitors, from one address.

@@ -1,4 +1,4 @@
-//! Visitors of the coffee house. They keep asking for offers and react to them, so that the console has something to show.
+//! Visitors of the coffee house. They keep asking for offers and react to them, so that the Studio has something to show.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -23,13 +23,13 @@ const FAVORITE: &str = "Weekend brunch for two";
 /// The budget of that offer. It is too small to last until the offer ends.
 const FAVORITE_IMPRESSIONS: u32 = 750;
 
-/// Extends the catalog of [`coffee::load`] for the console, with traces, a holdout, a draft and a budget's end date.
+/// Extends the catalog of [`coffee::load`] with a currency, traces, a holdout, a draft and a budget's end date.
 ///
 /// # Errors
 /// When the node refuses a request.
 pub async fn prepare(client: &Client) -> anyhow::Result<()> {
     let put = async |path: &str, body: Value| retrying(async || client.put(path, &body).await).await;
-    put("/settings", json!({"tracePercent": 20, "defaultFlowKey": "rewards"})).await?;
+    put("/settings", json!({"tracePercent": 20, "defaultFlowKey": "rewards", "reportingCurrency": "EUR"})).await?;
     let end = iso(SystemClock.wall().plus_ms(21 * DAY_MS));
     put(
         &format!("/offers/{}", FAVORITE.replace(' ', "%20")),
@@ -53,23 +53,26 @@ pub async fn prepare(client: &Client) -> anyhow::Result<()> {
         create(client, "decision-flows", json!({"key": "app", "name": "App, with a holdout", "draftConfig": trial}))
             .await?;
     publish(client, &flow).await?;
+    put("/settings", json!({"routes": [{"channelId": "mobile", "decisionFlowKey": "app"}]})).await?;
 
     *node_setting(&mut config, "rank", "maxCandidates")? = json!(2);
     put("/decision-flows/rewards?wait=all", json!({"draftConfig": config})).await.map(drop)
 }
 
-/// Returns a member of the configuration of a flow's node.
-fn node_setting<'a>(flow: &'a mut Value, node: &str, member: &str) -> anyhow::Result<&'a mut Value> {
+/// Returns a field of the configuration of a flow's node.
+fn node_setting<'a>(flow: &'a mut Value, node: &str, field: &str) -> anyhow::Result<&'a mut Value> {
     let found = flow["nodes"].as_array_mut().into_iter().flatten().find(|known| known["id"] == node);
-    Ok(&mut found.with_context(|| format!("the flow has no node {node}"))?["config"][member])
+    Ok(&mut found.with_context(|| format!("the sample flow has no step {node:?}; restart the demo"))?["config"][field])
 }
 
-/// Sends simulated visits to the nodes in turn, numbered from `first`. The first [`DEMO_FIRST_VISITS`] of a demo have no pause
+/// Sends simulated visits to the nodes of a cluster in turn. The first [`DEMO_FIRST_VISITS`] have no pause
 /// between them. Never returns.
-pub async fn run(clients: Vec<Client>, first: usize) {
-    for (number, client) in (first..).zip(clients.iter().cycle()) {
+pub async fn run(clients: Vec<Client>) {
+    for (number, client) in clients.iter().cycle().enumerate() {
         // The user may have killed this node, or changed the catalog.
-        let visited = visit(client, number).await.inspect_err(|error| tracing::debug!(%error, "a visit failed"));
+        let visited = visit(client, number)
+            .await
+            .inspect_err(|error| tracing::debug!(%error, "a simulated visit failed; the demo continues"));
         if number >= DEMO_FIRST_VISITS || visited.is_err() {
             sleep(DEMO_VISIT_PAUSE).await;
         }
@@ -82,19 +85,21 @@ pub(super) async fn visit(client: &Client, number: usize) -> anyhow::Result<()> 
     static ATTEMPTS: AtomicUsize = AtomicUsize::new(0);
     let attempt = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
     let visitor = number % DEMO_VISITORS;
-    let (channel, flow) = [("web", "rewards"), ("mobile", "app"), ("email", "rewards"), ("mobile", "app")][number % 4];
+    let channel = ["web", "mobile", "email", "mobile"][number % 4];
     let member = coffee::member(SEED, visitor);
     let customer = format!("visitor-{visitor}");
     let profile = json!({"attributes": member["attributes"], "segments": member["segments"]});
     client.put(&format!("/profiles/{customer}"), &profile).await?;
-    let request = json!({"customerId": customer, "channel": channel, "decisionFlowKey": flow});
+    let request = json!({"customerId": customer, "channel": channel});
     let answer = client.post("/recommend", &request).await?;
     let answer = typed(&answer)?;
     let buys = |one_in| coffee::draw(SEED, number, "buys").is_multiple_of(one_in);
-    let mut purchase = json!({"customerId": customer, "outcome": "conversion", "conversionValue": 9, "idempotencyKey": format!("bought-{attempt}")});
+    let euros = 6 + coffee::draw(SEED, number, "spends") % 19;
+    let mut purchase = json!({"customerId": customer, "outcome": "conversion", "conversionValue": euros,
+        "idempotencyKey": format!("bought-{attempt}")});
     // Two of three visitors see the first offer.
     let proposed = propositions(&answer);
-    let place = coffee::draw(SEED, number, "sees") as usize % 6;
+    let place = number / 4 % 6;
     let has_bought = if let Some(shown) = proposed.get(place.saturating_sub(3)).or(proposed.first()) {
         let decision = answer.recommendation_id;
         respond(client, &answer, shown.rank, "impression", &format!("shown-{attempt}")).await?;

@@ -42,18 +42,25 @@ fn a_port_in_use_is_told_with_the_option_that_changes_it() {
 }
 
 #[test]
-fn the_demo_fits_100_columns_logs_no_warning_and_keeps_serving() {
+fn the_demo_fits_one_screen_logs_no_warning_and_keeps_serving() {
     let mut command = Command::new(BINARY);
     command.args(["demo", "--listen", "127.0.0.1:0"]).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut demo = command.envs([PATIENT]).spawn().expect("the binary runs");
     let mut lines = BufReader::new(demo.stdout.take().unwrap()).lines().map_while(Result::ok);
-    let shown: Vec<_> = lines.by_ref().take_while(|line| !line.starts_with("Still serving")).collect();
+    let shown: Vec<_> = lines.by_ref().take_while(|line| !line.ends_with("/console#/demo")).collect();
     let url = shown.iter().find_map(|line| line.strip_prefix("listening on ")).unwrap_or_default();
     let decided = run(&format!("decide --customer newcomer --channel web --flow rewards --json --url {url}"));
     demo.kill().unwrap();
     let log = String::from_utf8(demo.wait_with_output().unwrap().stderr).unwrap();
-    assert!(shown.iter().any(|line| line.contains("ranked")), "{shown:#?}");
-    assert!(shown.iter().all(|line| line.chars().count() <= 100), "{shown:#?}");
+
+    // tests/bench/build-times waits for this line.
+    assert_eq!(shown.iter().filter(|line| line.ends_with(" proposed")).count(), 1, "{shown:#?}");
+    for start in ["  1. Weekend brunch", "  Ruled out: Double espresso", "Simulating", "Open the Studio"] {
+        assert!(shown.iter().any(|line| line.starts_with(start)), "{start}: {shown:#?}");
+    }
+    // The Studio's address and the notice about development mode make it 24 lines.
+    assert!(shown.len() <= 22, "{shown:#?}");
+    assert!(shown.iter().all(|line| line.chars().count() <= 80), "{shown:#?}");
     assert!(!log.contains("WARN") && !log.contains("ERROR"), "{log}");
     let answer: Value = serde_json::from_slice(&decided.stdout).unwrap_or_default();
     assert_eq!(answer["count"], 3, "{decided:?}");

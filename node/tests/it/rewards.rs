@@ -25,11 +25,13 @@ async fn rules_over_income_age_and_membership_hold_for_every_member_asked() {
         for decision in answer["decisions"].as_array().expect("decisions") {
             proposed += 1;
             match decision["offerName"].as_str().expect("named") {
-                "5 off a bag of beans" => assert!(attribute("income") >= Some(50_000.0), "{member}"),
+                "€5 off a bag of beans" => assert!(attribute("income") >= Some(50_000.0), "{member}"),
                 "Weekend brunch for two" => {
-                    assert!(attribute("age") < Some(118.0) && attribute("membershipYears") >= Some(2.0), "{member}");
+                    assert!(attribute("age") >= Some(18.0) && attribute("membershipYears") >= Some(2.0), "{member}");
                 }
-                "Double espresso, second one free" | "New shop in your quarter" => panic!("has no creative on web"),
+                "Double espresso, second one free" | "New shop in your neighborhood" => {
+                    panic!("has no creative on web")
+                }
                 _ => {}
             }
             assert_ne!(decision["personalization"]["headline"], Value::Null, "{decision}");
