@@ -41,6 +41,7 @@ fn list(folder: &str) -> io::Result<Vec<(String, PathBuf)>> {
 fn write_table(group: &str, mut files: Vec<(String, PathBuf)>) -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(env::var("OUT_DIR")?).join(group);
     fs::create_dir_all(&out)?;
+
     files.sort();
     let mut table = Vec::new();
     for (name, path) in files {
@@ -52,16 +53,19 @@ fn write_table(group: &str, mut files: Vec<(String, PathBuf)>) -> Result<(), Box
             // For example an editor's backup.
             _ => continue,
         };
+
         let bytes = fs::read(&path)?;
         let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
         encoder.write_all(&bytes)?;
         let compressed = out.join(name.replace('/', "-"));
         fs::write(&compressed, encoder.finish()?)?;
+
         let etag = format!("W/\"{:016x}\"", xxh3_64(&bytes));
         writeln!(
             table,
             "File {{ name: {name:?}, content_type: {content_type:?}, etag: {etag:?}, gzip: include_bytes!({compressed:?}) }},"
         )?;
     }
+
     Ok(fs::write(out.join("files.rs"), [b"&[", &table[..], b"]"].concat())?)
 }

@@ -127,6 +127,7 @@ impl Folder {
         if self.path == PATH && request.uri().path() == "/" && request.method() == Method::GET {
             return Response::builder().status(StatusCode::FOUND).header(header::LOCATION, PATH).body(Vec::new()).ok();
         }
+
         let name = match request.uri().path().strip_prefix(self.path)? {
             "" | "/" => "index.html",
             path => path.strip_prefix('/')?,
@@ -134,6 +135,7 @@ impl Folder {
         if ![Method::GET, Method::HEAD].contains(request.method()) {
             return None;
         }
+
         let mut response = match (name, &self.sign_in) {
             ("sign-in.json", Some(json)) => response_of("application/json", json.clone().into_bytes()),
             _ => self.files.iter().find(|file| file.name == name)?.answer(request.headers()),

@@ -61,6 +61,7 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
     if has_shop {
         composition = Composition { has_shop, clock: clock.clone(), ..composition };
     }
+
     let node = Node::start(composition).await?;
     serve::announce(&node, true)?;
     let url = node.url.clone();
@@ -197,10 +198,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bad_member_is_told_by_file_and_line() {
+    fn a_bad_member_is_reported_with_file_and_line() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let good = r#"{"gender": "F", "age": 55, "id": "m1", "became_member_on": "20170715", "income": 112000}"#;
-        for (bad, what) in [
+        for (bad, expected) in [
             ("{", "EOF"),
             ("[]", "became_member_on"),
             (&good.replace("20170715", "July"), "became_member_on"),
@@ -208,8 +209,11 @@ mod tests {
             (&good.replace("\"m1\"", "\"\""), "id"),
         ] {
             std::fs::write(file.path(), format!("{good}\n\n{bad}\n")).unwrap();
-            let said = format!("{:#}", read_members(file.path()).unwrap_err());
-            assert!(said.starts_with(&format!("{}:3: ", file.path().display())) && said.contains(what), "{said}");
+            let message = format!("{:#}", read_members(file.path()).unwrap_err());
+            assert!(
+                message.starts_with(&format!("{}:3: ", file.path().display())) && message.contains(expected),
+                "{message}"
+            );
         }
         std::fs::write(file.path(), format!("{good}\n")).unwrap();
         assert_eq!(read_members(file.path()).unwrap().len(), 1);

@@ -57,6 +57,7 @@ pub fn member(seed: u64, number: usize) -> Value {
     let membership_years = 6 - draw(seed, number, "year") % 6;
     let tier = ["gold", "silver", "silver", "basic", "basic"][(draw(seed, number, "gold") % 5) as usize];
     let country = ["DE", "DE", "AT", "CH", "FR", "NL"][(draw(seed, number, "country") % 6) as usize];
+
     json!({
         "customerId": format!("member-{number}"),
         "attributes": {
@@ -88,6 +89,7 @@ pub fn recorded_member(line: &str) -> anyhow::Result<Value> {
     let since = jiff::civil::Date::strptime("%Y%m%d", since)
         .context("the field became_member_on must be a date such as \"20170715\"")?;
     member["id"].as_str().filter(|id| !id.is_empty()).context("the field id must be a non-empty string")?;
+
     let age = member.get("age").filter(|age| age.as_u64() != Some(AGE_UNKNOWN));
     Ok(json!({
         "customerId": member["id"],
@@ -105,6 +107,7 @@ pub async fn load(client: &Client, members: &[Value]) -> anyhow::Result<()> {
     for name in CHANNELS {
         channels.push((name, create(client, "channels", json!({"name": name, "channelType": name})).await?));
     }
+
     let category = create(
         client,
         "categories",
@@ -114,6 +117,7 @@ pub async fn load(client: &Client, members: &[Value]) -> anyhow::Result<()> {
              "formula": "reward > 0 ? concat(\"Spend €\", difficulty, \", get €\", reward) : \"Just so you know\""}]}),
     )
     .await?;
+
     let mut offers = Vec::new();
     for sample in &OFFERS {
         let offer = create(
@@ -128,6 +132,7 @@ pub async fn load(client: &Client, members: &[Value]) -> anyhow::Result<()> {
             }),
         )
         .await?;
+
         for (channel, id) in channels.iter().filter(|(channel, _)| sample.channels.contains(channel)) {
             create(
                 client,
@@ -139,6 +144,7 @@ pub async fn load(client: &Client, members: &[Value]) -> anyhow::Result<()> {
         }
         offers.push(offer);
     }
+
     let rules = [
         ("Premium beans target incomes from €50,000", &offers[4], "income", "gte", json!(50_000)),
         ("Brunch includes prosecco, so it is for adults", &offers[1], "age", "gte", json!(18)),
@@ -157,6 +163,7 @@ pub async fn load(client: &Client, members: &[Value]) -> anyhow::Result<()> {
                "stage": "ranking", "config": {"expression": "offer.productType == 'discount'", "boost": 1.2}}),
     )
     .await?;
+
     create(
         client,
         "contact-policies",
@@ -164,6 +171,7 @@ pub async fn load(client: &Client, members: &[Value]) -> anyhow::Result<()> {
                "config": {"maxTotal": 3, "periodType": "daily"}}),
     )
     .await?;
+
     let flow = create(client, "decision-flows", json!({"key": "rewards", "name": "Rewards", "draftConfig": {
         "version": 2,
         "nodes": [
@@ -178,9 +186,10 @@ pub async fn load(client: &Client, members: &[Value]) -> anyhow::Result<()> {
             {"id": "out", "type": "response", "phase": 3, "position": 7, "config": {"responseFormat": "standard"}}]}}))
     .await?;
     publish(client, &flow).await?;
+
     // A retry starts its call over, so each call must fit the time limit even in an unoptimized build on a busy machine.
-    for some in members.chunks(200) {
-        import(client, "profiles", some).await?;
+    for batch in members.chunks(200) {
+        import(client, "profiles", batch).await?;
     }
     Ok(())
 }
@@ -212,8 +221,8 @@ mod tests {
     }
 
     #[test]
-    fn about_one_member_in_eight_has_told_nothing() {
-        let silent = (0..8_000).filter(|number| member(3, *number)["attributes"]["income"].is_null()).count();
-        assert!((850..1_150).contains(&silent), "{silent}");
+    fn about_one_member_in_eight_has_no_income() {
+        let unknown = (0..8_000).filter(|number| member(3, *number)["attributes"]["income"].is_null()).count();
+        assert!((850..1_150).contains(&unknown), "{unknown}");
     }
 }

@@ -11,9 +11,9 @@ use crate::client::Client;
 const MEMBERS: usize = 1_000;
 const CATEGORIES: usize = 20;
 
-/// Maps consecutive numbers to scattered values in `0..most`.
-fn spread(number: usize, most: usize) -> usize {
-    number.wrapping_mul(0x9E37_79B9) / 64 % most
+/// Maps consecutive numbers to scattered values in `0..bound`.
+fn spread(number: usize, bound: usize) -> usize {
+    number.wrapping_mul(0x9E37_79B9) / 64 % bound
 }
 
 fn offer(number: usize) -> Value {
@@ -65,7 +65,7 @@ fn member(number: usize) -> Value {
 /// # Errors
 /// When the node refuses a request.
 pub async fn load(client: &Client, offers: usize) -> anyhow::Result<()> {
-    let begun = Instant::now();
+    let started = Instant::now();
     create(client, "channels", json!({"name": "web"})).await?;
     let categories: Vec<Value> = (0..CATEGORIES).map(|number| json!({"name": format!("category {number}")})).collect();
     import(client, "categories", &categories).await?;
@@ -73,7 +73,7 @@ pub async fn load(client: &Client, offers: usize) -> anyhow::Result<()> {
     import(client, "creatives", &(0..offers).map(creative).collect::<Vec<_>>()).await?;
     import(client, "qualification-rules", &(0..CATEGORIES).map(rule).collect::<Vec<_>>()).await?;
     import(client, "profiles", &(0..MEMBERS).map(member).collect::<Vec<_>>()).await?;
-    eprintln!("{offers} offers loaded in {:.1} s", begun.elapsed().as_secs_f64());
+    eprintln!("{offers} offers loaded in {:.1} s", started.elapsed().as_secs_f64());
     Ok(())
 }
 

@@ -102,6 +102,7 @@ pub async fn ask_for_approval(client: &Client) -> anyhow::Result<()> {
         .context("the node returned a new API key without its secret; report this bug")?
         .to_owned();
     let colleague = Client::new(Target { key, ..client.target().clone() })?;
+
     let change = json!({"kind": "offers", "id": "€2 off lunch", "set": {"priority": 90, "businessValue": 90}});
     let set = colleague.post("/change-sets", &json!({"name": "Push the lunch discount", "changes": [change]})).await?;
     let id = set["id"].as_str().context("the node returned a new change set without an id; report this bug")?;

@@ -42,10 +42,10 @@ async fn find(client: &Client, collection: &str, body: &Value) -> anyhow::Result
 }
 
 /// Repeats a call while its error is retryable, for [`LOAD_PATIENCE`] at most.
-async fn retrying<T>(mut ask: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+async fn retrying<T>(mut call: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let deadline = Instant::now() + LOAD_PATIENCE;
     loop {
-        match ask().await {
+        match call().await {
             Err(error) if Instant::now() < deadline && error.downcast_ref().is_some_and(Problem::is_retryable) => {
                 sleep(LOAD_PAUSE).await;
             }

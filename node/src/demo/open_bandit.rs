@@ -83,6 +83,7 @@ pub async fn load(client: &Client) -> anyhow::Result<()> {
     for position in POSITIONS {
         placements.push(create(client, "placements", json!({"name": position, "channelId": channel})).await?);
     }
+
     let category = create(
         client,
         "categories",
@@ -91,6 +92,7 @@ pub async fn load(client: &Client) -> anyhow::Result<()> {
             {"name": "feature_2", "type": "text"}, {"name": "feature_3", "type": "text"}]}),
     )
     .await?;
+
     for record in csv::Reader::from_reader(ITEMS.as_bytes()).records() {
         let record = record?;
         let item = &record[0];
@@ -107,6 +109,7 @@ pub async fn load(client: &Client) -> anyhow::Result<()> {
             }),
         )
         .await?;
+
         for (placement, position) in placements.iter().zip(POSITIONS) {
             create(
                 client,
@@ -120,6 +123,7 @@ pub async fn load(client: &Client) -> anyhow::Result<()> {
             .await?;
         }
     }
+
     let flow = create(client, "decision-flows", json!({"key": FLOW, "name": "Open Bandit", "draftConfig": {
         "version": 2,
         "nodes": [
@@ -171,16 +175,19 @@ pub async fn replay(client: &Client, rows: usize, mut progress: impl FnMut(usize
         let body = client.post("/recommend", &request(&visit.customer)).await?;
         let answer = typed(&body)?;
         let decisions = propositions(&answer);
+
         let offers: BTreeSet<&str> = decisions.iter().map(|decision| decision.offer_id).collect_by_insert();
         ensure!(
             offers.len() == decisions.len(),
             "the decision for Open Bandit row {index} proposed an offer twice; report this bug: {body}"
         );
         replayed.propositions += decisions.len();
-        let here = decisions.iter().find(|decision| decision.placement == Some(POSITIONS[visit.position]));
-        if let Some(decision) = here {
+
+        let at_position = decisions.iter().find(|decision| decision.placement == Some(POSITIONS[visit.position]));
+        if let Some(decision) = at_position {
             let name = decision.offer_name.to_owned();
             respond(client, &answer, decision.rank, "impression", &format!("row-{index}-seen")).await?;
+
             let times = shown.entry((visit.customer.clone(), name.clone())).or_default();
             *times += 1;
             ensure!(
@@ -189,6 +196,7 @@ pub async fn replay(client: &Client, rows: usize, mut progress: impl FnMut(usize
                  {DAILY_CAP}; report this bug",
                 visit.customer
             );
+
             if name == format!("item {}", visit.item) {
                 replayed.matches += 1;
                 if visit.clicked {
@@ -197,6 +205,7 @@ pub async fn replay(client: &Client, rows: usize, mut progress: impl FnMut(usize
                 }
             }
         }
+
         replayed.rows += 1;
         progress(replayed.rows);
     }

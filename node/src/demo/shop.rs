@@ -21,10 +21,12 @@ pub async fn load(client: &Client) -> anyhow::Result<()> {
     let catalog: Value = serde_json::from_str(include_str!("shop.json"))?;
     retrying(async || client.post("/import", &catalog).await).await?;
     publish(client, "shop").await?;
+
     let url = &client.target().url;
     let (_, port) = url.rsplit_once(':').context("the demo node's URL has no port; report this bug")?;
     let local = ["127.0.0.1", "localhost"].map(|host| format!("http://{host}:{port}"));
     let origins: BTreeSet<&String> = local.iter().chain([url]).collect_by_insert();
+
     // One person plays all visitors, from one address.
     let site = json!({"name": "Demo shop", "kind": "proffer", "siteKey": "demo-shop", "allowedOrigins": origins,
         "slots": [{"activityId": "Shop, hero"}, {"activityId": "Shop, side"}, {"activityId": "Shop, checkout"}],

@@ -30,6 +30,7 @@ const FAVORITE_IMPRESSIONS: u32 = 750;
 pub async fn prepare(client: &Client) -> anyhow::Result<()> {
     let put = async |path: &str, body: Value| retrying(async || client.put(path, &body).await).await;
     put("/settings", json!({"tracePercent": 20, "defaultFlowKey": "rewards", "reportingCurrency": "EUR"})).await?;
+
     let end = iso(SystemClock.wall().plus_ms(21 * DAY_MS));
     put(
         &format!("/offers/{}", FAVORITE.replace(' ', "%20")),
@@ -84,19 +85,23 @@ pub(super) async fn visit(client: &Client, number: usize) -> anyhow::Result<()> 
     // A repeated visit gets a new decision, so its outcomes need new idempotency keys.
     static ATTEMPTS: AtomicUsize = AtomicUsize::new(0);
     let attempt = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
+
     let visitor = number % DEMO_VISITORS;
     let channel = ["web", "mobile", "email", "mobile"][number % 4];
     let member = coffee::member(SEED, visitor);
     let customer = format!("visitor-{visitor}");
     let profile = json!({"attributes": member["attributes"], "segments": member["segments"]});
     client.put(&format!("/profiles/{customer}"), &profile).await?;
+
     let request = json!({"customerId": customer, "channel": channel});
     let answer = client.post("/recommend", &request).await?;
     let answer = typed(&answer)?;
+
     let buys = |one_in| coffee::draw(SEED, number, "buys").is_multiple_of(one_in);
     let euros = 6 + coffee::draw(SEED, number, "spends") % 19;
     let mut purchase = json!({"customerId": customer, "outcome": "conversion", "conversionValue": euros,
         "idempotencyKey": format!("bought-{attempt}")});
+
     // Two of three visitors see the first offer.
     let proposed = propositions(&answer);
     let place = number / 4 % 6;
@@ -107,12 +112,15 @@ pub(super) async fn visit(client: &Client, number: usize) -> anyhow::Result<()> 
             respond(client, &answer, shown.rank, "click", &format!("clicked-{attempt}")).await?;
         }
         client.post("/release", &json!({"customerId": customer, "recommendationId": decision})).await?;
-        (purchase["recommendationId"], purchase["rank"]) = (json!(decision), json!(shown.rank));
+
+        purchase["recommendationId"] = json!(decision);
+        purchase["rank"] = json!(shown.rank);
         buys(if shown.offer_name == FAVORITE { 3 } else { 10 })
     } else {
         purchase["offerId"] = json!(FAVORITE);
         buys(20)
     };
+
     if has_bought {
         client.post("/respond", &purchase).await?;
     }
