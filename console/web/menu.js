@@ -33,7 +33,7 @@ const entry = (icon, ...tabs) => ({ icon, tabs });
 const MENU = [
   ["", [{ ...entry("home", dashboard), pages: [demo] }]],
   [
-    "Studio",
+    "Catalog",
     [
       entry("tag", offers, entityScreen("collections", "Collections")),
       { ...entry("tree", categories), pages: [subCategories] },

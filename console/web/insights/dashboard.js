@@ -115,7 +115,11 @@ async function welcomeCards(view) {
         "See offers on a web page, reach their caps, and redeem a code.",
         h("a", { href: "/demo/shop", target: "_blank", class: "button" }, "Open the shop"),
       ),
-    step("Launch an offer", "Choose its audience, set its limits, and publish it.", linkButton("Create an offer", "offers", { new: true })),
+    step(
+      "Launch an offer",
+      "Choose its audience, see how many customers qualify, and publish it.",
+      linkButton("Create an offer", "offers", { new: true }),
+    ),
     step("Review a change", "See what a colleague's change would do before you approve it.", linkButton("Open the inbox", "changes")),
     step(
       "Ask why",
