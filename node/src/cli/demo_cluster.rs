@@ -63,15 +63,21 @@ async fn show(args: &DemoClusterArgs, directory: &Path, nodes: &mut Vec<NodeProc
     for address in addresses.iter().flatten() {
         std::net::TcpListener::bind(address).map_err(|error| bind::explain(&error, *address, "--port PORT"))?;
     }
+
     start_all(nodes, &addresses, args.shards, directory).await?;
-    let last = nodes.last().context("there is at least one node")?;
+    let last = nodes.last().context("--nodes must be at least 1")?;
     let client = last.client.clone();
     wait_whole(&client, nodes.len(), CLUSTER_READY_MAX).await?;
+
     let members = coffee::members();
     coffee::load(&client, &members).await?;
     visitors::prepare(&client).await?;
+
     let status = client.call(hyper::Method::GET, "/cluster/status", &serde_json::Value::Null).await?;
-    let customer = members.first().and_then(|member| member["customerId"].as_str()).context("there are members")?;
+    let customer = members
+        .first()
+        .and_then(|member| member["customerId"].as_str())
+        .context("the demo has no customers; report this as a bug")?;
     let mut out = std::io::stdout().lock();
     writeln!(out, "{}", cluster::status(&typed(&status)?))?;
     writeln!(
@@ -80,6 +86,7 @@ async fn show(args: &DemoClusterArgs, directory: &Path, nodes: &mut Vec<NodeProc
         members.len(),
         last.url()
     )?;
+
     for node in &*nodes {
         writeln!(
             out,
@@ -88,10 +95,12 @@ async fn show(args: &DemoClusterArgs, directory: &Path, nodes: &mut Vec<NodeProc
             coffee::request(customer, "web")
         )?;
     }
+
     writeln!(out, "\nKill a node and ask another:\n")?;
     for node in &*nodes {
         writeln!(out, "  kill -9 {}    # {}", node.process.pid(), node.url())?;
     }
+
     writeln!(out, "\nData and logs: {}. Ctrl-C ends it.", directory.display())?;
     writeln!(out, "Watch it with `proffer cluster status --url {}`.", last.url())?;
     Ok(demo::invite(nodes[0].url())?)
@@ -114,7 +123,7 @@ async fn watch(nodes: &mut Vec<NodeProcess>) -> anyhow::Result<()> {
         *nodes = left;
         sleep(CLUSTER_POLL).await;
     }
-    anyhow::bail!("no node is left")
+    anyhow::bail!("all nodes of the demo have stopped; run the command again to start a new cluster")
 }
 
 /// A temporary directory, removed when dropped.
@@ -123,7 +132,7 @@ pub(super) struct Directory(PathBuf);
 impl Directory {
     pub(super) fn new() -> anyhow::Result<Self> {
         let path = std::env::temp_dir().join(format!("proffer-demo-cluster-{}", std::process::id()));
-        std::fs::create_dir_all(&path).with_context(|| format!("cannot make {}", path.display()))?;
+        std::fs::create_dir_all(&path).with_context(|| format!("cannot create the directory {}", path.display()))?;
         Ok(Directory(path))
     }
 
@@ -135,7 +144,7 @@ impl Directory {
 impl Drop for Directory {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.0) {
-            tracing::warn!(path = %self.0.display(), %error, "cannot remove the data of the demo");
+            tracing::warn!(path = %self.0.display(), %error, "cannot remove the demo's data; delete its directory by hand");
         }
     }
 }

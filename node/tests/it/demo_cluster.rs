@@ -78,10 +78,10 @@ async fn check_demo_cluster(options: &[&str]) {
     let nodes = children(&demo.0);
     assert_eq!(nodes.len(), 3);
     kill_process(nodes[2], Signal::KILL).expect("it runs");
-    let mut said = String::new();
+    let mut output = String::new();
     let mut stderr = BufReader::new(demo.0.stderr.take().expect("stderr is piped"));
-    stderr.read_line(&mut said).expect("stderr is text");
-    let gone = urls.iter().find(|url| said.contains(*url)).unwrap_or_else(|| panic!("{said:?} of {urls:?}"));
+    stderr.read_line(&mut output).expect("stderr is text");
+    let gone = urls.iter().find(|url| output.contains(*url)).unwrap_or_else(|| panic!("{output:?} of {urls:?}"));
     let left = urls.iter().find(|url| *url != gone).expect("two are left");
     let target = Target::dev(left.clone());
     let client = Client::new(target).expect("a client can be built");
