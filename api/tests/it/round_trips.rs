@@ -171,3 +171,24 @@ async fn entities_that_share_a_name_stay_separate() {
     let rule = r#"{"name": "Age", "ruleType": "expression", "config": {"expression": "customer.age < 99"}}"#;
     assert_round_trip("POST", "qualification-rules", rule, &[]).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn two_lines_with_ids_never_update_the_same_entity() {
+    let line = |id: &str, name: &str, number: u32| json!({"id": id, "numericId": number, "name": name, "offerId": "A", "channelId": "web"});
+    let cases = [
+        ([line("b", "Twin", 9), line("a", "Twin", 8)], json!([["old", 2], ["a", 8], ["b", 9]])),
+        ([line("a", "Twin", 8), line("old", "Twin", 2)], json!([["old", 2], ["a", 8]])),
+        ([line("a", "Twin", 8), line("old", "Renamed", 2)], json!([["old", 2], ["a", 8]])),
+    ];
+
+    for (lines, expected) in cases {
+        let node = source().await;
+        node.ok("POST", IMPORT, &json!({"creatives": [line("old", "Twin", 2)]}).to_string()).await;
+        for _ in 0..2 {
+            node.ok("POST", IMPORT, &json!({"creatives": lines}).to_string()).await;
+            let page = node.ok("GET", "/api/v1/creatives", "").await;
+            let added = page["items"].as_array().unwrap().iter().skip(1);
+            assert_eq!(added.map(|one| json!([one["id"], one["numericId"]])).collect::<Value>(), expected);
+        }
+    }
+}

@@ -30,7 +30,7 @@ use crate::auth::access::{WRITE, allows, check_imports_customers};
 use crate::context::request::{Accepted, HandlerResult, RequestContext};
 use crate::handlers::catalog::activation::Activation;
 use crate::handlers::catalog::entities::new_id;
-use crate::handlers::catalog::matching::{check_spelling, existing};
+use crate::handlers::catalog::matching::{LineIds, check_spelling, existing};
 use crate::handlers::catalog::patch::{as_copy, patch_of};
 use crate::handlers::catalog::rows;
 use crate::handlers::catalog::writing::{part_written, write_entities, write_opt_outs, write_rows};
@@ -433,6 +433,8 @@ struct DryRun<'a> {
     publish: bool,
     /// The valid lines of flows, changed or not, each with the id of its flow.
     flows: Vec<(String, Line)>,
+    /// The ids in the batch that is being planned.
+    line_ids: LineIds,
     pace: &'a dyn Fn(),
 }
 
@@ -442,7 +444,16 @@ impl<'a> DryRun<'a> {
         let replace = ctx.query.flag("replace")?;
         let publish = ctx.query.flag("publish")?;
         let catalog = Catalog::of_tenant(view.tenant.clone(), TenantCatalog::clone(&view.catalog));
-        Ok(DryRun { ctx, catalog, revision: Revision(view.revision.0 + 1), replace, publish, flows: Vec::new(), pace })
+        Ok(DryRun {
+            ctx,
+            catalog,
+            revision: Revision(view.revision.0 + 1),
+            replace,
+            publish,
+            flows: Vec::new(),
+            line_ids: LineIds::default(),
+            pace,
+        })
     }
 
     fn tenant(&self) -> &TenantCatalog {
@@ -472,6 +483,7 @@ impl<'a> DryRun<'a> {
     fn plan(&mut self, batch: &mut Batch, tried: &mut Imported, bad: &mut BadLines) -> Result<Writes, Problem> {
         Ok(match &batch.kind {
             Kind::Entity(kind) => {
+                self.line_ids = LineIds::of(*kind, &batch.lines);
                 self.sort_by_numeric_id(*kind, &mut batch.lines);
                 let mut commands = self.plan_entities(*kind, &mut batch.lines, tried, bad);
                 if *kind == EntityKind::Flow && self.publish {
@@ -563,10 +575,8 @@ impl<'a> DryRun<'a> {
                 "{identity:?} appears twice in the import; remove or rename one of the lines"
             ))]);
         }
-        let existing = existing(self.tenant(), kind, id, name).map_err(|message| vec![whole(&message)])?;
-        // Lines with different ids are different entities, even if they share a name.
-        let is_namesake = |found: &str| id.is_some_and(|id| id != found) && seen.contains(&(true, found.to_owned()));
-        let existing = existing.filter(|found| !is_namesake(found));
+        let existing =
+            self.line_ids.existing(self.tenant(), kind, id, name).map_err(|message| vec![whole(&message)])?;
         let new_name = text("name").filter(|_| id.is_none() && existing.is_none() && kind != EntityKind::Flow);
         let twin = new_name.and_then(|name| check_spelling(self.tenant(), kind, "name", name));
         let category = || check_spelling(self.tenant(), EntityKind::Category, "category", text("category")?);

@@ -8,7 +8,6 @@ use proffer_engine::model::site::SiteKind;
 use proffer_engine::value::Value;
 
 use crate::handlers::catalog::import::{DryRun, Imported};
-use crate::handlers::catalog::matching::existing;
 use crate::wire::lines::Line;
 
 fn text<'a>(line: &'a Line, field: &str) -> Option<&'a str> {
@@ -34,7 +33,7 @@ impl DryRun<'_> {
         let mut new_lines = Vec::new();
         for (place, line) in lines.iter().enumerate() {
             (self.pace)();
-            if matches!(existing(tenant, kind, text(line, "id"), text(line, "name")), Ok(None)) {
+            if matches!(self.line_ids.existing(tenant, kind, text(line, "id"), text(line, "name")), Ok(None)) {
                 let number = wanted(kind, line).and_then(|number| tenant.check_numeric_id(kind, number).ok());
                 let rank = number.filter(|number| taken.insert(*number)).unwrap_or(u32::MAX);
                 places.push(place);
