@@ -192,3 +192,21 @@ async fn two_lines_with_ids_never_update_the_same_entity() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_flow_calls_an_archived_flow_that_lost_its_model() {
+    let node = source().await;
+    node.ok("PUT", "/api/v1/decision-flows/called", r#"{"status": "archived"}"#).await;
+    assert_eq!(node.call("DELETE", "/api/v1/algorithm-models/Lift", "").await.status, 409);
+
+    let calling = node.ok("GET", "/api/v1/decision-flows/main", "").await["draftConfig"].take();
+    let alone = json!({"version": 2, "nodes": [calling["nodes"][0]]});
+    let file = |config: &Value| json!({"decision-flows": [{"key": "main", "draftConfig": config}]}).to_string();
+    node.ok("POST", IMPORT, &file(&alone)).await;
+    node.ok("DELETE", "/api/v1/algorithm-models/Lift", "").await;
+    assert_eq!(node.call("POST", IMPORT, &file(&calling)).await.status, 400);
+
+    node.create("algorithm-models", r#"{"name": "Lift", "modelType": "thompson_bandit"}"#).await;
+    assert_eq!(node.call("POST", IMPORT, &file(&calling)).await.status, 400);
+    assert_eq!(node.call("PUT", "/api/v1/decision-flows/called", r#"{"status": "active"}"#).await.status, 409);
+}

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use crate::calendar::UTC;
 use crate::catalog::entity::{Authored, Context, Deletion, Findings};
+use crate::catalog::kinds::EntityKind;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::refusal::shown;
 use crate::catalog::slug::slug;
-use crate::catalog::tables::index::rekey;
+use crate::catalog::tables::index::{EntityRef, rekey};
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::{formula, text};
 use crate::expr::{self, Name, Namespace, compare};
@@ -300,22 +301,35 @@ fn named_by(config: &FlowConfig) -> Vec<String> {
     named
 }
 
-/// Returns the key of the first model that a flow uses but that no longer exists, or that no longer gives a probability.
+/// Returns the key of the first model that a flow uses but that no longer exists, or that no longer fits its use.
 pub(crate) fn missing(tenant: &TenantCatalog, config: &FlowConfig) -> Option<String> {
     let is_unfit =
         |key: &String| tenant.model_by_key(key).is_some_and(|row| other_objective(tenant, &row.body).is_some());
-    let gone = named_by(config).into_iter().find(|key| tenant.model_by_key(key).is_none());
+    let needs_uplift = |key: &String| {
+        config.all_nodes().into_iter().any(|node| match &node.node {
+            Node::Score(score) => score.uplift_model_key.as_ref() == Some(key),
+            Node::ScoreByExpression(score) => score.uplift_model_key.as_ref() == Some(key),
+            _ => false,
+        })
+    };
+
+    let gone = named_by(config).into_iter().find(|key| {
+        tenant.model_by_key(key).is_none_or(|row| (row.body.model_type == ModelType::Uplift) != needs_uplift(key))
+    });
     gone.or_else(|| propensity_models(config).into_iter().find(is_unfit))
 }
 
 /// Describes each published flow, offer and model that uses the model. `named` gives the models of a flow. Archived
-/// flows and offers do not count. O(offers + flows), because these uses are not indexed.
+/// offers do not count, nor do archived flows that no flow calls. O(offers + flows), because these uses are not indexed.
 fn users<'a>(
     tenant: &'a TenantCatalog,
     key: &'a str,
     named: fn(&FlowConfig) -> Vec<String>,
 ) -> impl Iterator<Item = String> + 'a {
-    let flows = tenant.flows.iter().filter(|row| row.body.status != Status::Archived);
+    let flows = tenant.flows.iter().filter(move |row| {
+        let flow = EntityRef::new(EntityKind::Flow, row.key);
+        row.body.status != Status::Archived || tenant.index.users_of_kind(flow, EntityKind::Flow).next().is_some()
+    });
     let flows = flows.filter(move |row| {
         let version = tenant.current_version(row.key);
         version.is_some_and(|version| named(&version.config).iter().any(|named| named == key))

@@ -70,8 +70,8 @@ impl Authored for DecisionFlow {
             && let Some(model) = algorithm::missing(tenant, &version.config)
         {
             let message = format!(
-                "the flow scores with the algorithm model {:?}, which was deleted or gives no probability; \
-                 first create a model with that key that predicts a probability",
+                "the flow scores with the algorithm model {:?}, which was deleted or predicts something else now; \
+                 first create a model of the original type with that key",
                 shown(&model)
             );
             findings.conflicts.add_at("status", message);
@@ -128,6 +128,22 @@ impl Authored for DecisionFlow {
 pub(crate) fn check_named(tenant: &TenantCatalog, member: &str, key: Option<&str>, faults: &mut Faults) {
     if let Some(key) = key.filter(|key| tenant.flow_by_key(key).is_none()) {
         faults.add_at(member, format!("no decision flow has the key {:?}", shown(key)));
+    }
+}
+
+/// Checks that a called flow exists and has its models. An archived flow may have lost them while no flow called it.
+fn check_called(tenant: &TenantCatalog, key: &str, faults: &mut Faults) {
+    check_named(tenant, "flowKey", Some(key), faults);
+
+    let archived = tenant.flow_by_key(key).filter(|row| row.body.status == Status::Archived);
+    let version = archived.and_then(|row| tenant.current_version(row.key));
+    if let Some(model) = version.and_then(|version| algorithm::missing(tenant, &version.config)) {
+        let message = format!(
+            "refers to an archived flow whose algorithm model {:?} was deleted or predicts something else now; \
+             remove the call, or create a model of the original type with that key",
+            shown(&model)
+        );
+        faults.add_at("flowKey", message);
     }
 }
 

@@ -46,7 +46,7 @@ pub(crate) fn check(lookups: &Lookups<'_>, node: &mut FlowNode, faults: &mut Fau
         Node::Rank(config) => check_rank(config, faults),
         Node::Compute(config) => check_compute(lookups, &config.fields, faults),
         Node::Conditional(config) => check_conditional(lookups, config, faults),
-        Node::CallFlow(config) => flow::check_named(tenant, "flowKey", Some(&config.flow_key), faults),
+        Node::CallFlow(config) => flow::check_called(tenant, &config.flow_key, faults),
         Node::ScoreByExpression(config) => check_expression_score(tenant, config, faults),
         Node::SetProperties(config) => check_properties(tenant, config, faults),
         Node::Optimize(config) => {
