@@ -126,12 +126,15 @@ impl Shapes {
         self.with(&kind.shape(), added, &["overBy", "newCaps", "warnings"])
     }
 
-    /// Returns the response schema of a singleton, such as the settings, with its revision.
+    /// Returns the response schema of the settings, with their read-only fields.
     pub fn revised(&mut self, shape: &Shape) -> Value {
         let mut added =
             json!({"revision": {"type": "integer"}, "updatedAt": {"type": "string", "format": "date-time"}});
         added["warnings"] = warnings();
-        self.with(shape, added, &["revision", "updatedAt", "warnings"])
+        let description = "The highest `numericId` of each kind whose newest entity was deleted. An import keeps it.";
+        added["lastNumericIds"] =
+            json!({"type": "object", "additionalProperties": {"type": "integer"}, "description": description});
+        self.with(shape, added, &["revision", "updatedAt", "warnings", "lastNumericIds"])
     }
 
     /// Returns the schema of a request that creates an entity. Adds the limits on `name`, which the catalog checks.

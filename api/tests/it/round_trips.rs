@@ -210,3 +210,8 @@ async fn no_flow_calls_an_archived_flow_that_lost_its_model() {
     assert_eq!(node.call("POST", IMPORT, &file(&calling)).await.status, 400);
     assert_eq!(node.call("PUT", "/api/v1/decision-flows/called", r#"{"status": "active"}"#).await.status, 409);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_number_of_a_deleted_creative_is_imported() {
+    assert_round_trip("DELETE", "creatives/Banner?force=true", "", &[]).await;
+}

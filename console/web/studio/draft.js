@@ -9,6 +9,7 @@ import { Cursor } from "../lib/controls.js";
 export const SYSTEM_MEMBERS = [
   "id",
   "numericId",
+  "lastNumericIds",
   "revision",
   "createdAt",
   "updatedAt",

@@ -9,7 +9,7 @@ use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tables::table::{Resolved, Table, TableKey};
 use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::catalog::write::delete::id_of;
-use crate::catalog::write::numeric_ids::NUMERIC_ID;
+use crate::catalog::write::numeric_ids::{LAST_NUMERIC_IDS, NUMERIC_ID};
 use crate::fields::record::Field;
 use crate::fields::shape::Shape;
 use crate::limits;
@@ -126,6 +126,9 @@ impl TenantCatalog {
         let mut members = Arc::unwrap_or_clone(members);
         members.insert(Arc::from("revision"), Value::Number(self.state.settings_revision.0 as f64));
         members.insert(Arc::from("updatedAt"), Value::text(iso(self.state.settings_updated_at)));
+        if let Some(numbers) = self.last_numeric_ids() {
+            members.insert(Arc::from(LAST_NUMERIC_IDS), numbers);
+        }
         Value::Map(Arc::new(members))
     }
 

@@ -117,3 +117,27 @@ async fn only_one_of_two_change_sets_gets_a_number() {
     assert_eq!(number_of(&node, "first").await, 7);
     assert_eq!(node.call("POST", &paths[1], "").await.status, 409);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_does_not_reuse_the_number_of_the_newest_deleted_entity() {
+    let source = Node::start().await;
+    import(&source, "wait=all", &json!({"offers": [offer("live", 2.0), offer("gone", 7.0)]})).await;
+    source.ok("DELETE", "/api/v1/offers/gone?force=true", "").await;
+    let mut file = export(&source, &["offers"]).await;
+    file["settings"] = source.ok("GET", "/api/v1/settings", "").await;
+
+    let copy = Node::start().await;
+    // Only an import skips numbers.
+    copy.ok("PUT", "/api/v1/settings", &file["settings"].to_string()).await;
+    assert_eq!(import(&copy, "wait=all", &file).await, 0);
+    copy.stop().await;
+    let copy = Node::resume(Arc::clone(&copy.disk), copy.clock.wall()).await;
+    assert_eq!(copy.ok("GET", "/api/v1/settings", "").await["lastNumericIds"], json!({"offers": 7}));
+
+    for (name, number) in [("next", 8), ("later", 9)] {
+        let again = copy.ok("POST", "/api/v1/import", &file.to_string()).await;
+        assert!(again["kinds"].as_array().unwrap().iter().all(|kind| kind["unchanged"] == 1), "{again}");
+        copy.create("offers", &json!({"name": name}).to_string()).await;
+        assert_eq!(number_of(&copy, name).await, json!(number));
+    }
+}

@@ -261,6 +261,13 @@ impl<K: TableKey, T> Table<K, T> {
         Some(row)
     }
 
+    /// Skips all keys up to `last`, as if a row with that key had been created and deleted. `last` must be yet to come.
+    pub(crate) fn skip_through(&mut self, last: u32) {
+        // No real id has a space.
+        self.retire(last, format!("skipped {last}"));
+        self.next = last + 1;
+    }
+
     fn retire(&mut self, number: u32, id: String) {
         self.retired.insert_cow(id.clone(), number);
         self.retired_by_key.insert_cow(number, id);

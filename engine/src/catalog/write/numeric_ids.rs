@@ -12,6 +12,8 @@ use crate::value::Value;
 
 /// The name of the field that holds an entity's numeric id.
 pub const NUMERIC_ID: &str = "numericId";
+/// The field of the settings that has the highest numeric id of each kind whose newest entity was deleted.
+pub const LAST_NUMERIC_IDS: &str = "lastNumericIds";
 
 /// The highest number that an import may skip to under any quota. It leaves room for later entities within 31 bits.
 const SKIP_TO_MAX: u64 = 1 << 30;
@@ -29,6 +31,28 @@ impl EntityKind {
 }
 
 impl TenantCatalog {
+    /// Returns the value of [`LAST_NUMERIC_IDS`], or `None` if the entities show all highest numbers. O(log n).
+    pub fn last_numeric_ids(&self) -> Option<Value> {
+        let mut numbers = Vec::new();
+        for kind in EntityKind::ALL.iter().filter(|kind| kind.has_numeric_id()) {
+            let (next, retired) = for_kind!(*kind, Body => Body::table(self).memory());
+            if next.checked_sub(1).and_then(|last| retired.get(&last)).is_some() {
+                numbers.push((kind.as_str(), Value::Number(f64::from(next))));
+            }
+        }
+        (!numbers.is_empty()).then(|| Value::map(numbers))
+    }
+
+    /// Makes new entities get numbers above an exported [`LAST_NUMERIC_IDS`]. Ignores a number that is not available.
+    pub(super) fn skip_numeric_ids(&mut self, numbers: &Value) {
+        for kind in EntityKind::ALL.iter().filter(|kind| kind.has_numeric_id()) {
+            let wanted = numbers.as_map().and_then(|numbers| numbers.get(kind.as_str()));
+            if let Some(number) = wanted.and_then(|wanted| self.check_numeric_id(*kind, wanted).ok()) {
+                for_kind!(*kind, Body => Body::table_mut(self).skip_through(number - 1));
+            }
+        }
+    }
+
     /// Returns `wanted` as a whole number, if a new entity of `kind` can have that numeric id. O(1).
     ///
     /// # Errors

@@ -7,6 +7,7 @@ use crate::catalog::tenant::{TenantCatalog, TenantState};
 use crate::catalog::validate::algorithm::training_names;
 use crate::catalog::validate::common::text;
 use crate::catalog::validate::settings;
+use crate::catalog::write::numeric_ids::LAST_NUMERIC_IDS;
 use crate::catalog::write::stale::FROM_EXPORT;
 use crate::fields::fault::Faults;
 use crate::fields::record::Field;
@@ -72,7 +73,7 @@ pub(crate) fn update_settings(
     let Value::Map(stored) = tenant.settings().write() else { unreachable!("records write maps") };
     let mut members = Members::clone(&stored);
     members.extend(patch.iter().map(|(name, value)| (name.clone(), value.clone())));
-    members.retain(|name, _| !["revision", "updatedAt", "warnings", FROM_EXPORT].contains(&&**name));
+    members.retain(|name, _| !["revision", "updatedAt", "warnings", FROM_EXPORT, LAST_NUMERIC_IDS].contains(&&**name));
 
     let mut faults = Faults::allowing_stale(patch.contains_key(FROM_EXPORT));
     let mut conflicts = Faults::new();
@@ -91,6 +92,11 @@ pub(crate) fn update_settings(
     settings::check(&mut after, tenant, &mut faults);
     settings::check_removed_outcomes(&after, tenant, &mut conflicts);
     Refusal::from_findings(faults, conflicts)?;
+
+    if let Some(numbers) = patch.get(LAST_NUMERIC_IDS).filter(|_| patch.contains_key(FROM_EXPORT)) {
+        tenant.check_room()?;
+        tenant.skip_numeric_ids(numbers);
+    }
 
     let before = tenant.settings();
     let effect = if *before == after { Vec::new() } else { vec![Touched::Shared] };

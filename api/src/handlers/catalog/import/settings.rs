@@ -2,7 +2,7 @@
 //!
 //! Entities and settings refer to each other: a site names a custom outcome, and a route names a flow. So the settings are written in parts.
 
-use proffer_engine::catalog::{Command, FROM_EXPORT, Op};
+use proffer_engine::catalog::{Command, FROM_EXPORT, LAST_NUMERIC_IDS, Op};
 use proffer_engine::collections::CollectByInsert;
 use proffer_engine::fields::record::{Field, Record};
 use proffer_engine::model::settings::Settings;
@@ -94,17 +94,41 @@ impl SettingsImport {
                 checked?;
             }
         }
+        let skip = self.plan_skip(scratch, &mut tried);
         tried.warnings.extend(scratch.tenant().stale_settings_warning());
         plan.imported.push(tried);
         if let Some(first) = self.first.take() {
             plan.batches.insert(0, self.batch(first));
         }
-        plan.batches.extend(rest.map(|command| self.batch(command)));
+        plan.batches.extend(rest.into_iter().chain(skip).map(|command| self.batch(command)));
         Ok(approval.map(|command| self.batch(command)))
     }
 
+    /// Plans the write that skips the numeric ids of the source's deleted entities. An editor may make it, because a
+    /// line of an entity can skip numbers too.
+    fn plan_skip(&self, scratch: &mut DryRun<'_>, tried: &mut Imported) -> Option<Command> {
+        let numbers = self.line.members().get(LAST_NUMERIC_IDS)?.clone();
+        let patch = Value::map([(FROM_EXPORT, Value::Bool(true)), (LAST_NUMERIC_IDS, numbers)]);
+        let command = scratch.ctx.command(update(patch));
+        scratch.ctx.view.catalog.check_needs_no_approval(&command.op).ok()?;
+
+        let before = scratch.tenant().last_numeric_ids();
+        scratch.catalog.rehearse(scratch.revision, &command).ok()?;
+        let after = scratch.tenant().last_numeric_ids();
+        if before == after {
+            return None;
+        }
+
+        tried.unchanged = 0;
+        if tried.dry_run {
+            let json = |numbers: Option<Value>| serde_json::json!({LAST_NUMERIC_IDS: numbers.as_ref().map(Json)});
+            tried.changes.push(Change { line: 1, id: SETTINGS.to_owned(), before: json(before), after: json(after) });
+        }
+        Some(command)
+    }
+
     fn part(&self, is_wanted: impl Fn(&str) -> bool) -> Members {
-        let wanted = self.line.members().iter().filter(|(name, _)| is_wanted(name));
+        let wanted = self.line.members().iter().filter(|(name, _)| ***name != *LAST_NUMERIC_IDS && is_wanted(name));
         wanted.map(|(name, value)| (name.clone(), value.clone())).collect_by_insert()
     }
 
