@@ -14,6 +14,7 @@ class Activity(TypedDict):
     id: str
     key: str | None
     name: str
+    numericId: int
     placementId: str
     revision: int
     status: Literal["draft", "active", "paused", "archived"]
@@ -680,6 +681,7 @@ class Creative(TypedDict):
     description: str
     id: str
     name: str
+    numericId: int
     offerId: str
     personalization: list[str]
     placementId: str | None
@@ -5258,6 +5260,7 @@ class Settings(TypedDict):
     fatigueHalfLifeHours: float
     fatigueStrength: float
     globalHoldout: GlobalHoldout | None
+    lastNumericIds: NotRequired[dict[str, int]]
     loggedAttributes: list[str]
     mandatoryPerDay: int
     maxSlots: int
@@ -5734,6 +5737,7 @@ class Offer(TypedDict):
     metadata: dict[str, Any]
     name: str
     newCaps: NotRequired[list[str]]
+    numericId: int
     overBy: NotRequired[float]
     preferredSegments: list[str]
     priority: int

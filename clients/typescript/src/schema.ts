@@ -719,7 +719,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** List consoles */
+        /** List Studio addresses */
         get: operations["getConsoles"];
         put?: never;
         post?: never;
@@ -2460,6 +2460,7 @@ export interface components {
             id: string;
             key: string | null;
             name: string;
+            numericId: number;
             placementId: string;
             revision: number;
             /** @enum {string} */
@@ -3749,6 +3750,7 @@ export interface components {
             description: string;
             id: string;
             name: string;
+            numericId: number;
             offerId: string;
             personalization: string[];
             placementId: string | null;
@@ -5488,6 +5490,7 @@ export interface components {
             };
             name: string;
             newCaps?: string[];
+            numericId: number;
             overBy?: number;
             preferredSegments: string[];
             priority: number;
@@ -7007,6 +7010,9 @@ export interface components {
             fatigueHalfLifeHours: number;
             fatigueStrength: number;
             globalHoldout: components["schemas"]["GlobalHoldout"] | null;
+            lastNumericIds?: {
+                [key: string]: number;
+            };
             loggedAttributes: string[];
             mandatoryPerDay: number;
             maxSlots: number;
