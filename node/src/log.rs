@@ -1,6 +1,6 @@
 //! The process's log output on stderr.
 
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Write};
 
 use tracing::Subscriber;
 use tracing_subscriber::filter::{LevelFilter, LevelParseError, Targets};
@@ -34,6 +34,22 @@ pub fn start(format: LogFormat) {
 #[cfg(feature = "otel")]
 pub fn start_with(format: LogFormat, spans: impl Layer<registry::Registry> + Send + Sync) {
     registry().with(spans).with(lines(format, std::io::stderr).with_filter(filter())).init();
+}
+
+/// Adds a request for a bug report, with the version, to the message of every panic.
+pub fn install_panic_hook() {
+    let print_panic = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |info| {
+        print_panic(info);
+
+        // `eprintln!` would panic again if stderr is closed, which aborts the process.
+        let _ = writeln!(
+            std::io::stderr(),
+            "note: this is a bug in Proffer, not an error in your input; \
+             report it with the version ({}) and the message above",
+            env!("CARGO_PKG_VERSION")
+        );
+    }));
 }
 
 fn filter() -> Targets {
@@ -71,7 +87,7 @@ where
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
+    use std::process::Command;
     use std::sync::{Arc, Mutex};
 
     use serde_json::Value;
@@ -122,6 +138,27 @@ mod tests {
         assert_eq!(parse_filter("info, ").unwrap().default_level(), Some(LevelFilter::INFO));
         assert!(parse_filter("ours=debug").unwrap().would_enable("other", &tracing::Level::WARN));
         assert!(parse_filter("warning").is_err());
+    }
+
+    #[test]
+    fn a_panic_asks_for_a_bug_report_with_the_version() {
+        // The hook is global, so this test runs itself in a child process.
+        const CHILD: &str = "PANIC_HOOK_TEST_CHILD";
+        if std::env::var_os(CHILD).is_some() {
+            install_panic_hook();
+            panic!("a broken invariant");
+        }
+
+        let output = Command::new(std::env::current_exe().unwrap())
+            .args(["a_panic_asks_for_a_bug_report_with_the_version", "--nocapture"])
+            .env(CHILD, "1")
+            .output()
+            .unwrap();
+
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let (_, note) = stderr.split_once("a broken invariant").expect("the panic's own message is printed");
+        assert!(note.contains("a bug in Proffer, not an error in your input"), "{stderr}");
+        assert!(note.contains(concat!("report it with the version (", env!("CARGO_PKG_VERSION"), ")")), "{stderr}");
     }
 
     #[test]

@@ -18,6 +18,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[tokio::main]
 async fn main() -> ExitCode {
+    log::install_panic_hook();
+
     if std::env::args_os().len() <= 1 {
         return std::io::stdout().write_all(welcome().as_bytes()).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
