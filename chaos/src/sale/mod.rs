@@ -187,7 +187,7 @@ impl Sale {
                 may_have_unit(now_ms);
                 true
             }
-            _ if body["message"] == "This promotion is sold out." => {
+            _ if body["message"].as_str().is_some_and(|text| text.starts_with("This promotion is sold out.")) => {
                 self.refusals.push((sent_ms, now_ms));
                 shopper.steps.clear();
                 false

@@ -185,14 +185,36 @@ async fn answer(ctx: Arc<RequestContext>, step: MakeStep) -> HandlerResult {
 /// Returns a refusal's reason and message. The reasons are those of the Agentic Commerce Protocol, without `discount_code_`.
 fn describe(rejection: Rejection) -> (&'static str, &'static str) {
     match rejection {
-        Rejection::UnknownCode => ("invalid", "This code is not valid."),
-        Rejection::UnknownOrder => ("invalid", "This code was not redeemed for this order."),
-        Rejection::Unavailable => ("expired", "This promotion is not available now."),
-        Rejection::Refunded => ("already_applied", "This code was redeemed for this order, and then refunded."),
-        Rejection::BelowMinimum => ("minimum_not_met", "The cart is below the minimum for this code."),
-        Rejection::Ineligible => ("user_ineligible", "This customer is not eligible for this promotion."),
+        // The message must not tell a wrong code from another customer's, or from one whose promotion has not begun.
+        Rejection::UnknownCode => {
+            ("invalid", "This code is not valid. Check it for typing errors, or use another code.")
+        }
+        Rejection::UnknownOrder => {
+            ("invalid", "This code was not redeemed for this order. Check the code, the order and the customer.")
+        }
+        Rejection::Unavailable => (
+            "expired",
+            "This promotion is not available now. It has ended, is paused, or runs only at other times. Try again \
+             later, or use another code.",
+        ),
+        Rejection::Refunded => (
+            "already_applied",
+            "This code was redeemed for this order, and then refunded. It cannot be used for the same order again.",
+        ),
+        Rejection::BelowMinimum => {
+            ("minimum_not_met", "The cart is below the minimum for this code. Add more items, or use another code.")
+        }
+        Rejection::Ineligible => (
+            "user_ineligible",
+            "This customer is not eligible for this promotion. Check the promotion's conditions, or use another code.",
+        ),
         Rejection::TooManyTries(_) => ("user_ineligible", "Too many wrong codes were entered. Try again later."),
-        Rejection::CustomerLimit => ("usage_limit_reached", "This customer has reached the limit for this code."),
-        Rejection::SoldOut => ("usage_limit_reached", "This promotion is sold out."),
+        Rejection::CustomerLimit => (
+            "usage_limit_reached",
+            "This customer has reached the limit for this code. Use another code, or continue without one.",
+        ),
+        Rejection::SoldOut => {
+            ("usage_limit_reached", "This promotion is sold out. Use another code, or continue without one.")
+        }
     }
 }
