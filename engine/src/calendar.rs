@@ -6,6 +6,7 @@ use jiff::civil::{Date, DateTime, Weekday};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{ToSpan, ZonedDateTime};
 
+use crate::fields::fault::{QUOTED_BYTES_MAX, abbreviate};
 use crate::fields::moment::Moment;
 use crate::fields::record::choice;
 use crate::time::{CalendarFrame, DAY_MS, Day, Period, SECOND_MS, Span, Timestamp};
@@ -71,7 +72,8 @@ impl Calendar {
     /// # Errors
     /// If the zone's name is unknown.
     pub fn new(zone_name: &str, week_start: WeekStart) -> Result<Self, UnknownZone> {
-        let zone = ZONES.get(zone_name).map_err(|_| UnknownZone(zone_name.to_owned()))?;
+        let zone =
+            ZONES.get(zone_name).map_err(|_| UnknownZone(abbreviate(zone_name, QUOTED_BYTES_MAX).into_owned()))?;
         // `WeekStart` lists the days in order, from Monday.
         Ok(Calendar { zone, week_start: Weekday::Monday.wrapping_add(week_start as u8) })
     }

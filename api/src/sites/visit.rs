@@ -9,6 +9,7 @@ use axum::http::header;
 use axum::http::uri::Authority;
 use proffer_cluster::Error;
 use proffer_cluster::requests::{Call, Found};
+use proffer_engine::fields::fault::abbreviate;
 use proffer_engine::keys::{CustomerId, SiteRowKey};
 use proffer_engine::limits::SITE_KEY_BYTES_MAX;
 use proffer_engine::model::Entity;
@@ -385,7 +386,7 @@ impl Visit {
 
     /// Counts and logs a page's request for a slot that the site does not define.
     pub(super) fn note_unknown_slot(&self, name: &str) {
-        let shown = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
+        let shown = abbreviate(name, NAME_BYTES_MAX);
         self.note(
             Fault::UnknownSlot,
             format_args!("the site has no slot for {shown:?}; add the slot to the site, or correct the page"),

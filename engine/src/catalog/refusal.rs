@@ -1,9 +1,11 @@
 //! Answers of `apply`: what a write changed, or why it was refused.
 
+use std::borrow::Cow;
+
 use bincode::{Decode, Encode};
 
 use crate::catalog::kinds::EntityKind;
-use crate::fields::fault::{Fault, Faults};
+use crate::fields::fault::{Fault, Faults, abbreviate};
 use crate::keys::{OfferKey, Revision};
 
 /// The reason why a command changed nothing. It is encodable because the proposer may be on another node.
@@ -155,8 +157,13 @@ impl Touched {
     }
 }
 
-/// Returns the first 80 characters of `text`, for quoting in a message.
-pub(crate) fn shown(text: &str) -> &str {
+/// Returns the start of `text` for quoting in a message, followed by `…` if the text is longer.
+pub(crate) fn shown(text: &str) -> Cow<'_, str> {
+    abbreviate(text, start_of(text).len())
+}
+
+/// Returns the first 80 characters of `text`.
+pub(crate) fn start_of(text: &str) -> &str {
     match text.char_indices().nth(80) {
         Some((end, _)) => &text[..end],
         None => text,

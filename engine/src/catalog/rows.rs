@@ -42,7 +42,7 @@ impl TenantCatalog {
         let fields = &schema.fields;
         for name in members.keys() {
             if !fields.iter().any(|field| *field.name == **name) {
-                faults.add_at(shown(name), "is not a field of the schema; remove it, or add it to the schema");
+                faults.add_at(&shown(name), "is not a field of the schema; remove it, or add it to the schema");
             }
         }
 

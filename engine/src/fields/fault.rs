@@ -1,5 +1,6 @@
 //! Faults of an input and their locations. All faults of a bad write are collected before the response is sent.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -39,6 +40,16 @@ pub struct Faults {
 pub const MAX_FAULTS: usize = 100;
 /// The maximum number of characters of a field's name in a pointer. It keeps errors for huge names small.
 const STEP_CHARS_MAX: usize = 256;
+/// The maximum number of bytes of an unchecked name that a message quotes.
+pub(crate) const QUOTED_BYTES_MAX: usize = 80;
+
+/// Returns `text` for quoting in a message. A text of more than `bytes_max` bytes is cut there, and `…` is appended.
+pub fn abbreviate(text: &str, bytes_max: usize) -> Cow<'_, str> {
+    if text.len() <= bytes_max {
+        return Cow::Borrowed(text);
+    }
+    Cow::Owned(format!("{}…", &text[..text.floor_char_boundary(bytes_max)]))
+}
 
 impl Faults {
     /// Returns an empty collector, positioned at the document's root.
@@ -134,6 +145,9 @@ impl Faults {
                 other => self.path.push(other),
             }
         }
+        if name.chars().nth(STEP_CHARS_MAX).is_some() {
+            self.path.push('…');
+        }
     }
 
     /// Returns the number of faults so far.
@@ -154,5 +168,27 @@ impl Faults {
     /// Returns the faults in the order found.
     pub fn into_vec(self) -> Vec<Fault> {
         self.found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_text_is_marked_only_if_it_was_cut() {
+        assert_eq!(abbreviate("café", 5), "café");
+        assert_eq!(abbreviate("café", 4), "caf…");
+    }
+
+    #[test]
+    fn a_name_in_a_pointer_is_marked_only_if_it_was_cut() {
+        let longest = "é".repeat(STEP_CHARS_MAX);
+        let mut faults = Faults::new();
+        faults.add_at(&longest, "is wrong");
+        faults.add_at(&format!("{longest}x"), "is wrong");
+
+        let pointers: Vec<String> = faults.into_vec().into_iter().map(|fault| fault.pointer).collect();
+        assert_eq!(pointers, [format!("/{longest}"), format!("/{longest}…")]);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use proffer_engine::fields::fault::Faults;
+use proffer_engine::fields::fault::{Faults, abbreviate};
 use proffer_engine::value::Value;
 
 use crate::limits::{EXCLUDES_MAX, NAME_BYTES_MAX, PROPOSITIONS_MAX};
@@ -72,7 +72,7 @@ pub(super) fn check(body: &Value, has_key: bool) -> Result<(), Problem> {
         // Here `false` can be a refusal, so only null counts as unset.
         for (name, _) in members(body.at(object)).filter(|(name, value)| !value.is_null() && !known.contains(name)) {
             let message = format!("is not supported; {object} accepts only {}", known.join(" and "));
-            faults.within(object, |faults| faults.add_at(&name[..name.floor_char_boundary(NAME_BYTES_MAX)], message));
+            faults.within(object, |faults| faults.add_at(&abbreviate(name, NAME_BYTES_MAX), message));
         }
     }
     faults.within("consent", |faults| require(body.at("consent"), "gdpr", is_flag, "true or false", faults));
@@ -115,9 +115,8 @@ fn refuse_others(object: &Value, known: &[&[&str]], faults: &mut Faults) {
             Value::Map(members) => members.is_empty(),
         };
         if !is_unset && !known.iter().any(|list| list.contains(&name)) {
-            let shown = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
             faults.add_at(
-                shown,
+                &abbreviate(name, NAME_BYTES_MAX),
                 "is not supported; remove it, and narrow the choice with the site's slots or with rules on properties",
             );
         }

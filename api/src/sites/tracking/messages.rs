@@ -9,6 +9,7 @@ use proffer_cluster::Error;
 use proffer_cluster::requests::{Call, CallKey};
 use proffer_engine::collections::CollectByInsert;
 use proffer_engine::fields::fault::Faults;
+use proffer_engine::fields::fault::abbreviate;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::metric::PROPERTIES;
 use proffer_engine::profile::apply::refunds::OrderError;
@@ -28,7 +29,9 @@ use crate::context::unfinished::{BatchId, Failure};
 use crate::handlers::customers::profiles::{Replaces, read_patch};
 use crate::handlers::decisions::events;
 use crate::handlers::warnings;
-use crate::limits::{CUSTOMER_ID_BYTES_MAX, OVERTAKEN_ORDER_WAIT, TRACKING_PERSONS_AT_ONCE, TRACKING_TIMEOUT};
+use crate::limits::{
+    CUSTOMER_ID_BYTES_MAX, NAME_BYTES_MAX, OVERTAKEN_ORDER_WAIT, TRACKING_PERSONS_AT_ONCE, TRACKING_TIMEOUT,
+};
 use crate::problem::Problem;
 use crate::response::json_ok;
 use crate::sites::json::{Lenient, members};
@@ -184,7 +187,7 @@ impl Sender<'_> {
     async fn reject(self, message: &Message, problem: &Problem) -> Rejected {
         let ctx = self.ctx;
         let message_id = shortened(&message.id);
-        let reason = shortened(&problem.clone().map_pointers(in_message).detail());
+        let reason = abbreviate(&problem.clone().map_pointers(in_message).detail(), NAME_BYTES_MAX).into_owned();
         if self.page.is_none_or(|page| page.take(Limited::Calls).is_some()) {
             let event = Some(shortened(message.name())).filter(|name| !name.is_empty());
             let customer = if self.page.is_none() { self.profile_id(message).await } else { None };

@@ -90,7 +90,7 @@ pub(super) fn read(file: &[u8], options: &FileOptions) -> Result<Read, String> {
     let has_names = features.iter().zip(0..).any(|(feature, number)| feature.name != format!("Column_{number}"));
     let mut head = Head {
         library: Library::LightGbm,
-        objective: shown(objective).to_owned(),
+        objective: objective[..objective.floor_char_boundary(60)].to_owned(),
         link,
         base: 0.0,
         divisor: if header.0.contains_key("average_output") { trees.len() as f64 } else { 1.0 },

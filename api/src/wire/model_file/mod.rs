@@ -9,10 +9,12 @@ mod lightgbm;
 mod ubjson;
 mod xgboost;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proffer_engine::codec::decoded_size;
+use proffer_engine::fields::fault::abbreviate;
 use proffer_engine::forest::{Categories, Feature, Forest, Head, Inputs, Library, LinearLeaf, Split, Test, Tree};
 use proffer_engine::limits::{MODEL_FEATURES_MAX, TREE_LEAVES_MAX, TREES_MAX};
 use proffer_engine::record;
@@ -149,8 +151,8 @@ fn find(head: &Head, name: &str) -> Result<usize, String> {
 }
 
 /// Returns the start of a text from a file, for an error message.
-fn shown(text: &str) -> &str {
-    &text[..text.floor_char_boundary(60)]
+fn shown(text: &str) -> Cow<'_, str> {
+    abbreviate(text, 60)
 }
 
 fn damaged(reason: impl std::fmt::Display) -> String {

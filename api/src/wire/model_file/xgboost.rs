@@ -4,6 +4,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::Deref;
 
+use proffer_engine::fields::fault::abbreviate;
 use proffer_engine::forest::{Categories, Head, Inputs, Library, Link, Test};
 use proffer_engine::limits::MODEL_FEATURES_MAX;
 use serde::Deserialize;
@@ -177,7 +178,7 @@ pub(super) fn unreadable(error: impl ToString) -> String {
     format!(
         "is not a supported XGBoost model: {}; upload an unmodified file from save_model() that is within the limits \
          for tree models",
-        &message[..message.floor_char_boundary(200)]
+        abbreviate(&message, 200)
     )
 }
 

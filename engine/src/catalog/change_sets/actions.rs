@@ -8,7 +8,7 @@ use super::{Change, ChangeSet, SetAction, Signature, Subject, When};
 use crate::calendar::iso;
 use crate::catalog::Catalog;
 use crate::catalog::command::{Actor, Op, Stamp};
-use crate::catalog::refusal::{Changed, Refusal, shown};
+use crate::catalog::refusal::{Changed, Refusal, shown, start_of};
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
 use crate::codec::decoded_size;
@@ -343,7 +343,7 @@ impl Runner<'_> {
         let removal = if has_history || needs_approval { Removal::Pause } else { Removal::Delete };
         let changes = self.as_actor(&admin).undo(tenant, &set.writes, removal)?;
 
-        let name = format!("Revert {}", shown(&set.name).trim_end());
+        let name = format!("Revert {}", start_of(&set.name).trim_end());
         let inverse = ChangeSet { reverts: Some(set.id.clone()), is_submitted: needs_approval, ..self.new_set(id)? };
         if needs_approval {
             self.save(inverse, &name, &changes).map(Outcome::from)

@@ -111,7 +111,7 @@ fn check_currencies(settings: &Settings, tenant: &TenantCatalog, faults: &mut Fa
         }
         for (code, rate) in &settings.exchange_rates {
             match Currency::parse(code).filter(|currency| currency.to_string() == *code) {
-                None => faults.add_at(shown(code), "must be a currency code of three capital letters, such as USD"),
+                None => faults.add_at(&shown(code), "must be a currency code of three capital letters, such as USD"),
                 own if own == settings.reporting_currency && *rate != 1.0 => {
                     faults.add_at(code, "must be 1, because it is the reporting currency");
                 }

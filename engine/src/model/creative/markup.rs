@@ -3,6 +3,7 @@
 //! The scanner reads tags and attributes as browsers do, and builds no tree. Browsers skip tags inside comments and some elements.
 //! A `<` inside a tag or comment therefore counts as active: without one, a browser finds no tag that this scanner missed.
 
+use crate::fields::fault::abbreviate;
 use crate::model::creative::Creative;
 use crate::model::creative::template::{Escape, Piece, pieces};
 use crate::value::Value;
@@ -179,7 +180,7 @@ impl Inspection {
     }
 
     fn note_active(&mut self, what: std::fmt::Arguments<'_>) {
-        self.active.get_or_insert_with(|| what.to_string().chars().take(200).collect());
+        self.active.get_or_insert_with(|| abbreviate(&what.to_string(), 200).into_owned());
     }
 }
 

@@ -10,7 +10,7 @@ use bincode::{Decode, Encode};
 
 use crate::codec::Nesting;
 use crate::expr::{Name, Namespace};
-use crate::fields::fault::Faults;
+use crate::fields::fault::{Faults, QUOTED_BYTES_MAX, abbreviate};
 use crate::fields::record::{Field, Record, choice, record};
 use crate::fields::shape::Limit::{Items, Key, Range};
 use crate::fields::shape::{Declaration, Payload, Shape};
@@ -226,7 +226,8 @@ impl Field for FlowNode {
                 }
                 other => {
                     let types: Vec<&str> = NodeType::ALL.iter().map(|kind| kind.as_str()).collect();
-                    format!("node type {other:?} is not supported; use one of {}", types.join(", "))
+                    let name = abbreviate(other, QUOTED_BYTES_MAX);
+                    format!("node type {name:?} is not supported; use one of {}", types.join(", "))
                 }
             };
             faults.add_at("type", message);
