@@ -425,8 +425,8 @@ pub async fn wait_everywhere(
     }
     Err(Problem::Unavailable {
         message: format!(
-            "the change is saved as revision {revision}, but is not yet in force on every node; the remaining nodes \
-             catch up automatically"
+            "the change is saved as revision {revision}, but is not yet in force on every node; \
+             the remaining nodes catch up automatically, so do not send the change again"
         ),
         retry_after_ms: LOST_RETRY_AFTER_MS,
         outcome: Outcome::Applied,

@@ -70,7 +70,7 @@ impl PendingFirstKey {
             Err(_) => {
                 tracing::warn!(
                     "cannot check or update the API keys at startup, because the catalog is unavailable; \
-                     the node keeps retrying"
+                     the node keeps retrying, so act only if this persists: check that a majority of the nodes is up"
                 );
                 Ok(PendingFirstKey(Some(refused)))
             }

@@ -241,7 +241,7 @@ fn follow_every<T: Send + Sync + 'static>(
                 Ok(fresh) => {
                     (seen, refused) = (now, None);
                     current.store(Arc::new(fresh));
-                    tracing::warn!(?files, "reloaded the changed certificate or key files");
+                    tracing::warn!(?files, "reloaded the changed certificate or key files; no action is needed");
                 }
                 Err(error) if refused.as_ref() != Some(&now) => {
                     let error = format!("{error:#}");

@@ -84,7 +84,9 @@ impl Issuer {
             validation.set_required_spec_claims(&["iss", "aud"]);
             // `Claims::identity` does that, by the cluster's time.
             validation.validate_exp = false;
-            let read = DecodingKey::from_jwk(&key).map_err(|error| format!("the key {id:?} is invalid: {error}"))?;
+            let read = DecodingKey::from_jwk(&key).map_err(|error| {
+                format!("the key {id:?} is invalid: {error}; download the key set from your identity provider again")
+            })?;
             if known.insert(id.clone(), (read, validation)).is_some() {
                 return Err(format!("two keys have the id {id:?}; remove one of them"));
             }
@@ -168,7 +170,10 @@ impl Claims {
         }
 
         if self.sub.is_empty() || self.sub.len() > NAME_BYTES_MAX {
-            return refused("the token's subject (sub) must be 1 to 256 bytes long");
+            return refused(
+                "the token's subject (sub) must be 1 to 256 bytes long; \
+                 configure your identity provider to send such a subject",
+            );
         }
         if mapping.client.as_ref().zip(self.get("azp")).is_some_and(|(client, party)| party != client) {
             return refused("the token was issued to a different client (azp); get a token for Proffer's client id");

@@ -90,7 +90,8 @@ impl Interface {
                     request_id = shown(),
                     route,
                     status = response.status().as_u16(),
-                    "a request failed with a server error; the response's detail has the cause"
+                    "a request failed with a server error; the response's detail has the cause; \
+                     if this repeats, see ProfferErrors in docs/operations/runbooks.md"
                 )
             });
         }

@@ -208,7 +208,9 @@ impl Visit {
             .await?
         {
             true => Err(Error::NotFound(
-                "the token's customer was erased after the token was issued, so the profile".to_owned(),
+                "a new customer token is needed: the token's customer was erased after the token was issued, so the \
+                 profile"
+                    .to_owned(),
             )),
             false => Ok(()),
         }

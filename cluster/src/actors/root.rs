@@ -296,7 +296,12 @@ impl RootBody {
 
     /// Restarts a failed actor, with a growing delay. Too many failures end the process.
     fn died(&mut self, group: Group, why: &str, myself: ActorRef<RootMsg>) {
-        tracing::error!(%group, why, "a replica failed; the node restarts it from its snapshot and log");
+        tracing::error!(
+            %group,
+            why,
+            "a replica failed; the node restarts it from its snapshot and log, so no action is needed; \
+             if this repeats, check the disk, and report it with the node's log"
+        );
         self.close_inbox(group);
         self.forget(group);
         if !self.start.groups.holds(group) {

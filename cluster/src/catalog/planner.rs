@@ -344,7 +344,11 @@ pub fn check_removal(
         .ok_or_else(|| format!("node n{node} does not exist; `proffer cluster status` lists the nodes"))?;
     let is_dead = gone.contains(&node);
     match record.standing {
-        NodeStanding::Removing => return Ok(format!("node n{node} is already being removed")),
+        NodeStanding::Removing => {
+            return Ok(format!(
+                "node n{node} is already being removed; `proffer cluster wait` returns when the removal is done"
+            ));
+        }
         NodeStanding::Up if !is_dead => {
             return Err(format!("node n{node} is up; drain it first with `proffer cluster drain n{node}`"));
         }

@@ -95,7 +95,8 @@ impl Handle {
                     tenant = %view.tenant,
                     change_set = set.id,
                     %error,
-                    "could not publish a scheduled change set; the node retries automatically"
+                    "could not publish a scheduled change set; \
+                     the node retries automatically, so act only if this persists: check `proffer cluster status`"
                 );
             }
         }

@@ -201,7 +201,11 @@ impl Merging {
         };
 
         if let Err(error) = resumed {
-            tracing::debug!(%error, "could not finish a merge of two profiles; the node retries automatically");
+            tracing::debug!(
+                %error,
+                "could not finish a merge of two profiles; \
+                 the node retries automatically, so no action is needed unless this persists"
+            );
         }
     }
 }
@@ -332,7 +336,8 @@ impl Handle {
         if let Err(error) = merging.part(of, deadline).await {
             tracing::debug!(
                 %error,
-                "the source profile of a merge is still locked; the cluster finishes the merge in the background"
+                "the source profile of a merge is still locked; \
+                 the cluster finishes the merge in the background, so no action is needed"
             );
         }
         Ok(true)

@@ -29,7 +29,7 @@ impl Handle {
 
         let mut reasons = Vec::new();
         if self.inner.closing.load(Ordering::Acquire) {
-            reasons.push("shutting down".to_owned());
+            reasons.push("shutting down; send requests to another node".to_owned());
         }
         reasons.extend(local.groups.trouble());
         if !local.lease_holder.is_held() {
@@ -37,14 +37,18 @@ impl Handle {
         }
         reasons.extend(joining_faults(&roster, own));
         if roster.node(own).is_some_and(|record| record.standing == NodeStanding::Removing) {
-            reasons.insert(0, "this node is being removed from the cluster".to_owned());
+            reasons.insert(0, "this node is being removed from the cluster; send requests to another node".to_owned());
         }
 
         let is_removed = local.lease_holder.is_removed() || roster.removed().any(|(node, _)| node == own);
         let has_own_fault = is_removed || !reasons.is_empty();
         let has_started_well = self.check_startup(&unled, &broken);
 
-        reasons.extend(unled.into_iter().map(|group| format!("no leader for {}", group.in_words())));
+        reasons.extend(
+            unled
+                .into_iter()
+                .map(|group| format!("no leader for {}; check that a majority of its nodes is up", group.in_words())),
+        );
         reasons.extend(broken);
         if is_removed {
             // The other reasons follow from the removal, and would suggest a lost majority.

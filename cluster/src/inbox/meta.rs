@@ -171,7 +171,8 @@ impl MetaInbox {
             // A slot must not change hands between the snapshots of its two shards.
             MetaRequest::Handover(..) if self.is_held() => {
                 return Err(Error::unavailable(
-                    "scaling is paused while a backup is being taken; it resumes automatically",
+                    "scaling is paused while a backup is being taken; \
+                     it resumes automatically, so no action is needed",
                 ));
             }
             MetaRequest::Able { .. } | MetaRequest::Configured(_) => drop(self.send(request, deadline)?),

@@ -76,8 +76,10 @@ impl Diagnosis {
             };
             findings.extend(condition.trouble.iter().map(|trouble| format!("n{node}: {trouble}")));
             if let Some(ahead) = condition.clock_ahead_ms.filter(|ahead| ahead.abs() > CLOCK_OFF_MS) {
+                let offset = ahead.unsigned_abs();
+                let direction = if ahead < 0 { "behind" } else { "ahead of" };
                 findings.push(format!(
-                    "the clock of n{node} is {ahead} ms ahead of cluster time; fix its time synchronization"
+                    "the clock of n{node} is {offset} ms {direction} cluster time; fix its time synchronization"
                 ));
             }
             if let Some(free) = condition.free_bytes.filter(|free| *free < DISK_LOW_BYTES) {
@@ -284,7 +286,7 @@ mod tests {
             ill.findings(),
             [
                 "n1: the disk is full",
-                "the clock of n1 is -1001 ms ahead of cluster time; fix its time synchronization",
+                "the clock of n1 is 1001 ms behind cluster time; fix its time synchronization",
                 "the disk of n1 has 5 MiB left; enlarge the volume, or free space outside the data directory",
                 "n4 does not answer; check that the node is running and reachable",
                 "n2 differs from the other replicas of shard 3 after entry 9; \

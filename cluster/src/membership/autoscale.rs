@@ -109,7 +109,13 @@ pub(crate) async fn autoscale(client: LeaderClient, clock: Arc<dyn Clock>) {
             history.judge(&Round { shards, max_shards, nodes, cores: clock.cores(), used_cores, led })
         {
             let answer = client.call(Group::Meta, &MetaRequest::Operate(Operation::Scale { shards }), soon()).await;
-            tracing::warn!(shards, reason, answer = ?answer.and_then(MetaAnswer::into_verdict), "asked to scale the cluster");
+            tracing::warn!(
+                shards,
+                reason,
+                answer = ?answer.and_then(MetaAnswer::into_verdict),
+                "automatic scaling asked to scale the cluster; \
+                 no action is needed, and `proffer cluster shards` shows the progress"
+            );
         }
     }
 }

@@ -46,8 +46,8 @@ impl Hosting {
                 Err(reason) => {
                     tracing::error!(
                         %reason,
-                        "could not start or remove the replicas that the cluster assigned to this node; \
-                         the node retries automatically"
+                        "could not start or remove the replicas that the cluster assigned to this node; the node \
+                         retries automatically, so act only if this persists: fix the cause that `reason` names"
                     );
                     HOSTING_RETRY_MS
                 }
@@ -82,7 +82,11 @@ impl Hosting {
             if let Err(error) =
                 self.leader_client.call(Group::Meta, &ask, Instant::now() + Duration::from_millis(DELIVERY_MS)).await
             {
-                tracing::debug!(%error, "could not report this node's feature level; the node retries automatically");
+                tracing::debug!(
+                    %error,
+                    "could not report this node's feature level; \
+                     the node retries automatically, so no action is needed unless this persists"
+                );
             }
             patience = HOSTING_RETRY_MS;
         }
@@ -149,7 +153,8 @@ impl Hosting {
             Err(error) => {
                 tracing::debug!(
                     %error,
-                    "could not report this node's removed replicas; the node retries automatically"
+                    "could not report this node's removed replicas; \
+                     the node retries automatically, so no action is needed unless this persists"
                 );
                 Ok(false)
             }
@@ -208,7 +213,8 @@ impl Hosting {
                 survivor,
                 heir,
                 by = recovery.of.by,
-                "force-recovering a shard from this node's replica, as an operator requested"
+                "force-recovering a shard from this node's replica, as an operator requested; \
+                 check the result with `proffer cluster shards`"
             );
             self.groups.unassign(group).await;
             self.supervisor.unhost(group).await;

@@ -202,7 +202,8 @@ pub(crate) async fn join(
                     tracing::info!(
                         %address,
                         %reason,
-                        "not admitted to the cluster yet; the node retries automatically"
+                        "not admitted to the cluster yet; \
+                         the node retries automatically, so no action is needed unless this persists"
                     );
                     last = format!("{address}: {reason}");
                 }
@@ -241,7 +242,8 @@ pub(crate) async fn enroll(leader_client: LeaderClient, info: NodeInfo) {
             Err(error) => {
                 tracing::debug!(
                     %error,
-                    "the cluster has not registered this node's start yet; the node retries automatically"
+                    "the cluster has not registered this node's start yet; \
+                     the node retries automatically, so no action is needed unless this persists"
                 )
             }
         }

@@ -56,7 +56,12 @@ pub(crate) async fn open_log(
         return Err(StartError::recovery(what, OpenError::Corrupt(corruptions)));
     };
     let words = OpenError::Corrupt(corruptions.clone()).to_string();
-    tracing::error!(reason = %words, groups = ?corrupt.keys().collect::<Vec<_>>(), "discarding corrupt replicas; they will be rebuilt from other nodes");
+    tracing::error!(
+        reason = %words,
+        groups = ?corrupt.keys().collect::<Vec<_>>(),
+        "discarding corrupt replicas; \
+         they will be rebuilt from other nodes automatically, but check this node's disk for errors"
+    );
     let can_report =
         corruptions.iter().all(|corruption| corruption.group.is_some()) && !is(InjectedFault::ReplicaIdReused);
     let kept = identity_store.change(|identity| {
@@ -120,8 +125,9 @@ pub(crate) async fn give_up_unsynced(
             Ok(true) => {
                 tracing::warn!(
                     %group,
-                    "the last run used --durability memory, and this node is the shard's only voter; \
-                     it continues from its disk, which may lack the last writes after a power loss"
+                    "the last run used --durability memory, and this node is the shard's only voter; it continues \
+                     from its disk, which may lack the last writes after a power loss; use --durability fsync to \
+                     prevent this"
                 )
             }
             Ok(false) => drop(

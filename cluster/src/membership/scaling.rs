@@ -35,7 +35,8 @@ pub(crate) async fn drive_handovers(client: LeaderClient) {
         let log = |error: &Error| {
             tracing::debug!(
                 %error,
-                "could not move hash slots to another shard; the node retries automatically"
+                "could not move hash slots to another shard; \
+                 the node retries automatically, so no action is needed unless this persists"
             )
         };
         if !may_step || client.step_handover(&map).await.inspect_err(log).is_err() {

@@ -94,7 +94,13 @@ impl LeaderClient {
         let Survivor { replica, last, .. } = survivor;
         let generation = roster.generation(group) + 1;
         let recover = Recover { group, generation, survivor: replica, last, by: ask.by };
-        tracing::warn!(%group, by = recover.by, generation, %loss, "forced recovery of a shard was requested");
+        tracing::warn!(
+            %group,
+            by = recover.by,
+            generation,
+            %loss,
+            "forced recovery of a shard was requested; check the result with `proffer cluster shards`"
+        );
         let message = match self.local.meta.call(MetaRequest::Recover(recover), deadline).await?.into_verdict()? {
             Ok(message) => message,
             Err(reason) => return Ok(MetaAnswer::Barred(reason)),

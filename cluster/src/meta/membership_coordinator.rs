@@ -263,7 +263,11 @@ impl MembershipCoordinator {
 
         let [silent, gone] = &absent;
         if let Some((old, new)) = planner::replaceable(roster, gone) {
-            tracing::warn!(old, new, "removing a dead node, because a new node has joined at its address");
+            tracing::warn!(
+                old,
+                new,
+                "removing a dead node, because a new node has joined at its address; no action is needed"
+            );
             return vec![MetaOp::SetStanding { node: old, standing: NodeStanding::Removing }];
         }
 

@@ -122,7 +122,7 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
         tracing::warn!(
             ?dropped,
             "dropped an incomplete write at the end of the write-ahead log; \
-             this is normal after a crash, and the write was never acknowledged"
+             this is normal after a crash, and the write was never acknowledged, so no action is needed"
         );
     }
     let peer_links = PeerLinks::default();

@@ -78,13 +78,19 @@ pub trait Disk: Send + Sync + 'static {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DiskError {
     /// There is no such file.
-    #[error("the file {name} is missing from the data directory")]
+    #[error(
+        "the file {name} is missing from the data directory; \
+         if this persists, see the steps for damaged files in docs/operations/storage.md"
+    )]
     NotFound {
         /// The file's name.
         name: String,
     },
     /// A file with this name already exists.
-    #[error("the file {name} already exists in the data directory")]
+    #[error(
+        "the file {name} already exists in the data directory; \
+         check that no other program writes there, and otherwise report this as a bug"
+    )]
     Exists {
         /// The file's name.
         name: String,

@@ -78,7 +78,9 @@ pub trait Machine<C, R>: Send + Sync + 'static {
 
 /// The state machine has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the replica has stopped; the node restarts it if it is still needed")]
+#[error(
+    "the replica has stopped; the node restarts it if it is still needed, so no action is needed unless this persists"
+)]
 pub struct Gone;
 
 /// A state that can be encoded as byte chunks.

@@ -75,7 +75,8 @@ impl Appender {
     pub(super) async fn hand_over(&self, op: Op) -> io::Result<()> {
         self.queue.send(op).await.map_err(|_| {
             io::Error::other(
-                "the replica's log writer has stopped; the node restarts the replica if it is still needed",
+                "the replica's log writer has stopped; \
+                 the node restarts the replica if it is still needed, so no action is needed unless this persists",
             )
         })
     }
@@ -86,7 +87,8 @@ impl Appender {
         self.hand_over(op(done)).await?;
         answer.await.map_err(|_| {
             io::Error::other(
-                "the replica's log writer has stopped; the node restarts the replica if it is still needed",
+                "the replica's log writer has stopped; \
+                 the node restarts the replica if it is still needed, so no action is needed unless this persists",
             )
         })?
     }

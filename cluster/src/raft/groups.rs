@@ -289,7 +289,8 @@ impl RaftGroups {
         match replica {
             Some(replica) => replica.answer(message).await,
             None => RaftAnswer::Failed(format!(
-                "replica {to} is not running on this node; the sender retries automatically"
+                "replica {to} is not running on this node; \
+                 the sender retries automatically, so no action is needed unless this persists"
             )),
         }
     }
@@ -426,7 +427,12 @@ impl Groups for RaftGroups {
                 );
                 return false;
             }
-            tracing::error!(%group, %reason, "discarding an unrecoverable replica; it will be rebuilt from other nodes");
+            tracing::error!(
+                %group,
+                %reason,
+                "discarding an unrecoverable replica; \
+                 it will be rebuilt from other nodes automatically, but check this node's disk for errors"
+            );
             self.given_up.lock().expect("no holder panics").insert(group, reason);
             self.unassign(group).await;
             true
@@ -530,9 +536,12 @@ impl Groups for RaftGroups {
             }
         };
         let given_up = self.given_up.lock().expect("no holder panics");
-        let renewed = given_up
-            .iter()
-            .map(|(group, why)| format!("this node's replica of {group} is being rebuilt from other nodes: {why}"));
+        let renewed = given_up.iter().map(|(group, why)| {
+            format!(
+                "this node's replica of {group} is being rebuilt from other nodes: {why}; \
+                 wait for that before you stop another node"
+            )
+        });
         std::iter::once(promise.to_owned()).chain(renewed).collect()
     }
 

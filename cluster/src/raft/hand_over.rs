@@ -16,13 +16,19 @@ use crate::types::limits::HAND_OVER_ENTRIES_MAX;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HandOver {
     /// This replica is not the leader.
-    #[error("cannot transfer the leadership, because this replica is not the leader")]
+    #[error("cannot transfer the leadership, because this replica is not the leader; no action is needed")]
     NotLeading,
     /// The target is not a voter, or still lacks entries.
-    #[error("the target of the leadership transfer has not caught up yet; the node retries automatically")]
+    #[error(
+        "the target of the leadership transfer has not caught up yet; \
+         the node retries automatically, so no action is needed unless this persists"
+    )]
     Behind,
     /// The transfer started but did not finish. The replica must be restarted.
-    #[error("the leadership transfer did not finish; the node restarts its replica automatically")]
+    #[error(
+        "the leadership transfer did not finish; \
+         the node restarts its replica automatically, so no action is needed unless this persists"
+    )]
     Stuck,
 }
 

@@ -56,7 +56,10 @@ pub(crate) enum StepError {
     #[error("{0}")]
     Refused(String),
     /// The step may have taken effect, or may still do so.
-    #[error("the membership change was interrupted, and may or may not have taken effect")]
+    #[error(
+        "the membership change was interrupted, and may or may not have taken effect; \
+         the leader checks and continues it, so no action is needed"
+    )]
     Unknown,
 }
 

@@ -232,7 +232,8 @@ impl ReplicaClient {
         }
 
         Err(broken(
-            "the other replica received the snapshot, but did not install it; the node retries automatically"
+            "the other replica received the snapshot, but did not install it; \
+             the node retries automatically, so no action is needed unless this persists"
                 .to_owned(),
         ))
     }

@@ -25,7 +25,11 @@ impl Replica {
     /// Handles a message from another replica.
     pub(crate) async fn answer(&self, message: RaftMessage) -> RaftAnswer {
         let Some(raft) = self.raft() else {
-            return RaftAnswer::Failed("the replica is starting; the sender retries automatically".to_owned());
+            return RaftAnswer::Failed(
+                "the replica is starting; \
+                 the sender retries automatically, so no action is needed unless this persists"
+                    .to_owned(),
+            );
         };
         if self.waits_for_room() {
             // openraft would keep every message in memory until the disk has space.
@@ -41,7 +45,8 @@ impl Replica {
                 Err(error) => Err(error.to_string()),
             },
             RaftMessage::Vote(_) | RaftMessage::PreVote(_) if Instant::now() < self.silent_until => {
-                Err("the replica has just started, and does not vote yet; the election is retried automatically"
+                Err("the replica has just started, and does not vote yet; \
+                     the election is retried automatically, so no action is needed unless this persists"
                     .to_owned())
             }
             RaftMessage::Vote(ballot) => {
@@ -80,7 +85,9 @@ impl Replica {
         let mut receiving = self.receiving.lock().await;
         let vote = Vote::from(part.vote);
         if receiving.as_ref().is_some_and(|current| vote < Vote::from(current.from.0)) {
-            return Err("ignored a snapshot, because a newer leader is sending another one".to_owned());
+            return Err(
+                "ignored a snapshot, because a newer leader is sending another one; no action is needed".to_owned()
+            );
         }
 
         if part.number == 0 {
@@ -94,15 +101,20 @@ impl Replica {
         }
 
         let mut current = receiving.take().ok_or(
-            "received a part of a snapshot whose transfer is not in progress; the leader sends the snapshot again",
+            "received a part of a snapshot whose transfer is not in progress; \
+             the leader sends the snapshot again, so no action is needed unless this persists",
         )?;
         if current.from.0 != part.vote || current.from.1 != part.meta {
             *receiving = Some(current);
-            return Err("ignored a part of a snapshot, because another snapshot is being received".to_owned());
+            return Err(
+                "ignored a part of a snapshot, because another snapshot is being received; no action is needed"
+                    .to_owned(),
+            );
         }
         if current.next != part.number {
             return Err(format!(
-                "received part {} of a snapshot, but expected part {}; the leader sends the snapshot again",
+                "received part {} of a snapshot, but expected part {}; \
+                 the leader sends the snapshot again, so no action is needed unless this persists",
                 part.number, current.next
             ));
         }

@@ -23,7 +23,8 @@ impl Carrier for PeerCarrier {
         Box::pin(async move {
             let not_connected = || {
                 Unreached::Unreachable(format!(
-                    "this node is not connected to replica {to} yet; the node retries automatically"
+                    "this node is not connected to replica {to} yet; \
+                     the node retries automatically, so no action is needed unless this persists"
                 ))
             };
             let peers = self.0.load_full().ok_or_else(not_connected)?;

@@ -44,7 +44,8 @@ impl ConsistentSnapshots {
         (backup, group): (u64, Group),
         from: u64,
     ) -> Result<(Vec<Vec<u8>>, u64), Error> {
-        let gone = || Error::NotFound(format!("the backup's temporary snapshot of {group}"));
+        let gone =
+            || Error::NotFound(format!("the backup must be taken again, because its temporary snapshot of {group}"));
         let kept = self.lock().remove(&(backup, group)).ok_or_else(gone)?;
         let pieces = match kept {
             HeldState::Encoded(pieces) => pieces,

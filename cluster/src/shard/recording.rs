@@ -62,7 +62,10 @@ impl ShardLeader {
         let event = match event {
             CustomerEvent::Outcome(request) if self.predates_erasure(&id, *erasure_digest, request, call.trust) => {
                 if request.opt_out.is_none() {
-                    return Err(Error::NotFound("the customer of this decision, who was erased after it,".to_owned()));
+                    return Err(Error::NotFound(
+                        "do not send this outcome again: its customer was erased after the decision, so the profile"
+                            .to_owned(),
+                    ));
                 }
                 // An opt-out is always stored, but without its decision and without an implied impression.
                 opt_out =
@@ -72,7 +75,9 @@ impl ShardLeader {
             CustomerEvent::Event(EventRequest { at: Some(at), .. })
                 if self.was_erased_after(&id, *erasure_digest, *at, call.trust) =>
             {
-                return Err(Error::NotFound("the customer of this event, who was erased after it,".to_owned()));
+                return Err(Error::NotFound(
+                    "do not send this event again: its customer was erased after the event, so the profile".to_owned(),
+                ));
             }
             CustomerEvent::Outcome(_) | CustomerEvent::Event(_) => event,
         };

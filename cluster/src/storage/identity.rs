@@ -123,7 +123,10 @@ pub enum IdentityError {
     )]
     Corrupt,
     /// The identity file is from another release or another program.
-    #[error("the file {NAME} cannot be read: {0}; start the release that wrote this data directory")]
+    #[error(
+        "the file {NAME} cannot be read: {0}; start the release that wrote this data directory; \
+         if the release has not changed, see the steps for damaged files in docs/operations/storage.md"
+    )]
     Unreadable(#[from] DecodeError),
     /// An older build wrote the data directory. Holds its format number. Nothing was changed.
     #[error("the data has format {0}, and this build reads format {FORMAT}. Nothing was changed. {MIGRATION}")]

@@ -18,7 +18,12 @@ impl RefusalLog {
         let mut warned = self.0.lock().expect("no holder panics");
         if warned.is_none_or(|at| at.elapsed() >= Duration::from_millis(PEER_WARNING_MS)) {
             *warned = Some(Instant::now());
-            tracing::warn!(%from, %reason, "refused a peer's connection; further refusals are not reported for a minute");
+            tracing::warn!(
+                %from,
+                %reason,
+                "refused a peer's connection; if the peer is one of your nodes, fix the cause that `reason` names; \
+                 further refusals are not reported for a minute"
+            );
         } else {
             tracing::debug!(%from, %reason, "refused a peer's connection");
         }

@@ -69,9 +69,10 @@ impl Requests {
             )),
             Ok(Err(_)) => {
                 let reason = self.open().ended.clone();
-                Err(Unreached::Broken(
-                    reason.unwrap_or_else(|| "the connection ended before the peer answered".to_owned()),
-                ))
+                Err(Unreached::Broken(reason.unwrap_or_else(|| {
+                    "the connection ended before the peer answered; check the peer and the network if this persists"
+                        .to_owned()
+                })))
             }
         }
     }

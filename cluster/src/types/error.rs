@@ -64,7 +64,7 @@ pub enum Error {
         retry_after_ms: u64,
     },
     /// The node (or the part of it that is needed) is not ready.
-    #[error("not ready: {reason}")]
+    #[error("{reason}")]
     Unavailable {
         /// The reason why the node is not ready.
         reason: String,
@@ -270,8 +270,9 @@ pub enum StartError {
     },
     /// A snapshot has valid checksums, but this release cannot decode it. The data is left as it is.
     #[error(
-        "cannot recover {what}, perhaps because a newer release wrote it: {reason}; \
-         start the release that wrote this data directory"
+        "cannot recover {what}, perhaps because a newer release wrote it: {reason}; start the release that wrote this \
+         data directory; if the release has not changed, report this as a bug, and replace the node or restore a \
+         backup"
     )]
     Undecodable {
         /// The group whose snapshot cannot be decoded.

@@ -198,7 +198,8 @@ impl ShardMap {
             }
             _ => {
                 return Err(format!(
-                    "a step of the hash slot move {epoch} is outdated or out of order; the node retries automatically"
+                    "a step of the hash slot move {epoch} is outdated or out of order; \
+                     the node retries automatically, so no action is needed unless this persists"
                 ));
             }
         }

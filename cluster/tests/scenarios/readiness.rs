@@ -67,7 +67,8 @@ async fn with_two_of_five_nodes_killed_the_others_take_traffic_and_serve_the_sha
     assert!(!led.is_empty(), "{groups:#?}");
     for &number in &survivors {
         let node = cluster.node(number);
-        until(node, |node| node.status().reasons.iter().any(|reason| reason == "no leader for shard 0")).await;
+        until(node, |node| node.status().reasons.iter().any(|reason| reason.starts_with("no leader for shard 0;")))
+            .await;
         let status = node.status();
         assert!(status.takes_traffic && !status.ready, "{status:?}");
         for &shard in &led {

@@ -116,7 +116,7 @@ pub enum LedgerError {
     #[error("the budget account's pacing plan does not match its timetable; report this as a bug")]
     BrokenPlan,
     /// The account does not exist.
-    #[error("the budget account does not exist in the ledger")]
+    #[error("the budget account does not exist in the ledger; report this as a bug if it repeats")]
     Unknown,
     /// A shard contradicts the ledger.
     #[error(transparent)]

@@ -100,11 +100,14 @@ impl ApiKeys {
         Refusal::from_findings(faults, Faults::new())?;
 
         if self.by_id.contains_key(&new.id) {
-            return Err(Refusal::conflict(format!("the API key {} already exists; generate a new key", new.id)));
+            return Err(Refusal::conflict(format!(
+                "the randomly generated API key id {} already exists; create the key again to get a new id",
+                new.id
+            )));
         }
         if self.from_files.contains(&new.id) {
             return Err(Refusal::conflict(format!(
-                "the API key {} was revoked and cannot be added again; generate a new key",
+                "the API key {} was revoked and cannot be added again; generate a new key with `proffer keys draw`",
                 new.id
             )));
         }
@@ -182,7 +185,7 @@ impl ApiKeys {
     pub(crate) fn revoke_admins(&mut self) -> Result<Changed, Refusal> {
         if !self.iter().any(ApiKey::is_tenant_admin) {
             let message = "nothing was revoked: the tenant has no admin key, except for any that also have the role \
-                           operator or monitor";
+                           operator or monitor; revoke those one by one with `proffer keys revoke`";
             return Err(Refusal::conflict(message));
         }
         self.by_id.retain(|_, key| !key.is_tenant_admin());

@@ -161,7 +161,10 @@ async fn download_verified(client: &Client, part: &PartialFile) -> anyhow::Resul
         download(client, "/cluster/backup", &part.0).await?;
         match verified(&part.0) {
             Err(ArchiveError::Torn(why)) if tries < BACKUP_TRIES => {
-                tracing::warn!(why, "the backup is inconsistent; retrying");
+                tracing::warn!(
+                    why,
+                    "the backup is inconsistent; retrying, so no action is needed unless the command fails"
+                );
                 tries += 1;
                 sleep(BACKUP_PAUSE).await;
             }

@@ -191,7 +191,9 @@ async fn add_published_config(client: &Client, flow: &mut Map<String, Value>) ->
     } else if text(flow, "status") == Status::Paused.as_str() {
         // `apply --publish` would publish the draft of a paused flow.
         flow.insert("status".to_owned(), json!(Status::Draft.as_str()));
-        eprintln!("warning: the paused flow {key:?} was never published, so it is exported as a draft");
+        eprintln!(
+            "warning: the paused flow {key:?} was never published, so it is exported as a draft; no action is needed"
+        );
     }
     Ok(())
 }

@@ -262,7 +262,7 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
         Output::Table => write!(out, "{}", args.command.render(&answer)?),
         Output::Json => writeln!(out, "{:#}", args.command.as_json(&answer)),
     }
-    .context("cannot write to standard output")?;
+    .context("cannot write to standard output (check the pipe or file that receives it)")?;
 
     anyhow::ensure!(
         !matches!(args.command, ClusterCommand::Doctor) || typed::<Diagnosis>(&answer)?.findings.is_empty(),
@@ -417,9 +417,12 @@ fn autoscale(Shards { shards, max_shards, .. }: &Shards) -> String {
 }
 
 fn diagnosis(diagnosis: &Diagnosis) -> String {
-    let mut nodes = new_table(&["node", "clock ahead", "disk free"]);
+    let mut nodes = new_table(&["node", "clock", "disk free"]);
     for node in &diagnosis.nodes {
-        let clock = node.clock_ahead_ms.map_or("?".to_owned(), |ms| format!("{ms} ms"));
+        let clock = node.clock_ahead_ms.map_or("?".to_owned(), |ms| {
+            let direction = if ms < 0 { "behind" } else { "ahead" };
+            format!("{} ms {direction}", ms.unsigned_abs())
+        });
         let free = node.disk_free_bytes.map_or("?".to_owned(), |bytes| format!("{} MiB", bytes >> 20));
         nodes.add_row([node.node.to_string(), clock, free]);
     }
@@ -594,7 +597,7 @@ mod tests {
             "shards": [{"shard": 3, "entry": 9, "replicas": [{"node": "n1", "stateHash": "ab", "deviates": false},
                 {"node": "n2", "stateHash": "cd", "deviates": true}, {"node": "n4", "stateHash": null, "deviates": false}]}]});
         let output = diagnosis(&typed(&answer).unwrap());
-        for part in ["-2 ms", "3 MiB", "differs from the other replicas"] {
+        for part in ["2 ms behind", "3 MiB", "differs from the other replicas"] {
             assert!(output.contains(part), "{part}: {output}");
         }
         let row = output.lines().find(|line| line.contains('9')).unwrap();

@@ -129,7 +129,8 @@ pub async fn run(args: KeysArgs) -> anyhow::Result<()> {
             }
         }
     };
-    writeln!(std::io::stdout().lock(), "{output}").context("cannot write to standard output")
+    writeln!(std::io::stdout().lock(), "{output}")
+        .context("cannot write to standard output (check the pipe or file that receives it)")
 }
 
 fn list(list: &List<'_>) -> String {

@@ -25,5 +25,6 @@ pub struct RecoverMetaArgs {
 /// When the recovery is refused, or the disk cannot be read.
 pub async fn run(args: RecoverMetaArgs) -> anyhow::Result<()> {
     let summary = compose::begin_alone(args.data, args.accept_loss).await?;
-    writeln!(std::io::stdout().lock(), "{summary}").context("cannot write to standard output")
+    writeln!(std::io::stdout().lock(), "{summary}")
+        .context("cannot write to standard output (check the pipe or file that receives it)")
 }

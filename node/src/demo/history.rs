@@ -86,7 +86,7 @@ pub async fn keep_visiting(client: Client, first: usize) {
         sleep(Duration::from_millis(VISIT_PAUSE_MS as u64)).await;
         // The user may have changed the catalog.
         if let Err(error) = visitors::visit(&client, number).await {
-            tracing::debug!(%error, "a simulated visit failed; the demo continues");
+            tracing::debug!(%error, "a simulated visit failed; the demo continues, so no action is needed");
         }
     }
 }

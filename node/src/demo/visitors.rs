@@ -71,9 +71,12 @@ fn node_setting<'a>(flow: &'a mut Value, node: &str, field: &str) -> anyhow::Res
 pub async fn run(clients: Vec<Client>) {
     for (number, client) in clients.iter().cycle().enumerate() {
         // The user may have killed this node, or changed the catalog.
-        let visited = visit(client, number)
-            .await
-            .inspect_err(|error| tracing::debug!(%error, "a simulated visit failed; the demo continues"));
+        let visited = visit(client, number).await.inspect_err(|error| {
+            tracing::debug!(
+                %error,
+                "a simulated visit failed; the demo continues, so no action is needed"
+            )
+        });
         if number >= DEMO_FIRST_VISITS || visited.is_err() {
             sleep(DEMO_VISIT_PAUSE).await;
         }

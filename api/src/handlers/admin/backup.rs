@@ -18,7 +18,10 @@ use crate::wire::erasures::Erasures;
 pub async fn take(ctx: Arc<RequestContext>) -> HandlerResult {
     let permit = ctx.app.fairness.admit_backup()?;
     let backup = ctx.handle().back_up().await?;
-    tracing::warn!(by = caller(&ctx), "a backup of the whole cluster was started");
+    tracing::warn!(
+        by = caller(&ctx),
+        "a backup of the whole cluster was started; no action is needed if you expect this from the caller in `by`"
+    );
     Ok(stream_as("application/octet-stream", File { backup, ctx }, permit))
 }
 

@@ -427,11 +427,19 @@ pub fn caller(ctx: &RequestContext) -> String {
 }
 
 async fn operate(ctx: &RequestContext, operation: Operation) -> HandlerResult {
-    tracing::warn!(by = caller(ctx), ?operation, "an operator requested a cluster operation");
+    tracing::warn!(
+        by = caller(ctx),
+        ?operation,
+        "an operator requested a cluster operation; no action is needed if you expect this from the caller in `by`"
+    );
     let done = ctx.handle().operate(operation, ctx.deadline).await?;
-    operation_response(
-        done.inspect_err(|reason| tracing::warn!(by = caller(ctx), reason, "the cluster operation was refused")),
-    )
+    operation_response(done.inspect_err(|reason| {
+        tracing::warn!(
+            by = caller(ctx),
+            reason,
+            "the cluster operation was refused; fix the cause that `reason` names, and request it again"
+        )
+    }))
 }
 
 /// Converts the result of a cluster operation to a response: 200 with a message, or 409 with the refusal.

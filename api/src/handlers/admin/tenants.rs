@@ -79,7 +79,12 @@ pub async fn create_key(ctx: Arc<RequestContext>) -> HandlerResult {
 pub async fn revoke_admin_keys(ctx: Arc<RequestContext>) -> HandlerResult {
     let tenant = TenantId::new(ctx.param("tenant"));
     authored(&ctx, &tenant)?;
-    tracing::warn!(by = caller(&ctx), %tenant, "an operator requested the revocation of a tenant's admin keys");
+    tracing::warn!(
+        by = caller(&ctx),
+        %tenant,
+        "an operator requested the revocation of a tenant's admin keys; \
+         no action is needed if you expect this from the caller in `by`"
+    );
     let changed = ctx.handle().change(ctx.command_for(&tenant, Op::RevokeAdminKeys), ctx.deadline).await?;
     Ok(at_revision(no_content(), changed.revision))
 }

@@ -129,7 +129,13 @@ async fn read_form(ctx: &RequestContext) -> Result<[Option<Bytes>; 3], Problem> 
     let body = futures_util::stream::iter([Ok::<_, std::convert::Infallible>(ctx.body.clone())]);
     let mut form = multer::Multipart::new(body, boundary);
     let mut fields = [None, None, None];
-    let malformed = |_| Problem::invalid("", "the body is not valid multipart/form-data");
+    let malformed = |_| {
+        Problem::invalid(
+            "",
+            "the body is not valid multipart/form-data; \
+             send the model in the form field file, or use `proffer model import`",
+        )
+    };
     while let Some(field) = form.next_field().await.map_err(malformed)? {
         let known = FIELDS.iter().position(|name| field.name() == Some(name)).filter(|index| fields[*index].is_none());
         let index = known.ok_or_else(|| {

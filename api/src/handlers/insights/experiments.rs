@@ -410,13 +410,16 @@ fn gaps(found: &ExperimentResult, report: &ExperimentReport, arms: [&str; 2]) ->
     }
     for (arm, of) in arms.into_iter().zip([&found.treatment, &found.control]) {
         if of.tally.customers == 0 {
-            notes.push(format!("no customer is enrolled in the {arm} arm yet, so there is nothing to compare"));
+            notes.push(format!(
+                "no customer is enrolled in the {arm} arm yet, so there is nothing to compare; \
+                 check again after more customers have had decisions"
+            ));
         }
     }
     if found.treatment.tally.moved + found.control.tally.moved > 0 {
         notes.push(
             "some customers moved to the other arm after enrollment; they count in their first arm, so a real effect \
-             is understated"
+             is understated; treat the measured effect as a cautious estimate"
                 .to_owned(),
         );
     }
@@ -593,7 +596,8 @@ mod tests {
         assert_eq!((&arms["control"]["rate"], &arms["control"]["rateInterval"]), (&Value::Null, &Value::Null));
         assert_eq!(
             response["notes"],
-            json!(["no customer is enrolled in the control arm yet, so there is nothing to compare"])
+            json!(["no customer is enrolled in the control arm yet, so there is nothing to compare; \
+                    check again after more customers have had decisions"])
         );
     }
 }

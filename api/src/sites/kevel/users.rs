@@ -114,7 +114,9 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
         UserCall::Forget | UserCall::Custom if visit.is_bot => Err(bot_is_refused()),
         UserCall::Interest | UserCall::Retarget(_) if visit.has_gpc() => Ok(image()),
         UserCall::Read | UserCall::Custom if visit.has_gpc() => Err(Problem::Forbidden(
-            "a call with the header Sec-GPC cannot use a profile, because the site has honorGpc enabled".to_owned(),
+            "a call with the header Sec-GPC cannot use a profile, because the site has honorGpc enabled; \
+             the visitor has asked not to be tracked, so continue without the profile"
+                .to_owned(),
         )),
         UserCall::OptOut => set_consent(false).await.map(|()| image()),
         UserCall::Consent => {

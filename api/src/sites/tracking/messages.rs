@@ -8,8 +8,7 @@ use futures_util::future::join_all;
 use proffer_cluster::Error;
 use proffer_cluster::requests::{Call, CallKey};
 use proffer_engine::collections::CollectByInsert;
-use proffer_engine::fields::fault::Faults;
-use proffer_engine::fields::fault::abbreviate;
+use proffer_engine::fields::fault::{Faults, abbreviate};
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::metric::PROPERTIES;
 use proffer_engine::profile::apply::refunds::OrderError;
@@ -401,7 +400,8 @@ impl Sender<'_> {
         {
             return Err(Problem::invalid(
                 "/properties",
-                "must have values from 0 to the event's maxValue in the site's trackedEvents",
+                "must have values from 0 to the event's maxValue in the site's trackedEvents; \
+                 correct the value, or raise maxValue",
             ));
         }
         Ok(())

@@ -225,7 +225,8 @@ impl Roster {
         let founder = self.recovery(*group).map_or(0, |recovery| recovery.founder);
         if let Some(lost) = members.all().find(|replica| *replica < founder) {
             return Err(format!(
-                "ignored an outdated membership report: replica {lost} predates the forced recovery of {group}"
+                "ignored an outdated membership report: replica {lost} predates the forced recovery of {group}; \
+                 no action is needed"
             ));
         }
 
@@ -235,7 +236,8 @@ impl Roster {
         let is_later = record.at < Some(*at) || (record.at == Some(*at) && record.heard < *targets);
         if !is_later || *targets > record.targets {
             return Err(format!(
-                "ignored an outdated membership report: the members of {group} are already recorded at {:?}",
+                "ignored an outdated membership report: the members of {group} are already recorded at {:?}; \
+                 no action is needed",
                 record.at
             ));
         }

@@ -120,7 +120,11 @@ impl Roster {
             ));
         }
         let held = self.replica(*survivor).filter(|of| of.group == *group);
-        held.map(|of| of.node)
-            .ok_or_else(|| format!("replica {survivor} is no longer a member of {group}; recover from another replica"))
+        held.map(|of| of.node).ok_or_else(|| {
+            format!(
+                "replica {survivor} is no longer a member of {group}; \
+                 run `proffer cluster recover` again, which chooses another replica"
+            )
+        })
     }
 }

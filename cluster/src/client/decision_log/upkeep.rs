@@ -104,7 +104,8 @@ impl LeaderClient {
             if let Err(error) = self.fold_spool(now).await {
                 tracing::debug!(
                     %error,
-                    "could not add this node's latest decisions to the reports; the node retries automatically"
+                    "could not add this node's latest decisions to the reports; \
+                     the node retries automatically, so no action is needed unless this persists"
                 );
             }
             if self.local.meta.is_up()
@@ -112,7 +113,8 @@ impl LeaderClient {
             {
                 tracing::debug!(
                     %error,
-                    "could not record where a removed node's decision log ends; the node retries automatically"
+                    "could not record where a removed node's decision log ends; \
+                     the node retries automatically, so no action is needed unless this persists"
                 );
             }
         }

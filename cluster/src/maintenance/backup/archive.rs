@@ -70,7 +70,10 @@ pub enum ArchiveError {
     #[error("this backup requires feature level {0}; restore it with the release that wrote it, or a newer one")]
     Newer(Level),
     /// A part cannot be decoded.
-    #[error("this backup cannot be read, perhaps because a newer release wrote it: {0}; use the release that wrote it")]
+    #[error(
+        "this backup cannot be read, perhaps because a newer release wrote it: {0}; \
+         use the release that wrote it; if that is this release, report this as a bug, and use another backup"
+    )]
     Unreadable(#[from] DecodeError),
 }
 

@@ -129,7 +129,8 @@ impl Drive {
                         tracing::debug!(
                             group = %self.group,
                             %error,
-                            "could not change the group's membership; the node retries automatically"
+                            "could not change the group's membership; \
+                             the node retries automatically, so no action is needed unless this persists"
                         );
                         Ok(RECONCILE_MS)
                     }
@@ -165,7 +166,8 @@ async fn hand_over(replica: &Replica, group: Group, to: u64) -> Result<u64, Stuc
                 tracing::warn!(
                     %group,
                     to,
-                    "a leadership transfer did not finish; the node restarts its replica automatically"
+                    "a leadership transfer did not finish; the node restarts its replica automatically, so act only \
+                     if this repeats: check the nodes' load and network"
                 );
                 return Err(Stuck);
             }

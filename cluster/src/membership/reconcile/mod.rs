@@ -96,6 +96,10 @@ impl Reconcile {
 async fn tell(leader_client: LeaderClient, report: Configured) {
     let deadline = Instant::now() + Duration::from_millis(DELIVERY_MS);
     if let Err(error) = leader_client.call(Group::Meta, &MetaRequest::Configured(report), deadline).await {
-        tracing::debug!(%error, "could not report a group's membership; the node retries automatically");
+        tracing::debug!(
+            %error,
+            "could not report a group's membership; \
+             the node retries automatically, so no action is needed unless this persists"
+        );
     }
 }

@@ -41,8 +41,8 @@ pub enum OpenError {
     Corrupt(Vec<Corruption>),
     /// A segment has a format version from a later release.
     #[error(
-        "segment {segment} of the write-ahead log has the unknown format version {version}; \
-         start the newer release that wrote it"
+        "segment {segment} of the write-ahead log has the unknown format version {version}; start the newer release \
+         that wrote it; if the release has not changed, see the steps for damaged files in docs/operations/storage.md"
     )]
     Version {
         /// The segment's number.
@@ -52,8 +52,8 @@ pub enum OpenError {
     },
     /// A segment has a record kind from a later release.
     #[error(
-        "segment {segment} of the write-ahead log has a record of the unknown kind {kind}; \
-         start the newer release that wrote it"
+        "segment {segment} of the write-ahead log has a record of the unknown kind {kind}; start the newer release \
+         that wrote it; if the release has not changed, see the steps for damaged files in docs/operations/storage.md"
     )]
     Kind {
         /// The segment's number.
@@ -119,7 +119,7 @@ pub enum LogError {
     #[error("the log of group {0} is corrupt; see the steps for damaged files in docs/operations/storage.md")]
     Locked(GroupId),
     /// The log was closed before the request.
-    #[error("the write-ahead log is closed, because the node is shutting down")]
+    #[error("the write-ahead log is closed, because the node is shutting down; retry on another node")]
     Closed,
     /// The log failed and ends the node. Whether the entry is durable is unknown.
     #[error("the write-ahead log has failed: {0}; check the disk for errors, then restart the node")]

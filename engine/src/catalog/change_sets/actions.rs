@@ -208,7 +208,9 @@ impl Runner<'_> {
     fn new_set(&self, id: &str) -> Result<ChangeSet, Refusal> {
         text::check_id(id)?;
         if self.current().change_set(id).is_some() {
-            return Err(Refusal::conflict(format!("a change set with the id {id:?} already exists; use another id")));
+            return Err(Refusal::conflict(format!(
+                "the randomly generated change set id {id:?} already exists; repeat the request to get a new id"
+            )));
         }
         Ok(ChangeSet { id: id.to_owned(), created_at: self.stamp.at, ..ChangeSet::default() })
     }
@@ -333,7 +335,10 @@ impl Runner<'_> {
 
     fn revert(&self, set: &ChangeSet, id: &str, has_history: bool) -> Result<Outcome, Refusal> {
         if set.publication.is_none() || set.reverted_by.is_some() {
-            return Err(Refusal::conflict("only a change set with the status published can be reverted"));
+            return Err(Refusal::conflict(
+                "only a change set with the status published can be reverted; \
+                 edit or discard an unpublished one instead",
+            ));
         }
 
         let tenant = self.current();

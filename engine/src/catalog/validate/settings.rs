@@ -28,7 +28,10 @@ pub(crate) fn check(settings: &mut Settings, tenant: &TenantCatalog, faults: &mu
     if let Some(name) = &settings.customer_time_zone_attribute {
         rule::check_attribute("customerTimeZoneAttribute", name, faults);
         if !matches!(Name::from(name.as_str()).namespace, Namespace::Bare | Namespace::Customer) {
-            faults.add_at("customerTimeZoneAttribute", "must name an attribute of the profile, such as timeZone");
+            faults.add_at(
+                "customerTimeZoneAttribute",
+                "must name an attribute of the profile, such as timeZone, and not a value of the request or the offer",
+            );
         }
     }
 

@@ -203,7 +203,8 @@ fn create<T: Authored>(
             text::check_id(id)?;
             if table.is_id_used(id) {
                 return Err(Refusal::conflict(format!(
-                    "the id {id:?} is in use, or belonged to a deleted entity; choose a different id"
+                    "the id {id:?} is in use, or belonged to a deleted entity; \
+                     choose a different id, or send the request without one to get a new id"
                 )));
             }
             id.to_owned()

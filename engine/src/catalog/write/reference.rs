@@ -103,7 +103,9 @@ pub(crate) fn put_rows(
     let schema = schema_of(tenant, id)?;
     let fields = schema.body.fields.iter().map(|field| &field.name);
     if columns.len() > schema.body.fields.len() || !columns.iter().eq(fields.take(columns.len())) {
-        return Err(Refusal::conflict("the fields of the schema have changed since the rows were checked; try again"));
+        return Err(Refusal::conflict(
+            "the fields of the schema have changed since the rows were checked; send the rows again",
+        ));
     }
     let key = schema.key;
     let table = tenant.with_rows(key, rows)?;

@@ -62,5 +62,8 @@ fn first_stale(check: &dyn Fn(Faults) -> Faults) -> Option<Fault> {
 }
 
 fn warning(noun: &str, name: &str, fault: &Fault) -> String {
-    format!("the {noun} {name:?} is imported as it is, but does not match the rest of the catalog: {fault}")
+    format!(
+        "the {noun} {name:?} is imported as it is, but does not match the rest of the catalog, so correct it after \
+         the import: {fault}"
+    )
 }

@@ -26,7 +26,7 @@ use crate::value::Value;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 pub enum Unmergeable {
     /// The source and the target are the same profile.
-    #[error("a profile cannot be merged into itself")]
+    #[error("a profile cannot be merged into itself; send two different customer ids")]
     Itself,
     /// The source is itself the target of recent merges.
     #[error(

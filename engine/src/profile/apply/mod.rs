@@ -112,7 +112,7 @@ pub enum Refusal {
         need: Revision,
     },
     /// A cap or policy has no unit left. The caller must decide again without the affected offers.
-    #[error("{} offers reached a cap or contact policy during the decision; retry the request", offers.len())]
+    #[error("other requests used up a cap or contact policy for {} of the offers; retry the request", offers.len())]
     CapRefused {
         /// The offers to exclude from the next attempt.
         offers: Vec<OfferKey>,
@@ -123,7 +123,7 @@ pub enum Refusal {
     #[error("the idempotency key was already used with a different body; use a new key for each new request")]
     IdempotencyConflict,
     /// The decision is in the log already.
-    #[error("a decision with this id is already recorded; retry the request")]
+    #[error("the generated decision id is already recorded; retry the request to get a new id")]
     DecisionRepeated,
     /// The profile has reached its limit of idempotency keys for decisions.
     #[error("the profile has reached its limit of idempotency keys; retry after older keys expire")]
@@ -139,7 +139,7 @@ pub enum Refusal {
     )]
     ProfileTooLarge,
     /// The command contradicts itself.
-    #[error("malformed command: {0}")]
+    #[error("{0}")]
     Malformed(String),
     /// The profile is being merged. The caller should retry shortly.
     #[error("the profile is being merged; retry in a moment")]

@@ -31,7 +31,8 @@ impl<L: StateReader> Draft<'_, L> {
         }
         let mut profile = self.open_active(&id)?;
         let mut names = Names::of(self.reader(), tenant);
-        let mut values = patch.attributes.unpack().map_err(|error| Refusal::Malformed(error.to_string()))?;
+        let mut values =
+            patch.attributes.unpack().map_err(|error| Refusal::Malformed(format!("{error}; report this as a bug")))?;
         if let Some(at) = patch.as_of {
             values.retain(|(name, _)| {
                 let has = |symbol| profile.attributes.binary_search_by_key(&symbol, |(known, _)| *known).is_ok();

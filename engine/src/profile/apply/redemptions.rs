@@ -31,8 +31,10 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// Records a redemption or its refund. The order makes it count once, so it needs no idempotency key.
     pub(crate) fn redeem(&mut self, respond: &Respond) -> Result<Outcome, Refusal> {
-        let order =
-            respond.order.as_deref().ok_or_else(|| Refusal::Malformed("a redemption needs an order".to_owned()))?;
+        let order = respond
+            .order
+            .as_deref()
+            .ok_or_else(|| Refusal::Malformed("a redemption needs an order; send its orderId".to_owned()))?;
         let id = ProfileId { tenant: respond.tenant.clone(), customer: respond.customer.clone() };
         let mut profile = self.open_active(&id)?;
         let responded = match &order.refund {

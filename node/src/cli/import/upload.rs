@@ -334,7 +334,8 @@ impl<'a> Upload<'a> {
                     self.unchanged += unchanged;
                     anyhow::ensure!(
                         !needs_approval,
-                        "this tenant requires approval, so {kind} must go into a change set; nothing was written"
+                        "this tenant requires approval, so {kind} must go into a change set (POST \
+                         /api/v1/change-sets); nothing was written"
                     );
 
                     let parts = sent.iter().map(|(part, _)| &self.parts[*part]);

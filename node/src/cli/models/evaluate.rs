@@ -77,7 +77,11 @@ pub async fn run(args: EvaluateArgs) -> anyhow::Result<()> {
     }
 
     if answers.len() < decisions.len() {
-        eprintln!("{} decisions are left out, because no node keeps their trace", decisions.len() - answers.len());
+        eprintln!(
+            "{} decisions are left out, because no node keeps their trace; \
+             to avoid this, evaluate more recent decisions with --from",
+            decisions.len() - answers.len()
+        );
     }
     warn_of_inputs(&answers);
 

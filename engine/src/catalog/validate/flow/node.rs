@@ -135,7 +135,10 @@ fn check_source(lookups: &Lookups<'_>, source: &mut EnrichSource, faults: &mut F
         SchemaEntity::Reference => {
             rule::check_attribute("lookupKey", &source.lookup_key, faults);
             if let Namespace::Offer | Namespace::Metric = source.key_name().namespace {
-                faults.add_at("lookupKey", "must name an attribute of the customer or the request");
+                faults.add_at(
+                    "lookupKey",
+                    "must name an attribute of the customer or the request, such as customer.city or attributes.city",
+                );
             }
         }
         SchemaEntity::Customer => {

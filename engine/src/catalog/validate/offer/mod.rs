@@ -243,7 +243,10 @@ impl Offer {
                 ("frequencyCaps", self.frequency_caps != FrequencyCaps::default()),
             ];
             for (member, _) in constraints.into_iter().filter(|(_, given)| *given) {
-                findings.faults.add_at(member, "cannot be set on a fallback offer, which must always be available");
+                findings.faults.add_at(
+                    member,
+                    "cannot be set on a fallback offer, which must always be available; remove the field",
+                );
             }
             if self.mandatory {
                 findings.faults.add_at("mandatory", "a fallback offer cannot be mandatory");

@@ -194,7 +194,10 @@ async fn copy<S: Sink>(args: &LogArgs, client: &Client, mut sink: S, mut cursor:
         if is_last {
             progress.bar.finish_and_clear();
             for node in page.unreachable_nodes {
-                tracing::warn!("{node} did not answer; a later run exports the decisions that only this node has");
+                tracing::warn!(
+                    "{node} did not answer; a later run exports the decisions that only this node has, so run the \
+                     export again when the node is back"
+                );
             }
             eprintln!("records exported: {}", progress.records);
             return Ok(());
@@ -239,7 +242,7 @@ impl Backoff {
     /// Reports a failed attempt, and waits for the next one, for at least `least`.
     async fn wait(&mut self, error: &anyhow::Error, least: Duration) {
         self.0 = (self.0 * 2).clamp(RETRY_PAUSES.0, RETRY_PAUSES.1);
-        tracing::warn!("{error:#}; retrying in {:?}", self.0.max(least));
+        tracing::warn!("{error:#}; retrying in {:?}, so act only if this persists", self.0.max(least));
         sleep(self.0.max(least)).await;
     }
 }

@@ -82,9 +82,18 @@ impl Webhook {
                     let seconds =
                         headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or(0);
                     let least = Duration::from_secs(RETRY_AFTER_SECONDS_MAX.min(seconds));
-                    backoff.wait(&anyhow!("the webhook answered {status} to record {id}"), least).await;
+                    backoff
+                        .wait(
+                            &anyhow!("the webhook answered {status} to record {id} (check the endpoint in --to)"),
+                            least,
+                        )
+                        .await;
                 }
-                Err(error) => backoff.wait(&error.context("the webhook did not answer"), Duration::ZERO).await,
+                Err(error) => {
+                    backoff
+                        .wait(&error.context("the webhook did not answer (check the endpoint in --to)"), Duration::ZERO)
+                        .await
+                }
             }
         }
     }

@@ -94,7 +94,8 @@ impl<'a> Input<'a> {
         if let Some(header) = source.header() {
             if tenant.is_schema_hidden {
                 eprintln!(
-                    "{source}: warning: this key may not read the schema, so types come from --type and the cells"
+                    "{source}: warning: this key may not read the schema, so types come from --type and the cells; \
+                     to use the schema's types, use a key that also has the role viewer"
                 );
             }
 
@@ -119,7 +120,7 @@ impl<'a> Input<'a> {
                 )?;
             }
             if !options.conditions.is_empty() && surveys[0].values.is_empty() {
-                eprintln!("{source}: warning: no row matches --where");
+                eprintln!("{source}: warning: no row matches --where; check the spelling of its value");
             }
             if !skipped.is_empty() {
                 let names = if self.prints_columns { quoted(&skipped) } else { quoted_few(&skipped) };

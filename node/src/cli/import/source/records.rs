@@ -295,7 +295,12 @@ impl Records {
             self.raw.extend_from_slice(&buffer[..taken]);
             self.reader.consume(taken);
             let fits = self.raw.len() <= RECORD_BYTES_MAX;
-            ensure!(fits, "line {}: a quote is not closed, or the row has over {RECORD_BYTES_MAX} bytes", self.line);
+            ensure!(
+                fits,
+                "line {}: a quote is not closed, or the row has over {RECORD_BYTES_MAX} bytes; \
+                 close the quote, or shorten the row",
+                self.line
+            );
             if end.is_some() || taken == 0 {
                 break;
             }
