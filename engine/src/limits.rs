@@ -339,6 +339,8 @@ pub const RANK_CANDIDATES_MAX: u32 = 1_000;
 pub const PAGE_ITEMS_MAX: usize = 1_000;
 /// Default number of items on one page of a list.
 pub const PAGE_ITEMS_DEFAULT: usize = 100;
+/// Maximum number of words in the search of a list.
+pub const SEARCH_WORDS_MAX: usize = 32;
 /// Maximum weight of fatigue in the score.
 pub const FATIGUE_STRENGTH_MAX: f64 = 100.0;
 /// Maximum half-life of an exposure, in hours.

@@ -1,6 +1,7 @@
 //! Pagination with `?limit&cursor`. Lists by offer also accept the filter `offerId`.
 
 use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::catalog::list::BadParameter;
 use proffer_engine::keys::OfferKey;
 use proffer_engine::model::Entity;
 use proffer_engine::model::offer::Offer;
@@ -34,6 +35,11 @@ pub(super) fn number_in_query(ctx: &RequestContext, name: &str, min: u64, max: u
     let Some(text) = ctx.query.get(name) else { return Ok(None) };
     let fault = || Problem::invalid(&format!("/query/{name}"), format!("must be a whole number from {min} to {max}"));
     text.parse().ok().filter(|number| (min..=max).contains(number)).map(Some).ok_or_else(fault)
+}
+
+/// Returns the 400 for an invalid parameter of a list.
+pub(super) fn bad_parameter(bad: BadParameter) -> Problem {
+    Problem::invalid(&format!("/query/{}", bad.name), bad.message)
 }
 
 /// The page of offers that a request asks for.

@@ -60,10 +60,10 @@ pub(super) const TOOLS: &[Tool] = &[
     },
     Tool {
         name: "search_offers",
-        description: "Find offers by id or by a part of their name, or list them all. Returns each offer's id, name and \
+        description: "Find offers by id or by words of their name, or list them all. Returns each offer's id, name and \
             status, and the total number of matches. Use it to get the `offerId` for other tools.",
         route: ("GET", "/api/v1/offer-search"),
-        arguments: &["text", "excluded", "limit"],
+        arguments: &["search", "text", "excluded", "limit"],
         effect: Effect::Reads,
     },
     Tool {

@@ -35,8 +35,10 @@ const QUERY: &[(&str, &str)] = &[
     ("attribute", "Name of the attribute. Without it, the values are segments."),
     ("categoryId", "Returns only entities of this category, given by id or exact name."),
     ("channel", "Name of the channel."),
-    ("channelId", "Id of the channel."),
+    ("channelId", "Id of the channel. A list also accepts its name, and returns only entities on this channel."),
     ("consistency", "`linearizable` reads every shard now, instead of using its last report."),
+    ("createdFrom", "Returns only entities created at or after this ISO 8601 date or time."),
+    ("createdTo", "Returns only entities created up to and including this ISO 8601 date or time."),
     ("currency", "Becomes `context.currency`."),
     ("cursor", "The `nextCursor` of the previous page."),
     ("customerId", "Id of the customer."),
@@ -59,13 +61,19 @@ const QUERY: &[(&str, &str)] = &[
     ("placement", "Key or id of the placement."),
     ("publish", "Publish the flows that the import changes."),
     ("replace", "Replace the parts that a line gives. By default they are merged."),
+    ("scheduledFrom", "Returns only offers whose schedule has not ended at this ISO 8601 date or time."),
+    ("scheduledTo", "Returns only offers whose schedule starts no later than this ISO 8601 date or time."),
+    ("search", "An id, or words that the name must all contain, in any order and any case."),
     ("shared", "Returns only rules with a scope other than an offer or a creative."),
+    ("sort", "The field to sort by, with `-` before it for descending order. Default: oldest first."),
     ("source", "Only the customers whom this source enrolled: `known`, or a site for its anonymous callers."),
     ("status", "Returns only entities with this status."),
     ("tags", "Returns only entities with one of these comma-separated tags."),
     ("text", "An id, or a part of a name. Case is ignored in names."),
     ("to", "The end: the last date of a report; a version number or `draft` in a comparison."),
     ("trace", "Adds a trace, with which the decision can be replayed."),
+    ("updatedFrom", "Returns only entities last changed at or after this ISO 8601 date or time."),
+    ("updatedTo", "Returns only entities last changed up to and including this ISO 8601 date or time."),
     ("verbose", "Adds the problems of the node and the cluster. Needs the role `monitor` or `operator`."),
     ("anonymous", "Decide for a customer without a profile. It needs no right to read customers."),
     ("wait", "`all` delays the response until the write is in force on every node."),
@@ -313,6 +321,12 @@ fn query_meaning(name: &str) -> &'static str {
 
 /// Returns the schema of a query parameter.
 fn asked_for(route: &Route, name: &str) -> Value {
+    if name == "sort"
+        && let Content::Entities(kind) = route.contract.answers
+    {
+        return json!({"type": "string", "enum": kind.sorts()});
+    }
+
     match name {
         _ if QueryParams::FLAGS.contains(&name) => json!({"type": "boolean"}),
         "limit" if route.path.ends_with("/decision-log") => {

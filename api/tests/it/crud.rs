@@ -119,6 +119,47 @@ async fn lists_filter_and_page() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn lists_search_sort_and_name_a_bad_parameter() {
+    let node = Node::start().await;
+    for (name, end) in [("Gold card", "2040-01-31"), ("card of gold", "2040-03-31"), ("Loan", "2040-02-29")] {
+        node.create("offers", &json!({"name": name, "schedule": {"endDate": end}}).to_string()).await;
+    }
+    let first = node.ok("GET", "/api/v1/offers?sort=name&limit=2", "").await;
+    let cursor = first["nextCursor"].as_str().unwrap();
+
+    for (query, expected) in [
+        (format!("offers?sort=name&cursor={cursor}").as_str(), json!(["Loan"])),
+        ("offers?search=GOLD+car&sort=name", json!(["card of gold", "Gold card"])),
+        ("offers?text=gold+card", json!(["Gold card"])),
+        ("offer-search?search=Gold+card", json!(["Gold card", "card of gold"])),
+        ("offers?scheduledFrom=2040-02-29&sort=endDate", json!(["Loan", "card of gold"])),
+        ("offers?createdFrom=2000-01-01&updatedTo=9999-12-31&sort=-name&limit=1", json!(["Loan"])),
+        ("offers?createdTo=2000-01-01", json!([])),
+    ] {
+        let page = node.ok("GET", &format!("/api/v1/{query}"), "").await;
+        let names: Vec<_> = page["items"].as_array().unwrap().iter().map(|item| &item["name"]).collect();
+        assert_eq!(json!(names), expected, "{query}");
+    }
+
+    for (query, parameter) in [
+        (format!("offers?sort=-name&cursor={cursor}").as_str(), "cursor"),
+        (format!("offers?cursor={cursor}").as_str(), "cursor"),
+        (format!("offers?search={}", "a+".repeat(33)).as_str(), "search"),
+        ("offers?sort=name&cursor=1", "cursor"),
+        ("offers?sort=", "sort"),
+        ("channels?sort=priority", "sort"),
+        ("offers?channelId=fax", "channelId"),
+        ("schemas?channelId=fax", "channelId"),
+        ("offers?scheduledTo=soon", "scheduledTo"),
+        ("offers?updatedFrom=2040-01-02&updatedTo=2040-01-01", "updatedFrom"),
+    ] {
+        let reply = node.call("GET", &format!("/api/v1/{query}"), "").await;
+        assert_eq!(reply.status, StatusCode::BAD_REQUEST, "{query}");
+        assert!(reply.json().to_string().contains(&format!("/query/{parameter}")), "{query}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn sub_categories_live_below_their_parent() {
     let node = Node::start().await;
     let category = node.create("categories", r#"{"name": "Personal Loans"}"#).await;

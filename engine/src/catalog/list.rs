@@ -1,22 +1,35 @@
 //! Results of reads: whole objects and pages of them.
 
+mod filter;
+mod order;
+#[cfg(test)]
+mod tests;
+
 use std::sync::Arc;
 
-use crate::calendar::iso;
+pub use filter::{DateRange, Search};
+
+use crate::calendar::{Calendar, iso};
 use crate::catalog::entity::Authored;
 use crate::catalog::kinds::{EntityKind, for_kind};
+use crate::catalog::list::filter::Matcher;
+use crate::catalog::list::order::{Order, Position};
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tables::table::{Resolved, Table, TableKey};
 use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::catalog::write::delete::id_of;
 use crate::catalog::write::numeric_ids::{LAST_NUMERIC_IDS, NUMERIC_ID};
+use crate::collections::SortDyn;
 use crate::fields::record::Field;
 use crate::fields::shape::Shape;
 use crate::limits;
+use crate::model::offer::Offer;
 use crate::model::{Entity, Ref, Status};
+use crate::primitives::schedule::OpenHours;
+use crate::time::{Span, Timestamp};
 use crate::value::Value;
 
-/// Selects the entities that a list shows.
+/// Selects the entities that a list shows, and their order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
     /// Lists only entities with this status.
@@ -25,12 +38,24 @@ pub struct Filter {
     pub category_id: Option<String>,
     /// Lists only entities that refer to this offer, given by id or exact name, such as its creatives and rules.
     pub offer_id: Option<String>,
+    /// Lists only entities on this channel, given by id or exact name. An offer is on the channels of its creatives.
+    pub channel_id: Option<String>,
+    /// Lists only entities that a [`Search`] for this text finds.
+    pub search: Option<String>,
     /// Lists only entities with this id, or with this text in their name. Case is ignored in names.
     pub text: Option<String>,
     /// Lists only rules that have a scope other than an offer or a creative. Other kinds ignore it.
     pub is_shared: bool,
     /// Lists only offers with any of these tags. An empty list does not filter.
     pub tags: Vec<String>,
+    /// Lists only entities that were created in this range.
+    pub created: DateRange,
+    /// Lists only entities that were last changed in this range.
+    pub updated: DateRange,
+    /// Lists only offers whose time from start date to end date overlaps this range. Other kinds ignore it.
+    pub scheduled: DateRange,
+    /// One of [`EntityKind::sorts`]: a field, with `-` before it for descending order. The default is oldest first.
+    pub sort: Option<String>,
     /// Maximum number of items on the page, 1–1,000. The default is 100.
     pub limit: Option<usize>,
     /// The [`Page::next_cursor`] of the previous page.
@@ -40,16 +65,20 @@ pub struct Filter {
 /// One page of a list of entities.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Page {
-    /// The entities on this page, oldest first.
+    /// The entities on this page, in the requested order.
     pub items: Vec<Value>,
     /// Cursor of the next page; `None` on the last page.
     pub next_cursor: Option<String>,
 }
 
-/// The error for a malformed page cursor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the cursor is not valid; send the cursor from the previous page unchanged, or omit it to start over")]
-pub struct BadCursor;
+/// The error for an invalid value in a [`Filter`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BadParameter {
+    /// The name of the query parameter, such as `createdFrom`.
+    pub name: &'static str,
+    /// The description of the error.
+    pub message: String,
+}
 
 impl EntityKind {
     /// Returns the shape of a body of this kind.
@@ -101,12 +130,23 @@ impl TenantCatalog {
         for_kind!(kind, Body => Body::table(self).is_name_taken(name, None))
     }
 
-    /// Returns a page of the entities that pass `filter`, oldest first. A filter may scan the whole table.
+    /// Returns a page of the entities that pass `filter`. A sort scans the whole table, and a filter may.
+    /// O(n log limit) time and O(limit) memory, besides index lookups.
     ///
     /// # Errors
-    /// Fails if the page cursor is malformed.
-    pub fn list(&self, kind: EntityKind, filter: &Filter) -> Result<Page, BadCursor> {
-        for_kind!(kind, Body => self.list_of::<Body>(filter))
+    /// Fails if the sort, the cursor, the search, the channel or a date is invalid.
+    pub fn list(&self, kind: EntityKind, filter: &Filter) -> Result<Page, BadParameter> {
+        let order = Order::new(self, kind, filter)?;
+        let matcher = Matcher::new(self, filter, &order.calendar)?;
+        let limit = filter.limit.unwrap_or(limits::PAGE_ITEMS_DEFAULT).clamp(1, limits::PAGE_ITEMS_MAX);
+
+        // One more match than the page needs shows that another page follows.
+        let mut found = self.first_matches(kind, &matcher, &order, limit + 1);
+        let next_cursor = (found.len() > limit).then(|| order.cursor_after(&found[limit - 1].0));
+        found.truncate(limit);
+
+        let items = found.iter().filter_map(|(_, id)| self.get(kind, id)).collect();
+        Ok(Page { items, next_cursor })
     }
 
     /// Returns the kind and id of each entity that refers to the offer with this id.
@@ -145,31 +185,50 @@ impl TenantCatalog {
         Some(Value::list(shown))
     }
 
-    fn list_of<T: Authored>(&self, filter: &Filter) -> Result<Page, BadCursor> {
-        let after = match &filter.cursor {
-            None => None,
-            Some(cursor) => Some(cursor.parse().ok().and_then(T::Key::from_index).ok_or(BadCursor)?),
-        };
-        let limit = filter.limit.unwrap_or(limits::PAGE_ITEMS_DEFAULT).clamp(1, limits::PAGE_ITEMS_MAX);
-        let matcher = Matcher::new(self, filter);
-
-        let mut page = Page::default();
-        let mut last = None;
-        for row in T::table(self).iter_after(after) {
-            let own = EntityRef::new(T::KIND, row.key);
-            if !matcher.accepts(own, &row.id, row.body.name(), row.body.status()) {
-                continue;
+    /// Returns the positions and ids of the first `count` matches after the cursor, in order.
+    fn first_matches(
+        &self,
+        kind: EntityKind,
+        matcher: &Matcher<'_>,
+        order: &Order<'_>,
+        count: usize,
+    ) -> Vec<(Position, &str)> {
+        let mut found = Vec::new();
+        let mut after = order.scan_after();
+        while let Some(row) = self.summary_after(kind, after) {
+            after = Some(row.entity.index);
+            if matcher.accepts(&row)
+                && let Some(position) = order.position(self, &row)
+            {
+                found.push((position, row.id));
             }
-            if page.items.len() == limit {
-                page.next_cursor = last.map(|key: T::Key| key.index().to_string());
+
+            if order.is_by_key() && found.len() == count {
                 break;
             }
-
-            page.items.push(self.show(row));
-            last = Some(row.key);
+            if found.len() == 2 * count {
+                keep_first(&mut found, order, count);
+            }
         }
 
-        Ok(page)
+        keep_first(&mut found, order, count);
+        found
+    }
+
+    /// Returns the first entity of `kind` whose key number is greater than `after`.
+    fn summary_after(&self, kind: EntityKind, after: Option<u32>) -> Option<Summary<'_>> {
+        for_kind!(kind, Body => {
+            let after = after.and_then(<Body as Stored>::Key::from_index);
+            let row = Body::table(self).iter_after(after).next()?;
+            Some(Summary {
+                entity: EntityRef::new(kind, row.key),
+                id: &row.id,
+                name: Stored::name(&row.body),
+                status: Stored::status(&row.body),
+                created_at: row.created_at,
+                updated_at: row.updated_at,
+            })
+        })
     }
 
     /// Returns an entity as the API shows it, with system fields and computed fields.
@@ -189,46 +248,54 @@ impl TenantCatalog {
     }
 }
 
-/// A [`Filter`] that is prepared for the entities of one tenant.
-struct Matcher<'a> {
-    tenant: &'a TenantCatalog,
-    filter: &'a Filter,
-    /// The entities that a listed one must refer to. `None` stands for one that does not exist.
-    targets: Vec<Option<EntityRef>>,
-    /// The filter's text in lower case.
-    lower: String,
+/// The fields that entities of all kinds have. Filters and sorts read these, so they are compiled once for all kinds.
+struct Summary<'a> {
+    entity: EntityRef,
+    id: &'a str,
+    name: &'a str,
+    status: Status,
+    created_at: Timestamp,
+    updated_at: Timestamp,
 }
 
-impl<'a> Matcher<'a> {
-    fn new(tenant: &'a TenantCatalog, filter: &'a Filter) -> Self {
-        let target = |kind, reference: &String| {
-            let id = tenant.find(kind, reference)?;
-            for_kind!(kind, Body => Body::table(tenant).key_of(&id).map(|key| EntityRef::new(kind, key)))
-        };
-        let named = [(EntityKind::Category, &filter.category_id), (EntityKind::Offer, &filter.offer_id)];
-        let targets: Vec<_> =
-            named.into_iter().filter_map(|(kind, reference)| Some(target(kind, reference.as_ref()?))).collect();
-        let lower = filter.text.as_deref().unwrap_or_default().to_lowercase();
-        Matcher { tenant, filter, targets, lower }
+impl Summary<'_> {
+    fn offer<'t>(&self, tenant: &'t TenantCatalog) -> Option<&'t Offer> {
+        if self.entity.kind != EntityKind::Offer {
+            return None;
+        }
+        Some(&tenant.offers.get(self.entity.key())?.body)
     }
 
-    /// Returns true if the entity passes the filter.
-    fn accepts(&self, entity: EntityRef, id: &str, name: &str, status: Status) -> bool {
-        let filter = self.filter;
-        let index = &self.tenant.index;
-        let refers_to = |target: &Option<EntityRef>| target.is_some_and(|target| index.is_user(target, entity));
-        filter.status.is_none_or(|wanted| status == wanted)
-            && self.targets.iter().all(refers_to)
-            && (!filter.is_shared || entity.kind != EntityKind::Rule || index.wide_rules.contains(&entity.key()))
-            && filter.text.as_deref().is_none_or(|text| id == text || name.to_lowercase().contains(&self.lower))
-            && self.has_any_tag(entity.kind, id)
+    /// Returns an offer's tags. Other kinds have none.
+    fn tags<'t>(&self, tenant: &'t TenantCatalog) -> &'t [String] {
+        let Some(offer) = self.offer(tenant) else { return &[] };
+        &offer.tags
     }
 
-    fn has_any_tag(&self, kind: EntityKind, id: &str) -> bool {
-        let tags = &self.filter.tags;
-        let carried = || self.tenant.offers.by_id(id).map_or(&[] as &[String], |offer| &offer.body.tags);
-        tags.is_empty() || (kind == EntityKind::Offer && carried().iter().any(|tag| tags.contains(tag)))
+    /// Returns the time from an offer's start date to its end date, and all time for other kinds.
+    fn schedule(&self, tenant: &TenantCatalog, calendar: &Calendar) -> Span {
+        let Some(offer) = self.offer(tenant) else { return Span::ALWAYS };
+        let hours = OpenHours::of(&offer.schedule, calendar);
+        Span { from: hours.from, until: hours.until }
     }
+
+    /// Returns the entity's priority, if its kind has one.
+    fn priority(&self, tenant: &TenantCatalog) -> Option<u8> {
+        let entity = self.entity;
+        match entity.kind {
+            EntityKind::Offer => Some(self.offer(tenant)?.priority.0),
+            EntityKind::Rule => Some(tenant.rules.get(entity.key())?.body.priority.0),
+            EntityKind::Policy => Some(tenant.policies.get(entity.key())?.body.priority.0),
+            EntityKind::Guardrail => Some(tenant.guardrails.get(entity.key())?.body.priority.0),
+            _ => None,
+        }
+    }
+}
+
+/// Sorts the matches, and drops all but the first `count`.
+fn keep_first(found: &mut Vec<(Position, &str)>, order: &Order<'_>, count: usize) {
+    found.sort_dyn_by(|left, right| order.compare(&left.0, &right.0));
+    found.truncate(count);
 }
 
 fn resolve_id<'t, K: TableKey, T>(table: &'t Table<K, T>, reference: &Ref) -> Resolved<&'t str> {

@@ -7,20 +7,19 @@ use axum::response::Response;
 use proffer_cluster::requests::Changed;
 use proffer_engine::catalog::change_sets::Subject;
 use proffer_engine::catalog::write::probes::CustomerReads;
-use proffer_engine::catalog::{Catalog, EntityKind, Filter, Op, TenantCatalog};
+use proffer_engine::catalog::{Catalog, EntityKind, Op, TenantCatalog};
 use proffer_engine::keys::Revision;
-use proffer_engine::model::Status;
 use proffer_engine::value::Value;
 
 use crate::auth::access::{self, Content, READ, Route, Takes, WRITE, route, write};
 use crate::auth::tags;
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::gate::Routes;
-use crate::handlers::pages::{PageOf, limit};
+use crate::handlers::catalog::lists;
 use crate::handlers::warnings;
 use crate::ids::entity_id;
 use crate::problem::Problem;
-use crate::response::{at_revision, json, json_ok, no_content};
+use crate::response::{at_revision, json, no_content};
 use crate::wire::resolve::id_of;
 use crate::wire::value::Json;
 
@@ -30,7 +29,7 @@ pub fn serve(routes: Routes, kind: EntityKind, all: &'static str, one: &'static 
     let updating = |path| updated(Route { access: writers, ..access::update(path) }, kind);
     routes
         .tag(tags::entities(kind))
-        .on(listed(route("GET", all, READ), kind).query(&LISTED), move |ctx| list(ctx, kind))
+        .on(listed(route("GET", all, READ), kind), move |ctx| list(ctx, kind))
         .on(created(write("POST", all, writers), kind), move |ctx| create(ctx, kind))
         .on(id_in_body(updating(all)), move |ctx| update(ctx, kind))
         .on(id_in_query(deleted(write("DELETE", all, writers))), move |ctx| delete_named(ctx, kind))
@@ -39,13 +38,14 @@ pub fn serve(routes: Routes, kind: EntityKind, all: &'static str, one: &'static 
         .on(deleted(write("DELETE", one, writers)), move |ctx| delete(ctx, kind))
 }
 
-const LISTED: [&str; 8] = ["text", "status", "categoryId", "offerId", "shared", "tags", "limit", "cursor"];
-
 /// Describes the route that lists entities of `kind`.
 pub const fn listed(route: Route, kind: EntityKind) -> Route {
     route
         .summary("List {many}")
-        .description("Returns a page of {many}, oldest first. Pass `nextCursor` as `cursor` for the next page.")
+        .description(
+            "Returns a page of {many}, by default oldest first. Pass `nextCursor` as `cursor` for the next page.",
+        )
+        .query(lists::parameters(kind))
         .answers(&[200], Content::Entities(kind))
 }
 
@@ -161,35 +161,7 @@ pub async fn delete_one(ctx: &RequestContext, kind: EntityKind, id: String) -> H
 }
 
 async fn list(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
-    page(&ctx, kind, ctx.query.get("categoryId"))
-}
-
-/// Responds with the page of entities that the query asks for.
-pub fn page(ctx: &RequestContext, kind: EntityKind, category: Option<&str>) -> HandlerResult {
-    let status = match ctx.query.get("status") {
-        None => None,
-        Some(name) => Some(Status::parse(name).ok_or_else(|| {
-            let names = Status::ALL.iter().map(|status| status.as_str()).collect::<Vec<_>>().join(", ");
-            Problem::invalid("/query/status", format!("must be one of {names}"))
-        })?),
-    };
-
-    let tags = ctx.query.get("tags").into_iter().flat_map(|tags| tags.split(',')).map(str::trim);
-    let filter = Filter {
-        status,
-        category_id: category.map(str::to_owned),
-        offer_id: ctx.query.get("offerId").map(str::to_owned),
-        text: ctx.query.get("text").map(|text| text.trim().to_owned()),
-        is_shared: ctx.query.flag("shared")?,
-        tags: tags.filter(|tag| !tag.is_empty()).map(str::to_owned).collect(),
-        limit: Some(limit(ctx)?),
-        cursor: ctx.query.get("cursor").map(str::to_owned),
-    };
-
-    let page = ctx.view.catalog.list(kind, &filter);
-    let page = page.map_err(|bad| Problem::invalid("/query/cursor", bad.to_string()))?;
-    let answer = PageOf { items: page.items.iter().map(Json).collect(), next_cursor: page.next_cursor };
-    Ok(json_ok(&answer))
+    lists::page(&ctx, kind, ctx.query.get("categoryId")).await
 }
 
 /// Applies a catalog change, and responds with the changed entity.

@@ -8,6 +8,7 @@ mod flow_diff;
 mod flows;
 mod history;
 pub(crate) mod import;
+mod lists;
 mod matching;
 pub(crate) mod models;
 mod patch;
@@ -34,7 +35,7 @@ pub(crate) fn entity_routes(routes: Routes) -> Routes {
     let sub = "/api/v1/categories/{id}/sub-categories/{subId}";
     routes
         .tag(tags::entities(below))
-        .on(listed(route("GET", subs, READ), below).query(&["status", "limit", "cursor"]), sub_categories::list)
+        .on(listed(route("GET", subs, READ), below), sub_categories::list)
         .on(created(write("POST", subs, WRITE), below), sub_categories::create)
         .on(id_in_body(updated(update(subs), below)), sub_categories::update)
         .on(id_in_query(deleted(write("DELETE", subs, WRITE))), sub_categories::delete)

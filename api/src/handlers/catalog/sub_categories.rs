@@ -7,7 +7,8 @@ use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::value::Value;
 
 use crate::context::request::{HandlerResult, RequestContext};
-use crate::handlers::catalog::entities::{change, delete_one, entity_response, id_of_write, if_match, page, unknown};
+use crate::handlers::catalog::entities::{change, delete_one, entity_response, id_of_write, if_match, unknown};
+use crate::handlers::catalog::lists::page;
 use crate::handlers::lookup::in_path;
 use crate::ids::entity_id;
 use crate::problem::Problem;
@@ -30,7 +31,7 @@ fn child(ctx: &RequestContext, parent: &str, reference: &str) -> Result<String, 
 /// Lists the sub-categories of a category.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let parent = parent(&ctx)?;
-    page(&ctx, KIND, Some(&parent))
+    page(&ctx, KIND, Some(&parent)).await
 }
 
 /// Returns one sub-category.

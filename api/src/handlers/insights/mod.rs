@@ -125,8 +125,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(
             route("GET", "/api/v1/offer-search", READ)
                 .summary("Search offers")
-                .description("Finds offers by id or by a part of their name. Exact matches come first.")
-                .query(&["text", "excluded", "limit"])
+                .description("Finds offers by id, or by words or a part of their name. Exact matches come first.")
+                .query(&["search", "text", "excluded", "limit"])
                 .response::<search::FoundOffers<'_>>(),
             search::offers,
         )

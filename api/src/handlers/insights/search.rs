@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use proffer_engine::catalog::list::Search;
 use proffer_engine::model::Status;
 
 use crate::context::request::{HandlerResult, RequestContext};
-use crate::handlers::pages::limit;
+use crate::handlers::pages::{bad_parameter, limit};
+use crate::handlers::pausing::offloaded;
 use crate::response::json_ok;
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -25,18 +27,29 @@ struct FoundOffer<'a> {
     emergency_excluded: bool,
 }
 
-/// `GET /api/v1/offer-search`: finds offers by id or by a part of their name. O(offers · log).
+/// `GET /api/v1/offer-search`: finds offers by id, or by words or a part of their name. O(offers · log).
 pub async fn offers(ctx: Arc<RequestContext>) -> HandlerResult {
-    let limit = limit(&ctx)?;
+    let app = Arc::clone(&ctx.app);
+    offloaded(&app, move || find_offers(&ctx)).await?
+}
+
+fn find_offers(ctx: &RequestContext) -> HandlerResult {
+    let limit = limit(ctx)?;
     let only_excluded = ctx.query.flag("excluded")?;
     let text = ctx.query.get("text").unwrap_or_default().trim();
     let lower = text.to_lowercase();
+    let words = ctx.query.get("search").unwrap_or_default().trim();
+    let search = Search::new(words).map_err(bad_parameter)?;
 
     let all = ctx.view.catalog.offers().iter().rev().filter(|offer| offer.body.emergency_excluded || !only_excluded);
     let mut found: Vec<_> =
         all.filter(|offer| offer.id == text || offer.body.name.to_lowercase().contains(&lower)).collect();
-    found
-        .sort_by_cached_key(|offer| (offer.id != text && offer.body.name != text, offer.body.status != Status::Active));
+    found.retain(|offer| search.matches(&offer.id, &offer.body.name));
+
+    let exact = if text.is_empty() { words } else { text };
+    found.sort_by_cached_key(|offer| {
+        (offer.id != exact && offer.body.name != exact, offer.body.status != Status::Active)
+    });
 
     let items = found.iter().take(limit).map(|offer| FoundOffer {
         id: &offer.id,
