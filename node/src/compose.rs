@@ -28,7 +28,6 @@ use proffer_cluster::ports::disk::Disk;
 use proffer_cluster::ports::memory_disk::MemoryDisk;
 use proffer_cluster::ports::network::{Network, NoNetwork};
 use proffer_cluster::types::config::{Begin, LogRetention};
-use proffer_cluster::types::error::StartError;
 use proffer_cluster::types::limits::{AUTOSCALE_SHARDS_MAX, CORES_PER_SHARD};
 use sha2::{Digest, Sha256};
 use tokio::net::TcpListener;
@@ -157,7 +156,9 @@ pub async fn begin_alone(directory: PathBuf, accept_loss: bool) -> anyhow::Resul
         "{} is not a directory; set --data to the node's data directory",
         directory.display()
     );
-    cluster::begin_alone(ports_alone(&directory)?, accept_loss, "recover-meta".to_owned()).await.map_err(offline_error)
+    cluster::begin_alone(ports_alone(&directory)?, accept_loss, "recover-meta".to_owned())
+        .await
+        .map_err(anyhow::Error::from)
 }
 
 /// Restores a backup into the directory of a new cluster's first node, and returns a summary of its contents.
@@ -173,12 +174,7 @@ pub async fn restore(
 ) -> anyhow::Result<(Contents, Replayed)> {
     cluster::maintenance::backup::restore(ports_alone(directory)?, BufReader::new(backup), erased, opt_outs, shards)
         .await
-        .map_err(offline_error)
-}
-
-/// Converts a start error for an offline command. Omits the word "configuration", because such a command has none.
-fn offline_error(error: StartError) -> anyhow::Error {
-    if let StartError::Config(reason) = error { anyhow::Error::msg(reason) } else { error.into() }
+        .map_err(anyhow::Error::from)
 }
 
 /// Returns the adapters for working on a data directory while no node runs on it.

@@ -15,5 +15,5 @@ use crate::catalog::roster::change::too_old;
 
 /// Fails if a group's feature level is above what this release supports. The replica would diverge from the others.
 fn check_level(at: Level, can: Level) -> Result<(), ActorProcessingErr> {
-    if at > can { Err(too_old(can, at).into()) } else { Ok(()) }
+    if at > can { Err(too_old("this node", can, at).into()) } else { Ok(()) }
 }

@@ -24,6 +24,7 @@ use crate::types::group::Group;
 use crate::types::limits::{
     ACTOR_BACK_OFF_MS, ACTOR_DEATHS_MAX, ACTOR_DEATHS_WITHIN_MS, DRAIN_MS_MAX, DRAIN_POLL_MS, SNAPSHOT_ROUND_MS,
 };
+use crate::types::remedy;
 use crate::types::task;
 
 /// Messages of the supervisor.
@@ -153,9 +154,10 @@ pub(crate) async fn recover(
 pub(crate) async fn spawn(start: RootStart, recovered: Vec<Recovered>) -> Result<Supervisor, StartError> {
     let shards = Arc::new(start.shards.clone());
     let name = format!("{}/root", start.node);
-    let (root, _) = Actor::spawn(Some(name), Root, (start, recovered))
-        .await
-        .map_err(|error| StartError::Spawn { what: "the supervisor".to_owned(), reason: error.to_string() })?;
+    let (root, _) = Actor::spawn(Some(name), Root, (start, recovered)).await.map_err(|error| StartError::Spawn {
+        what: "this node's replicas".to_owned(),
+        reason: remedy::or_default(&error, remedy::REPORT_IF_REPEATED),
+    })?;
     Ok(Supervisor { root, shards })
 }
 
@@ -202,7 +204,8 @@ impl Actor for Root {
                     && let Err(error) = body.revive(myself.get_cell(), *recovered).await
                 {
                     body.start.fatal.stop(&format!(
-                        "could not restart a failed replica: {error}; restart the node, and replace it if this repeats"
+                        "could not start the replica of {group}: {}",
+                        remedy::or_default(&error, remedy::REPORT_IF_REPEATED)
                     ));
                 }
             }
@@ -246,9 +249,13 @@ impl Actor for Root {
         body: &mut RootBody,
     ) -> Result<(), ActorProcessingErr> {
         let (who, why) = match event {
-            SupervisionEvent::ActorTerminated(who, _, why) => {
-                (who, why.unwrap_or_else(|| "the replica stopped unexpectedly".to_owned()))
-            }
+            SupervisionEvent::ActorTerminated(who, _, why) => (
+                who,
+                why.unwrap_or_else(|| {
+                    "the replica's task ended without an error, which is a bug; report it with the node's log"
+                        .to_owned()
+                }),
+            ),
             SupervisionEvent::ActorFailed(who, why) => (who, why.to_string()),
             SupervisionEvent::ActorStarted(_) | SupervisionEvent::ProcessGroupChanged(_) => return Ok(()),
         };
@@ -296,11 +303,11 @@ impl RootBody {
 
     /// Restarts a failed actor, with a growing delay. Too many failures end the process.
     fn died(&mut self, group: Group, why: &str, myself: ActorRef<RootMsg>) {
+        let why = remedy::or_default(&why, remedy::REPORT_IF_REPEATED);
         tracing::error!(
             %group,
             why,
-            "a replica failed; the node restarts it from its snapshot and log, so no action is needed; \
-             if this repeats, check the disk, and report it with the node's log"
+            "a replica failed; the node restarts it, but aborts after {ACTOR_DEATHS_MAX} failures within a minute"
         );
         self.close_inbox(group);
         self.forget(group);
@@ -314,10 +321,7 @@ impl RootBody {
         deaths.push(now);
         let count = deaths.len();
         if count >= ACTOR_DEATHS_MAX {
-            self.start.fatal.stop(&format!(
-                "the replica of {group} failed {count} times within a minute (last error: {why}); \
-                 restart the node, and replace it if this repeats"
-            ));
+            self.start.fatal.stop(&format!("the replica of {group} failed {count} times within a minute: {why}"));
             return;
         }
 
@@ -371,7 +375,9 @@ impl RootBody {
                 Ok(Err(error)) if left.give_up(group, &error).await => {}
                 Ok(Err(error)) => fatal.stop(&error.to_string()),
                 // What cannot be read now cannot be read after a back-off either.
-                Err(panicked) => fatal.stop(&format!("could not recover {group} from its log: {panicked}")),
+                Err(panicked) => {
+                    fatal.stop(&format!("could not recover {group} from its log: {panicked}; report this as a bug"))
+                }
             }
         });
     }
@@ -388,9 +394,8 @@ impl RootBody {
                 if let Err(error) = groups.keep(group).await {
                     tracing::error!(
                         %group,
-                        %error,
-                        "could not save a snapshot, so the write-ahead log keeps growing; \
-                         check the disk for free space and errors"
+                        error = remedy::or_default(&error, remedy::REPORT_IF_REPEATED),
+                        "could not save a snapshot, so the write-ahead log keeps growing"
                     );
                 }
             }

@@ -401,14 +401,19 @@ pub fn check_transfer(roster: &Roster, group: Group, node: u64, gone: &BTreeSet<
     let record = roster
         .group(group)
         .ok_or_else(|| format!("{group} does not exist; `proffer cluster shards` lists the shards"))?;
-    roster
+    let target = roster
         .node(node)
         .ok_or_else(|| format!("node n{node} does not exist; `proffer cluster status` lists the nodes"))?;
     if !takes(roster, gone, node) {
-        return Err(format!(
-            "node n{node} cannot lead, because it is drained, being removed, unreachable or out of disk space; \
-             choose another node"
-        ));
+        let reason = match target.standing {
+            NodeStanding::Draining => "drained; run `proffer cluster undrain` for it, or choose another node",
+            NodeStanding::Removing => "being removed; choose another node",
+            NodeStanding::Up => {
+                "down or out of disk space (`proffer cluster status` shows which); start it or free its disk, or \
+                 choose another node"
+            }
+        };
+        return Err(format!("node n{node} cannot lead, because it is {reason}"));
     }
     let votes = |members: &Members| roster.nodes_of(&members.voters).contains(&node);
     if votes(&record.now) && votes(record.meant()) {

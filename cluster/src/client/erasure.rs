@@ -18,6 +18,7 @@ use crate::requests::{Call, Listing};
 use crate::routing::{CustomerCall, Retry};
 use crate::types::error::Error;
 use crate::types::limits::{ERASURE_SLACK_MS, FIRST_SCRUB_S, GATHER_TIMEOUT};
+use crate::types::remedy;
 
 /// The number of times per erasure period that a node rewrites its snapshots. Two rounds replace both snapshots,
 /// a third covers entries that were not yet applied in the first round, and the fourth is a time margin.
@@ -34,8 +35,8 @@ pub(crate) async fn scrub(groups: Arc<RaftGroups>, within: Duration) {
         if let Err(error) = groups.roll_log().await {
             tracing::error!(
                 %error,
-                "could not start a new segment of the write-ahead log, so erased data stays on the disk; \
-                 check the disk for free space and errors"
+                "could not start a new segment of the write-ahead log, so erased data stays on the disk until a later \
+                 attempt succeeds"
             );
         }
         for group in groups.assigned().into_keys() {
@@ -44,9 +45,8 @@ pub(crate) async fn scrub(groups: Arc<RaftGroups>, within: Duration) {
             {
                 tracing::error!(
                     %group,
-                    %error,
-                    "could not save a snapshot, so erased data stays on the disk; \
-                     check the disk for free space and errors"
+                    error = remedy::or_default(&error, remedy::REPORT_IF_REPEATED),
+                    "could not save a snapshot, so erased data stays on the disk until a later attempt succeeds"
                 );
             }
         }

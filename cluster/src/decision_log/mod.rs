@@ -278,8 +278,7 @@ impl DecisionLog {
             if let Some(error) = error.as_ref().filter(|_| !was_failing) {
                 tracing::error!(
                     %error,
-                    "the decision log cannot be written, and drops records once its queue is full; \
-                     check the disk for free space and errors"
+                    "the decision log cannot be written, and drops records once its queue is full"
                 );
             }
             (trimmed, was_failing) = (Instant::now(), error.is_some());
@@ -317,8 +316,7 @@ impl DecisionLog {
             Ok(Err(error)) => {
                 tracing::error!(
                     %error,
-                    "could not write the last records of the decision log at shutdown, so they may be lost; \
-                     check the disk for free space and errors"
+                    "could not write the last records of the decision log at shutdown, so they may be lost"
                 )
             }
         }

@@ -194,11 +194,7 @@ impl Segments {
 
     /// Ends the node if a sync has failed, as [`Disk`] requires.
     fn check_synced(&self, synced: Result<(), DiskError>) -> Result<(), DiskError> {
-        synced.inspect_err(|error| {
-            self.fatal.stop(&format!(
-                "the decision log cannot be synced: {error}; check the disk for errors, then restart the node"
-            ))
-        })
+        synced.inspect_err(|error| self.fatal.stop(&format!("the decision log cannot be synced: {error}")))
     }
 
     /// Writes blocks up to the first failure, and returns the number of written ones. A node's own streams are synced, because

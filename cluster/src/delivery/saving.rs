@@ -92,7 +92,7 @@ impl Delivery {
         let checksum = crc32c::crc32c(&bytes[4..]);
         bytes[..4].copy_from_slice(&checksum.to_le_bytes());
         if let Err(error) = replace_file(disk, FILE, &bytes) {
-            tracing::warn!(%error, "could not save the delivery statistics; check the disk for free space and errors");
+            tracing::warn!(%error, "could not save the delivery statistics");
             self.has_changed.store(true, Ordering::Relaxed);
         }
         bytes.len()

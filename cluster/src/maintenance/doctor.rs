@@ -95,7 +95,8 @@ impl Diagnosis {
             let Comparison { index, hashes, .. } = comparison;
             let Some(index) = index else {
                 findings.push(format!(
-                    "{group} cannot be written; check that a majority of its nodes is up and has disk space"
+                    "{group} cannot be written; start the nodes that `proffer cluster status` shows as down, and free \
+                     space on those with a full disk"
                 ));
                 continue;
             };
@@ -103,8 +104,8 @@ impl Diagnosis {
             let deviating = comparison.deviating().into_iter();
             findings.extend(deviating.map(|node| {
                 format!(
-                    "n{node} differs from the other replicas of {group} after entry {index}; \
-                     replace that node, and report this as a bug"
+                    "n{node} differs from the other replicas of {group} after entry {index}; start that node on an \
+                     empty data directory with --join or --nodes, and report this as a bug"
                 )
             }));
             // A node that answers nothing is named once.
@@ -289,10 +290,11 @@ mod tests {
                 "the clock of n1 is 1001 ms behind cluster time; fix its time synchronization",
                 "the disk of n1 has 5 MiB left; enlarge the volume, or free space outside the data directory",
                 "n4 does not answer; check that the node is running and reachable",
-                "n2 differs from the other replicas of shard 3 after entry 9; \
-                 replace that node, and report this as a bug",
+                "n2 differs from the other replicas of shard 3 after entry 9; start that node on an empty data \
+                 directory with --join or --nodes, and report this as a bug",
                 "n2 did not reach entry 9 of shard 5 in time; run `proffer cluster doctor` again",
-                "the catalog cannot be written; check that a majority of its nodes is up and has disk space",
+                "the catalog cannot be written; start the nodes that `proffer cluster status` shows as down, and free \
+                 space on those with a full disk",
                 "12 actions of global caps are stranded in shard 3, which has no leader; \
                  start its stopped nodes to make them usable again",
                 "12 actions of global caps were granted to shard 3 but have not arrived; \

@@ -11,8 +11,7 @@ use proffer_engine::profile::store::access::StateReader;
 use proffer_engine::profile::store::handover::regroup;
 
 use crate::catalog::roster::SurvivingReplica;
-use crate::catalog::roster::change::too_old;
-use crate::maintenance::offline::{disk_error, replicas_of};
+use crate::maintenance::offline::{disk_error, replicas_of, unreadable};
 use crate::ports::Ports;
 use crate::ports::offload;
 use crate::raft::groups::RaftGroups;
@@ -73,7 +72,14 @@ fn refused(reason: &str) -> StartError {
 
 /// Refuses data that this release would rewrite without understanding all of it.
 fn check_level(level: Level) -> Result<(), StartError> {
-    if level > Level::NEWEST { Err(refused(&too_old(Level::NEWEST, level))) } else { Ok(()) }
+    if level > Level::NEWEST {
+        Err(refused(&format!(
+            "the data is at feature level {level}, but this release supports only level {}; upgrade it",
+            Level::NEWEST
+        )))
+    } else {
+        Ok(())
+    }
 }
 
 /// Starts a new generation of every group. The last write switches to all new replicas atomically.
@@ -89,7 +95,7 @@ async fn begin_generations(ports: &Ports, belonging: Belonging, by: String) -> R
     let groups = RaftGroups::new(node, founding, assigned.clone(), replicas.clone());
     let mut found = BTreeMap::new();
     for (group, replica) in &assigned {
-        let last = groups.last_of(*replica, *group).await.map_err(disk_error)?;
+        let last = groups.last_of(*replica, *group).await.map_err(unreadable)?;
         found.extend(last.map(|last| (*group, (*replica, last))));
     }
 

@@ -17,6 +17,7 @@ use crate::requests::Operation;
 use crate::routing::{LeaderClient, soon};
 use crate::types::group::Group;
 use crate::types::limits::{AUTOSCALE_BUSY_ROUNDS, AUTOSCALE_BYTES, AUTOSCALE_FAST_GROWTH_BYTES, AUTOSCALE_ROUND};
+use crate::types::remedy;
 
 /// The share of the time that a shard's actor must be busy to limit throughput.
 const BUSY_SHARE: f64 = 0.8;
@@ -109,13 +110,28 @@ pub(crate) async fn autoscale(client: LeaderClient, clock: Arc<dyn Clock>) {
             history.judge(&Round { shards, max_shards, nodes, cores: clock.cores(), used_cores, led })
         {
             let answer = client.call(Group::Meta, &MetaRequest::Operate(Operation::Scale { shards }), soon()).await;
-            tracing::warn!(
-                shards,
-                reason,
-                answer = ?answer.and_then(MetaAnswer::into_verdict),
-                "automatic scaling asked to scale the cluster; \
-                 no action is needed, and `proffer cluster shards` shows the progress"
-            );
+            match answer.and_then(MetaAnswer::into_verdict) {
+                Ok(Ok(_)) => tracing::warn!(
+                    shards,
+                    reason,
+                    "automatic scaling is adding shards; no action is needed, and `proffer cluster shards` shows the \
+                     progress"
+                ),
+                Ok(Err(refusal)) => tracing::warn!(
+                    shards,
+                    reason,
+                    refusal = remedy::cause_of(&refusal),
+                    "the cluster refused automatic scaling; the node asks again if shards are still needed, so act \
+                     only if this repeats: start any node that `proffer cluster status` shows as down"
+                ),
+                Err(error) => tracing::warn!(
+                    shards,
+                    reason,
+                    error = remedy::cause_of(&error),
+                    "the catalog's leader did not confirm automatic scaling; the node asks again if shards are still \
+                     needed, so act only if this repeats: check that a majority of the nodes is up"
+                ),
+            }
         }
     }
 }

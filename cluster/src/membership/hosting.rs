@@ -21,6 +21,7 @@ use crate::storage::identity_store::NodeIdentityStore;
 use crate::transport::Peers;
 use crate::types::group::Group;
 use crate::types::limits::{DELIVERY_MS, GENERATION_GRACE_MS, HANDOVER_RETRY_MS, HOSTING_RETRY_MS, HOSTING_ROUND_MS};
+use crate::types::remedy;
 
 /// Starts and destroys this node's replicas as the roster says.
 pub(crate) struct Hosting {
@@ -45,9 +46,9 @@ impl Hosting {
                 Ok(patience) => patience,
                 Err(reason) => {
                     tracing::error!(
-                        %reason,
-                        "could not start or remove the replicas that the cluster assigned to this node; the node \
-                         retries automatically, so act only if this persists: fix the cause that `reason` names"
+                        reason = remedy::or_default(&reason, remedy::REPORT_IF_REPEATED),
+                        "could not start or remove the replicas that the cluster assigned to this node, and the node \
+                         keeps trying"
                     );
                     HOSTING_RETRY_MS
                 }
@@ -220,10 +221,17 @@ impl Hosting {
             self.supervisor.unhost(group).await;
             self.unstarted.remove(&group);
 
-            let catalog = self.supervisor.catalog().await.ok_or("this node's replica of the catalog is restarting")?;
+            let catalog = self
+                .supervisor
+                .catalog()
+                .await
+                .ok_or("this node's replica of the catalog is restarting; no action is needed")?;
             if catalog.roster().recovery(group) != Some(recovery) {
                 // What is applied here was read from the disk anew, and is older than what was heard before.
-                return Err(format!("this node's catalog has not caught up with the forced recovery of {group} yet"));
+                return Err(format!(
+                    "this node's catalog has not caught up with the forced recovery of {group} yet; no action is \
+                     needed"
+                ));
             }
 
             let spent_by = catalog.log_time().max(recovery.at).plus_ms(GENERATION_GRACE_MS);

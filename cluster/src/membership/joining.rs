@@ -27,6 +27,7 @@ use crate::types::error::StartError;
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::limits::{DELIVERY_MS, JOIN_MS_MAX, JOIN_RETRY_MS, PEER_START_GRACE_MS};
+use crate::types::remedy;
 use crate::types::timing::Timing;
 
 /// The request of a node that asks to join the cluster.
@@ -89,7 +90,7 @@ impl Admission {
     pub(crate) async fn answer(&self, body: &[u8], deadline: Instant) -> Vec<u8> {
         let reply = match codec::decode("a request to join", body) {
             Ok(newcomer) => self.admit(newcomer, deadline).await,
-            Err(error) => Reply::Barred(error.to_string()),
+            Err(error) => Reply::Barred(remedy::or_default(&error, SAME_RELEASE)),
         };
         codec::encode(&reply)
     }
@@ -97,7 +98,7 @@ impl Admission {
     async fn admit(&self, Newcomer { info, can, timing, is_open }: Newcomer, deadline: Instant) -> Reply {
         let level = self.roster.borrow().level();
         if can < level {
-            return Reply::Barred(too_old(can, level));
+            return Reply::Barred(too_old("the joining node", can, level));
         }
         if timing != self.timing {
             return Reply::Barred(self.timing.unlike(timing));
@@ -131,6 +132,9 @@ impl Admission {
         }
     }
 }
+
+/// The remedy for a join request or answer that cannot be decoded.
+const SAME_RELEASE: &str = "start the joining node with the release that the cluster runs";
 
 /// The refusal for a node without `--dev` that asks to join a cluster that accepts the well-known key.
 const OPEN: &str = "this cluster accepts the well-known key of --dev; \
@@ -178,10 +182,12 @@ pub(crate) async fn join(
             let within = Duration::from_millis(DELIVERY_MS);
             let asked = ask_address(config, network, entropy, Arc::new(Stranger), address, body.clone(), within).await;
             let reply = match asked {
-                Ok(reply) => {
-                    codec::decode("the answer to a request to join", &reply).map_err(|e| failed(e.to_string()))?
-                }
-                Err(unreached) => Reply::Later(unreached.to_string()),
+                Ok(reply) => codec::decode("the answer to a request to join", &reply)
+                    .map_err(|error| failed(remedy::or_default(&error, SAME_RELEASE)))?,
+                Err(unreached) => Reply::Later(remedy::or_default(
+                    &unreached,
+                    "check that the nodes in --join or --nodes are up and reachable",
+                )),
             };
 
             match reply {
@@ -202,8 +208,7 @@ pub(crate) async fn join(
                     tracing::info!(
                         %address,
                         %reason,
-                        "not admitted to the cluster yet; \
-                         the node retries automatically, so no action is needed unless this persists"
+                        "not admitted to the cluster yet, and the node keeps trying"
                     );
                     last = format!("{address}: {reason}");
                 }
@@ -211,18 +216,13 @@ pub(crate) async fn join(
         }
 
         if warn_at.take_if(|at| *at <= Instant::now()).is_some() {
-            tracing::warn!(
-                last,
-                "this node has not joined yet, and keeps trying; \
-                 check that the nodes in --join or --nodes are up and reachable"
-            );
+            tracing::warn!(last, "this node has not joined yet, and keeps trying");
         }
         tokio::time::sleep(Duration::from_millis(JOIN_RETRY_MS)).await;
     }
 
     Err(failed(format!(
-        "no node admitted this one within {} s (last attempt: {last}); \
-         check that the nodes in --join or --nodes are up and reachable",
+        "no node admitted this node within {} s, and the last attempt failed at {last}",
         JOIN_MS_MAX / 1_000
     )))
 }
@@ -235,7 +235,7 @@ pub(crate) async fn enroll(leader_client: LeaderClient, info: NodeInfo) {
             Ok(MetaAnswer::Barred(reason)) => {
                 tracing::error!(
                     %reason,
-                    "the cluster refused to readmit this node; fix the given reason, and restart the node"
+                    "the cluster refused to readmit this node after its restart"
                 )
             }
             Ok(_) => return,

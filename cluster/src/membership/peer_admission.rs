@@ -126,13 +126,16 @@ impl PeerAdmission for RosterAdmission {
 
         let level = self.roster.borrow().level();
         if can < level {
-            return Err(format!("node n{}: {}", hello.node, too_old(can, level)));
+            return Err(too_old(&format!("node n{}", hello.node), can, level));
         }
         if at > self.can {
-            return Err(format!("node n{} uses a newer feature level: {}", hello.node, too_old(self.can, at)));
+            return Err(too_old(&format!("node n{}", self.node), self.can, at));
         }
         if timing != self.timing {
-            return Err(format!("node n{}: {}", hello.node, self.timing.unlike(timing)));
+            return Err(format!(
+                "node n{} uses --timing {timing}, but node n{} uses {}; start all nodes with the same --timing",
+                hello.node, self.node, self.timing
+            ));
         }
 
         if !is_met {

@@ -14,6 +14,7 @@ use crate::storage::log::{Corruption, Log, LogOptions, LogPorts, OnCorruption, O
 use crate::types::error::StartError;
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::group::Group;
+use crate::types::remedy;
 
 impl Belonging {
     /// Marks the group's local replica as abandoned, so that it never runs again.
@@ -47,21 +48,24 @@ pub(crate) async fn open_log(
     let what = "the write-ahead log";
     let identity = identity_store.identity().await;
     let options = LogOptions { expected: identity.log, on_corruption: OnCorruption::Refuse, ..options };
+    let advice = match &identity.cluster {
+        None => "this node has not joined a cluster yet, so start it on an empty data directory",
+        Some(_) if identity.notes.alone.is_empty() => remedy::REPLACE,
+        Some(_) => remedy::RESTORE,
+    };
+    let unusable = |error: OpenError| StartError::recovery(what, remedy::for_damage(&error, advice));
+
     let corruptions = match Log::open(options, ports.clone()).await {
         Ok((log, recovery)) => return Ok((log, recovery, GivenUp::new())),
         Err(OpenError::Corrupt(corruptions)) => corruptions,
-        Err(error) => return Err(StartError::recovery(what, error)),
+        Err(error) => return Err(unusable(error)),
     };
     let Some(corrupt) = corrupt_groups(&identity, &corruptions) else {
-        return Err(StartError::recovery(what, OpenError::Corrupt(corruptions)));
+        return Err(unusable(OpenError::Corrupt(corruptions)));
     };
-    let words = OpenError::Corrupt(corruptions.clone()).to_string();
-    tracing::error!(
-        reason = %words,
-        groups = ?corrupt.keys().collect::<Vec<_>>(),
-        "discarding corrupt replicas; \
-         they will be rebuilt from other nodes automatically, but check this node's disk for errors"
-    );
+    let reason = remedy::for_damage(&OpenError::Corrupt(corruptions.clone()), remedy::CHECK_DISK);
+    let groups = corrupt.keys().map(Group::to_string).collect::<Vec<_>>().join(", ");
+    tracing::error!(%reason, groups, "discarding corrupt replicas, which are rebuilt from other nodes automatically");
     let can_report =
         corruptions.iter().all(|corruption| corruption.group.is_some()) && !is(InjectedFault::ReplicaIdReused);
     let kept = identity_store.change(|identity| {
@@ -93,7 +97,10 @@ fn corrupt_groups(identity: &DiskIdentity, corruptions: &[Corruption]) -> Option
     for (group, replica) in &cluster.assigned {
         let is_of = |corruption: &&Corruption| corruption.group.is_none_or(|whose| whose.0 == *replica);
         if let Some(corruption) = corruptions.iter().find(is_of) {
-            corrupt.insert(*group, format!("the replica's write-ahead log is corrupt: {corruption}"));
+            corrupt.insert(
+                *group,
+                format!("the replica's write-ahead log is corrupt: {corruption}; {}", remedy::CHECK_DISK),
+            );
         }
     }
     corrupt.keys().all(|group| !identity.notes.alone.contains(group)).then_some(corrupt)
@@ -133,11 +140,14 @@ pub(crate) async fn give_up_unsynced(
             Ok(false) => drop(
                 given_up.insert(group, "the last run used --durability memory, so the log was not synced".to_owned()),
             ),
-            Err(error) if identity.notes.alone.contains(&group) => return Err(StartError::recovery(group, error)),
+            Err(error) if identity.notes.alone.contains(&group) => {
+                return Err(StartError::recovery(group, remedy::for_damage(&error, remedy::RESTORE)));
+            }
             Err(error) => drop(given_up.insert(
                 group,
                 format!(
-                    "the last run used --durability memory, so the log was not synced, and it cannot be read: {error}"
+                    "the last run used --durability memory, so the log was not synced, and it cannot be read: {}",
+                    remedy::for_damage(&error, remedy::CHECK_DISK)
                 ),
             )),
         }

@@ -204,8 +204,9 @@ fn without_meta(error: Error) -> Error {
     if !matches!(error, Error::NotLed { .. }) {
         return error;
     }
-    let reason = "a shard cannot be recovered while the catalog has no leader; if the catalog's majority is also \
-                  permanently lost, see recover-meta in docs/operations/recovery.md";
+    let reason = "a shard cannot be recovered while the catalog has no leader; start the stopped nodes, or if they \
+                  are permanently lost, stop a surviving node and run `proffer recover-meta --data DIR` on it \
+                  (read docs/operations/recovery.md first)";
     Error::NotLed { reason: reason.to_owned() }
 }
 

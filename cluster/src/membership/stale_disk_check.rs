@@ -130,7 +130,7 @@ pub(crate) async fn exchange_progress(
         {
             tracing::warn!(
                 %error,
-                "could not save the progress of other nodes' replicas; check the disk for free space and errors"
+                "could not save the progress of other nodes' replicas"
             );
         }
         is_failing = stored.is_err();

@@ -84,13 +84,14 @@ impl StepDown {
                         // When all nodes start together none has a lease yet, and none could lead better.
                         let has_heir = node.hand_over(group).await;
                         if (has_heir && is_unfit) || is_wrong {
-                            tracing::warn!(
-                                %group,
-                                is_unfit,
-                                is_wrong,
-                                "this node should not lead, because it has no catalog lease, an outdated catalog or a \
-                                 wrong clock; check its network, load and time synchronization"
-                            );
+                            let reason = if is_wrong {
+                                "its clock differs from the majority's; fix its time synchronization"
+                            } else if is_unleased {
+                                "it has lost contact with the catalog's leader; check its network and load"
+                            } else {
+                                "its catalog lags behind the other nodes'; check its load if this repeats"
+                            };
+                            tracing::warn!(%group, "this node tries to give up a leadership, because {reason}");
                         }
                     });
                     // Transfers run one at a time, because many elections at once would add to an overload. On a full disk a transfer

@@ -294,10 +294,7 @@ impl MembershipCoordinator {
 
     /// Records and logs that the roster refused to register this run of the node.
     pub(super) fn barred(&mut self, reason: &str) {
-        tracing::error!(
-            reason,
-            "the cluster refused to register this start of the node; fix the given reason, and restart the node"
-        );
+        tracing::error!(reason, "the cluster refused to register this start of the node");
         self.is_barred = true;
     }
 

@@ -88,7 +88,7 @@ pub async fn launch(config: Config, ports: Ports) -> Result<Handle, StartError> 
         Err(lost) => return Err(StartError::recovery("the data directory's identity", lost)),
     };
     if identity.notes.level > config.level {
-        return Err(StartError::Config(too_old(config.level, identity.notes.level)));
+        return Err(StartError::Config(too_old("this node", config.level, identity.notes.level)));
     }
     let info = NodeInfo {
         disk: identity.disk_id,
@@ -178,7 +178,9 @@ async fn begin(
             joining::join(addresses, newcomer, Arc::clone(&ports.network), Arc::clone(&ports.entropy)).await
         }
         Begin::Neither => Err(StartError::Config(
-            "the data directory is empty; use --bootstrap to create a cluster, or --join to join one".to_owned(),
+            "the data directory belongs to no cluster, for example because its first start or join did not finish; \
+             check --data, then use --bootstrap to create a cluster, or --join to join one"
+                .to_owned(),
         )),
     }
 }
@@ -497,8 +499,8 @@ impl Handle {
             biased;
             () = all_led => {}
             () = stays_degraded => tracing::error!(
-                "the node started, but cannot write to its disk, and some shards or the catalog have no leader; \
-                 check the disk for free space and errors"
+                reason = local.groups.trouble().unwrap_or_default(),
+                "the node started, but cannot write to its disk, and some shards or the catalog have no leader"
             ),
         }
 

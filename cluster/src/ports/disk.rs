@@ -1,6 +1,7 @@
 //! A disk: one flat directory of named files.
 
 use crate::types::limits::FILE_NAME_BYTES_MAX;
+use crate::types::remedy::{self, REPLACE_OR_RESTORE};
 
 /// Files in one flat directory that is used by this process alone.
 ///
@@ -79,8 +80,8 @@ pub trait Disk: Send + Sync + 'static {
 pub enum DiskError {
     /// There is no such file.
     #[error(
-        "the file {name} is missing from the data directory; \
-         if this persists, see the steps for damaged files in docs/operations/storage.md"
+        "the file {name} is missing from the data directory; if this persists, the directory is damaged: \
+         {REPLACE_OR_RESTORE}"
     )]
     NotFound {
         /// The file's name.
@@ -110,7 +111,10 @@ pub enum DiskError {
         name: String,
     },
     /// Any other I/O error.
-    #[error("cannot {operation} {name}: {reason}")]
+    #[error(
+        "cannot {operation} {name}: {}",
+        remedy::or_default(.reason, "check the disk for errors, and that the data directory is writable")
+    )]
     Io {
         /// The attempted operation, as a verb.
         operation: &'static str,
@@ -167,8 +171,7 @@ pub fn read_all_into(disk: &dyn Disk, name: &str, bytes_max: u64, bytes: &mut Ve
     let len = disk.len(name)?;
     if len > bytes_max {
         return Err(failed(format!(
-            "the file has {len} bytes, but the maximum is {bytes_max}; \
-             see the steps for damaged files in docs/operations/storage.md"
+            "the file has {len} bytes, but the maximum is {bytes_max}, so it is damaged; {REPLACE_OR_RESTORE}"
         )));
     }
 

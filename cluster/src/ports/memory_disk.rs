@@ -198,7 +198,13 @@ impl Inner {
 
 fn spend(left: &mut Option<u64>, operation: &'static str, name: &str) -> Result<(), DiskError> {
     match left {
-        Some(0) => Err(DiskError::Io { operation, name: name.to_owned(), reason: "injected fault".to_owned() }),
+        Some(0) => Err(DiskError::Io {
+            operation,
+            name: name.to_owned(),
+            reason: "a test made the in-memory disk fail; remove the injected fault from the test if it is \
+                     unintended"
+                .to_owned(),
+        }),
         Some(more) => {
             *more -= 1;
             Ok(())
@@ -258,7 +264,7 @@ impl Disk for MemoryDisk {
         let file = inner.file(name)?;
         let len = usize::try_from(len).unwrap_or(usize::MAX);
         if len > file.written.len() {
-            let reason = format!("the file has only {} bytes", file.written.len());
+            let reason = format!("the file has only {} bytes; report this as a bug", file.written.len());
             return Err(DiskError::Io { operation: "truncate", name: name.to_owned(), reason });
         }
 

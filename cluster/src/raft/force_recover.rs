@@ -16,6 +16,7 @@ use super::types::{
 };
 use crate::ports::propose::Pieces;
 use crate::storage::log::GroupId;
+use crate::types::remedy::REPLACE_OR_RESTORE;
 
 /// A summary of a group's replica on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -59,9 +60,9 @@ impl RecoverySource {
         let head = read_head(log, group).map_err(|error| error.to_string())?;
         let last = snapshot.as_ref().and_then(|meta| meta.last_log_id);
         if head.purged > last {
-            return Err("entries are missing between the newest valid snapshot and the write-ahead log; \
-                        see the steps for damaged files in docs/operations/storage.md"
-                .to_owned());
+            return Err(format!(
+                "entries are missing between the newest valid snapshot and the write-ahead log; {REPLACE_OR_RESTORE}"
+            ));
         }
 
         let (first, end) = log.bounds(group).and_then(|bounds| Some((bounds.first, bounds.next?))).unwrap_or((0, 0));

@@ -30,6 +30,7 @@ use crate::types::config::Durability;
 use crate::types::error::StartError;
 use crate::types::founding::Founding;
 use crate::types::group::Group;
+use crate::types::remedy;
 use crate::types::shard_command::Command as ShardEntry;
 
 /// A shard's propose port.
@@ -289,8 +290,8 @@ impl RaftGroups {
         match replica {
             Some(replica) => replica.answer(message).await,
             None => RaftAnswer::Failed(format!(
-                "replica {to} is not running on this node; \
-                 the sender retries automatically, so no action is needed unless this persists"
+                "replica {to} is not running on the receiving node; the sender retries automatically, so no action is \
+                 needed unless this persists"
             )),
         }
     }
@@ -351,8 +352,20 @@ impl RaftGroups {
         group: Group,
         decode: impl FnOnce(Option<Vec<Vec<u8>>>) -> Result<S, String>,
     ) -> Result<(S, Position), StartError> {
-        let (pieces, position) = self.find(group).await.map_err(|reason| StartError::recovery(group, reason))?;
+        let (pieces, position) = match self.find(group).await {
+            Ok(found) => found,
+            Err(reason) => {
+                let advice = if self.is_only_voter(group).await { remedy::RESTORE } else { remedy::REPLACE_OR_RESTORE };
+                return Err(StartError::recovery(group, remedy::for_damage(&reason, advice)));
+            }
+        };
         Ok((decode(pieces).map_err(|reason| StartError::Undecodable { what: group.to_string(), reason })?, position))
+    }
+
+    /// Returns true if this node has the group's only voter, so that no other node can rebuild its data.
+    async fn is_only_voter(&self, group: Group) -> bool {
+        let Some(identity_store) = &self.identity_store else { return false };
+        identity_store.identity().await.notes.alone.contains(&group)
     }
 
     /// Decodes a shard's state from a snapshot's pieces. Without a snapshot, the state is empty.
@@ -413,25 +426,24 @@ impl Groups for RaftGroups {
     fn give_up(&self, group: Group, error: &StartError) -> BoxFuture<'_, bool> {
         // After a rollback of all nodes, each would discard its copy of an intact snapshot.
         let is_intact = matches!(error, StartError::Undecodable { .. });
-        let reason = error.to_string();
+        let reason = remedy::for_damage(error, remedy::CHECK_DISK);
         Box::pin(async move {
             let Some(identity_store) = &self.identity_store else { return false };
-            if is_intact || identity_store.identity().await.notes.alone.contains(&group) {
+            if is_intact || self.is_only_voter(group).await {
                 return false;
             }
             if let Err(error) = identity_store.change_belonging(|cluster| cluster.give_up(group)).await {
                 tracing::error!(
                     %group,
                     %error,
-                    "could not discard an unrecoverable replica; check the disk for free space and errors"
+                    "could not discard an unrecoverable replica"
                 );
                 return false;
             }
             tracing::error!(
                 %group,
                 %reason,
-                "discarding an unrecoverable replica; \
-                 it will be rebuilt from other nodes automatically, but check this node's disk for errors"
+                "discarding an unrecoverable replica, which is rebuilt from other nodes automatically"
             );
             self.given_up.lock().expect("no holder panics").insert(group, reason);
             self.unassign(group).await;
@@ -522,9 +534,7 @@ impl Groups for RaftGroups {
         });
         status
             .failed
-            .map(|reason| {
-                format!("the write-ahead log has failed: {reason}; check the disk for errors, then restart the node")
-            })
+            .map(|reason| format!("the write-ahead log has failed, and the node must be restarted: {reason}"))
             .or(full)
     }
 
@@ -538,8 +548,8 @@ impl Groups for RaftGroups {
         let given_up = self.given_up.lock().expect("no holder panics");
         let renewed = given_up.iter().map(|(group, why)| {
             format!(
-                "this node's replica of {group} is being rebuilt from other nodes: {why}; \
-                 wait for that before you stop another node"
+                "this node's replica of {group} is being rebuilt from other nodes, so stop no other node until \
+                 `proffer cluster wait` returns: {why}"
             )
         });
         std::iter::once(promise.to_owned()).chain(renewed).collect()
@@ -556,7 +566,7 @@ impl Groups for RaftGroups {
             if let Err(error) = self.ports.log.close().await {
                 tracing::error!(
                     %error,
-                    "could not close the write-ahead log cleanly; check the disk for free space and errors"
+                    "could not close the write-ahead log cleanly"
                 );
             }
         })

@@ -23,6 +23,7 @@ use crate::ports::offload::{self, Offload, Pool};
 use crate::ports::propose::{Gone, InstallError, Pieces, ReplayTime, Replicated};
 use crate::storage::log::GroupId;
 use crate::storage::snapshots::Snapshots;
+use crate::types::remedy::REPLACE_OR_RESTORE;
 use crate::types::shard_command::Command as ShardEntry;
 
 /// The state machine of either a shard or the meta group.
@@ -151,7 +152,7 @@ impl SnapshotStore {
             let loaded = snapshots.load(group).map_err(io::Error::other)?;
             for rejected in &loaded.rejected {
                 tracing::error!(
-                    %group,
+                    replica = %group,
                     %rejected,
                     "a snapshot is corrupt and was set aside, so the node tries an older snapshot or the log; \
                      check the disk for errors"
@@ -317,8 +318,9 @@ impl RaftStateMachine<Types> for RaftMachine {
                         Ok(commands) => commands,
                         Err(error) => {
                             let reason = format!(
-                                "log entry {} is corrupt or comes from a different release: {error}; \
-                                 run the release that wrote it, or replace the node",
+                                "log entry {} is corrupt or comes from a different release: {error}; start the newest \
+                                 release that the cluster has run; if this is that release, the entry is corrupt: \
+                                 {REPLACE_OR_RESTORE}",
                                 log_id.index
                             );
                             self.machine.abandon(&reason);

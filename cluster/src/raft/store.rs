@@ -23,6 +23,7 @@ use crate::storage::identity::Reach;
 use crate::storage::log::{GroupId, Log};
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{APPEND_BYTES_MAX, RECENT_BYTES_MAX};
+use crate::types::remedy::REPLACE_OR_RESTORE;
 
 /// Tracks the applied index, and detects a leader that asks to roll back applied entries. Such a leader has lost
 /// committed data, so this replica must stop.
@@ -50,8 +51,9 @@ impl Applied {
         let is_broken = self.broken.load(Ordering::SeqCst);
         is_broken.then(|| {
             format!(
-                "the leader lacks entries before {next} that this replica has already applied; \
-                 check whether a node runs on an older copy of its disk (see docs/operations/storage.md)"
+                "the leader lacks entries before {next} that this replica has already applied, so acknowledged writes \
+                 were lost; if a node was started on an older copy of its data directory, start that node on an empty \
+                 one, and otherwise report this as a bug"
             )
         })
     }
@@ -96,8 +98,7 @@ impl Store {
         let after_purged = head.purged.map_or(0, |purged| purged.index + 1);
         if first > after_purged && bounds.is_some_and(|bounds| bounds.next.is_some()) && after_purged > 0 {
             return Err(io::Error::other(format!(
-                "entries {after_purged} to {} are missing from the write-ahead log; \
-                 see the steps for damaged files in docs/operations/storage.md",
+                "entries {after_purged} to {} are missing from the write-ahead log; {REPLACE_OR_RESTORE}",
                 first - 1
             )));
         }

@@ -9,6 +9,7 @@ use super::types::{LogId, Membership, Payload, position_of};
 use crate::storage::identity::{FIRST_REPLICAS, Reach};
 use crate::storage::log::{GroupId, Log};
 use crate::types::limits::SURVEY_ENTRIES;
+use crate::types::remedy::REPLACE_OR_RESTORE;
 
 /// Reads a replica's vote and its last purged entry.
 pub(super) fn read_head(log: &Log, group: GroupId) -> io::Result<Head> {
@@ -19,10 +20,7 @@ pub(super) fn read_head(log: &Log, group: GroupId) -> io::Result<Head> {
 pub(super) async fn read_log_id(log: &Log, group: GroupId, index: u64) -> io::Result<LogId> {
     let read = log.read(group, index, index + 1).await.map_err(io::Error::other)?;
     let entry = read.first().ok_or_else(|| {
-        io::Error::other(
-            "an expected entry is missing from the write-ahead log; \
-             see the steps for damaged files in docs/operations/storage.md",
-        )
+        io::Error::other(format!("entry {index} is missing from the write-ahead log; {REPLACE_OR_RESTORE}"))
     })?;
     Ok(decode_entry(entry.index, &entry.payload).map_err(io::Error::other)?.log_id)
 }

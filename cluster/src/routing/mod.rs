@@ -200,9 +200,10 @@ fn left(deadline: Instant) -> Result<Duration, Error> {
 
 fn failed(unreached: Unreached) -> Error {
     match unreached {
-        Unreached::Unreachable(_) | Unreached::Busy => not_led(
-            "the leader's node is unreachable or busy; retry, and check `proffer cluster status` if this persists",
-        ),
+        Unreached::Unreachable(_) => {
+            not_led("the leader's node is unreachable; retry, and check `proffer cluster status` if this persists")
+        }
+        Unreached::Busy => not_led("too many calls are being forwarded to the leader's node; retry shortly"),
         Unreached::TooLarge { bytes, max } => Error::Invalid(format!(
             "the request has {bytes} bytes, but at most {max} can be forwarded to another node; send a smaller request"
         )),

@@ -15,6 +15,7 @@ use crate::types::format::{FORMAT, MIGRATION};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::limits::SHARDS_MAX;
+use crate::types::remedy::REPLACE_OR_RESTORE;
 
 const NAME: &str = "identity";
 const TEMPORARY: &str = "identity.tmp";
@@ -117,15 +118,12 @@ pub enum IdentityError {
     #[error("cannot read or write the identity file: {0}")]
     Lost(String),
     /// The identity file is corrupt.
-    #[error(
-        "the file {NAME} is corrupt; \
-         start the node on an empty directory with --join, or restore a backup if no other node has the data"
-    )]
+    #[error("the file {NAME} is corrupt; {REPLACE_OR_RESTORE}")]
     Corrupt,
     /// The identity file is from another release or another program.
     #[error(
-        "the file {NAME} cannot be read: {0}; start the release that wrote this data directory; \
-         if the release has not changed, see the steps for damaged files in docs/operations/storage.md"
+        "the file {NAME} cannot be read: {0}; start the release that wrote this data directory; if the release has \
+         not changed, the file is damaged: {REPLACE_OR_RESTORE}"
     )]
     Unreadable(#[from] DecodeError),
     /// An older build wrote the data directory. Holds its format number. Nothing was changed.
@@ -136,8 +134,8 @@ pub enum IdentityError {
     Newer(u8),
     /// The directory holds data but no identity file.
     #[error(
-        "the file {NAME} is missing, but the data directory contains {0}; check --data, or else start the node on an \
-         empty directory with --join, or restore a backup if no other node has the data"
+        "the file {NAME} is missing, but the data directory contains {0}; correct --data if it is wrong, or else the \
+         directory is damaged: {REPLACE_OR_RESTORE}"
     )]
     Missing(String),
     /// Another node has seen a newer state of this disk.

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use super::wire::LENGTH_BYTES;
 use crate::ports::network::Stream;
 use crate::types::limits::PEER_STEP_BYTES;
+use crate::types::remedy;
 
 /// The reason why a connection ended.
 #[derive(Debug, thiserror::Error)]
@@ -17,20 +18,32 @@ pub(super) enum Ended {
     #[error("the peer closed the connection")]
     Closed,
     /// A read or write failed.
-    #[error("the connection broke: {0}")]
+    #[error("{}", describe_failure(.0))]
     Broken(#[from] io::Error),
     /// No data could be read or written for the given duration.
     #[error("the peer was silent for {0:?}")]
     Silent(Duration),
     /// The peer sent a frame that violates the protocol.
-    #[error("protocol error: {0}")]
+    #[error("protocol error: {}", remedy::or_default(.0, "check that all nodes run compatible releases"))]
     Breach(String),
     /// One of the two sides refused the connection.
-    #[error("refused: {0}")]
+    #[error("{0}")]
     Refused(String),
     /// Another connection replaced this one, or the peer's address changed.
-    #[error("replaced")]
+    #[error("a newer connection or address of the peer replaced this connection; no action is needed")]
     Replaced,
+}
+
+/// Describes a connection's I/O error. Only TLS reports invalid data.
+fn describe_failure(error: &io::Error) -> String {
+    if error.kind() == io::ErrorKind::InvalidData {
+        format!(
+            "TLS failed: {error}; give every node an unexpired --peer-cert that names its advertised host and is \
+             signed by the same --peer-ca"
+        )
+    } else {
+        format!("the connection failed: {error}")
+    }
 }
 
 /// Reads length-prefixed frames from a stream.

@@ -60,8 +60,8 @@ pub(super) async fn introduce(
     let hello = hello_of(answer)?;
     let judged = match expected {
         Some(expected) if hello.node != expected => Err(format!(
-            "the address belongs to node n{}, not n{expected}; \
-             check --advertise-peer, unless that node was just replaced",
+            "the address belongs to node n{}, not n{expected}; no action is needed if n{expected} was just replaced, \
+             and otherwise give each node its own --advertise-peer",
             hello.node
         )),
         Some(_) | None if hello.lane != lane => {
@@ -78,7 +78,9 @@ pub(super) async fn introduce(
             writer.flush().await?;
             Ok(Met { hello, reader, writer, ticket, frames_received: Arc::clone(&common.frames_received) })
         }
-        Err(reason) => Err(refuse(&mut writer, &refusal(&reason), reason).await),
+        Err(reason) => {
+            Err(refuse(&mut writer, &refusal(&reason), format!("this node refused the peer: {reason}")).await)
+        }
     }
 }
 
@@ -140,7 +142,8 @@ async fn meet(
         judged = check(&hello).and_then(|()| admit(common, &hello));
     }
     if let Err(reason) = judged {
-        let logged = format!("node {} at {}: {reason}", hello.node, reason_of(hello.address.as_bytes()));
+        let logged =
+            format!("this node refused {} at {}: {reason}", name_of(hello.node), reason_of(hello.address.as_bytes()));
         return Err(refuse(writer, &refusal(&reason), logged).await);
     }
 
@@ -151,16 +154,21 @@ async fn meet(
         // Not before: whoever looks for another node at this address turns away now, and must not have taken the place of a connection that is sound.
         Greeting::Accepted => match common.registry.enter(&hello, Side::Theirs) {
             Ok(ticket) => Ok((hello, ticket)),
-            Err(reason) => Err(Ended::Refused(format!("node {}: {reason}", hello.node))),
+            Err(reason) => Err(Ended::Refused(format!("this node refused {}: {reason}", name_of(hello.node)))),
         },
         Greeting::Refused => {
-            Err(Ended::Refused(format!("node {} refused the connection: {}", hello.node, reason_of(&body))))
+            Err(Ended::Refused(format!("{} refused the connection: {}", name_of(hello.node), reason_of(&body))))
         }
         Greeting::Hello(_) | Greeting::Again => Err(Ended::Breach(
             "the peer neither accepted nor refused the handshake; check that all nodes run compatible releases"
                 .to_owned(),
         )),
     }
+}
+
+/// Returns a node's name in messages. A node has the id 0 until it has joined.
+fn name_of(node: u64) -> String {
+    if node == 0 { "a joining node".to_owned() } else { format!("node n{node}") }
 }
 
 async fn read_greeting(reader: &mut FrameReader) -> Result<(Greeting, Vec<u8>), Ended> {
@@ -197,7 +205,7 @@ fn check_identity(common: &Common, hello: &Hello) -> Result<(), String> {
     if hello.lowest > highest || hello.highest < lowest {
         return Err(format!(
             "one node uses protocol {lowest} to {highest}, and the other {} to {}, so these builds cannot share a \
-             cluster. {MIGRATION}",
+             cluster; run the same build on all nodes. {MIGRATION}",
             hello.lowest, hello.highest
         ));
     }
@@ -207,7 +215,9 @@ fn check_identity(common: &Common, hello: &Hello) -> Result<(), String> {
         && here != there
     {
         return Err(
-            "the nodes belong to two different clusters; check their peer addresses and data directories".to_owned()
+            "the nodes belong to two different clusters; correct a wrong --data or peer address, or start the stray \
+             node on an empty data directory with --join"
+                .to_owned(),
         );
     }
     if hello.cluster.is_none() && hello.node != 0 {
@@ -215,18 +225,18 @@ fn check_identity(common: &Common, hello: &Hello) -> Result<(), String> {
     }
 
     if hello.address.len() > PEER_ADDRESS_BYTES_MAX || hello.about.len() > PEER_ABOUT_BYTES_MAX {
-        return Err("the peer's handshake is too long; check the length of its advertised address".to_owned());
+        return Err("a node's handshake is too long; give that node a shorter --advertise-peer".to_owned());
     }
     if hello.nonce == common.nonce {
         return Err(format!(
-            "the address leads to node {} itself; \
-             this is expected while it replaces a member at the same address, otherwise check --advertise-peer",
-            config.node
+            "{} has connected to itself; no action is needed if it replaces a member at the same address, and \
+             otherwise give each node its own --advertise-peer",
+            name_of(config.node)
         ));
     }
     if hello.node == config.node {
         return Err(format!(
-            "both nodes claim to be n{}; if one runs on a copied data directory, start it on an empty one",
+            "both nodes claim to be n{}, so one runs on a copied data directory; start that node on an empty one",
             config.node
         ));
     }

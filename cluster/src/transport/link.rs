@@ -13,6 +13,7 @@ use super::greet::{Met, introduce};
 use super::requests::Requests;
 use super::{Common, Lane, Standing, Unreached};
 use crate::types::limits::PEER_START_GRACE_MS;
+use crate::types::remedy;
 use crate::types::task;
 
 /// A connection that lasted this long counts as healthy, and resets the delay before redialing.
@@ -178,9 +179,8 @@ impl Dialer {
                     node = self.node,
                     lane = ?self.lane,
                     address,
-                    reason,
-                    "a peer is not connected, and this node keeps trying; \
-                     check that the peer is up and its --peer port is reachable"
+                    reason = remedy::or_default(&reason, "check that the peer is up and its --peer port is reachable"),
+                    "a peer is not connected, and this node keeps trying"
                 );
                 logged.clone_from(&reason);
             }

@@ -201,7 +201,7 @@ pub trait Service: Send + Sync + 'static {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreached {
     /// There is no connection, so the request was not sent. An immediate retry will not help.
-    #[error("unreachable: {0}")]
+    #[error("cannot connect: {0}")]
     Unreachable(String),
     /// One of the two nodes has too many requests in flight. The request was not started.
     #[error("too many requests to the peer are in progress; retry shortly")]

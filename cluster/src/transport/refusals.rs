@@ -21,11 +21,10 @@ impl RefusalLog {
             tracing::warn!(
                 %from,
                 %reason,
-                "refused a peer's connection; if the peer is one of your nodes, fix the cause that `reason` names; \
-                 further refusals are not reported for a minute"
+                "a connection to the peer port was refused (further refusals are not logged for a minute)"
             );
         } else {
-            tracing::debug!(%from, %reason, "refused a peer's connection");
+            tracing::debug!(%from, %reason, "a connection to the peer port was refused");
         }
     }
 }

@@ -126,7 +126,8 @@ impl Seen {
         if process.is_connected() {
             if process.disk != hello.disk {
                 return Err(format!(
-                    "node n{node} is already connected with a different data directory; stop one of the two processes"
+                    "node n{node} is already connected with a different data directory; stop the process that does \
+                     not run on that node's original directory"
                 ));
             }
             if process.boots == hello.boots {

@@ -10,6 +10,7 @@ use proffer_engine::model::settings::quotas::ShardTable;
 use proffer_engine::profile::apply::refunds::OrderError;
 
 use crate::types::limits::RETRY_AFTER_START_MS;
+use crate::types::remedy::REPLACE_OR_RESTORE;
 
 /// The known effect of a failed call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +46,8 @@ pub enum Error {
     KeysFull,
     /// The tenant's share of a table is full.
     #[error(
-        "this call would exceed the tenant's quota {}; see GET /api/v1/usage, and ask an operator to raise it",
+        "this call would exceed the tenant's quota {}; GET /api/v1/usage shows the quota, and an operator can raise \
+         it with PUT /api/v1/cluster/tenants/TENANT/quotas",
         .0.as_str()
     )]
     QuotaExceeded(ShardTable),
@@ -258,7 +260,7 @@ fn decode_error<D: Decoder>(from: &mut D, may_be_partial: bool) -> Result<Error,
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The configuration contradicts itself or what is stored.
-    #[error("configuration: {0}")]
+    #[error("{0}")]
     Config(String),
     /// The log or a snapshot cannot be read.
     #[error("cannot recover {what}: {reason}")]
@@ -271,8 +273,7 @@ pub enum StartError {
     /// A snapshot has valid checksums, but this release cannot decode it. The data is left as it is.
     #[error(
         "cannot recover {what}, perhaps because a newer release wrote it: {reason}; start the release that wrote this \
-         data directory; if the release has not changed, report this as a bug, and replace the node or restore a \
-         backup"
+         data directory; if the release has not changed, report this as a bug, and then, {REPLACE_OR_RESTORE}"
     )]
     Undecodable {
         /// The group whose snapshot cannot be decoded.
@@ -309,12 +310,15 @@ impl StartError {
 
 /// Returns the reason for refusing a node whose disk counts fewer starts than a peer has seen. The node recognizes this text.
 pub(crate) fn fewer_starts(node: u64) -> String {
-    format!("node n{node} was started more often than its disk records: this is an older copy of its disk")
+    format!(
+        "node n{node} was started more often than its disk records, so it runs on an older copy of its disk; start it \
+         on an empty data directory to join as a new node"
+    )
 }
 
 /// The explanation for a removed node, which follows the node's name. The node recognizes this text in a peer's refusal.
 pub(crate) const REMOVED: &str =
-    "was removed from the cluster: stop it, or start it on an empty disk to join as a new node";
+    "was removed from the cluster; stop it, or start it on an empty data directory to join as a new node";
 
 #[cfg(test)]
 mod tests {

@@ -49,10 +49,15 @@ pub struct Violation {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let advice = match self.invariant {
+            Invariant::Ledger => "check whether the offer's cap was exceeded",
+            Invariant::Escrow => "replace any node that `proffer cluster doctor` says differs",
+            Invariant::Revision => "restart the node",
+            Invariant::Log => "replace the node if this repeats",
+        };
         write!(
             f,
-            "the {} invariant is violated in {}: {}; \
-             see ProfferInvariantViolated in docs/operations/runbooks.md, and report this bug",
+            "the {} invariant is violated in {}: {}; {advice}, and report this bug",
             self.invariant.name(),
             self.group.in_words(),
             self.details
@@ -139,10 +144,10 @@ mod tests {
         assert_eq!(
             violations.findings(),
             [
-                "the escrow invariant is violated in shard 1: first; \
-                 see ProfferInvariantViolated in docs/operations/runbooks.md, and report this bug",
-                "the escrow invariant is violated in shard 2: third; \
-                 see ProfferInvariantViolated in docs/operations/runbooks.md, and report this bug"
+                "the escrow invariant is violated in shard 1: first; replace any node that `proffer cluster doctor` \
+                 says differs, and report this bug",
+                "the escrow invariant is violated in shard 2: third; replace any node that `proffer cluster doctor` \
+                 says differs, and report this bug"
             ]
         );
     }

@@ -14,6 +14,7 @@ pub mod limits;
 pub(crate) mod memory;
 pub mod metrics;
 pub mod per_tenant;
+pub(crate) mod remedy;
 pub(crate) mod shard_command;
 pub mod sharding;
 pub mod task;

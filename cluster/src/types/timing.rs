@@ -61,7 +61,8 @@ impl Timing {
     /// Returns the message that explains why a node with the profile `other` cannot join nodes with this profile.
     pub(crate) fn unlike(self, other: Timing) -> String {
         format!(
-            "the node uses timing profile {other}, but the cluster uses {self}; start all nodes with the same --timing"
+            "the joining node uses timing profile {other}, but the cluster uses {self}; start all nodes with the same \
+             --timing"
         )
     }
 }

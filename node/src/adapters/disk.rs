@@ -75,7 +75,12 @@ impl FileDisk {
     /// When another process or another `FileDisk` has locked the directory, or a file system call fails.
     pub fn open(path: impl Into<PathBuf>) -> anyhow::Result<FileDisk> {
         let path = path.into();
-        let failed = |error: io::Error| anyhow!("cannot use {} as a data directory: {error}", path.display());
+        let failed = |error: io::Error| {
+            anyhow!(
+                "cannot use {} as a data directory: {error}; give --data a directory that this user can write to",
+                path.display()
+            )
+        };
         create_dir_durably(&path).map_err(failed)?;
         warn_if_public(&path);
         let directory = File::open(&path).map_err(failed)?;

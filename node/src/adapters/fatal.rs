@@ -10,8 +10,8 @@ impl Fatal for AbortProcess {
     fn stop(&self, reason: &str) {
         tracing::error!(
             reason,
-            "aborting: this node cannot continue without risking acknowledged data; \
-             fix the cause that `reason` names, and restart the node"
+            "aborting: this node cannot continue without risking acknowledged data; follow the advice in `reason`, \
+             then start the node again"
         );
         std::process::abort();
     }

@@ -103,8 +103,8 @@ async fn accept(listener: TcpListener, certificates: Arc<ArcSwap<PeerTls>>, call
         let Some(slot) = slots.take(from.ip()) else {
             refusals.note(
                 from,
-                "too many TLS handshakes are in progress; \
-                 nodes retry, so act only if the caller is not a node of this cluster",
+                "too many TLS handshakes are in progress; nodes retry automatically, but allow only the cluster's \
+                 nodes to reach the peer port",
             );
             continue;
         };
@@ -116,7 +116,14 @@ async fn accept(listener: TcpListener, certificates: Arc<ArcSwap<PeerTls>>, call
             match timeout(PEER_HANDSHAKE_TIMEOUT, handshake(&acceptor, stream, from)).await {
                 // Nobody accepts any more if the node ends.
                 Ok(Ok(caller)) => drop(callers.send(Ok(caller)).await),
-                Ok(Err(error)) => refusals.note(from, error),
+                Ok(Err(error)) => refusals.note(
+                    from,
+                    format!(
+                        "the TLS handshake failed: {error}; if the caller is one of your nodes, give both nodes an \
+                         unexpired --peer-cert signed by the same --peer-ca, and otherwise block the caller from this \
+                         port"
+                    ),
+                ),
                 // Probes of the port do so, and nodes that start on a busy machine.
                 Err(_) => {
                     tracing::debug!(
@@ -135,10 +142,8 @@ async fn handshake(acceptor: &TlsAcceptor, stream: TcpStream, from: SocketAddr) 
     stream.set_nodelay(true)?;
     let stream = acceptor.accept(stream).await?;
     let presented = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    let presented = presented
-        .ok_or_else(|| io::Error::other("the caller sent no TLS certificate; start every node with --peer-cert"))?
-        .clone()
-        .into_owned();
+    let presented =
+        presented.ok_or_else(|| io::Error::other("the caller sent no TLS certificate"))?.clone().into_owned();
     Ok(Caller { stream: Box::new(stream), from: from.to_string(), proof: Some(proof(presented)) })
 }
 
@@ -159,7 +164,12 @@ pub fn host_of(address: &str) -> io::Result<ServerName<'static>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     let named = ServerName::try_from(host.to_owned());
     named.map_err(|_| {
-        io::Error::new(io::ErrorKind::InvalidInput, format!("{host:?} is not a valid host name or IP address"))
+        io::Error::new(
+            io::ErrorKind::InvalidInput,
+            format!(
+                "{host:?} is not a valid host name or IP address; correct it in --advertise-peer, --join or --nodes"
+            ),
+        )
     })
 }
 

@@ -200,8 +200,8 @@ impl Roster {
 
         match (replaced, alone) {
             (0, Some((group, old))) => Err(format!(
-                "the discarded replica {old} was the only voter of {group}, so it cannot be rebuilt; \
-                 see docs/operations/recovery.md"
+                "the discarded replica {old} was the only voter of {group}, so it cannot be rebuilt; restore a backup \
+                 into an empty directory with `proffer backup restore`"
             )),
             (_, _) => {
                 let replica = self.replica_on(Group::Meta, node);
@@ -284,7 +284,7 @@ impl Roster {
              start the node on an empty directory to join as a new node",
         )?;
         if level < self.level {
-            return Err(too_old(level, self.level));
+            return Err(too_old("this node", level, self.level));
         }
         if level > Level::FIRST {
             self.able.insert(node, level)
@@ -300,7 +300,11 @@ impl Roster {
     /// If a node does not support the level.
     pub(in crate::catalog) fn raise(&mut self, level: Level) -> Result<(), String> {
         if let Some(node) = self.nodes.keys().find(|node| self.able(**node) < level) {
-            return Err(format!("node n{node}: {}", too_old(self.able(*node), level)));
+            return Err(format!(
+                "cannot raise the feature level to {level}, because node n{node} supports only level {}; upgrade it, \
+                 or remove its --feature-level option",
+                self.able(*node)
+            ));
         }
         self.level = self.level.max(level);
         Ok(())
@@ -365,9 +369,11 @@ impl GroupRecord {
 }
 
 /// Returns the reason for refusing a node that supports only level `can` in a cluster at feature level `at`.
-pub(crate) fn too_old(can: Level, at: Level) -> String {
+/// `node` names the node for the reader, who may be on another one.
+pub(crate) fn too_old(node: &str, can: Level, at: Level) -> String {
     format!(
-        "the cluster is at feature level {at}, and this node supports only level {can}: upgrade it, or remove --feature-level"
+        "the cluster is at feature level {at}, but {node} supports only level {can}; upgrade it, or remove its \
+         --feature-level option"
     )
 }
 
@@ -385,7 +391,10 @@ fn check(info: &NodeInfo, is_alone: bool) -> Result<(), String> {
         let port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port.parse::<u16>());
         let is_address = address.chars().all(|char| char.is_ascii_graphic()) && matches!(port, Some(Ok(1..)));
         if !is_address {
-            return Err(format!("the node's {what} address must have the form host:port, but is {address:?}"));
+            return Err(format!(
+                "the node's {what} address must have the form host:port, but is {address:?}; correct --advertise or \
+                 --advertise-peer"
+            ));
         }
     }
     if info.zone.len() > ZONE_BYTES_MAX || info.zone.chars().any(char::is_control) {

@@ -116,7 +116,7 @@ impl Roster {
         if by.len() > RECOVERED_BY_BYTES_MAX {
             return Err(format!(
                 "the name of the caller who requests a recovery must be at most {RECOVERED_BY_BYTES_MAX} bytes long; \
-                 use an API key with a shorter name"
+                 send the request with an API key instead of a token"
             ));
         }
         let held = self.replica(*survivor).filter(|of| of.group == *group);

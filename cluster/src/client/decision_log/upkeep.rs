@@ -193,8 +193,8 @@ impl LeaderClient {
             if let Ok(Err(error)) = log.run_blocking(DecisionLog::scrub).await {
                 tracing::error!(
                     %error,
-                    "could not rewrite the decision log, so erased data may stay on the disk; \
-                     check the disk for free space and errors"
+                    "could not rewrite the decision log, so erased data may stay on the disk until a later attempt \
+                     succeeds"
                 );
             }
         }

@@ -136,7 +136,7 @@ impl MetaLeader {
             Proposed::NotApplied(reason) => {
                 tracing::warn!(
                     %reason,
-                    "could not commit a write to the catalog; fix the given reason, then retry the write"
+                    "could not commit a write to the catalog, so the write had no effect and can be retried"
                 );
                 self.back_off();
                 let retry_after_ms = RETRY_AFTER_START_MS;

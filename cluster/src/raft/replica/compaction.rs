@@ -110,7 +110,10 @@ impl Replica {
                 true
             };
             if let Ok(false) = tokio::time::timeout(patience, built).await {
-                return Err("the replica stopped before its snapshot was saved".to_owned());
+                return Err(
+                    "the replica stopped before its snapshot was saved; no action is needed unless this repeats"
+                        .to_owned(),
+                );
             }
         }
 

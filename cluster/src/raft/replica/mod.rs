@@ -40,6 +40,7 @@ use crate::storage::snapshots::{SnapshotError, Snapshots};
 use crate::types::config::Durability;
 use crate::types::fault_injection::{InjectedFault, is};
 use crate::types::limits::{APPEND_ENTRIES_MAX, SNAPSHOT_INSTALL_MS};
+use crate::types::remedy::REPLACE_OR_RESTORE;
 use crate::types::task;
 use crate::types::timing::Timing;
 
@@ -153,14 +154,16 @@ impl Replica {
 
         if last.map_or(0, |last| last.index + 1) < first {
             return Err(io::Error::other(match last {
-                None => format!(
-                    "the log begins at entry {first}, and no valid snapshot covers the earlier entries; \
-                     see the steps for damaged files in docs/operations/storage.md"
-                ),
+                None => {
+                    format!(
+                        "the log begins at entry {first}, and no valid snapshot covers the earlier entries; \
+                         {REPLACE_OR_RESTORE}"
+                    )
+                }
                 Some(last) => {
                     format!(
                         "the log begins at entry {first}, but the newest valid snapshot ends at entry {}; \
-                         see the steps for damaged files in docs/operations/storage.md",
+                         {REPLACE_OR_RESTORE}",
                         last.index
                     )
                 }
@@ -176,7 +179,7 @@ impl Replica {
                 (Durability::Fsync, false) if is_own => {
                     return Err(io::Error::other(format!(
                         "a part of the write-ahead log is missing: the snapshot ends at entry {}, but the log ends \
-                         before entry {next}; restore a backup",
+                         before entry {next}; {REPLACE_OR_RESTORE}",
                         last.index
                     )));
                 }
@@ -272,7 +275,9 @@ impl Replica {
             () = self.follow(&raft) => {}
             _ = futures_util::future::join(campaign, self.keep_time(&raft)) => {}
         }
-        machine.abandon("replication has stopped for this replica");
+        let metrics = raft.metrics();
+        let cause = metrics.borrow_watched().running_state.as_ref().err().map(|error| format!(": {error}"));
+        machine.abandon(&format!("replication has stopped for this replica{}", cause.unwrap_or_default()));
     }
 
     async fn build(&self, machine: AnyStateMachine, snapshot: Option<SnapshotMeta>) -> Result<Running, String> {
@@ -285,9 +290,9 @@ impl Replica {
         let purged = store.purged();
         let found = snapshot.as_ref().and_then(|snapshot| snapshot.last_log_id);
         if purged > found {
-            return Err("entries are missing between the newest valid snapshot and the write-ahead log; \
-                        see the steps for damaged files in docs/operations/storage.md"
-                .to_owned());
+            return Err(format!(
+                "entries are missing between the newest valid snapshot and the write-ahead log; {REPLACE_OR_RESTORE}"
+            ));
         }
         store.agree_with(found).await.map_err(|error| error.to_string())?;
 

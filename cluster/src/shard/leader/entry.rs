@@ -264,7 +264,7 @@ impl ShardLeader {
                 tracing::warn!(
                     shard = self.context.shard.0,
                     %reason,
-                    "could not commit a write to a shard; fix the given reason, then retry the write"
+                    "could not commit a write to a shard, so the write had no effect and can be retried"
                 );
                 self.fail_all(entry, &reason);
             }

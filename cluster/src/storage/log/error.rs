@@ -5,6 +5,7 @@ use std::fmt;
 use super::{GroupId, recover};
 use crate::ports::disk::DiskError;
 use crate::ports::offload::Lost;
+use crate::types::remedy::REPLACE_OR_RESTORE;
 
 /// Synced bytes of the log that were damaged afterward.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,11 +22,7 @@ pub struct Corruption {
 
 impl fmt::Display for Corruption {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{} at offset {}: {} (", recover::segment_name(self.segment), self.offset, self.what)?;
-        match self.group {
-            Some(group) => write!(formatter, "group {group})"),
-            None => formatter.write_str("any group may be affected)"),
-        }
+        write!(formatter, "{} at offset {}: {}", recover::segment_name(self.segment), self.offset, self.what)
     }
 }
 
@@ -36,13 +33,12 @@ pub enum OpenError {
     #[error("cannot open the write-ahead log: {0}")]
     Disk(#[from] DiskError),
     /// Synced data is corrupt. Nothing was changed on the disk.
-    #[error("the write-ahead log is corrupt, and has lost acknowledged entries: {}; \
-             restore a backup if no other node has the data", list(.0))]
+    #[error("the write-ahead log is corrupt, and has lost acknowledged entries: {}; {REPLACE_OR_RESTORE}", list(.0))]
     Corrupt(Vec<Corruption>),
     /// A segment has a format version from a later release.
     #[error(
         "segment {segment} of the write-ahead log has the unknown format version {version}; start the newer release \
-         that wrote it; if the release has not changed, see the steps for damaged files in docs/operations/storage.md"
+         that wrote it; if the release has not changed, the file is damaged: {REPLACE_OR_RESTORE}"
     )]
     Version {
         /// The segment's number.
@@ -53,7 +49,7 @@ pub enum OpenError {
     /// A segment has a record kind from a later release.
     #[error(
         "segment {segment} of the write-ahead log has a record of the unknown kind {kind}; start the newer release \
-         that wrote it; if the release has not changed, see the steps for damaged files in docs/operations/storage.md"
+         that wrote it; if the release has not changed, the file is damaged: {REPLACE_OR_RESTORE}"
     )]
     Kind {
         /// The segment's number.
@@ -63,8 +59,7 @@ pub enum OpenError {
     },
     /// The disk's write-ahead log is missing or was replaced. Nothing was changed on the disk.
     #[error(
-        "the write-ahead log is missing: expected the files of log {expected:016x}, {}; \
-         start the node on an empty directory with --join, or restore a backup if no other node has the data",
+        "the write-ahead log is missing: expected the files of log {expected:016x}, {}; {REPLACE_OR_RESTORE}",
         .found.map_or("but found none".to_owned(), |found| format!("but found those of log {found:016x}"))
     )]
     Missing {
@@ -79,7 +74,7 @@ pub enum OpenError {
 }
 
 fn list(corruptions: &[Corruption]) -> String {
-    corruptions.iter().map(Corruption::to_string).collect::<Vec<_>>().join("; ")
+    corruptions.iter().map(Corruption::to_string).collect::<Vec<_>>().join(", and ")
 }
 
 /// The reason why a log operation failed.
@@ -92,10 +87,7 @@ pub enum LogError {
     )]
     Full,
     /// The index does not continue the group's entries.
-    #[error(
-        "the log of group {group} expected index {expected}, but got {got}; \
-         the log is damaged, or this is a bug to report"
-    )]
+    #[error("the write-ahead log expected entry {expected} of replica {group}, but got {got}; report this as a bug")]
     OutOfOrder {
         /// The group that was written to.
         group: GroupId,
@@ -116,16 +108,16 @@ pub enum LogError {
     #[error("the write-ahead log already has the maximum of {0} replicas; report this as a bug")]
     TooManyGroups(usize),
     /// The group's entries are corrupt. It accepts no writes until it is destroyed.
-    #[error("the log of group {0} is corrupt; see the steps for damaged files in docs/operations/storage.md")]
+    #[error("the write-ahead log of replica {0} is corrupt; {REPLACE_OR_RESTORE}")]
     Locked(GroupId),
     /// The log was closed before the request.
-    #[error("the write-ahead log is closed, because the node is shutting down; retry on another node")]
+    #[error("the write-ahead log is closed, because the node is shutting down; no action is needed")]
     Closed,
     /// The log failed and ends the node. Whether the entry is durable is unknown.
-    #[error("the write-ahead log has failed: {0}; check the disk for errors, then restart the node")]
+    #[error("the write-ahead log has failed, and the node must be restarted: {0}")]
     Failed(String),
     /// The requested entry was purged, truncated or never written.
-    #[error("the log of group {group} has no entry {index}; report this as a bug if it repeats")]
+    #[error("the write-ahead log of replica {group} has no entry {index}; report this as a bug if it repeats")]
     NoEntry {
         /// The group that was read.
         group: GroupId,
@@ -133,10 +125,10 @@ pub enum LogError {
         index: u64,
     },
     /// A stored entry is corrupt.
-    #[error("the write-ahead log is corrupt: {0}; see the steps for damaged files in docs/operations/storage.md")]
+    #[error("the write-ahead log is corrupt: {0}; {REPLACE_OR_RESTORE}")]
     Corrupt(Corruption),
     /// A read failed.
-    #[error("cannot read the write-ahead log: {0}; check the disk for errors")]
+    #[error("cannot read the write-ahead log: {0}")]
     Read(DiskError),
     /// The reading thread ended without a result.
     #[error("cannot read the write-ahead log: {0}")]

@@ -491,7 +491,9 @@ impl Log {
         Ok(async move {
             let lost = |_| {
                 let failed = lock(&shared).failed.clone();
-                Err(LogError::Failed(failed.unwrap_or_else(|| "the log's writer stopped unexpectedly".to_owned())))
+                Err(LogError::Failed(
+                    failed.unwrap_or_else(|| "the log's writer stopped unexpectedly; report this as a bug".to_owned()),
+                ))
             };
             outcome.await.unwrap_or_else(lost)
         })

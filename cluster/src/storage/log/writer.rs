@@ -513,7 +513,7 @@ impl Writer {
         let lost = DiskError::Io {
             operation: "reach",
             name: "the disk".to_owned(),
-            reason: "the disk thread has stopped".to_owned(),
+            reason: "the disk thread has stopped; report this as a bug".to_owned(),
         };
         let count = calls.len();
         let outcome = Arc::new(Mutex::new((0, None)));
@@ -565,7 +565,11 @@ fn sync(name: &str) -> DiskCall {
 /// Turns a sync's "disk full" error into a fatal one, because the unsynced data may be lost.
 fn unsyncable(error: DiskError) -> DiskError {
     match error {
-        DiskError::Full { name } => DiskError::Io { operation: "sync", name, reason: "the disk is full".to_owned() },
+        DiskError::Full { name } => DiskError::Io {
+            operation: "sync",
+            name,
+            reason: "the disk is full; enlarge the volume, or free space outside the data directory".to_owned(),
+        },
         DiskError::NotFound { .. } | DiskError::Exists { .. } | DiskError::Name { .. } | DiskError::Io { .. } => error,
     }
 }

@@ -26,6 +26,7 @@ use crate::ports::disk::{Disk, DiskError};
 use crate::ports::fatal::Fatal;
 use crate::storage::log::GroupId;
 use crate::types::limits::{SNAPSHOT_META_BYTES_MAX, SNAPSHOT_SYNC_BYTES, SNAPSHOTS_KEPT};
+use crate::types::remedy::REPLACE_OR_RESTORE;
 
 /// The description of a snapshot file's contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,7 +78,7 @@ pub struct Loaded {
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// The disk failed or is full. Existing snapshots are unaffected.
-    #[error("snapshot: {0}")]
+    #[error("{0}")]
     Disk(#[from] DiskError),
     /// A part of the snapshot exceeds its size limit.
     #[error("cannot save a snapshot: {what} has {bytes} bytes, but the maximum is {bytes_max}; report this as a bug")]
@@ -90,7 +91,7 @@ pub enum SnapshotError {
         bytes_max: usize,
     },
     /// A snapshot file is corrupt.
-    #[error("snapshot {name} is corrupt: {what}; see the steps for damaged files in docs/operations/storage.md")]
+    #[error("snapshot {name} is corrupt: {what}; {REPLACE_OR_RESTORE}")]
     Corrupt {
         /// The file's name.
         name: String,
@@ -174,7 +175,7 @@ impl Snapshots {
         let (header, chunks, bytes) = format::open(&self.disk, &name)?;
         if (header.group, header.last_index) != (group.0, last_index) {
             let what = format!(
-                "the header names group {} and entry {}, which do not match the file name",
+                "the header names replica {} and entry {}, which do not match the file name",
                 header.group, header.last_index
             );
             return Err(SnapshotError::Corrupt { name, what });
@@ -249,8 +250,7 @@ impl Snapshots {
 
     fn synced(&self, sync: Result<(), DiskError>) -> Result<(), SnapshotError> {
         sync.map_err(|error| {
-            self.fatal
-                .stop(&format!("cannot sync a snapshot: {error}; check the disk for errors, then restart the node"));
+            self.fatal.stop(&format!("cannot sync a snapshot: {error}"));
             SnapshotError::Disk(error)
         })
     }

@@ -64,7 +64,7 @@ async fn the_gatekeeper_has_the_last_word_and_both_sides_hear_it() {
     assert!(refused.to_string().contains("the peer refused the connection: its replicas were wiped"), "{refused}");
     first.peers.set_route(2, "n2");
     let refused = first.ask(2, Class::Raft, "", 100).await.unwrap_err();
-    assert!(refused.to_string().contains("refused: its replicas were wiped"), "{refused}");
+    assert!(refused.to_string().contains("this node refused the peer: its replicas were wiped"), "{refused}");
 }
 
 /// A node that has made progress by the time of each hello. It refuses peers whose progress is below `known`.
@@ -160,7 +160,7 @@ async fn another_protocol_is_refused_in_words() {
     stream.read_to_end(&mut answer).await.unwrap();
     let reason = &format!(
         "one node uses protocol {FORMAT} to {FORMAT}, and the other 1 to 2, \
-         so these builds cannot share a cluster. {MIGRATION}"
+         so these builds cannot share a cluster; run the same build on all nodes. {MIGRATION}"
     );
     assert_eq!(answer, [&MAGIC[..], &refusal(reason)].concat());
     assert!(answer.len() > MAGIC.len() + LENGTH_BYTES);

@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::*;
 use crate::ports::memory_disk::MemoryDisk;
 use crate::ports::testing::{InlineOffload, RecordedFatal, SeededEntropy};
+use crate::types::remedy::REPLACE_OR_RESTORE;
 
 const A: GroupId = GroupId(1);
 const B: GroupId = GroupId(2);
@@ -218,7 +219,7 @@ async fn rot_below_the_mark_names_segment_offset_and_group_and_refuses_to_open()
     assert_eq!(error, OpenError::Corrupt(vec![Corruption { segment: 1, offset, group: Some(B), what }]));
     let message = error.to_string();
     assert!(message.contains(&format!("wal-00000000000000000001.log at offset {offset}")), "{message}");
-    assert!(message.ends_with("(group 2); restore a backup if no other node has the data"), "{message}");
+    assert!(message.ends_with(&format!("entry 1 has a wrong checksum; {REPLACE_OR_RESTORE}")), "{message}");
     assert_eq!(host.bytes(&host.last()), before, "the evidence is left alone");
 }
 
