@@ -131,10 +131,8 @@ impl<'t, 's> Parser<'t, 's> {
     /// Parses the rest of a function call, after its opening parenthesis.
     fn call(&mut self, name: &str, position: Position) -> Parsed {
         let Some(function) = Function::parse(name) else {
-            return Err(SourceError::at(
-                position,
-                format!("unknown function {name}; docs/reference/expressions.md lists the functions"),
-            ));
+            let names: Vec<_> = Function::ALL.iter().map(|function| function.as_str()).collect();
+            return Err(SourceError::at(position, format!("unknown function {name}; use one of {}", names.join(", "))));
         };
         self.nested(position, |parser| {
             let arguments = parser.separated(Token::ParenClose, "',' or ')'")?;

@@ -10,6 +10,7 @@ use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::{formula, text};
 use crate::catalog::validate::offer::custom_fields;
 use crate::catalog::value_kind::Kind;
+use crate::catalog::write::delete::id_of;
 use crate::collections::SortDyn;
 use crate::keys::{CategoryKey, SubCategoryKey};
 use crate::model::Entity;
@@ -88,12 +89,16 @@ impl Authored for SubCategory {
 
         if let Some(before) = context.before
             && before.body.category_id != self.category_id
-            && tenant.index.users(EntityRef::new(EntityKind::SubCategory, before.key)).next().is_some()
+            && let Some(user) = tenant.index.users(EntityRef::new(EntityKind::SubCategory, before.key)).next()
         {
             findings.conflicts.add_at(
                 "categoryId",
-                "the sub-category cannot move to another category while it is in use; \
-                 remove the references to it first, or create a new sub-category",
+                format!(
+                    "the sub-category cannot move to another category while the {} {} uses it; remove that reference \
+                     first, or create a new sub-category",
+                    user.kind.noun(),
+                    id_of(tenant, user)
+                ),
             );
         }
     }

@@ -73,11 +73,8 @@ impl Authored for BehavioralMetric {
     }
 
     fn check_deletion(row: &Entity<MetricKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
-        if is_read(deletion.tenant, &row.body) {
-            findings.conflicts.add(
-                "the metric is used by a rule, policy, guardrail, model, formula or published flow; \
-                 remove it there first",
-            );
+        if let Some(reader) = reader(deletion.tenant, &row.body) {
+            findings.conflicts.add(format!("the metric is used by {reader}; remove it there first"));
         }
     }
 }
@@ -132,17 +129,28 @@ fn check_condition(condition: &FilterCondition, faults: &mut Faults) {
     }
 }
 
-/// Returns true if anything that is stored, or a flow in force, reads the metric. O(policies + flows).
-fn is_read(tenant: &TenantCatalog, metric: &BehavioralMetric) -> bool {
+/// Describes a stored entity or a flow in force that reads the metric, if any does. O(policies + flows).
+fn reader(tenant: &TenantCatalog, metric: &BehavioralMetric) -> Option<String> {
     let exact = format!("metric.{}", metric.name);
     let group = format!("{exact}.");
     let reads = |name: &str| name == exact || name.starts_with(&group);
-    let policies = tenant.policy_configs.values().any(|config| match config.as_ref() {
-        PolicyConfig::MetricCondition(config) => config.metric == metric.name,
-        _ => false,
-    });
-    let versions = tenant.flows.iter().filter_map(|row| tenant.current_version(row.key));
-    policies
-        || tenant.index.is_any_read(reads)
-        || versions.flat_map(|version| flow::names_read(&version.config)).any(|name| reads(&name))
+
+    for row in tenant.policies.iter() {
+        if let Some(PolicyConfig::MetricCondition(config)) = tenant.policy_configs.get(&row.key).map(|config| &**config)
+            && config.metric == metric.name
+        {
+            return Some(format!("the contact policy {}", row.id));
+        }
+    }
+    for row in tenant.flows.iter() {
+        if let Some(version) = tenant.current_version(row.key)
+            && flow::names_read(&version.config).iter().any(|name| reads(name))
+        {
+            return Some(format!("the published decision flow {:?}", row.body.key));
+        }
+    }
+
+    let others = "a rule, guardrail, model, computed field, creative or the setting trainingData (to find which, \
+                  search the output of `proffer catalog export` for the metric's name)";
+    tenant.index.is_any_read(reads).then(|| others.to_owned())
 }

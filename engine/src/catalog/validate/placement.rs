@@ -11,6 +11,7 @@ use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
 use crate::catalog::validate::offer::fallback::Supply;
 use crate::catalog::validate::{settings, site};
+use crate::catalog::write::delete::id_of;
 use crate::fields::fault::MAX_FAULTS;
 use crate::keys::PlacementKey;
 use crate::limits;
@@ -81,11 +82,17 @@ impl Placement {
     fn check_users(&self, key: PlacementKey, before: &Placement, context: &Context<'_, Self>, findings: &mut Findings) {
         let tenant = context.tenant;
         let this = EntityRef::new(EntityKind::Placement, key);
-        if before.channel_id != self.channel_id && tenant.index.users(this).next().is_some() {
+        if before.channel_id != self.channel_id
+            && let Some(user) = tenant.index.users(this).next()
+        {
             findings.conflicts.add_at(
                 "channelId",
-                "the placement cannot move to another channel while it is in use; \
-                 remove the references to it first, or create a new placement",
+                format!(
+                    "the placement cannot move to another channel while the {} {} uses it; remove that reference \
+                     first, or create a new placement",
+                    user.kind.noun(),
+                    id_of(tenant, user)
+                ),
             );
         }
 

@@ -202,8 +202,9 @@ fn create<T: Authored>(
         None => {
             text::check_id(id)?;
             if table.is_id_used(id) {
+                let state = if table.key_of(id).is_some() { "is in use" } else { "belonged to a deleted entity" };
                 return Err(Refusal::conflict(format!(
-                    "the id {id:?} is in use, or belonged to a deleted entity; \
+                    "the id {id:?} {state}; \
                      choose a different id, or send the request without one to get a new id"
                 )));
             }

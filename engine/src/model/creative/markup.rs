@@ -175,6 +175,8 @@ impl Inspection {
     fn forbid(&mut self, text: &str, place: &'static str) {
         if text.contains(SLOT) {
             self.unprotected.get_or_insert(place);
+            // The warning about active HTML has its own remedy.
+            let place = place.split_once("; ").map_or(place, |(place, _)| place);
             self.note_active(format_args!("a placeholder in {place}"));
         }
     }

@@ -70,9 +70,9 @@ impl Authored for DecisionFlow {
             && let Some(model) = algorithm::missing(tenant, &version.config)
         {
             let message = format!(
-                "the flow scores with the algorithm model {:?}, which was deleted or predicts something else now; \
-                 first create a model of the original type with that key",
-                shown(&model)
+                "the flow scores with the algorithm model {:?}, which {}",
+                shown(&model),
+                model_defect(tenant, &model)
             );
             findings.conflicts.add_at("status", message);
         }
@@ -116,11 +116,13 @@ impl Authored for DecisionFlow {
     fn check_deletion(row: &Entity<FlowKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
         let settings = deletion.tenant.settings();
         let is_routed = settings.routes.iter().any(|route| route.decision_flow_key == row.body.key);
-        if is_routed || settings.default_flow_key.as_ref() == Some(&row.body.key) {
-            findings
-                .conflicts
-                .add("the flow is used by defaultFlowKey or routes in the settings; remove it there first");
-        }
+        let setting = match (settings.default_flow_key.as_ref() == Some(&row.body.key), is_routed) {
+            (true, true) => "defaultFlowKey and routes",
+            (true, false) => "defaultFlowKey",
+            (false, true) => "routes",
+            (false, false) => return,
+        };
+        findings.conflicts.add(format!("the flow is used by {setting} in the settings; remove it there first"));
     }
 }
 
@@ -128,6 +130,14 @@ impl Authored for DecisionFlow {
 pub(crate) fn check_named(tenant: &TenantCatalog, member: &str, key: Option<&str>, faults: &mut Faults) {
     if let Some(key) = key.filter(|key| tenant.flow_by_key(key).is_none()) {
         faults.add_at(member, format!("no decision flow has the key {:?}", shown(key)));
+    }
+}
+
+/// Returns the reason why an archived flow cannot use the model with this key, and the remedy.
+fn model_defect(tenant: &TenantCatalog, key: &str) -> &'static str {
+    match tenant.model_by_key(key) {
+        Some(_) => "predicts something else now; first replace it with a model of the original type and objective",
+        None => "was deleted; first create a model of the original type with that key",
     }
 }
 
@@ -139,9 +149,9 @@ fn check_called(tenant: &TenantCatalog, key: &str, faults: &mut Faults) {
     let version = archived.and_then(|row| tenant.current_version(row.key));
     if let Some(model) = version.and_then(|version| algorithm::missing(tenant, &version.config)) {
         let message = format!(
-            "refers to an archived flow whose algorithm model {:?} was deleted or predicts something else now; \
-             remove the call, or create a model of the original type with that key",
-            shown(&model)
+            "refers to an archived flow whose algorithm model {:?} {}, or remove the call",
+            shown(&model),
+            model_defect(tenant, &model)
         );
         faults.add_at("flowKey", message);
     }

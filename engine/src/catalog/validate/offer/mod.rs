@@ -391,7 +391,9 @@ fn check_budget(budget: &Budget, tenant: &TenantCatalog, faults: &mut Faults) {
     faults.within("budget", |faults| {
         text::check_limit("maxImpressions", budget.max_impressions, limits::CAP_LIMIT_MAX, faults);
         let cost = budget.cost_per_action.map(|cost| cost.0.0);
-        if cost == Some(0) || (budget.max_daily_budget.is_some() && cost.is_none()) {
+        if cost == Some(0) && budget.max_daily_budget.is_none() {
+            faults.add_at("costPerAction", "must be greater than 0, or be omitted");
+        } else if budget.max_daily_budget.is_some() && matches!(cost, None | Some(0)) {
             faults.add_at("costPerAction", "must be greater than 0 for a daily budget");
         } else if cost == Some(1) {
             // Shards tell money from counts by an amount above 1.
