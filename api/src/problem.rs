@@ -55,8 +55,8 @@ pub enum Problem {
     OverBudget(String),
     /// The idempotency key was already used with a different request body.
     KeyReused,
-    /// The `recommendationId` has expired; nothing was recorded.
-    Expired,
+    /// The `recommendationId` has expired; nothing was recorded. Holds the cause and the remedy.
+    Expired(&'static str),
     /// The entity's revision differs from the one in `If-Match`.
     RevisionMismatch(String),
     /// The body exceeds the route's size limit.
@@ -66,7 +66,9 @@ pub enum Problem {
     },
     /// The route does not accept the body's content type.
     UnsupportedMediaType {
-        /// The accepted media types.
+        /// The header that names the unsupported format.
+        header: &'static str,
+        /// The accepted values of the header.
         accepted: &'static str,
     },
     /// The node is overloaded, or the caller exceeded a limit.
@@ -174,7 +176,7 @@ impl Problem {
             Problem::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
             Problem::Conflict { .. } | Problem::KeyReused | Problem::QuotaExceeded(_) => StatusCode::CONFLICT,
             Problem::OverBudget(_) => StatusCode::UNPROCESSABLE_ENTITY,
-            Problem::Expired => StatusCode::GONE,
+            Problem::Expired(_) => StatusCode::GONE,
             Problem::RevisionMismatch(_) => StatusCode::PRECONDITION_FAILED,
             Problem::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             Problem::UnsupportedMediaType { .. } => StatusCode::UNSUPPORTED_MEDIA_TYPE,
@@ -199,7 +201,7 @@ impl Problem {
             Problem::QuotaExceeded(_) => ("quota-exceeded", "Quota exceeded"),
             Problem::OverBudget(_) => ("work-budget-exceeded", "Work budget exceeded"),
             Problem::KeyReused => ("idempotency-key-reused", "Idempotency key reused"),
-            Problem::Expired => ("expired", "Recommendation expired"),
+            Problem::Expired(_) => ("expired", "Recommendation expired"),
             Problem::RevisionMismatch(_) => ("revision-mismatch", "Revision mismatch"),
             Problem::TooLarge { .. } => ("too-large", "Request body too large"),
             Problem::UnsupportedMediaType { .. } => ("unsupported-media-type", "Unsupported media type"),
@@ -251,18 +253,20 @@ impl Problem {
                 "the idempotency key was already used for a different request; use a new key for each new request"
                     .to_owned()
             }
-            Problem::Expired => "nothing was recorded, because the recommendationId is past its outcome window or is \
-                newer than the backup that the cluster was restored from; do not retry"
-                .to_owned(),
+            Problem::Expired(reason) => format!("nothing was recorded, because {reason}"),
             Problem::TooLarge { limit } => {
                 format!("the request body exceeds this route's limit of {limit} bytes; send less data per request")
             }
-            Problem::UnsupportedMediaType { accepted } => {
-                format!("the body's format is not supported; the content type must be {accepted}")
+            Problem::UnsupportedMediaType { header, accepted } => {
+                format!("the body's format is not supported; the header {header} must be {accepted}")
             }
             Problem::Busy { message, .. } | Problem::Unavailable { message, .. } => message.clone(),
             Problem::Partial { cause, applied, asked, .. } => {
-                format!("{applied} of {asked} applied: {}; repeating the request also retries the rest", cause.detail())
+                let rest = match cause.retryable() {
+                    true => "a retry of the whole request applies the rest",
+                    false => "once that is resolved, send the request again to apply the rest",
+                };
+                format!("{applied} of {asked} applied: {} ({rest})", cause.detail())
             }
             Problem::Timeout => "the request timed out, and may or may not have taken effect; retry it, with the same \
                 idempotency key if it had one"
@@ -275,6 +279,21 @@ impl Problem {
             Problem::Internal => "the request failed because of a bug in Proffer; report it with the response's \
                 X-Request-Id header and the node's log"
                 .to_owned(),
+        }
+    }
+
+    /// Returns the cause and the remedy of a server error for the log, unless the cause is unavailability.
+    fn failure_advice(&self) -> Option<&'static str> {
+        match self {
+            Problem::Partial { cause, .. } => cause.failure_advice(),
+            Problem::Timeout => {
+                Some("it timed out, and the caller can retry; if this repeats, run `proffer cluster doctor`")
+            }
+            Problem::AnswerTooLarge => {
+                Some("its response was too large to forward between nodes; have the caller request less data")
+            }
+            Problem::Internal => Some("this is a bug in Proffer; report it with the node's log"),
+            _ => None,
         }
     }
 
@@ -375,10 +394,17 @@ pub struct Document {
     pub applied: Option<usize>,
 }
 
+/// A response extension for the log line of a server error: its cause and its remedy.
+#[derive(Clone)]
+pub(crate) struct FailureAdvice(pub(crate) &'static str);
+
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let body = serde_json::to_vec(&self.document()).expect("a document of strings and numbers can be written");
         let mut response = (self.status(), Body::from(body)).into_response();
+        if let Some(advice) = self.failure_advice() {
+            response.extensions_mut().insert(FailureAdvice(advice));
+        }
 
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
@@ -393,6 +419,24 @@ impl IntoResponse for Problem {
             );
         }
         response
+    }
+}
+
+/// Returns the cause in a message, without the remedy that follows its semicolon.
+pub(crate) fn without_remedy(message: &str) -> &str {
+    message.split_once("; ").map_or(message, |(cause, _)| cause)
+}
+
+/// Describes an error for the log. Replaces the advice to retry, because an operator cannot repeat a visitor's call.
+pub(crate) fn for_operator(error: &Error) -> String {
+    let message = error.to_string();
+    let cause = without_remedy(&message);
+    match error {
+        Error::Moved { .. } => "the profile was merged into another one; have the site use the new id".to_owned(),
+        Error::KeysFull => format!("{cause}; this ends by itself when older keys expire"),
+        Error::QuotaExceeded(_) => message,
+        _ if error.retryable() => format!("{cause}; if this repeats, run `proffer cluster doctor`"),
+        _ => message,
     }
 }
 
@@ -437,7 +481,7 @@ impl From<Error> for Problem {
             }
             Error::Moved { .. } | Error::Unmergeable(_) => Problem::Conflict { message, faults: Vec::new() },
             Error::Poisonous => {
-                tracing::error!(%message, "a write was rejected because applying it caused a panic; report this bug");
+                tracing::error!("a write was rejected because applying it caused a panic; report this bug");
                 Problem::Internal
             }
         }

@@ -128,12 +128,25 @@ impl Degraded {
     pub(crate) fn advice(self) -> &'static str {
         match self {
             Degraded::AddressShare => {
-                "one caller used up its share of a global cap; see the site's capPercentPerAddress"
+                "one caller used up its share of a global cap, so that offer is left out; no action is needed, \
+                 unless many real visitors share the address: then raise the site's capPercentPerAddress"
             }
-            Degraded::SiteShare => "visitors used up their share of a global cap; see the site's capPercentAnonymous",
-            Degraded::Rate => "a rate limit was exceeded; if the traffic is real, raise the site's limits",
-            Degraded::Room => "a quota or the node's memory is almost full; raise the quota, or add memory",
-            Degraded::Failure => "the cluster could not decide; check /readyz?verbose",
+            Degraded::SiteShare => {
+                "visitors used up their share of a global cap; to give them more, raise the site's capPercentAnonymous"
+            }
+            Degraded::Rate => {
+                "a rate limit was exceeded, so the page gets fallback offers; a bot needs no action; for real \
+                 traffic, raise the site's callsPerSecondPerAddress if one address is affected, or else \
+                 callsPerSecond in the site and in the tenant's quotas"
+            }
+            Degraded::Room => {
+                "a quota or the node's memory is almost full; if GET /api/v1/usage shows a quota that is at least \
+                 75 % used, raise that quota, and otherwise add memory"
+            }
+            Degraded::Failure => {
+                "the cluster could not decide, so the page gets fallback offers; if this repeats, follow the site's \
+                 warning \"a decision failed\", or run `proffer cluster doctor` if there is none"
+            }
             Degraded::Bot => "the caller is a bot; no action is needed",
         }
     }

@@ -107,10 +107,12 @@ impl Issuer {
     pub fn identity(&self, token: &str, now: Timestamp) -> Result<Identity, Problem> {
         let unreadable = "the bearer token must be a JWT that is signed with RS256, ES256 or EdDSA";
         let header = decode_header(token).map_err(|_| Problem::Unauthenticated(unreadable))?;
-        let key = header.kid.and_then(|id| self.keys.get(&id));
-        let (key, validation) = key.ok_or(Problem::Unauthenticated(
-            "the token's key id (kid) is missing or unknown; get a new token, or ask an operator to update the node's \
-             signing keys (--jwks)",
+        let id = header.kid.ok_or(Problem::Unauthenticated(
+            "the token has no key id (kid); configure your identity provider to send one",
+        ))?;
+        let (key, validation) = self.keys.get(&id).ok_or(Problem::Unauthenticated(
+            "the token's key id (kid) is unknown; get a new token, and if that fails too, ask an operator to update \
+             the node's --jwks file from the identity provider",
         ))?;
         match decode::<Claims>(token, key, validation) {
             Ok(read) => read.claims.identity(&self.mapping, now),

@@ -106,7 +106,7 @@ impl QueryParams {
         let mut faults = Faults::new();
         faults.within("query", |faults| {
             for name in self.0.keys().filter(|name| !known.contains(&name.as_str())) {
-                faults.add_at(name, "unknown parameter");
+                faults.add_at(name, "unknown parameter; check its spelling, or remove it");
             }
         });
         if faults.is_empty() { Ok(()) } else { Err(Problem::Invalid(faults.into_vec())) }
@@ -315,7 +315,10 @@ pub enum Accepted {
 impl Accepted {
     fn check(self, headers: &HeaderMap) -> Result<(), Problem> {
         if headers.get(header::CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
-            return Err(Problem::UnsupportedMediaType { accepted: "uncompressed, with no Content-Encoding header" });
+            return Err(Problem::UnsupportedMediaType {
+                header: "Content-Encoding",
+                accepted: "omitted, and the body must be uncompressed",
+            });
         }
         let Some(given) = headers.get(header::CONTENT_TYPE) else { return Ok(()) };
         let essence = given.to_str().unwrap_or("").split(';').next().unwrap_or("").trim().to_ascii_lowercase();
@@ -329,6 +332,6 @@ impl Accepted {
                 (is_json || lines.contains(&essence.as_str()), "application/x-ndjson")
             }
         };
-        if fits { Ok(()) } else { Err(Problem::UnsupportedMediaType { accepted }) }
+        if fits { Ok(()) } else { Err(Problem::UnsupportedMediaType { header: "Content-Type", accepted }) }
     }
 }

@@ -1,7 +1,7 @@
 //! Finds the entities that a request names in its path, query or body.
 
-use proffer_engine::catalog::Table;
 use proffer_engine::catalog::tables::table::TableKey;
+use proffer_engine::catalog::{EntityKind, Table};
 use proffer_engine::keys::OfferKey;
 use proffer_engine::model::Entity;
 
@@ -26,6 +26,12 @@ pub(super) fn in_path<'a, K: TableKey, T>(
 /// Returns the offer that a query parameter names, or `None` if the parameter is absent.
 pub(super) fn offer_in_query(ctx: &RequestContext, parameter: &str) -> Result<Option<OfferKey>, Problem> {
     let Some(name) = ctx.query.get(parameter) else { return Ok(None) };
-    let unknown = || Problem::invalid(&format!("/query/{parameter}"), format!("the offer {name:?} does not exist"));
+    let unknown = || {
+        let message = match ctx.view.catalog.has_name(EntityKind::Offer, name) {
+            true => format!("more than one offer is named {name:?}; use the id"),
+            false => format!("the offer {name:?} does not exist"),
+        };
+        Problem::invalid(&format!("/query/{parameter}"), message)
+    };
     key_named(ctx.view.catalog.offers(), name).map(Some).ok_or_else(unknown)
 }

@@ -128,10 +128,13 @@ pub(super) fn refusal(problem: &Document) -> Value {
             format!("{}: {}", argument.trim_start_matches('/'), fault.detail).trim_start_matches(": ").to_owned(),
         );
     }
-    if problem.outcome != "notApplied" {
+    let is_applied = problem.outcome == "applied";
+    if is_applied {
+        lines.push("The call took effect.".to_owned());
+    } else if problem.outcome != "notApplied" {
         lines.push("The call may have taken effect.".to_owned());
     }
-    if problem.retryable {
+    if problem.retryable && !is_applied {
         lines.push("Wait a moment, then repeat the call with the same arguments.".to_owned());
     }
     error(lines.join("\n"))

@@ -24,7 +24,7 @@ use crate::context::request_meters::RouteIndex;
 use crate::gate::{Gated, Routes, unwanted};
 use crate::ids::request_id;
 use crate::limits::{BUSY_PAUSE, OUTCOME_RETRY_PAUSE};
-use crate::problem::Problem;
+use crate::problem::{FailureAdvice, Problem};
 use crate::response::{FailedRoute, Pause, add_common_headers};
 use crate::server::routes::routes;
 use crate::{mcp, sites};
@@ -85,13 +85,17 @@ impl Interface {
         if response.status().is_server_error() {
             let span = response.extensions_mut().remove().unwrap_or_else(Span::none);
             let route = response.extensions_mut().remove().map(|FailedRoute(route)| route);
+            let advice = response.extensions_mut().remove().map_or(
+                "a part of the cluster was temporarily unavailable; if this repeats, run `proffer cluster doctor` to \
+                 find the node or shard",
+                |FailureAdvice(advice)| advice,
+            );
             span.in_scope(|| {
                 tracing::warn!(
                     request_id = shown(),
                     route,
                     status = response.status().as_u16(),
-                    "a request failed with a server error; the response's detail has the cause; \
-                     if this repeats, see ProfferErrors in docs/operations/runbooks.md"
+                    "a request failed with a server error: {advice}"
                 )
             });
         }

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use crate::admission::sites::Rate;
 use crate::context::app::App;
 use crate::limits::{OPT_OUT_PATIENCE, OPT_OUT_RETRY_PAUSE};
-use crate::problem::Problem;
+use crate::problem::{Problem, for_operator, without_remedy};
 use crate::sites::visit::{Limited, MINUTE, Person, Proof, Visit, bot_is_refused, too_many_calls};
 use crate::wire::resolve::channel_of_activity;
 
@@ -62,7 +62,9 @@ impl Visit {
     pub(super) async fn set_consent(&self, person: &Person, is_given: bool) -> Result<(), Problem> {
         if person.proof == Proof::Claimed {
             return Err(Problem::Forbidden(
-                "changing a known customer's consent requires a customer token or an API key".to_owned(),
+                "changing a known customer's consent requires a customer token or an API key; have your server get a \
+                 token from POST /api/v1/sites/SITE/customer-tokens"
+                    .to_owned(),
             ));
         }
         if self.is_bot {
@@ -83,15 +85,9 @@ impl Visit {
             Err(problem) if problem.retryable() && self.retry_opt_out(person, patch).is_some() => {
                 meters.opt_outs_retried.add(1)
             }
-            Err(_) => {
+            Err(problem) => {
                 meters.opt_outs_lost.add(1);
-                self.warn(
-                    "opt-out",
-                    format_args!(
-                        "an opt-out was not stored, because a rate limit or a quota was reached; check the tenant's \
-                         quotas with GET /api/v1/usage"
-                    ),
-                );
+                self.warn("opt-out", format_args!("an opt-out was not stored, because {}", loss_reason(problem)));
             }
         }
         result
@@ -119,8 +115,8 @@ impl Visit {
                     }
                     Err(error) => {
                         if app.site_rates.take(("opt-out", &tenant.0), Rate::new(1, MINUTE), true).is_some() {
-                            tracing::warn!(%tenant, %error, "opt-outs from a site could not be stored and are lost; \
-                                fix the cause in `error` to prevent further losses");
+                            let error = for_operator(&error);
+                            tracing::warn!(%tenant, %error, "opt-outs from a site could not be stored and are lost");
                         }
                         return app.site_meters.opt_outs_lost.add(1);
                     }
@@ -151,6 +147,23 @@ impl Visit {
         }
 
         Ok(apply(&ctx.app, ctx.tenant(), customer, patch, self.call(person)).await?)
+    }
+}
+
+/// Returns the cause and the remedy for an opt-out that is neither stored nor retried, for the log.
+fn loss_reason(problem: &Problem) -> String {
+    match problem {
+        Problem::Busy { message, .. } => format!(
+            "a limit was reached: {}; raise any quota that GET /api/v1/usage shows as full, and have the page send \
+             refused opt-outs again later",
+            without_remedy(message)
+        ),
+        // The detail names a customer.
+        Problem::Conflict { .. } => "the profile was merged into another one; have the site use the new id".to_owned(),
+        _ if problem.retryable() => {
+            "the cluster was unavailable and the limit on retries was reached; run `proffer cluster doctor`".to_owned()
+        }
+        _ => problem.detail(),
     }
 }
 

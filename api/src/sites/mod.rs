@@ -207,7 +207,11 @@ async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option
     let found = match (site_key, endpoint.kind()) {
         (Some(site_key), kind) => find_site(app, site_key, kind, deadline).await?,
         (None, SiteKind::Kevel) => find_site(app, &kevel::network(asked)?, SiteKind::Kevel, deadline).await?,
-        (None, SiteKind::Alloy | SiteKind::Proffer) => return Err(Problem::invalid("/query/configId", "is required")),
+        (None, SiteKind::Alloy | SiteKind::Proffer) => {
+            let message = "is required; set it (datastreamId in Adobe's Web SDK) to the siteKey of your site, which \
+                           GET /api/v1/sites lists";
+            return Err(Problem::invalid("/query/configId", message));
+        }
     };
     enter(app, endpoint, found, Received { parts, query, body, parsed, deadline }, origin).await
 }
@@ -325,12 +329,21 @@ async fn find_site(
     }
     // A node without a lease may not know the site yet.
     Box::pin(app.handle.leased(deadline)).await?;
-    find().ok_or_else(|| Problem::not_found(format!("a site of kind {} with this siteKey", kind.as_str())))
+    find().ok_or_else(|| {
+        Problem::NotFound(format!(
+            "a site of kind {} with this siteKey does not exist; GET /api/v1/sites lists each site's kind and siteKey",
+            kind.as_str()
+        ))
+    })
 }
 
 /// Checks the `Host` header against the site's hosts. A site that lists none accepts any host that no other tenant has.
 fn check_host(app: &App, view: &TenantView, site: &SiteRow, headers: &HeaderMap) -> Result<(), Problem> {
-    let unknown = || Problem::not_found("a site with this siteKey whose hosts include the request's Host header");
+    let unknown = || {
+        let message = "no site with this siteKey serves the host in the request's Host header; call a host from the \
+                       site's hosts, or add your own host there";
+        Problem::NotFound(message.to_owned())
+    };
     let authority = headers.get(header::HOST).map(|host| Authority::try_from(host.as_bytes()));
     let authority = authority.transpose().map_err(|_| unknown())?;
     let host = authority.as_ref().map_or("", Authority::host).trim_end_matches('.').to_ascii_lowercase();
@@ -352,9 +365,10 @@ async fn key_holder(
     let shown = HeaderMap::from_iter([(HeaderName::from_static("x-api-key"), key)]);
     match admit(app, &ROUTE, &shown) {
         Ok(holder) if holder.tenant == view.tenant => Ok(holder),
-        Ok(_) | Err(Problem::Unauthenticated(_)) => {
-            Err(Problem::Unauthenticated("the SDK's apiKey must be a Proffer API key of the site's tenant"))
-        }
+        Ok(_) | Err(Problem::Unauthenticated(_)) => Err(Problem::Unauthenticated(
+            "the SDK's apiKey must be a valid Proffer API key of the site's tenant; create one with `proffer keys \
+             create NAME --role channel`",
+        )),
         Err(problem) => Err(problem),
     }
 }

@@ -24,6 +24,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::admission::sites::Degraded;
 use crate::limits::{LAST_WORD, PROPOSITIONS_MAX};
+use crate::problem::for_operator;
 use crate::sites::visit::{Limited, Person, Proof, Visit};
 use crate::tokens::site::{EventToken, TokenDecision};
 use crate::wire::answer::{Content, Words};
@@ -217,6 +218,7 @@ impl Visit {
             }
             Err(Error::QuotaExceeded(_)) => Err(Degraded::Room),
             Err(error) => {
+                let error = for_operator(&error);
                 self.warn("error", format_args!("a decision failed, so the page gets fallback offers: {error}"));
                 Err(Degraded::Failure)
             }

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::admission::sites::{Pending, Rate};
 use crate::context::app::App;
 use crate::limits::{OUTCOME_PATIENCE, OUTCOME_RETRY_PAUSE, PROPOSITIONS_MAX};
+use crate::problem::for_operator;
 use crate::sites::visit::{Limited, Visit};
 use crate::tokens::recommendation::TokenProposition;
 use crate::tokens::site::EventToken;
@@ -180,8 +181,8 @@ async fn deliver(app: &App, reports: Vec<Report>, until: Instant) -> bool {
                 app.site_meters.lost.add(1);
                 let tenant = &report.request.tenant;
                 if app.site_rates.take(("lost", &tenant.0), Rate::new(1, Duration::from_secs(60)), true).is_some() {
-                    tracing::warn!(%tenant, %error, "outcomes from a site could not be stored and are lost; fix the \
-                        cause in `error` to prevent further losses");
+                    let error = for_operator(&error);
+                    tracing::warn!(%tenant, %error, "outcomes from a site could not be stored and are lost");
                 }
             }
         }

@@ -184,15 +184,25 @@ impl Visit {
 
     /// Returns the customer that a customer token identifies; `None` if the token is forged, expired or revoked.
     pub(super) fn signed(&self, token: &str) -> Option<Person> {
+        self.verify(token).ok()
+    }
+
+    /// Returns the customer that a customer token identifies, or the token's defect and its remedy.
+    fn verify(&self, token: &str) -> Result<Person, &'static str> {
+        let foreign = "is damaged or for a different site; issue tokens for this site, and pass them on unchanged";
         let CustomerToken { customer, issued_at, expires_at, has_profile_access, issuer, version } =
-            self.cipher().open(token)?;
-        let is_revoked = issuer.is_some_and(|key| self.ctx.view.catalog.api_key(&key).is_none());
-        let is_valid = self.ctx.now() < expires_at && version == self.site.body.token_version && !is_revoked;
-        is_valid.then_some(Person {
-            customer,
-            proof: Proof::Signed { has_profile_access },
-            token_issued_at: Some(issued_at),
-        })
+            self.cipher().open(token).ok_or(foreign)?;
+
+        if self.ctx.now() >= expires_at {
+            return Err("has expired; have your server renew tokens before they expire");
+        }
+        if version != self.site.body.token_version {
+            return Err("was revoked by a change of the site's tokenVersion; have your server issue a new token");
+        }
+        if issuer.is_some_and(|key| self.ctx.view.catalog.api_key(&key).is_none()) {
+            return Err("was issued with an API key that is now revoked; have your server issue a new token");
+        }
+        Ok(Person { customer, proof: Proof::Signed { has_profile_access }, token_issued_at: Some(issued_at) })
     }
 
     /// Refuses a customer token from before its customer's erasure. Its page would write back the data that it remembers.
@@ -219,16 +229,12 @@ impl Visit {
     /// Returns the person that `id` names, where `id` is a plain id or a customer token; `None` for an invalid token.
     pub(super) fn named(&self, id: &str) -> Option<Person> {
         if id.starts_with(CustomerToken::PREFIX) {
-            let Some(person) = self.signed(id) else {
-                self.note(
-                    Fault::CustomerToken,
-                    format_args!(
-                        "a page sent a customer token that is invalid, revoked, expired or for a different site; \
-                         check how your server issues and renews tokens"
-                    ),
-                );
-                return None;
-            };
+            let person = self
+                .verify(id)
+                .inspect_err(|defect| {
+                    self.note(Fault::CustomerToken, format_args!("a page sent a customer token that {defect}"));
+                })
+                .ok()?;
             return Some(if self.has_key() { person.with_key() } else { person });
         }
         let is_trusted = self.has_key() || self.site.body.trust_claimed_ids && !id.starts_with(VISITOR);

@@ -10,7 +10,7 @@ use proffer_engine::time::{SECOND_MS, Timestamp};
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::admin::cluster::caller;
 use crate::handlers::lines::{Lines, stream_as};
-use crate::problem::Problem;
+use crate::problem::{Problem, without_remedy};
 use crate::response::json_ok;
 use crate::wire::erasures::Erasures;
 
@@ -20,7 +20,8 @@ pub async fn take(ctx: Arc<RequestContext>) -> HandlerResult {
     let backup = ctx.handle().back_up().await?;
     tracing::warn!(
         by = caller(&ctx),
-        "a backup of the whole cluster was started; no action is needed if you expect this from the caller in `by`"
+        "a backup of the whole cluster was started; no action is needed if you expect this from the caller in `by`, \
+         and otherwise revoke that caller's access"
     );
     Ok(stream_as("application/octet-stream", File { backup, ctx }, permit))
 }
@@ -40,7 +41,12 @@ impl Lines for File {
                 None
             }
             Err(error) => {
-                tracing::error!(%error, "a backup failed, so its file is incomplete; take a new backup");
+                let message = error.to_string();
+                tracing::error!(
+                    error = without_remedy(&message),
+                    "a backup failed, so its file is incomplete; take a new backup, and run `proffer cluster doctor` \
+                     if that fails too"
+                );
                 None
             }
         })

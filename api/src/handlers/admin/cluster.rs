@@ -348,7 +348,8 @@ pub async fn shards(ctx: Arc<RequestContext>) -> HandlerResult {
 /// `GET /cluster/locate?customerId=`: finds the shard of a customer of the caller's tenant.
 pub async fn locate(ctx: Arc<RequestContext>) -> HandlerResult {
     let customer_id = ctx.query.get("customerId");
-    let customer_id = customer_id.ok_or_else(|| Problem::invalid("/query/customerId", "is required"))?;
+    let customer_id = customer_id
+        .ok_or_else(|| Problem::invalid("/query/customerId", "is required; give the id of the customer to locate"))?;
     let shard = ctx.handle().shard_number(ctx.tenant(), &CustomerId::new(customer_id));
     let ClusterReport { groups, nodes, .. } = ctx.handle().report();
     let leader = groups.into_iter().find(|group| group.shard == Some(shard)).and_then(|group| group.leader);
@@ -430,14 +431,15 @@ async fn operate(ctx: &RequestContext, operation: Operation) -> HandlerResult {
     tracing::warn!(
         by = caller(ctx),
         ?operation,
-        "an operator requested a cluster operation; no action is needed if you expect this from the caller in `by`"
+        "an operator requested a cluster operation; no action is needed if you expect this from the caller in `by`, \
+         and otherwise revoke that caller's access"
     );
     let done = ctx.handle().operate(operation, ctx.deadline).await?;
     operation_response(done.inspect_err(|reason| {
         tracing::warn!(
             by = caller(ctx),
             reason,
-            "the cluster operation was refused; fix the cause that `reason` names, and request it again"
+            "the cluster operation was refused, and the caller was told the reason"
         )
     }))
 }

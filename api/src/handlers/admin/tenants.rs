@@ -83,7 +83,7 @@ pub async fn revoke_admin_keys(ctx: Arc<RequestContext>) -> HandlerResult {
         by = caller(&ctx),
         %tenant,
         "an operator requested the revocation of a tenant's admin keys; \
-         no action is needed if you expect this from the caller in `by`"
+         no action is needed if you expect this from the caller in `by`, and otherwise revoke that caller's access"
     );
     let changed = ctx.handle().change(ctx.command_for(&tenant, Op::RevokeAdminKeys), ctx.deadline).await?;
     Ok(at_revision(no_content(), changed.revision))

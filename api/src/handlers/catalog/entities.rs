@@ -127,7 +127,10 @@ async fn get(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
 }
 
 async fn delete_named(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
-    let id = ctx.query.get("id").ok_or_else(|| Problem::invalid("/query/id", "is required"))?;
+    let id = ctx
+        .query
+        .get("id")
+        .ok_or_else(|| Problem::invalid("/query/id", "is required; give the id of the entity to delete"))?;
     delete_one(&ctx, kind, id_of(&ctx.view.catalog, kind, id)?).await
 }
 

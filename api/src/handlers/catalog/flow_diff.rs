@@ -42,7 +42,10 @@ pub async fn diff(ctx: Arc<RequestContext>) -> HandlerResult {
 
     let side = |name: &'static str| {
         let pointer = format!("/query/{name}");
-        let which = ctx.query.get(name).ok_or_else(|| Problem::invalid(&pointer, "is required"))?;
+        let which = ctx
+            .query
+            .get(name)
+            .ok_or_else(|| Problem::invalid(&pointer, "is required; give a version number or \"draft\""))?;
         let found = config(catalog, flow, which);
         let why = || {
             Problem::invalid(&pointer, format!("must be a version number of the flow or \"draft\", but is {which:?}"))

@@ -124,7 +124,8 @@ async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
 async fn read_form(ctx: &RequestContext) -> Result<[Option<Bytes>; 3], Problem> {
     const FIELDS: [&str; 3] = ["file", "check", "options"];
     let boundary = ctx.headers.get(CONTENT_TYPE).and_then(|given| multer::parse_boundary(given.to_str().ok()?).ok());
-    let boundary = boundary.ok_or(Problem::UnsupportedMediaType { accepted: "multipart/form-data" })?;
+    let boundary =
+        boundary.ok_or(Problem::UnsupportedMediaType { header: "Content-Type", accepted: "multipart/form-data" })?;
 
     let body = futures_util::stream::iter([Ok::<_, std::convert::Infallible>(ctx.body.clone())]);
     let mut form = multer::Multipart::new(body, boundary);
@@ -156,7 +157,8 @@ fn moved(problem: Problem, from: &str, to: &str) -> Problem {
 
 async fn upload(ctx: Arc<RequestContext>) -> HandlerResult {
     let [file, rows, options] = read_form(&ctx).await?;
-    let file = file.ok_or_else(|| Problem::invalid("/file", "is required"))?;
+    let file = file
+        .ok_or_else(|| Problem::invalid("/file", "is required; send the file from save_model() in this form field"))?;
     let options = options.unwrap_or(Bytes::from_static(b"{}"));
     if options.len() > BODY_BYTES_MAX {
         return Err(Problem::TooLarge { limit: BODY_BYTES_MAX });

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::limits::{CUSTOMER_ID_BYTES_MAX, LOST_RETRY_AFTER_MS};
-use crate::problem::Problem;
+use crate::problem::{Problem, without_remedy};
 use crate::response::{json_ok, no_content};
 use crate::tokens::idempotency;
 use crate::wire::field::{Names, PLACEHOLDER_ID, is_placeholder};
@@ -185,7 +185,9 @@ pub(super) async fn patch_and_read(
     patch_once(ctx, customer, patch, || ctx.json()).await?;
     ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline).await.map_err(|error| Problem::Unavailable {
         message: format!(
-            "the change was saved and need not be sent again, but the profile cannot be read back now: {error}"
+            "the change was saved and need not be sent again, but the profile cannot be read back now: {}; read it \
+             later with GET",
+            without_remedy(&error.to_string())
         ),
         retry_after_ms: LOST_RETRY_AFTER_MS,
         outcome: Outcome::Applied,

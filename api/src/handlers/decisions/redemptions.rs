@@ -135,8 +135,8 @@ async fn answer(ctx: Arc<RequestContext>, step: MakeStep) -> HandlerResult {
         faults.add_at("subtotal", "must be a number, or be left out");
     }
     let channel = resolve::channel(&ctx.view.catalog, body.channel.as_ref(), None, &mut faults);
-    let step =
-        step(body.order_id.map(|id| id.0.to_string())).ok_or_else(|| Problem::invalid("/orderId", "is required"))?;
+    let step = step(body.order_id.map(|id| id.0.to_string()))
+        .ok_or_else(|| Problem::invalid("/orderId", "is required; send your shop's id of the order"))?;
     Problem::check(faults)?;
 
     let request = Request {
@@ -194,8 +194,8 @@ fn describe(rejection: Rejection) -> (&'static str, &'static str) {
         }
         Rejection::Unavailable => (
             "expired",
-            "This promotion is not available now. It has ended, is paused, or runs only at other times. Try again \
-             later, or use another code.",
+            "This promotion is not available now. Check the end date in its conditions. If that date has \
+             passed, use another code. Otherwise the promotion is paused or outside its hours, so try again later.",
         ),
         Rejection::Refunded => (
             "already_applied",

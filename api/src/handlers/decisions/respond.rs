@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use proffer_cluster::requests::{Call, RespondRequest};
 use proffer_cluster::types::limits::REVISION_WAIT;
+use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::{IMPRESSION, OPT_OUT, REDEMPTION};
-use proffer_engine::catalog::tables::table::TableKey;
-use proffer_engine::catalog::{Table, TenantCatalog};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, PlacementKey};
 use proffer_engine::model::settings::Sentiment;
@@ -18,13 +17,12 @@ use tokio::time::Instant;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::handlers::decisions::orders::{Reported, refuse_null_refund};
-use crate::handlers::lookup::key_named;
 use crate::limits::{CONVERSION_VALUE_MAX, TIMESTAMP_AHEAD_MS_MAX};
 use crate::problem::Problem;
 use crate::response::json_ok;
 use crate::tokens::idempotency;
 use crate::tokens::recommendation::{Refused, Token, TokenArm};
-use crate::wire::field::Name;
+use crate::wire::resolve::find;
 use crate::wire::respond::{Release, Respond};
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
@@ -107,8 +105,11 @@ fn outcome(
     }
 
     let named = Named {
-        offer: find(catalog.offers(), "offerId", body.offer_id.as_ref(), &mut faults),
-        creative: find(catalog.creatives(), "creativeId", body.creative_id.as_ref(), &mut faults),
+        offer: body.offer_id.as_ref().and_then(|name| find(catalog.offers(), "offerId", "offer", name, &mut faults)),
+        creative: body
+            .creative_id
+            .as_ref()
+            .and_then(|name| find(catalog.creatives(), "creativeId", "creative", name, &mut faults)),
     };
     let shown = match token {
         Some(token) => proposed(token, body.rank, named, &mut faults),
@@ -193,7 +194,7 @@ pub(super) async fn open(
             if let Ok(token) = &result
                 && ctx.handle().was_erased_after(ctx.tenant(), id, token.at, ctx.deadline).await
             {
-                let message = "the customer was erased after this decision; request a new decision";
+                let message = "the customer was erased after this decision, so nothing was recorded; do not retry";
                 return Err(Problem::NotFound(message.to_owned()));
             }
             opened = result;
@@ -203,10 +204,15 @@ pub(super) async fn open(
     // The offers that it names may be others now.
     let is_lost = |token: &Token| ctx.handle().lost_time().is_some_and(|lost| lost.contains(token.at));
     match opened {
-        Ok(token) if is_lost(&token) => Err(Problem::Expired),
+        Ok(token) if is_lost(&token) => Err(Problem::Expired(
+            "the cluster was restored from a backup that is older than this recommendationId; do not retry",
+        )),
         Ok(token) => Ok(token),
         Err(Refused::Foreign) => Err(Problem::invalid(pointer, Refused::Foreign.to_string())),
-        Err(Refused::Expired) => Err(Problem::Expired),
+        Err(Refused::Expired) => Err(Problem::Expired(
+            "the recommendationId is past its outcome window; do not retry, and report future outcomes sooner or \
+             raise the setting outcomeWindowDays",
+        )),
     }
 }
 
@@ -215,19 +221,6 @@ pub(super) async fn open(
 struct Named {
     offer: Option<OfferKey>,
     creative: Option<CreativeKey>,
-}
-
-/// Resolves the id or name in a field of the body. Adds a fault unless it names exactly one entity.
-fn find<K: TableKey, T>(table: &Table<K, T>, member: &str, name: Option<&Name>, faults: &mut Faults) -> Option<K> {
-    let name = &name?.0;
-    let found = key_named(table, name);
-    if found.is_none() {
-        faults.add_at(
-            member,
-            format!("{name:?} does not exist or is not a unique name; check the spelling, or use the id"),
-        );
-    }
-    found
 }
 
 /// Finds the proposed or withheld offer in `token` that the outcome names by rank, offer or creative.

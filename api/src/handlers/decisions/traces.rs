@@ -220,7 +220,9 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let decisions = decision_id(id).into_iter().collect();
     let ever = Span { from: Timestamp(0), until: Timestamp::FOREVER };
     let kept = ctx.handle().find_traces(ctx.tenant(), decisions, ever, ctx.deadline).await?.pop();
-    let kept = kept.ok_or_else(|| Problem::not_found(format!("trace {id:?}")))?;
+    let kept = kept.ok_or_else(|| {
+        Problem::NotFound(format!("trace {id:?} does not exist; GET /api/v1/traces lists the newest traces"))
+    })?;
 
     let entry = Entry {
         id: &kept.id(),

@@ -120,7 +120,7 @@ fn offer(ctx: &RequestContext) -> Result<OfferKey, Problem> {
         Some(Resolved::Ambiguous) => {
             Err(Problem::invalid("/query/offerId", "several offers have this name; use the offer's id"))
         }
-        None => Err(Problem::invalid("/query/offerId", "is required")),
+        None => Err(Problem::invalid("/query/offerId", "is required; give the id or name of the offer")),
     }
 }
 
@@ -236,7 +236,7 @@ fn removal_sentence(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReaso
 
     Some(match reason {
         RemovalReason::Status if offer.status == Status::Active => {
-            "The offer's category or sub-category is not active.".to_owned()
+            "The offer's category or sub-category is not active. Both must be active.".to_owned()
         }
         RemovalReason::Status => format!("Its status is {}. Only active offers are shown.", offer.status.as_str()),
         RemovalReason::Schedule => format!("It runs only {}.", describe_schedule(&offer.schedule)),

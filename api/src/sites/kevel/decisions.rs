@@ -238,9 +238,10 @@ fn explanation(offers: Option<&Offers>, items: &[Item<'_>]) -> serde_json::Value
         })
     });
     let unmatched = offers.is_none().then(|| {
-        json!({"phase": "placement", "info": "no slot of the site matches this placement's siteId, zoneIds and \
-                                              adTypes, or the response has reached its limit of ads; add a matching \
-                                              slot to the site, or request fewer ads"})
+        let info = "no slot of the site matches this placement's siteId, zoneIds and adTypes, or the response has \
+                    reached its limit of ads; request this placement alone, and if this message remains, add a \
+                    matching slot to the site";
+        json!({"phase": "placement", "info": info})
     });
     json!({"buckets": [], "results": winners.chain(removed).chain(unmatched).collect::<Vec<_>>()})
 }

@@ -58,7 +58,8 @@ pub(super) fn api_key(headers: &HeaderMap) -> Option<HeaderValue> {
 /// Returns the `networkId` of a Kevel decision request. Proffer uses it as the `siteKey`.
 pub(super) fn network(body: &Value) -> Result<Arc<str>, Problem> {
     let mut networks = body.at("placements").items().iter().filter_map(|placement| placement.at("networkId").as_id());
-    let advice = "is required, unless the SDK's host ends with /kevel/{siteKey}";
+    let advice = "is required, unless the SDK's host ends with /kevel/{siteKey}; set it to the siteKey of your site, \
+                  which GET /api/v1/sites lists";
     networks.next().ok_or_else(|| Problem::invalid("/placements/0/networkId", advice))
 }
 

@@ -74,7 +74,9 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
 
     let in_body = body.at("userKey").as_id().filter(|_| matches!(call, UserCall::Consent));
     let in_query = query.get("userKey").filter(|key| !key.is_empty());
-    let key = in_query.or(in_body.as_deref()).ok_or_else(|| Problem::invalid("/query/userKey", "is required"))?;
+    let key = in_query
+        .or(in_body.as_deref())
+        .ok_or_else(|| Problem::invalid("/query/userKey", "is required; send the user.key of a decision's response"))?;
     if is_placeholder(key) {
         return Err(Problem::invalid(if in_query.is_some() { "/query/userKey" } else { "/userKey" }, PLACEHOLDER_ID));
     }
@@ -82,7 +84,8 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
     let is_token = key.starts_with(CustomerToken::PREFIX);
     if is_token && visit.named(key).is_none() {
         return Err(Problem::Unauthenticated(
-            "the customer token in userKey is invalid, revoked or expired; issue a new token",
+            "the customer token in userKey is invalid, revoked or expired; have your server get a new token from \
+             POST /api/v1/sites/SITE/customer-tokens",
         ));
     }
 
@@ -139,7 +142,9 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
             patch(visit, &person, Value::map([("attributes", body.clone())])).await.map(|()| no_content())
         }
         UserCall::Interest => {
-            let interest = query.get("interest").ok_or_else(|| Problem::invalid("/query/interest", "is required"))?;
+            let interest = query
+                .get("interest")
+                .ok_or_else(|| Problem::invalid("/query/interest", "is required; name the segment to add"))?;
             patch(visit, &person, segment(interest)).await.map(|()| image())
         }
         UserCall::Retarget(name) => patch(visit, &person, segment(&name)).await.map(|()| image()),
@@ -155,12 +160,13 @@ fn admit(visit: &Visit, person: &Person) -> Result<(), Problem> {
     match person.proof {
         Proof::Key | Proof::Signed { has_profile_access: true } => visit.admitted.clone(),
         Proof::Signed { has_profile_access: false } => Err(Problem::Forbidden(
-            "the customer token was issued without profileAccess; issue a token with profileAccess to read or change \
-             the profile"
+            "the customer token was issued without profileAccess; have your server get a token with \
+             \"profileAccess\": true from POST /api/v1/sites/SITE/customer-tokens"
                 .to_owned(),
         )),
         Proof::Visitor | Proof::Claimed => Err(Problem::Unauthenticated(
-            "access to a profile requires the SDK's apiKey, or a valid customer token as userKey",
+            "access to a profile requires the SDK's apiKey, or a valid customer token as userKey; on a server, set \
+             apiKey to a Proffer API key, and for a page, get a token from POST /api/v1/sites/SITE/customer-tokens",
         )),
     }
 }

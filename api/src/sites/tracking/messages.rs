@@ -11,6 +11,7 @@ use proffer_engine::collections::CollectByInsert;
 use proffer_engine::fields::fault::{Faults, abbreviate};
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::metric::PROPERTIES;
+use proffer_engine::profile::apply::merging::Unmergeable;
 use proffer_engine::profile::apply::refunds::OrderError;
 use proffer_engine::profile::apply::visitors::VISITOR_PREFIX;
 use proffer_engine::profile::command::Idempotency;
@@ -240,7 +241,8 @@ impl Sender<'_> {
                 Some(person) => Ok(person),
                 None => Err(Problem::invalid(
                     member,
-                    "is a customer token that is invalid, revoked or expired; issue a new token",
+                    "is a customer token that is invalid, revoked or expired; have your server get a new token from \
+                     POST /api/v1/sites/SITE/customer-tokens",
                 )),
             },
         }
@@ -380,7 +382,10 @@ impl Sender<'_> {
         let Some(page) = self.page else { return Ok(()) };
         let is_refund = event.order.as_ref().is_some_and(|order| order.refund.is_some());
         if is_refund && person.proof.is_anonymous() {
-            return Err(Problem::Forbidden("a refund needs an API key or a customer token".to_owned()));
+            return Err(Problem::Forbidden(
+                "a refund needs an API key or a customer token; send it from a server with an API key as the write key"
+                    .to_owned(),
+            ));
         }
 
         let listed = page.site.body.tracked_events.iter().find(|listed| listed.event == event.event_type);
@@ -427,7 +432,10 @@ impl Sender<'_> {
         let ctx = self.ctx;
         let target = self.person("/userId", user)?;
         if target.proof.is_anonymous() {
-            return Err(Problem::Forbidden("an alias needs an API key or a customer token".to_owned()));
+            return Err(Problem::Forbidden(
+                "an alias needs an API key or a customer token; send it from a server with an API key as the write key"
+                    .to_owned(),
+            ));
         }
 
         let source = self.person("/previousId", previous.clone())?;
@@ -451,23 +459,31 @@ impl Sender<'_> {
                 page.sign_in(&previous.unwrap_or_default(), &target).await
             }
             Some(_) => {
-                return Err(Problem::Forbidden(
-                    "a page can merge only an anonymous visitor, and only if the site has mergeOnSignIn enabled; send \
-                     other aliases from a server with an API key"
-                        .to_owned(),
-                ));
+                let cause = match source.is_visitor() {
+                    true => "a page cannot merge profiles while the site's mergeOnSignIn is off; turn it on, or",
+                    false => "a page can merge only an anonymous visitor, but previousId is a known customer;",
+                };
+                return Err(Problem::Forbidden(format!("{cause} send the alias from a server with an API key")));
             }
         };
 
         match merged {
+            Some(Error::Unmergeable(reason))
+                if [Unmergeable::Chained, Unmergeable::TooMany, Unmergeable::GivenUp]
+                    .iter()
+                    .any(|known| known.to_string() == reason) =>
+            {
+                Err(Problem::invalid("/previousId", format!("cannot be merged: {reason}")))
+            }
             // These errors name customers.
             Some(Error::Moved { .. }) => {
                 Err(Problem::invalid("/userId", "was merged into another customer; use that customer's id"))
             }
             Some(Error::Unmergeable(_)) => Err(Problem::invalid(
                 "/previousId",
-                "cannot be merged: it was merged into another customer, has aliases of its own from the last 30 days, \
-                 or would make the profile of userId too large; do not resend the message",
+                "cannot be merged: it was merged into another customer, or would make the profile of userId too \
+                 large; do not resend the message, but call POST /api/v1/profiles/{customerId}/merge, whose error \
+                 says which",
             )),
             Some(error) => Err(error.into()),
             None => Ok(()),

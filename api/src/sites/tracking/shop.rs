@@ -256,7 +256,8 @@ impl Sender<'_> {
             if self.page.is_some_and(|page| !page.is_within_shares(&request, key, call.trust)) {
                 return Err(Problem::Forbidden(
                     "the outcome is not counted, because the sender has used up its share of the offer's global cap; \
-                     see the site's capPercentPerAddress and capPercentAnonymous"
+                     to count more, raise the site's capPercentPerAddress, and its capPercentAnonymous if that is \
+                     below 100"
                         .into(),
                 ));
             }

@@ -118,7 +118,7 @@ pub fn check(
         return Err(format!(
             "line {line}: the trainer's score is {theirs:?}, and Proffer's differs: {ours:?}. The model was not \
              stored. Usual causes are rounded numbers, scores other than predict_proba(X)[:, 1] of a classifier, \
-             {causes}"
+             {causes}. Compute the check scores without these, or set the option that is named, and upload again"
         ));
     }
 

@@ -176,8 +176,8 @@ impl<'de, T: Deserialize<'de>, const N: usize> Deserialize<'de> for Limited<T, N
 pub(super) fn unreadable(error: impl ToString) -> String {
     let message = error.to_string();
     format!(
-        "is not a supported XGBoost model: {}; upload an unmodified file from save_model() that is within the limits \
-         for tree models",
+        "is not a supported XGBoost model: {}; if that names a limit, train a smaller model, and otherwise upload an \
+         unmodified file from save_model()",
         abbreviate(&message, 200)
     )
 }

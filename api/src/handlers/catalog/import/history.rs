@@ -212,7 +212,7 @@ impl<'a> Planner<'a> {
         if let EventKind::Event(event_type) = kind
             && let Some(warning) = warnings::of_event(catalog, event_type)
         {
-            self.planned.warnings.insert(format!("{warning}; its lines are skipped"));
+            self.planned.warnings.insert(format!("{warning}; until then, its lines are skipped"));
             self.planned.skipped += 1;
             return None;
         }

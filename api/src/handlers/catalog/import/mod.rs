@@ -160,7 +160,12 @@ pub struct ImportedCatalog {
 pub async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
     let dry_run = ctx.query.flag("dryRun")?;
     let name = ctx.param("kind").to_owned();
-    let kind = Kind::parse(&name).ok_or_else(|| Problem::not_found(format!("import kind {name:?}")))?;
+    let kind = Kind::parse(&name).ok_or_else(|| {
+        Problem::NotFound(format!(
+            "import kind {name:?} does not exist; use profiles, opt-outs, history, rows:SCHEMA, or a kind of entity \
+             such as offers"
+        ))
+    })?;
     check_role(&ctx, std::slice::from_ref(&kind))?;
     let plan = run_with_pauses(&ctx, move |ctx, pace| {
         let mut bad = BadLines::default();

@@ -97,11 +97,15 @@ pub async fn forecast(ctx: Arc<RequestContext>) -> HandlerResult {
         _ if body.decisions_per_day.is_some() => {
             return Err(Problem::invalid("/decisionsPerDay", format!("must be from 1 to {FORECAST_DECISIONS_MAX}")));
         }
-        _ => {
-            return Err(Problem::invalid(
-                "/decisionsPerDay",
-                "is required, because yesterday had no decisions, or not every node has a count for the whole day",
-            ));
+        counted => {
+            let reason = match counted {
+                0 => "yesterday's count of decisions is 0 or incomplete",
+                _ => "yesterday had more decisions than a forecast supports",
+            };
+            let message = format!(
+                "is required, because {reason}; send the number that you expect, from 1 to {FORECAST_DECISIONS_MAX}"
+            );
+            return Err(Problem::invalid("/decisionsPerDay", message));
         }
     };
 
