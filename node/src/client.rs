@@ -198,17 +198,29 @@ pub(crate) fn printable(text: &str) -> String {
 
 /// Adds a troubleshooting hint to the error of a request that got no response.
 fn connection_error(url: &str, error: legacy::Error) -> anyhow::Error {
-    let hint = tls_hint(&error).unwrap_or("start a node there, or correct --url");
+    let hint = tls_hint(&error).unwrap_or(if error.is_connect() {
+        "start a node there, or correct --url"
+    } else {
+        "the connection closed without a response; check the node's log, and whether the request took effect"
+    });
     anyhow::Error::new(error).context(format!("cannot reach {url} ({hint})"))
 }
 
 /// Returns a hint for the user if `error` was caused by a TLS misconfiguration.
 fn tls_hint(error: &(dyn Error + 'static)) -> Option<&'static str> {
     if let Some(rustls::Error::InvalidCertificate(fault)) = error.downcast_ref() {
-        return Some(if matches!(fault, CertificateError::UnknownIssuer | CertificateError::BadSignature) {
-            "no trusted authority signed the node's certificate; name the authority's file with --ca or PROFFER_CA"
-        } else {
-            "the node's certificate must be within its validity period, and match the host in --url"
+        return Some(match fault {
+            CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+                "no trusted authority signed the node's certificate; name the authority's file with --ca or PROFFER_CA"
+            }
+            CertificateError::ExpiredContext { .. } => "the node's certificate has expired; renew its --tls-cert file",
+            CertificateError::NotValidYetContext { .. } => {
+                "the node's certificate is not valid yet; check this machine's clock"
+            }
+            CertificateError::NotValidForNameContext { .. } => {
+                "the node's certificate does not match the host in --url; use a host that the certificate names"
+            }
+            _ => "the node's certificate is invalid; replace its --tls-cert file",
         });
     }
     if let Some(rustls::Error::InvalidMessage(_)) = error.downcast_ref() {
@@ -248,7 +260,10 @@ impl Client {
     fn refused(&self, status: StatusCode, body: &[u8]) -> anyhow::Error {
         let error = anyhow::Error::new(Problem::read(status, body));
         if status == StatusCode::UNAUTHORIZED && self.target.key == DEV_KEY {
-            return error.context("this node needs an API key; set PROFFER_KEY, or use --key-file");
+            return error.context(
+                "this node needs an API key (set PROFFER_KEY, or use --key-file; the first key is in the node's \
+                 --admin-key-file, and `proffer keys create` makes more)",
+            );
         }
         error
     }
@@ -289,7 +304,10 @@ impl Client {
     pub async fn check_ready(&self) -> anyhow::Result<()> {
         match self.call(Method::GET, "/readyz", &Value::Null).await {
             Err(error) if has_status(&error, StatusCode::SERVICE_UNAVAILABLE) => {
-                anyhow::bail!("the node is not ready; GET /readyz?verbose shows why")
+                anyhow::bail!(
+                    "the node is not ready; wait if it has just started, or else call GET /readyz?verbose with a \
+                     monitor or operator key to see why"
+                )
             }
             answer => answer.map(drop),
         }
@@ -315,7 +333,8 @@ impl Client {
                 "cannot build a request for {url} (check the URL, the API key and the tenant for invalid characters)"
             )
         })?;
-        let timed_out = || format!("{url} did not respond within {ANSWER_MAX:?} (check the node, and try again)");
+        let timed_out =
+            || format!("{url} did not respond within {ANSWER_MAX:?} (check the node's load and log, and try again)");
         let answered = timeout(ANSWER_MAX, self.http.request(request)).await.with_context(timed_out)?;
         let response = answered.map_err(|error| connection_error(&url, error))?;
 
@@ -387,7 +406,10 @@ impl Client {
         };
         let answered = timeout(patience, answering).await;
         let (status, bytes) = answered.with_context(|| {
-            format!("{url} did not respond within {patience:?} (check the node, and whether the request took effect)")
+            format!(
+                "{url} did not respond within {patience:?} (check the node's load and log, and whether the request \
+                 took effect)"
+            )
         })??;
 
         if !status.is_success() {

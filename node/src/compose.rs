@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use anyhow::Context;
 use proffer_api as api;
 use proffer_api::Interface;
 use proffer_api::admission::connections::Connections;
@@ -314,7 +313,8 @@ impl Node {
                 outcomes,
                 opt_outs,
                 "the node is stopping before it could store some outcomes and opt-outs from sites, so they may be \
-                 lost; see ProfferOptOutsLost in docs/operations/runbooks.md"
+                 lost; the outcomes cannot be recovered, but if opt_outs is above 0, load the recent opt-outs from \
+                 your consent platform with `proffer import`"
             );
         }
 
@@ -342,28 +342,25 @@ async fn recover(
     };
 
     let unbound = |error| bind::explain(&error, peer, "--peer HOST:PORT");
-    let listening = async {
-        anyhow::Ok::<(Arc<dyn Network>, SocketAddr)>(match composition.peer_files.clone() {
-            None => {
-                let network = TcpNetwork::listen(peer).await.map_err(unbound)?;
-                let address = network.address()?;
-                (Arc::new(network), address)
-            }
-            Some(files) => {
-                let host = host_of(&composition.peer_address(peer))?;
-                let expiries = Arc::clone(&certificate_expiries);
-                let certificates = follow(files.all(), move || {
-                    let tls = files.read(&host)?;
-                    expiries.peers.store(files.pair.expiry()?, Ordering::Relaxed);
-                    Ok(tls)
-                })?;
-                let network = TlsNetwork::listen(peer, certificates).await.map_err(unbound)?;
-                let address = network.address();
-                (Arc::new(network), address)
-            }
-        })
+    let (network, peer): (Arc<dyn Network>, SocketAddr) = match composition.peer_files.clone() {
+        None => {
+            let network = TcpNetwork::listen(peer).await.map_err(unbound)?;
+            let address = network.address()?;
+            (Arc::new(network), address)
+        }
+        Some(files) => {
+            let host = host_of(&composition.peer_address(peer))?;
+            let expiries = Arc::clone(&certificate_expiries);
+            let certificates = follow(files.all(), move || {
+                let tls = files.read(&host)?;
+                expiries.peers.store(files.pair.expiry()?, Ordering::Relaxed);
+                Ok(tls)
+            })?;
+            let network = TlsNetwork::listen(peer, certificates).await.map_err(unbound)?;
+            let address = network.address();
+            (Arc::new(network), address)
+        }
     };
-    let (network, peer) = listening.await.context("cannot open the port for other nodes")?;
 
     let offload = Arc::new(Threads::start(tokio::runtime::Handle::current())?);
     let slowdown = test_slowdown().unwrap_or(1);
@@ -408,8 +405,8 @@ async fn recover(
     if timeout(SETTLE_MAX, settled).await.is_err() {
         tracing::warn!(
             reasons = ?handle.status().reasons,
-            "the node is not ready after {SETTLE_MAX:?}, and serves what it can while it keeps trying; if this lasts, \
-             run `proffer cluster status`"
+            "the node is not ready after {SETTLE_MAX:?}, and serves what it can while it keeps trying; `reasons` \
+             lists what it waits for. If this lasts, check that the other nodes are running and reachable"
         );
     }
     Ok((handle, interface))

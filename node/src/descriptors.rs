@@ -17,8 +17,8 @@ pub(crate) fn room_for_clients() -> anyhow::Result<usize> {
     let files = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| files as usize);
     if files < FILES_MIN {
         bail!(
-            "the limit on open files is {files}, but a node needs at least {FILES_MIN}; \
-             raise the limit with `ulimit -n`"
+            "the limit on open files is {files}, but a node needs at least {FILES_MIN}; raise the hard limit with \
+             `ulimit -n` as root, LimitNOFILE in systemd, or --ulimit nofile in Docker"
         );
     }
     Ok((files - FILES_KEPT).min(CONNECTIONS_MAX))

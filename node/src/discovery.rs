@@ -115,8 +115,8 @@ impl Discovery {
             if !unknown.is_empty() && Instant::now() >= remind_at {
                 tracing::warn!(
                     ?unknown,
-                    "this node is empty, and waits for nodes that may have data; \
-                     start every node in --nodes, and check that they can reach each other"
+                    "this node is empty, and waits for nodes that may have data; it continues once every node in \
+                     --nodes is running, reachable and has the same list; `unknown` names the nodes to fix"
                 );
                 remind_at = Instant::now() + DISCOVERY_REMIND;
             }

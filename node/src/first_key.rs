@@ -148,8 +148,7 @@ async fn ensure_first_key(handle: &Handle, first: &FirstKey) -> anyhow::Result<(
                     Err(Error::Refused(refusal)) if !is_known(key.id()) => {
                         tracing::warn!(
                             %refusal,
-                            "cannot add the key in --admin-key-file; if you need an administrator key, create a new \
-                             one with `proffer keys draw` and restart"
+                            "the key in --admin-key-file is ignored, because the cluster refused to add it"
                         );
                     }
                     made => accept_known(made)?,
@@ -171,8 +170,8 @@ async fn ensure_first_key(handle: &Handle, first: &FirstKey) -> anyhow::Result<(
 
 fn dev_key_error() -> anyhow::Error {
     anyhow!(
-        "this cluster accepts the public development key; \
-         start with a new key in --admin-key-file FILE to revoke the development key, or with --dev to keep it"
+        "this cluster accepts the public development key; start with a new key in --admin-key-file FILE (from \
+         `proffer keys draw > FILE`) to revoke the development key, or with --dev to keep it"
     )
 }
 

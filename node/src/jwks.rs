@@ -59,14 +59,16 @@ impl ProviderArgs {
         };
         ensure!(
             mapping.roles_claim == ROLES_CLAIM || !mapping.roles.is_empty(),
-            "--jwt-roles-claim needs --jwt-role: otherwise any group named admin would grant that role"
+            "--jwt-roles-claim needs --jwt-role: otherwise any group named admin would grant that role; add one for \
+             each group, as in --jwt-role marketing=editor"
         );
         match (self.jwks.clone(), self.jwt_issuer.clone(), self.jwt_audience.clone()) {
             (Some(file), Some(issuer), Some(audience)) => Ok(Some(Jwks { file, issuer, audience, mapping })),
             (None, None, None) if mapping == ClaimMapping::default() && self.oidc_client_id.is_none() => Ok(None),
             _ => bail!(
-                "--jwks, --jwt-issuer and --jwt-audience must be set together, and the other --jwt and --oidc \
-                 options need them"
+                "--jwks, --jwt-issuer and --jwt-audience must be set together, and the other --jwt and --oidc options \
+                 need them; take the key set, issuer and audience from your identity provider, or remove all these \
+                 options"
             ),
         }
     }
@@ -112,7 +114,7 @@ impl Jwks {
     /// When the file has no key that can verify a token.
     pub fn read(&self) -> anyhow::Result<Issuer> {
         let file = self.file.display();
-        let keys = std::fs::read(&self.file).with_context(|| format!("cannot read {file}"))?;
+        let keys = std::fs::read(&self.file).with_context(|| format!("cannot read the --jwks file {file}"))?;
         Issuer::read(&keys, &self.issuer, &self.audience, self.mapping.clone())
             .map_err(|why| anyhow!("cannot use the --jwks file {file}: {why}"))
     }

@@ -27,6 +27,7 @@ use proffer_api::response::Pause;
 use proffer_api::server::starting::Starting;
 use proffer_cluster::types::task;
 use proffer_console::Folder;
+use rustix::io::Errno;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -289,11 +290,13 @@ impl ClientListener {
                 }
                 Err(error) if is_client_error(&error) => {}
                 Err(error) => {
-                    tracing::error!(
-                        %error,
-                        "cannot accept a connection, and will retry; check the limit on open files and the free \
-                         memory"
-                    );
+                    let remedy = match Errno::from_io_error(&error) {
+                        Some(Errno::MFILE) => "raise the node's limit on open files (`ulimit -n`)",
+                        Some(Errno::NFILE) => "raise the machine's limit on open files",
+                        Some(Errno::NOMEM | Errno::NOBUFS) => "free or add memory on this machine",
+                        _ => "check this machine's network",
+                    };
+                    tracing::error!(%error, "cannot accept a connection, and will retry; if this persists, {remedy}");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -304,12 +307,12 @@ impl ClientListener {
         if self.last_warning.is_none_or(|last| last.elapsed() >= REFUSED_REMIND) {
             self.last_warning = Some(Instant::now());
             let open = self.connections.count();
-            tracing::warn!(
-                %address,
-                open,
-                "refused a connection, because the node or this client address has reached its connection limit; make \
-                 clients reuse connections, or add nodes"
-            );
+            let reason = if open >= self.connections.limit() {
+                "the node has reached its connection limit; make clients reuse connections, or add nodes"
+            } else {
+                "this client address has used up its share of the connection limit; make that client reuse connections"
+            };
+            tracing::warn!(%address, open, "refused a connection, because {reason}");
         }
     }
 }

@@ -92,7 +92,7 @@ pub async fn addresses(first: u16, count: u16) -> anyhow::Result<Vec<[SocketAddr
     let local = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     if first > 0 {
         let port = |offset: u16| {
-            first.checked_add(offset).context("the nodes would need ports above 65535; choose a lower first port")
+            first.checked_add(offset).context("the nodes would need ports above 65535; choose a lower --port")
         };
         return (0..count).map(|number| Ok([local(port(number)?), local(port(number + 100)?)])).collect();
     }
@@ -120,13 +120,11 @@ pub async fn wait_whole(client: &Client, nodes: usize, patience: Duration) -> an
             return Ok(status.clone());
         }
         if Instant::now() > deadline {
+            let unhealthy =
+                format!("the cluster is not healthy after {patience:?} (run the command again on a less busy machine)");
             match status {
-                Ok(status) => bail!("the cluster is not healthy after {patience:?} (check the nodes' logs): {status}"),
-                Err(error) => {
-                    return Err(
-                        error.context(format!("the cluster is not healthy after {patience:?} (check the nodes' logs)"))
-                    );
-                }
+                Ok(status) => bail!("{unhealthy}: {status}"),
+                Err(error) => return Err(error.context(unhealthy)),
             }
         }
         sleep(CLUSTER_POLL).await;

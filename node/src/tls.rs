@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use arc_swap::ArcSwap;
 use proffer_cluster::ports::clock::Clock;
 use proffer_cluster::types::task;
@@ -16,7 +16,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 use sha2::{Digest, Sha256};
 use yasna::tags::{TAG_SEQUENCE, TAG_UTCTIME};
 
@@ -42,12 +42,14 @@ impl Pair {
         let file = self.certificate.display();
         match days_left(&chain[0], &self.certificate)? {
             left if left < 0 => {
-                tracing::warn!(%file, "the certificate has expired; replace the file, which the node then reloads")
+                tracing::warn!(%file, "the certificate has expired; get a new one from `proffer certs init` or your \
+                    own authority, and replace the file, which the node then reloads")
             }
             left if left < CERTIFICATE_DAYS_MIN => {
                 tracing::warn!(
                     %file,
-                    "the certificate expires in {left} days; replace the file, which the node then reloads"
+                    "the certificate expires in {left} days; get a new one from `proffer certs init` or your own \
+                     authority, and replace the file, which the node then reloads"
                 )
             }
             _ => {}
@@ -62,7 +64,10 @@ impl Pair {
     pub fn check(&self) -> anyhow::Result<()> {
         let file = self.certificate.display();
         for certificate in certificates(&self.certificate)? {
-            ensure!(days_left(&certificate, &self.certificate)? >= 0, "a certificate in {file} has expired; renew it");
+            ensure!(
+                days_left(&certificate, &self.certificate)? >= 0,
+                "a certificate in {file} has expired; renew it with `proffer certs init`, or your own authority"
+            );
         }
         self.for_clients().map(drop)
     }
@@ -125,16 +130,13 @@ impl PeerFiles {
         let (chain, key) = self.pair.read()?;
         let roots = Arc::new(authorities(&self.authority)?);
 
-        let refused = || {
-            format!(
-                "other nodes would not accept {} (the certificate must be unexpired, be signed by --peer-ca for \
-                 server and client use, and name this node's advertised host)",
-                self.pair.certificate.display()
-            )
+        let refused = |error: anyhow::Error| {
+            let file = self.pair.certificate.display();
+            anyhow!("other nodes would not accept {file} ({error}); {}", peer_remedy(&error))
         };
-        check_signed(&chain, &roots, host).with_context(refused)?;
+        check_signed(&chain, &roots, host).map_err(refused)?;
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider()).build()?;
-        verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).with_context(refused)?;
+        verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).map_err(|error| refused(error.into()))?;
 
         let accepts = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
         let accepts = accepts.with_client_cert_verifier(verifier).with_single_cert(chain.clone(), key.clone_key());
@@ -158,6 +160,25 @@ impl PeerFiles {
     /// Returns the paths of the certificate, the key and the authority's certificate.
     pub fn all(&self) -> Vec<PathBuf> {
         vec![self.pair.certificate.clone(), self.pair.key.clone(), self.authority.clone()]
+    }
+}
+
+/// Returns the remedy for a node certificate that failed its check with `error`.
+fn peer_remedy(error: &anyhow::Error) -> &'static str {
+    let replace = "replace it with a certificate for both server and client use, as `proffer certs init` creates";
+    let Some(rustls::Error::InvalidCertificate(fault)) = error.downcast_ref() else { return replace };
+    match fault {
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+            "--peer-ca did not sign it, so set --peer-ca to the cluster's ca.pem, and --peer-cert to a certificate \
+             that `proffer certs init` created beside that file"
+        }
+        CertificateError::ExpiredContext { .. } => "renew it with `proffer certs init`, or your own authority",
+        CertificateError::NotValidYetContext { .. } => "correct this machine's clock, or wait until it is valid",
+        CertificateError::NotValidForNameContext { .. } => {
+            "it must name this node's advertised host, so correct --advertise or --advertise-peer, or create a \
+             certificate for that host with `proffer certs init HOST`"
+        }
+        _ => replace,
     }
 }
 
@@ -266,7 +287,12 @@ fn contents(files: &[PathBuf]) -> Vec<Option<[u8; 32]>> {
 fn certificates(file: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     let read = CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
     let read = read.with_context(|| format!("no certificate in PEM format can be read from {}", file.display()))?;
-    ensure!(!read.is_empty(), "{} contains no certificate in PEM format", file.display());
+    ensure!(
+        !read.is_empty(),
+        "{} contains no certificate in PEM format; use a file with a BEGIN CERTIFICATE line, such as one from \
+         `proffer certs init`",
+        file.display()
+    );
     Ok(read)
 }
 

@@ -125,10 +125,18 @@ fn verify_export(export: &Path, head: Option<&Path>, signer: Option<&str>) -> an
         );
 
         ensure!(
-            (range.first..=range.last).contains(&signed.number),
-            "the export lacks entry {}, which the --head file names, so it was shortened or covers another period; \
-             use an export that includes this entry",
-            signed.number
+            signed.number >= range.first,
+            "the export lacks entry {}, which the --head file names, because it starts at entry {}; use the earlier \
+             export that has the entry, or a newer --head file",
+            signed.number,
+            range.first
+        );
+        ensure!(
+            signed.number <= range.last,
+            "the export lacks entry {}, which the --head file names, because it ends at entry {}; run `proffer audit \
+             export` again. If this export is newer than the --head file, it was shortened: do not trust it",
+            signed.number,
+            range.last
         );
         let index = usize::try_from(signed.number - range.first)?;
         let reached = verify(lines[..=index].iter().copied()).ok().flatten();
@@ -141,7 +149,8 @@ fn verify_export(export: &Path, head: Option<&Path>, signer: Option<&str>) -> an
 
         summary += &format!(", up to {} as signed by {signed_by}", signed.number);
         if signer.is_none() {
-            summary += "; add --signer to check that this is your cluster's key";
+            summary += "; add --signer with the publicKey from `proffer audit head` to check that this is your \
+                cluster's key";
         }
     }
 

@@ -17,7 +17,7 @@ use proffer_engine::calendar::iso;
 use tokio::time::sleep;
 
 use crate::cli::export::read_opt_outs;
-use crate::client::{Client, Target};
+use crate::client::{Client, Target, UNEXPECTED_ANSWER};
 use crate::compose;
 use crate::limits::{BACKUP_PAUSE, BACKUP_TRIES};
 
@@ -149,7 +149,9 @@ async fn rotate(client: &Client, directory: &Path, keep: NonZeroUsize) -> anyhow
     }
     earlier.sort_unstable();
     for expired in earlier.iter().rev().skip(keep.get() - 1) {
-        fs::remove_file(directory.join(expired)).with_context(|| format!("cannot delete {expired}"))?;
+        fs::remove_file(directory.join(expired)).with_context(|| {
+            format!("the new backup was written, but --keep cannot delete the old backup {expired}")
+        })?;
     }
     Ok(format!("{}\nwritten to {}", summary(&contents), file.display()))
 }
@@ -190,7 +192,7 @@ async fn save_erasures(client: &Client, file: &Path) -> anyhow::Result<String> {
     let earlier = file.exists().then(|| read_erasures(file)).transpose()?;
     let part = PartialFile::of(file);
     download(client, "/cluster/erasures", &part.0).await?;
-    let (list, mut document) = read_erasures(&part.0)?;
+    let (list, mut document) = read_erasures(&part.0).ok().context(UNEXPECTED_ANSWER)?;
     if let Some((_, earlier)) = earlier {
         ensure!(
             earlier.key_id == document.key_id,
@@ -239,9 +241,10 @@ async fn restore(
             "{added} opt-outs were replayed, and {opt_outs_of_erased} of erased customers were left out. Repeat the opt-outs after {}.",
             iso(at)
         ),
-        None if opt_outs.is_empty() => {
-            "WARNING: opt-outs since this backup are lost. To keep them, restore again with --opt-outs FILE.".to_owned()
-        }
+        None if opt_outs.is_empty() => "WARNING: opt-outs since this backup are lost. To keep them, restore again \
+            into an empty directory with --opt-outs FILE, the newest file that `proffer export opt-outs` wrote from \
+            the old cluster. Without such a file, repeat those opt-outs from your own records."
+            .to_owned(),
         None => "0 opt-outs were replayed, because the export is empty. Repeat the opt-outs made since the export."
             .to_owned(),
     };
@@ -268,8 +271,9 @@ async fn restore(
         Some(Erasures { listed_at, .. }) => {
             format!("{left_out} erased profiles were left out. Repeat the erasures after {listed_at}.")
         }
-        None => "WARNING: customers who were erased since this backup are back. To leave them out, restore again \
-             with --erasures FILE."
+        None => "WARNING: customers who were erased since this backup are back. To leave them out, restore again into \
+            an empty directory with --erasures FILE, the newest file that `proffer backup erasures` wrote from the \
+            old cluster. Without such a file, erase those customers again."
             .to_owned(),
     };
 
@@ -277,7 +281,8 @@ async fn restore(
     let shards = shards.map_or(String::new(), |shards| format!(" with a shard count of {shards}"));
     Ok(format!(
         "{}\n{erased}\n{consent}\n\
-         WARNING: keys that were revoked or rotated since this backup work again with their old secrets. Revoke or rotate them again.\n\
+         WARNING: keys that were revoked or rotated since this backup work again with their old secrets. \
+         Repeat `proffer keys revoke` or `rotate` for them.\n\
          WARNING: emergency exclusions since this backup are undone. Repeat them before you resume traffic.\n\
          restored to {data}{shards}: start a node with --data {data}, and let others join with empty directories",
         summary(&contents)

@@ -139,8 +139,8 @@ fn read(file: &Path) -> anyhow::Result<CatalogFile> {
     match entities.keys().find(|kind| EntityKind::parse(kind).is_none()) {
         Some(kind) => {
             bail!(
-                "{}: {kind:?} is not a kind of catalog object; \
-                 check the spelling, or use `proffer import` for profiles and rows",
+                "{}: {kind:?} is not a kind of catalog object; use the names that `proffer catalog export` prints, \
+                 such as offers, or use `proffer import` for profiles and rows",
                 file.display()
             )
         }
@@ -242,7 +242,9 @@ async fn check_deletions(client: &Client, deletions: &[Missing]) -> anyhow::Resu
         };
         // Other conflicts are references, which the file or an earlier deletion may remove.
         let conflict = error.downcast_ref::<Problem>().filter(|problem| problem.status == StatusCode::CONFLICT);
-        let Some(conflict) = conflict else { return Err(error.context(format!("{name} cannot be deleted"))) };
+        let Some(conflict) = conflict else {
+            return Err(error.context(format!("nothing was written, because --prune could not check {name}")));
+        };
         for fault in conflict.faults().iter().filter_map(|fault| fault.strip_prefix("/force: ")) {
             refused.push_str(&format!("\n{name}: {fault}"));
         }
@@ -272,7 +274,7 @@ fn with_line_faults(file: &Path, error: anyhow::Error) -> anyhow::Error {
         faults.extend(errors.into_iter().map(|fault| format!("\n{place}: {}", describe(fault))));
     }
     if faults.is_empty() {
-        return error.context(format!("the node rejected {}", file.display()));
+        return error.context(format!("the request with the content of {} failed", file.display()));
     }
     anyhow::anyhow!("nothing was written:{faults}")
 }

@@ -72,7 +72,11 @@ pub fn make(directory: &Path, nodes: &[String], days: u16) -> anyhow::Result<Vec
     let signing = if key.exists() {
         let text = std::fs::read_to_string(&key).with_context(|| format!("cannot read {}", key.display()))?;
         KeyPair::from_pem(&text).with_context(|| {
-            format!("{} has no valid PEM private key; restore the certificate authority's key", key.display())
+            format!(
+                "{} has no valid PEM private key; restore this file from your own copy, or choose another --out to \
+                 create a new certificate authority for all nodes",
+                key.display()
+            )
         })?
     } else {
         let signing = KeyPair::generate()?;
@@ -97,14 +101,22 @@ pub fn make(directory: &Path, nodes: &[String], days: u16) -> anyhow::Result<Vec
         let key = KeyPair::generate()?;
         let signed = params.signed_by(&key, &issuer)?;
         // The authority may be another's, who does not go by the name that this command gives.
-        let foreign = || {
-            format!(
+        let explain = |error: anyhow::Error| {
+            if let Some(rustls::Error::InvalidCertificate(rustls::CertificateError::BadSignature)) =
+                error.downcast_ref()
+            {
+                return anyhow::anyhow!(
+                    "ca-key.pem is not the private key of {}; restore the matching files, or choose another --out",
+                    certificate.display()
+                );
+            }
+            error.context(format!(
                 "the certificate authority in {} was not created by `proffer certs init`; \
                  sign with the tool that created it, or choose another --out",
                 certificate.display()
-            )
+            ))
         };
-        check_signed(&[signed.der().clone()], &roots, &ServerName::try_from("localhost")?).with_context(foreign)?;
+        check_signed(&[signed.der().clone()], &roots, &ServerName::try_from("localhost")?).map_err(explain)?;
 
         write(&files[1], &key.serialize_pem(), &mut created)?;
         write(&files[0], &signed.pem(), &mut created)?;

@@ -20,8 +20,8 @@ use crate::cli::table::{cell, new_table};
 use crate::client::{Client, Problem, Target, has_status, typed};
 
 /// The hint that error messages give an operator whose cluster has no leader.
-const RUNBOOKS: &str =
-    "see docs/operations/runbooks.md, and docs/operations/recovery.md if a majority of nodes is lost";
+const RECOVERY_HINT: &str = "if nodes are down, start them with their disks; if a majority is lost for good, run \
+    `proffer cluster recover` for a shard or `proffer recover-meta` for the catalog (docs/operations/recovery.md)";
 
 /// Interval between the status requests of `proffer cluster wait`.
 const WAIT_POLL: Duration = Duration::from_millis(250);
@@ -148,17 +148,16 @@ enum ClusterCommand {
 fn node_id(text: &str) -> Result<String, String> {
     match text.strip_prefix('n').unwrap_or(text).parse::<u64>() {
         Ok(number) if number > 0 => Ok(format!("n{number}")),
-        _ => Err("must be a node's id, like n3".to_owned()),
+        _ => Err("must be a node's id, like n3; `proffer cluster status` lists the nodes".to_owned()),
     }
 }
 
 fn shard_id(text: &str) -> Result<String, String> {
     match text {
         "meta" => Ok(text.to_owned()),
-        number => number
-            .parse::<u16>()
-            .map(|number| number.to_string())
-            .map_err(|_| "must be a shard's number, or meta".to_owned()),
+        number => number.parse::<u16>().map(|number| number.to_string()).map_err(|_| {
+            "must be a shard's number, such as 3, or meta; `proffer cluster shards` lists the shards".to_owned()
+        }),
     }
 }
 
@@ -227,13 +226,16 @@ async fn repeat_while_copying(remove: impl AsyncFn() -> anyhow::Result<Value>, s
     let deadline = Instant::now() + Duration::from_secs(seconds.into());
     let mut last_reason = String::new();
     loop {
-        let reason = match remove().await {
+        let mut reason = match remove().await {
             Err(error) if error.to_string().contains(STILL_COPYING) => error.to_string(),
-            answer => return answer.map_err(with_runbooks),
+            answer => return answer.map_err(with_recovery_hint),
         };
+        // The node's remedy is to retry, which this loop does.
+        reason.truncate(reason.find(';').unwrap_or(reason.len()));
+
         anyhow::ensure!(
             Instant::now() < deadline,
-            "the node was not removed within {seconds} s; run the command again to continue: {reason}"
+            "the node was not removed within {seconds} s ({reason}); run the command again to continue"
         );
         if last_reason != reason {
             eprintln!("waiting: {reason}");
@@ -254,7 +256,7 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
     let answer = match args.command {
         ClusterCommand::Wait { timeout, nodes } => wait(&client, &path, timeout, nodes).await?,
         ClusterCommand::Remove { timeout, .. } => repeat_while_copying(call, timeout).await?,
-        _ => call().await.map_err(with_runbooks)?,
+        _ => call().await.map_err(with_recovery_hint)?,
     };
 
     let mut out = std::io::stdout().lock();
@@ -264,10 +266,14 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<()> {
     }
     .context("cannot write to standard output (check the pipe or file that receives it)")?;
 
-    anyhow::ensure!(
-        !matches!(args.command, ClusterCommand::Doctor) || typed::<Diagnosis>(&answer)?.findings.is_empty(),
-        "the doctor found problems, which docs/operations/monitoring.md explains; {RUNBOOKS}"
-    );
+    if matches!(args.command, ClusterCommand::Doctor) {
+        let count = typed::<Diagnosis>(&answer)?.findings.len();
+        anyhow::ensure!(
+            count == 0,
+            "the doctor found problems: {count}, listed above; do what each finding says, and run `proffer cluster \
+             doctor` again"
+        );
+    }
     Ok(())
 }
 
@@ -316,9 +322,11 @@ async fn wait(client: &Client, path: &str, seconds: u32, nodes: usize) -> anyhow
 }
 
 /// Adds troubleshooting hints to a 503 error, which a node returns when its cluster has no majority.
-fn with_runbooks(error: anyhow::Error) -> anyhow::Error {
+fn with_recovery_hint(error: anyhow::Error) -> anyhow::Error {
     if has_status(&error, StatusCode::SERVICE_UNAVAILABLE) {
-        return anyhow::anyhow!("{error}\nGET /readyz?verbose shows why the node is unavailable; {RUNBOOKS}");
+        return anyhow::anyhow!(
+            "{error}\nif this persists, GET /readyz?verbose with a monitor or operator key shows why\n{RECOVERY_HINT}"
+        );
     }
     error
 }
@@ -363,8 +371,8 @@ pub fn status(status: &Status) -> String {
     for reason in &status.reasons {
         let _ = writeln!(out, "{} says: {reason}", status.node);
     }
-    if !status.reasons.is_empty() {
-        let _ = writeln!(out, "{RUNBOOKS}");
+    if !status.reasons.is_empty() && status.nodes.iter().any(|node| !node.is_up) {
+        let _ = writeln!(out, "{RECOVERY_HINT}");
     }
     out
 }
@@ -547,7 +555,7 @@ mod tests {
         let outcome = proffer_cluster::Outcome::NotApplied;
         let unavailable = Unavailable { message: "why".to_owned(), retry_after_ms: 1, outcome };
         for (problem, names) in [(unavailable, true), (Forbidden("why".to_owned()), false)] {
-            let output = with_runbooks(Problem::from(problem).into()).to_string();
+            let output = with_recovery_hint(Problem::from(problem).into()).to_string();
             assert!(output.contains("why") && output.contains("recovery.md") == names, "{output}");
         }
     }

@@ -121,7 +121,8 @@ fn innermost(matches: &ArgMatches) -> &ArgMatches {
 /// Reads a configuration file. Fails on an unknown option, or on a value that no command line could express.
 fn read(file: &Path) -> Result<Table, String> {
     let at = |why: &dyn std::fmt::Display| format!("{}: {why}", file.display());
-    let text = std::fs::read_to_string(file).map_err(|error| at(&error))?;
+    let text =
+        std::fs::read_to_string(file).map_err(|error| format!("cannot read the --config file {}", at(&error)))?;
     let table: Table = text.parse().map_err(|error: toml::de::Error| at(&error))?;
 
     let known = arguments();

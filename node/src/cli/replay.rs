@@ -42,11 +42,16 @@ pub async fn run(args: ReplayArgs) -> anyhow::Result<()> {
         trace_in(&std::fs::read_to_string(&path).with_context(|| args.trace.clone())?)
     } else {
         let kept = client.get(&format!("/traces/{}", segment(&args.trace))).await;
-        let kept = kept.with_context(|| format!("{:?} is not a file, and cannot be read as a trace id", args.trace))?;
+        let kept =
+            kept.with_context(|| format!("{:?} is not a file, and looking it up as a trace id failed", args.trace))?;
         Some(typed::<Entry<'_>>(&kept)?.trace)
     };
     let Some(trace) = trace else {
-        bail!("{} contains no trace; use the response of a traced decision, or the id of a trace", args.trace)
+        bail!(
+            "{} contains no trace; use the response to a decision request with \"trace\": true, or a traceId from the \
+             decision log",
+            args.trace
+        )
     };
     let answer = client.post("/replay", &json!({"trace": trace})).await?;
     print_result(&typed(&answer)?, &mut std::io::stdout().lock())
@@ -67,7 +72,7 @@ fn print_result(replay: &Replayed<'_>, out: &mut impl Write) -> anyhow::Result<(
         .context("the replay differs from the recorded decision, but the node did not say where; report this bug")?;
     bail!(
         "the replay differs at {path}: recorded {recorded}, replayed {replayed}; \
-         if the same version made the decision, report this bug"
+         report this bug, unless Proffer was upgraded since the decision"
     )
 }
 
@@ -85,7 +90,7 @@ mod tests {
         assert_eq!(
             error,
             "the replay differs at Decision/funnel: recorded a: 1, replayed a: 2; \
-             if the same version made the decision, report this bug"
+             report this bug, unless Proffer was upgraded since the decision"
         );
         answer["same"] = json!(true);
         print_result(&typed(&answer).unwrap(), &mut out).expect("it is the same");

@@ -93,7 +93,11 @@ fn describe(report: &OfferReport<Vec<Row<'_>>>, group_by: &[String]) -> String {
         table.to_string()
     });
     if !report.incomplete_days.is_empty() {
-        lines.push(format!("Incomplete: `proposed` may be too low on {}.", report.incomplete_days.join(", ")));
+        lines.push(format!(
+            "Incomplete: `proposed` may be too low on {}. The decision log has a gap there, so treat it as a lower \
+             bound.",
+            report.incomplete_days.join(", ")
+        ));
     }
     lines.extend(report.kept_from.iter().map(|day| format!("Incomplete: the sums before {day} are no longer kept.")));
     lines.extend(

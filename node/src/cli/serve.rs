@@ -224,10 +224,12 @@ impl ServeArgs {
             return Ok(Begin::Bootstrap { shards: self.shards.unwrap_or_else(default_shards) });
         }
         if self.shards.is_some() {
-            bail!(
-                "--shards applies only with --bootstrap or --nodes; \
-                 use `proffer cluster scale` to add shards to an existing cluster"
-            );
+            let remedy = if self.is_empty()? {
+                "add --bootstrap to create a new cluster"
+            } else {
+                "remove it, and use `proffer cluster scale` to add shards to an existing cluster"
+            };
+            bail!("--shards applies only with --bootstrap or --nodes; {remedy}");
         }
         if self.is_empty()? {
             let place = if self.ephemeral { "memory".to_owned() } else { self.data.display().to_string() };
@@ -246,7 +248,9 @@ impl ServeArgs {
         match std::fs::read_dir(&self.data) {
             Ok(mut entries) => Ok(entries.next().is_none()),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(true),
-            Err(error) => Err(error).with_context(|| format!("cannot read {}", self.data.display())),
+            Err(error) => {
+                Err(error).with_context(|| format!("cannot read the --data directory {}", self.data.display()))
+            }
         }
     }
 
@@ -294,7 +298,10 @@ impl ServeArgs {
         let certificate = match (&self.tls_cert, &self.tls_key) {
             (Some(certificate), Some(key)) => Some(Pair { certificate: certificate.clone(), key: key.clone() }),
             (None, None) => None,
-            _ => bail!("--tls-cert and --tls-key must be set together"),
+            _ => bail!(
+                "--tls-cert and --tls-key must be set together; add the missing one (`proffer certs init` creates the \
+                 files)"
+            ),
         };
 
         let peer_files = match (&self.peer_cert, &self.peer_key, &self.peer_ca) {
@@ -303,7 +310,10 @@ impl ServeArgs {
                 Some(PeerFiles { pair, authority: authority.clone() })
             }
             (None, None, None) => None,
-            _ => bail!("--peer-cert, --peer-key and --peer-ca must be set together"),
+            _ => bail!(
+                "--peer-cert, --peer-key and --peer-ca must be set together; add the missing ones (`proffer certs \
+                 init` creates the files)"
+            ),
         };
 
         let jwks = self.provider.jwks()?;
@@ -400,9 +410,9 @@ pub async fn run(args: &ServeArgs) -> anyhow::Result<()> {
     if let Some((asked, shards)) = args.shards.zip(node.shards())
         && asked != shards
     {
+        let remedy = if asked > shards { "use `proffer cluster scale` to add shards" } else { "remove the option" };
         tracing::warn!(
-            "--shards {asked} is ignored, because the cluster already exists with a shard count of {shards}; \
-             use `proffer cluster scale` to add shards"
+            "--shards {asked} is ignored, because the cluster already exists with a shard count of {shards}; {remedy}"
         );
     }
     if let Some(url) = &node.console_url {

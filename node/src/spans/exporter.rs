@@ -83,7 +83,8 @@ async fn export_batches(
         if is_time && lost.load(Ordering::Relaxed) > 0 {
             tracing::warn!(
                 lost = lost.swap(0, Ordering::Relaxed),
-                "tracing spans did not reach the collector; check the collector at --otlp, or lower --otlp-sample"
+                "tracing spans did not reach the collector; check that the collector at --otlp is running and accepts \
+                 OTLP over HTTP; if it does, it cannot keep up, so lower --otlp-sample"
             );
             last_warning = Some(Instant::now());
         }

@@ -222,9 +222,17 @@ fn parse(text: &[u8]) -> Result<(Value, Vec<String>), String> {
 
     let is_name = |name: &String| (1..=4 * NAME_BYTES_MAX).contains(&name.len());
     let offers = members.remove("offers").and_then(|offers| serde_json::from_value::<Vec<String>>(offers).ok());
-    let offers = offers.filter(|offers| offers.len() <= PROPOSITIONS_MAX as usize && offers.iter().all(is_name));
-    let offers =
-        offers.ok_or_else(|| format!("/offers: must list up to {PROPOSITIONS_MAX} ids or names, as strings"))?;
+    let offers = offers.ok_or("/offers: must list the ids or names of the old system's offers, as strings")?;
+    if offers.len() > PROPOSITIONS_MAX as usize {
+        return Err(format!("/offers: must list up to {PROPOSITIONS_MAX} ids or names, but has {}", offers.len()));
+    }
+    if let Some(name) = offers.iter().find(|name| !is_name(name)) {
+        return Err(format!(
+            "/offers: must list ids or names of 1 to {} bytes, but one has {}",
+            4 * NAME_BYTES_MAX,
+            name.len()
+        ));
+    }
 
     if let Some(name) = members.keys().next() {
         return Err(format!("/{name}: unknown field; a line has only request and offers"));

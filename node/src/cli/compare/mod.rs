@@ -98,7 +98,11 @@ pub async fn run(args: CompareArgs) -> anyhow::Result<()> {
         "{name}: invalid lines, which were not compared: {}; correct the errors above",
         report.invalid
     );
-    ensure!(report.compared > 0, "{name} is empty; add one request per line, as `proffer help compare` describes");
+    ensure!(
+        report.compared > 0,
+        "{name} is empty; add one JSON object per line, with a recommend call's body in `request` and the old \
+         system's offer ids in `offers`"
+    );
     Ok(())
 }
 

@@ -73,8 +73,12 @@ struct Folder {
 impl Folder {
     fn create(path: PathBuf) -> anyhow::Result<Self> {
         let created = DirBuilder::new().mode(0o700).create(&path);
-        created
-            .with_context(|| format!("cannot create {}; if an earlier export left it, remove it", path.display()))?;
+        ensure!(
+            !created.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AlreadyExists),
+            "{} already exists, from an export that has not finished; remove it, unless that export is still running",
+            path.display()
+        );
+        created.with_context(|| format!("cannot create the folder {}", path.display()))?;
         Ok(Folder { path, files: BTreeMap::new() })
     }
 

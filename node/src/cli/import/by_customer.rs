@@ -19,7 +19,7 @@ const BUCKETS: usize = 128;
 /// Size, in bytes, at which a bucket moves from memory to a file.
 const IN_MEMORY_BYTES_MAX: usize = 128 * 1024;
 const BUFFER_BYTES: usize = 32 * 1024;
-const NO_ROOM: &str = "cannot write a temporary file; set TMPDIR to a folder with more free space";
+const NO_ROOM: &str = "cannot write a temporary file (set TMPDIR to a writable folder with enough free space)";
 
 /// The lines of a file, in buckets by customer. The temporary files have no name, so they end with the process.
 pub(super) struct ByCustomer {

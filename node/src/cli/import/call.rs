@@ -56,7 +56,10 @@ pub(in crate::cli) async fn retry<F: Future<Output = anyhow::Result<Value>>>(
         match call().await {
             Err(error) if Instant::now() < deadline && error.downcast_ref().is_some_and(Problem::is_retryable) => {
                 if pause < PAUSE_MAX && pause * 2 >= PAUSE_MAX {
-                    eprintln!("{error}; trying again for up to {} s, so no action is needed yet", PATIENCE.as_secs());
+                    eprintln!(
+                        "the command is trying again for up to {} s, after this error: {error}",
+                        PATIENCE.as_secs()
+                    );
                 }
                 sleep(pause).await;
                 pause = PAUSE_MAX.min(pause * 2);

@@ -115,9 +115,10 @@ impl Column {
                 let message = format!("{reason}, but {other}; choose with {first} or {second}");
                 return Err(Question { message, answer: vec![first] });
             }
-            (Some((_, other)), Some(_)) => {
-                Some(format!("{reason}, but {other}; profiles outside this file keep their type"))
-            }
+            (Some((_, other)), Some(_)) => Some(format!(
+                "{reason}, but {other}; profiles outside this file keep their type, so import them with the same \
+                 --type too"
+            )),
             (None, None) if to == Type::Text && !declared.is_fixed => {
                 // Digits in an attribute that is known as text are usual: postcodes.
                 let is_odd = |common_type: &Type| {

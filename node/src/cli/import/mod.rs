@@ -69,13 +69,15 @@ pub struct ImportArgs {
 pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
     let client = Client::new(args.target.clone())?;
     let options = match &args.mapping {
-        Some(path) => {
-            args.options.clone().over(Options::read(path).with_context(|| format!("cannot read {}", path.display()))?)
-        }
+        Some(path) => args
+            .options
+            .clone()
+            .over(Options::read(path).with_context(|| format!("cannot use the --mapping file {}", path.display()))?),
         None => args.options.clone(),
     };
 
-    let open = |file: &PathBuf| Source::new(file, &options).with_context(|| format!("cannot read {}", file.display()));
+    let open =
+        |file: &PathBuf| Source::new(file, &options).with_context(|| format!("cannot import {}", file.display()));
     let sources = args.files.iter().map(open).collect::<anyhow::Result<Vec<_>>>()?;
     options.check_columns(sources.iter().filter_map(Source::header).flat_map(|header| &header.names))?;
     if let Some(path) = &args.rejected {
@@ -109,7 +111,7 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
         let hint = if sources.len() == 1 {
             " (correct the lines above, or add --rejected FILE to import only the valid lines)"
         } else {
-            ""
+            " (correct the lines above)"
         };
         ensure!(upload.faults.lines() == 0, "{}; nothing was written{hint}", upload.faults);
     }
@@ -124,10 +126,13 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
 
     let written = if args.dry_run { Ok(()) } else { upload.write().await };
     upload.print_warnings();
-    written.context("the import stopped, and some lines may have been written; it is safe to run the command again")?;
+    written
+        .context("the import stopped, and some lines may have been written (it is safe to run the command again)")?;
 
     if upload.faults.lines() > known {
-        let path = rejected.with_context(|| format!("{}; all other lines were written", upload.faults))?;
+        let path = rejected.with_context(|| {
+            format!("{}; all other lines were written, so correct the lines above and import them again", upload.faults)
+        })?;
         keep_rejected(path, &sources[0], &parts, &upload)?;
     }
     Ok(())
@@ -153,7 +158,7 @@ async fn read<'a>(
         if matches!(source.kind(options), Ok(Kind::Profiles | Kind::Rows(_))) {
             let mut upload = Upload::new(client, &input.parts, options.replace, false);
             upload.validate_schemas().await.context("nothing was written")?;
-            ensure!(upload.faults.lines() == 0, "{}; nothing was written", upload.faults);
+            ensure!(upload.faults.lines() == 0, "{}; nothing was written (correct the lines above)", upload.faults);
         }
 
         if let Err(error) = input.add(source).await {
@@ -176,7 +181,8 @@ async fn read<'a>(
 
 fn keep_rejected(path: &Path, source: &Source, parts: &[FilePart], upload: &Upload) -> anyhow::Result<()> {
     rejected::write(path, source, parts, &upload.faults).with_context(|| format!("cannot write {}", path.display()))?;
-    eprintln!("{source}: {} lines rejected and kept in {}", upload.faults.lines(), path.display());
+    let remedy = if upload.faults.lines() > 0 { "; correct them there, and import that file" } else { "" };
+    eprintln!("{source}: {} lines rejected and kept in {}{remedy}", upload.faults.lines(), path.display());
     Ok(())
 }
 

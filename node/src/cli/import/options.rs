@@ -173,7 +173,10 @@ impl Options {
     /// Fails if an option names a column that none of the files has.
     pub fn check_columns<'a>(&self, columns: impl Iterator<Item = &'a String>) -> anyhow::Result<()> {
         let columns: BTreeSet<_> = columns.filter(|name| !name.is_empty()).collect();
-        ensure!(!columns.is_empty() || self.set.is_empty(), "--set is only for CSV files");
+        ensure!(
+            !columns.is_empty() || self.set.is_empty(),
+            "--set is only for CSV files; remove it, and put the field in each JSON object"
+        );
         let fields: BTreeSet<_> =
             self.columns.iter().map(|(_, field)| field).chain(self.set.iter().map(|(field, _)| field)).collect();
         let sources = self.columns.iter().map(|(column, _)| column).chain(&self.group_by);

@@ -197,9 +197,10 @@ impl<'a> Upload<'a> {
         self.valid[part] -= skipped;
         self.print_count(part, "written");
         if skipped > 0 {
-            let causes = "these lines or their ids were imported before, are older than the customer's erasure, or \
-                          match no behavioral metric";
-            eprintln!("{}: lines that added nothing: {skipped}; {causes}", self.parts[part].source);
+            let advice = "no action is needed for records that were imported before or precede their customer's \
+                erasure. If a warning below reports events that no behavioral metric counts, create the metric and \
+                import again. If other new records are missing, import only those, each with a unique id";
+            eprintln!("{}: lines that added nothing: {skipped}; {advice}", self.parts[part].source);
         }
         Ok(())
     }
@@ -334,8 +335,7 @@ impl<'a> Upload<'a> {
                     self.unchanged += unchanged;
                     anyhow::ensure!(
                         !needs_approval,
-                        "this tenant requires approval, so {kind} must go into a change set (POST \
-                         /api/v1/change-sets); nothing was written"
+                        "this tenant requires approval, so {kind} must go into a change set (POST /api/v1/change-sets)"
                     );
 
                     let parts = sent.iter().map(|(part, _)| &self.parts[*part]);

@@ -128,6 +128,8 @@ async fn random_decisions(client: &Client, args: &RewardArgs) -> anyhow::Result<
     .await?;
     let traced = !seen.is_empty();
     let closed = rewards.rows.len();
+    let is_open = rewards.left_out.contains_key(rewards::WINDOW_OPEN);
+    let has_probability = rewards.rows.iter().any(|row| row.kept.probability.is_some());
 
     let mut leave_out = |reason, is_out: fn(Option<f64>) -> bool| {
         rewards.left_out.insert(reason, rewards.rows.extract_if(.., |row| is_out(row.kept.probability)).count());
@@ -136,8 +138,25 @@ async fn random_decisions(client: &Client, args: &RewardArgs) -> anyhow::Result<
     leave_out("they did not explore", |probability| probability.is_some_and(|probability| probability > 1.0 - 1e-9));
     rewards.report_left_out("decisions");
 
-    ensure!(traced, "no estimate is possible: no decision was traced. Set trainingData in the settings. {EXPLORE}");
-    ensure!(closed > 0, "no estimate is possible: no traced decision has a complete window. Wait, or shorten --window");
+    ensure!(
+        traced,
+        "no estimate is possible: no decision was traced. Set trainingData with PUT /api/v1/settings. {EXPLORE}"
+    );
+    ensure!(
+        closed > 0 || !is_open,
+        "no estimate is possible: no traced decision has a complete window. Wait, or shorten --window"
+    );
+    ensure!(
+        closed > 0,
+        "no estimate is possible: all traced decisions of this period are left out. Choose another period with --from \
+         and --until"
+    );
+    ensure!(
+        has_probability,
+        "no estimate is possible: the decisions logged no probability, as with a thompson_bandit model or \
+         optimal arbitration of several slots. Use a flow without these. \
+         {EXPLORE}"
+    );
     ensure!(!rewards.rows.is_empty(), "no estimate is possible: the decisions did not explore. {EXPLORE}");
     Ok(rewards.rows)
 }
@@ -158,7 +177,10 @@ fn warn_of_inputs(answers: &HashMap<String, CounterfactualItem>) {
     }
     let degraded = answers.values().filter(|answer| answer.degraded).count();
     if degraded > 0 {
-        eprintln!("Warning: a model could not score in {degraded} decisions; check that the model is active");
+        eprintln!(
+            "Warning: a model could not score in {degraded} decisions; activate the model, or if it is active, check \
+             its features for missing or extreme values"
+        );
     }
 }
 
@@ -172,13 +194,15 @@ fn check_is_estimable(logged: Log<'_>, candidate: Log<'_>) -> anyhow::Result<()>
         );
     } else if size < EFFECTIVE_SIZE_MIN {
         bail!(
-            "no estimate is possible: the effective sample size is {size:.1}, and must be at least {EFFECTIVE_SIZE_MIN}. \
-             Raise epsilon or trainingData.tracePercent, or wait for more decisions"
+            "no estimate is possible: the effective sample size is {size:.1}, and must be at least \
+             {EFFECTIVE_SIZE_MIN}. Raise epsilon on the flow's score node or the setting trainingData.tracePercent, \
+             or wait for more decisions"
         );
     }
     ensure!(
         logged.0.iter().any(|row| row.reward != 0.0),
-        "no estimate is possible: no decision had a reward. Check --outcome and --window"
+        "no estimate is possible: no decision had a reward. Check that your channels report outcomes (`proffer \
+         report` counts them), then choose another --outcome or a longer --window"
     );
     Ok(())
 }

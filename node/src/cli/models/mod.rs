@@ -152,7 +152,8 @@ pub async fn run(ModelArgs { command: ModelCommand::Import(args), target }: Mode
                 .post("/change-sets", &json!({"name": format!("Import {}", args.name), "changes": [change]}))
                 .await?;
             format!(
-                "Not in use yet: the model is in the change set {}, which must be published.",
+                "Not in use yet: the model is in the change set {}, which must be published. Open it in the Studio to \
+                 continue.",
                 cell(set["id"].as_str())
             )
         }
@@ -173,14 +174,10 @@ pub async fn run(ModelArgs { command: ModelCommand::Import(args), target }: Mode
 }
 
 async fn upload(client: &Client, args: &ImportArgs, features: BTreeMap<&String, &String>) -> anyhow::Result<Uploaded> {
-    let read = |file: &Path| {
+    let read = |file: &Path, limit: &str| {
         let unreadable = || format!("cannot read {}", file.display());
         let is_small = std::fs::metadata(file).with_context(unreadable)?.len() <= MODEL_FORM_BYTES_MAX as u64;
-        ensure!(
-            is_small,
-            "{} is too large: the limit is 32 MiB for a model, and 16 MiB for the --check file",
-            file.display()
-        );
+        ensure!(is_small, "{} is too large: the limit is {limit}", file.display());
         std::fs::read(file).with_context(unreadable)
     };
 
@@ -190,8 +187,10 @@ async fn upload(client: &Client, args: &ImportArgs, features: BTreeMap<&String, 
         "features": features, "categories": categories, "categoryCodes": args.category_codes,
         "categoryColumns": args.category_columns, "missing": args.missing, "allTrees": args.all_trees,
     });
-    let mut fields = vec![("file", read(&args.file)?), ("options", options.to_string().into_bytes())];
-    fields.extend(args.check.as_deref().map(read).transpose()?.map(|rows| ("check", rows)));
+    let model = read(&args.file, "32 MiB for a model; train with fewer or smaller trees")?;
+    let check = args.check.as_deref().map(|file| read(file, "16 MiB for the --check file; keep fewer rows"));
+    let mut fields = vec![("file", model), ("options", options.to_string().into_bytes())];
+    fields.extend(check.transpose()?.map(|rows| ("check", rows)));
 
     // No field can contain the hash of all fields.
     let hash = fields.iter().fold(Sha256::new(), |hash, (_, bytes)| hash.chain_update(bytes)).finalize();

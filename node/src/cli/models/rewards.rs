@@ -17,6 +17,9 @@ use serde_json::Value;
 use crate::cli::export::log::{NODE_PATIENCE, fetch};
 use crate::client::{Client, UNEXPECTED_ANSWER, query_escaped, record};
 
+/// The reason to leave out a proposition whose outcomes may still arrive.
+pub(super) const WINDOW_OPEN: &str = "their window is still open; to include them, wait or shorten --window";
+
 /// The options that select decisions and define their reward.
 #[derive(Debug, clap::Args)]
 pub(super) struct RewardArgs {
@@ -181,7 +184,7 @@ pub(super) async fn read<T>(
         let end = time.checked_add(args.window)?;
         let day = time.as_millisecond() / DAY_MS;
         let reason = if watermark.is_none_or(|watermark| watermark <= end) {
-            "their window is still open (--window)"
+            WINDOW_OPEN
         } else if gaps.iter().any(|(from, until)| from.is_none_or(|from| from <= end) && time <= *until) {
             "the log may have lost outcomes in their window"
         } else if settings.dropped_evidence.iter().any(|days| (days.from.0.into()..=days.to.0.into()).contains(&day)) {

@@ -103,23 +103,25 @@ pub(in crate::cli) async fn run(args: TrainingArgs, client: &Client) -> anyhow::
     .await?;
     if let Some((_, expression)) = columns.iter().find(|column| !logged.contains(column)) {
         anyhow::bail!(
-            "no decision has logged {expression:?}. Decisions log the expressions in the setting trainingData, from the time \
-             when it is set: PUT /api/v1/settings {{\"trainingData\": {{\"features\": [...], \"modelKeys\": [...]}}}}"
+            "no decision has logged {expression:?} in the selected period. Decisions log the expressions in the \
+             setting trainingData, from the time when it is set: PUT /api/v1/settings {{\"trainingData\": \
+             {{\"features\": [...], \"modelKeys\": [...]}}}}"
         );
     }
 
     let mut leave_out = |reason, is_out: fn(&Rewarded<Option<csv::ByteRecord>>) -> bool| {
         rewards.left_out.insert(reason, rewards.rows.extract_if(.., |row| is_out(row)).count());
     };
-    leave_out("they were not shown", |row| row.shown.is_none());
-    leave_out("their features were not logged", |row| row.kept.is_none());
+    leave_out("they were not shown (no impression was reported)", |row| row.shown.is_none());
+    leave_out("their features were not logged (the setting trainingData selects them)", |row| row.kept.is_none());
     rewards.report_left_out("propositions");
 
     let rows = &rewards.rows;
     let count = |test: fn(&&Rewarded<_>) -> bool| rewards.rows.iter().filter(test).count();
     ensure!(
         !rows.is_empty(),
-        "no proposition is left to export; see the reasons above, and check --from, --until and --window"
+        "no proposition is left to export, for the reasons above; use --from and --until to choose decisions that had \
+         an impression and are older than --window"
     );
     if count(|row| row.shown == Some(Shown::ByOutcome)) * 2 > count(|row| row.is_success) {
         tracing::warn!(

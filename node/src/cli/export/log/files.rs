@@ -65,7 +65,8 @@ impl Buffer {
             #[cfg(not(feature = "warehouse"))]
             Format::Parquet => {
                 anyhow::bail!(
-                    "this build does not support Parquet; install a release package, or build with --features warehouse"
+                    "this build does not support Parquet; use --format ndjson, install a release package, or build \
+                     with --features warehouse"
                 )
             }
         }

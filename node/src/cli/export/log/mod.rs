@@ -120,7 +120,10 @@ pub(super) async fn run(mut args: LogArgs, client: &Client) -> anyhow::Result<()
         .map(Into::into)
         .collect();
     let is_webhook = args.to.starts_with("http://") || args.to.starts_with("https://");
-    ensure!(is_webhook || args.secret_file.is_none(), "--secret-file applies only if --to is the URL of a webhook");
+    ensure!(
+        is_webhook || args.secret_file.is_none(),
+        "--secret-file applies only if --to is the URL of a webhook; remove the option, or correct --to"
+    );
     if is_webhook || args.to == "-" {
         ensure!(args.format != Some(Format::Parquet), "--format parquet needs a directory or S3 in --to");
         let webhook = is_webhook.then(|| Webhook::new(&args.to, args.secret_file.as_deref())).transpose()?;
@@ -176,8 +179,8 @@ async fn copy<S: Sink>(args: &LogArgs, client: &Client, mut sink: S, mut cursor:
         if erasures > 0 && ["proposition", "outcome", "release", "merge"].into_iter().any(is_selected) {
             progress.bar.suspend(|| {
                 tracing::warn!(
-                    "--types leaves out {erasures} erasures, so the target may keep erased customers; \
-                     add erasure to --types"
+                    "--types leaves out {erasures} erasures, so the target may keep erased customers; start a new \
+                     export with erasure in --types, and with a new target or --cursor-file"
                 )
             });
         }
@@ -195,8 +198,8 @@ async fn copy<S: Sink>(args: &LogArgs, client: &Client, mut sink: S, mut cursor:
             progress.bar.finish_and_clear();
             for node in page.unreachable_nodes {
                 tracing::warn!(
-                    "{node} did not answer; a later run exports the decisions that only this node has, so run the \
-                     export again when the node is back"
+                    "{node} did not answer; a later run exports the decisions that only {node} has, so run the export \
+                     again when {node} is back"
                 );
             }
             eprintln!("records exported: {}", progress.records);
@@ -242,7 +245,7 @@ impl Backoff {
     /// Reports a failed attempt, and waits for the next one, for at least `least`.
     async fn wait(&mut self, error: &anyhow::Error, least: Duration) {
         self.0 = (self.0 * 2).clamp(RETRY_PAUSES.0, RETRY_PAUSES.1);
-        tracing::warn!("{error:#}; retrying in {:?}, so act only if this persists", self.0.max(least));
+        tracing::warn!("the command is retrying in {:?}, after this error: {error:#}", self.0.max(least));
         sleep(self.0.max(least)).await;
     }
 }

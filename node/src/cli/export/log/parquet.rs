@@ -56,7 +56,7 @@ struct Column {
 /// Removes one JSON value from the start of `rest`.
 fn next_value<'a, T: Deserialize<'a>>(rest: &mut &'a str) -> anyhow::Result<T> {
     let mut values = serde_json::Deserializer::from_str(rest).into_iter();
-    let value = values.next().context("a field of the log record has no value; report this bug")??;
+    let value = values.next().context("a field of the log record has no value")??;
     *rest = &rest[values.byte_offset()..];
     Ok(value)
 }
@@ -188,15 +188,16 @@ impl Table {
     /// # Errors
     /// The record has a field that this release does not know, or a value of another type.
     pub(super) fn push(&mut self, json: &str) -> anyhow::Result<()> {
-        self.read_members(json)
-            .context("a log record does not match the Parquet columns (use the same version of proffer as the node)")?;
+        self.read_members(json).context(
+            "a log record does not match the Parquet columns (use the same version of proffer as the node; if you \
+             already do, report this bug)",
+        )?;
         self.rows += 1;
         if self.rows == GROUP_ROWS { self.write_group() } else { Ok(()) }
     }
 
     fn read_members(&mut self, json: &str) -> anyhow::Result<()> {
-        let mut after_id =
-            json.strip_prefix(r#"{"id":"#).context("the log record does not begin with its id; report this bug")?;
+        let mut after_id = json.strip_prefix(r#"{"id":"#).context("the log record does not begin with its id")?;
         self.columns[ID].read(&mut after_id, self.rows)?;
 
         // A field is shared only with the comma after it, because a number may go on.
@@ -226,7 +227,7 @@ impl Table {
             self.columns[std::mem::replace(&mut last, place)].next = place;
         }
 
-        ensure!(rest == "}", "the log record is not a JSON object; report this bug");
+        ensure!(rest == "}", "the log record is not a JSON object");
         Ok(())
     }
 

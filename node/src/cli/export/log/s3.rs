@@ -22,7 +22,8 @@ impl Bucket {
         let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
         // The job's own retries say why it is waiting.
         let no_retries = RetryConfig { max_retries: 0, ..RetryConfig::default() };
-        let s3 = AmazonS3Builder::from_env().with_bucket_name(bucket).with_retry(no_retries).build()?;
+        let s3 = AmazonS3Builder::from_env().with_bucket_name(bucket).with_retry(no_retries).build();
+        let s3 = s3.context("the S3 settings are invalid (check --to and the AWS_* environment variables)")?;
         Ok(Bucket {
             s3,
             prefix: Path::parse(prefix).context("the PREFIX in --to s3://BUCKET/PREFIX is not a valid S3 path")?,
@@ -39,7 +40,10 @@ async fn retried<T>(request: impl AsyncFn() -> Result<T, Error>) -> Result<T, Er
     let mut backoff = Backoff::default();
     loop {
         match request().await {
-            Err(error @ Error::Generic { .. }) => backoff.wait(&anyhow::anyhow!("{error}"), Duration::ZERO).await,
+            Err(error @ Error::Generic { .. }) => {
+                let remedy = "if this persists, check the bucket in --to and the AWS_* environment variables";
+                backoff.wait(&anyhow::anyhow!("{error}; {remedy}"), Duration::ZERO).await;
+            }
             result => return result,
         }
     }

@@ -54,7 +54,13 @@ impl Directory {
             let may_pass =
                 matches!(kind, Some(StorageFull | QuotaExceeded | StaleNetworkFileHandle | HostUnreachable | TimedOut));
             match result.with_context(|| path.display().to_string()) {
-                Err(error) if may_pass => backoff.wait(&error, Default::default()).await,
+                Err(error) if may_pass => {
+                    let remedy = match kind {
+                        Some(StorageFull | QuotaExceeded) => "free space on that volume",
+                        _ => "check the network mount of that directory",
+                    };
+                    backoff.wait(&anyhow::anyhow!("{error:#}; {remedy}"), Default::default()).await;
+                }
                 result => return result,
             }
         }

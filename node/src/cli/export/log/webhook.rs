@@ -56,7 +56,8 @@ impl Webhook {
         let url: Uri = url.parse().context("--to is not a valid URL")?;
         ensure!(
             url.authority().is_some_and(|host| !host.as_str().contains('@')),
-            "the URL in --to must not have a user name"
+            "the URL in --to must not have a user name or password; remove the USER:PASSWORD@ part, and let the \
+             receiver authenticate requests by their webhook-signature header"
         );
 
         Ok(Webhook { http: http(None)?, url, mac: Hmac::new_from_slice(&key)? })
@@ -82,16 +83,21 @@ impl Webhook {
                     let seconds =
                         headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or(0);
                     let least = Duration::from_secs(RETRY_AFTER_SECONDS_MAX.min(seconds));
-                    backoff
-                        .wait(
-                            &anyhow!("the webhook answered {status} to record {id} (check the endpoint in --to)"),
-                            least,
-                        )
-                        .await;
+                    let remedy = match status.as_u16() {
+                        300..=399 => "redirects are not followed, so put the final URL in --to",
+                        401 | 403 => "check that the receiver has the same signing secret as this command",
+                        404 | 405 => "check that the URL in --to accepts POST requests",
+                        429 => "if this persists, raise the receiver's rate limit",
+                        _ => "if this persists, look for the cause in the receiver's log",
+                    };
+                    backoff.wait(&anyhow!("the webhook answered {status} to record {id}; {remedy}"), least).await;
                 }
                 Err(error) => {
                     backoff
-                        .wait(&error.context("the webhook did not answer (check the endpoint in --to)"), Duration::ZERO)
+                        .wait(
+                            &error.context("the webhook did not answer (check that it is running at --to)"),
+                            Duration::ZERO,
+                        )
                         .await
                 }
             }

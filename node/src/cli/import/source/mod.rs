@@ -65,9 +65,10 @@ pub(super) struct Source {
 impl Source {
     pub fn new(path: &Path, options: &Options) -> anyhow::Result<Source> {
         let metadata = path.metadata()?;
+        ensure!(!metadata.is_dir(), "the input must be a regular file, not a directory; name its files, as in DIR/*");
         ensure!(
             metadata.is_file(),
-            "the input must be a regular file, not a pipe or directory, because it is read more than once"
+            "the input must be a regular file, because it is read more than once; save the data to a file first"
         );
 
         let mut start = Vec::new();
@@ -82,7 +83,10 @@ impl Source {
             source.header = Some(header);
         }
 
-        ensure!(source.header.is_some() || options.conditions.is_empty(), "--where is only for CSV files");
+        ensure!(
+            source.header.is_some() || options.conditions.is_empty(),
+            "--where is only for CSV files; remove it, and filter the file before the import"
+        );
         if source.format != Format::Json {
             source.kind(options)?;
         }

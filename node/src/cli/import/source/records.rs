@@ -295,12 +295,14 @@ impl Records {
             self.raw.extend_from_slice(&buffer[..taken]);
             self.reader.consume(taken);
             let fits = self.raw.len() <= RECORD_BYTES_MAX;
+            // Only an open quote continues a record on another line.
             ensure!(
-                fits,
-                "line {}: a quote is not closed, or the row has over {RECORD_BYTES_MAX} bytes; \
-                 close the quote, or shorten the row",
+                fits || before == 0,
+                "line {}: a quote is not closed within the row limit of {RECORD_BYTES_MAX} bytes; close the quote, or \
+                 shorten the row",
                 self.line
             );
+            ensure!(fits, "line {}: the row has over {RECORD_BYTES_MAX} bytes; shorten the row", self.line);
             if end.is_some() || taken == 0 {
                 break;
             }
