@@ -160,6 +160,16 @@ async fn lists_search_sort_and_name_a_bad_parameter() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn text_folds_case_as_search_does() {
+    let node = Node::start().await;
+    node.create("offers", r#"{"name": "Straße"}"#).await;
+    for query in ["offers?search", "offers?text", "offer-search?text"] {
+        let page = node.ok("GET", &format!("/api/v1/{query}=STRASSE"), "").await;
+        assert_eq!(page["items"][0]["name"], "Straße", "{query}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn sub_categories_live_below_their_parent() {
     let node = Node::start().await;
     let category = node.create("categories", r#"{"name": "Personal Loans"}"#).await;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use proffer_engine::catalog::list::Search;
+use proffer_engine::expr::compare::fold_case;
 use proffer_engine::model::Status;
 
 use crate::context::request::{HandlerResult, RequestContext};
@@ -37,13 +38,13 @@ fn find_offers(ctx: &RequestContext) -> HandlerResult {
     let limit = limit(ctx)?;
     let only_excluded = ctx.query.flag("excluded")?;
     let text = ctx.query.get("text").unwrap_or_default().trim();
-    let lower = text.to_lowercase();
+    let folded = fold_case(text);
     let words = ctx.query.get("search").unwrap_or_default().trim();
     let search = Search::new(words).map_err(bad_parameter)?;
 
     let all = ctx.view.catalog.offers().iter().rev().filter(|offer| offer.body.emergency_excluded || !only_excluded);
     let mut found: Vec<_> =
-        all.filter(|offer| offer.id == text || offer.body.name.to_lowercase().contains(&lower)).collect();
+        all.filter(|offer| offer.id == text || fold_case(&offer.body.name).contains(&*folded)).collect();
     found.retain(|offer| search.matches(&offer.id, &offer.body.name));
 
     let exact = if text.is_empty() { words } else { text };

@@ -99,8 +99,8 @@ pub(super) struct Matcher<'a> {
     targets: Vec<Option<EntityRef>>,
     channel: Option<EntityRef>,
     tags: BTreeSet<&'a str>,
-    /// The filter's text in lower case.
-    lower: String,
+    /// The filter's text with its case folded.
+    folded_text: String,
     search: Search<'a>,
     created: Span,
     updated: Span,
@@ -136,7 +136,7 @@ impl<'a> Matcher<'a> {
             targets,
             channel,
             tags: filter.tags.iter().map(String::as_str).collect_by_insert(),
-            lower: filter.text.as_deref().unwrap_or_default().to_lowercase(),
+            folded_text: folded(filter.text.as_deref().unwrap_or_default()),
             search: Search::new(filter.search.as_deref().unwrap_or_default())?,
             created: filter.created.resolve(calendar, "createdFrom", "createdTo")?,
             updated: filter.updated.resolve(calendar, "updatedFrom", "updatedTo")?,
@@ -157,7 +157,7 @@ impl<'a> Matcher<'a> {
             && (self.tags.is_empty() || row.tags(self.tenant).iter().any(|tag| self.tags.contains(tag.as_str())))
             && self.targets.iter().all(refers_to)
             && (!filter.is_shared || entity.kind != EntityKind::Rule || index.wide_rules.contains(&entity.key()))
-            && filter.text.as_deref().is_none_or(|text| row.id == text || row.name.to_lowercase().contains(&self.lower))
+            && filter.text.as_deref().is_none_or(|text| row.id == text || folded(row.name).contains(&self.folded_text))
             && self.search.matches(row.id, row.name)
             && self.channel.is_none_or(|channel| self.is_on_channel(entity, channel))
             && (self.scheduled == Span::ALWAYS || self.scheduled.overlaps(&row.schedule(self.tenant, self.calendar)))
