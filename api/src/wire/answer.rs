@@ -534,7 +534,11 @@ impl<'a> Words<'a> {
             RemovalReason::Schedule => ("schedule", None, "outside its dates, days or hours".into()),
             RemovalReason::EmergencyExcluded => ("emergency_exclusion", None, "excluded in an emergency".into()),
             RemovalReason::Inventory => ("inventory", None, "not in the inventory or collection".into()),
-            RemovalReason::Creative => ("creative", None, "no active creative for the channel or placement".into()),
+            RemovalReason::Creative => (
+                "creative",
+                None,
+                "no active creative for the channel or placement; activate a draft or add one".into(),
+            ),
             RemovalReason::Rule(key) => match self.catalog.rules().get(key) {
                 Some(rule) => ("qualification", Some(rule.id.as_str()), rule.body.name.as_str().into()),
                 None => ("qualification", None, "a qualification rule".into()),

@@ -121,6 +121,20 @@ async fn why_not_tells_the_first_thing_that_keeps_an_offer_away() {
     assert_eq!(why("offerId=A&channel=web").await["removed"]["stage"], "inactive");
 }
 
+#[tokio::test(start_paused = true)]
+async fn why_not_says_that_pages_cannot_show_an_offer_without_a_creative() {
+    let node = shop().await;
+    node.create("offers", r#"{"name": "C", "status": "active"}"#).await;
+    let summary = async |query: &str| {
+        node.ok("GET", &format!("/api/v1/why-not?customerId=c&{query}"), "").await["summary"].to_string()
+    };
+    assert!(summary("offerId=C&channel=web").await.contains("pages cannot show it"));
+    assert!(summary("offerId=C&channel=web&placement=hero").await.contains("Activate a draft"));
+    for query in ["offerId=C", "offerId=A&channel=web"] {
+        assert!(!summary(query).await.contains("creative"), "{query}");
+    }
+}
+
 async fn channel(node: &Node) -> Value {
     node.ok("GET", "/api/v1/channels", "").await["items"][0]["id"].clone()
 }

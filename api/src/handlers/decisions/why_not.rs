@@ -7,7 +7,7 @@ use proffer_cluster::requests::{Call, Decided};
 use proffer_engine::catalog::tables::table::Resolved;
 use proffer_engine::catalog::{CapDefinition, CapOrigin, TenantCatalog};
 use proffer_engine::decide::request::{Explain, Request};
-use proffer_engine::keys::OfferKey;
+use proffer_engine::keys::{ChannelKey, CreativeKey, OfferKey};
 use proffer_engine::model::offer::{CapPer, Offer, OfferKind, Schedule};
 use proffer_engine::model::{Ref, Status};
 use proffer_engine::profile::command::decision::{Decision, EmptyReason, RemovalReason};
@@ -37,6 +37,10 @@ pub(super) const QUERY_PARAMETERS: [&str; 10] = [
     "offerId",
     "activity",
 ];
+
+/// The cause and the remedy for an offer that has nothing to show.
+const NO_CREATIVE: &str =
+    "The offer has no active creative for the channel or placement. Activate a draft creative, or add one.";
 
 /// The explanation of why a customer does or does not get an offer.
 #[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
@@ -210,7 +214,14 @@ fn summary(decided: &Decided, customer: &str, offer: OfferKey, removed: Option<&
     if let Some(index) = decision.propositions.iter().position(|chosen| chosen.offer == offer) {
         let place = format!("{customer} would get {}, in place {} of {}.", name(offer), index + 1, chosen.len());
         let paced = decision.explanation.as_ref().and_then(|explanation| explanation.factors.get(index)?.pacing);
-        return [place].into_iter().chain(paced.map(|paced| PacingEntry::new(catalog, offer, paced).summary)).collect();
+        let mut sentences = vec![place];
+        sentences.extend(paced.map(|paced| PacingEntry::new(catalog, offer, paced).summary));
+
+        let proposition = &decision.propositions[index];
+        if proposition.channel != ChannelKey::NONE && proposition.creative == CreativeKey::NONE {
+            sentences.push(format!("But pages cannot show it. {NO_CREATIVE}"));
+        }
+        return sentences;
     }
 
     let mut sentences = vec![format!("{customer} would not get {}.", name(offer))];
@@ -240,6 +251,7 @@ fn removal_sentence(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReaso
         }
         RemovalReason::Status => format!("Its status is {}. Only active offers are shown.", offer.status.as_str()),
         RemovalReason::Schedule => format!("It runs only {}.", describe_schedule(&offer.schedule)),
+        RemovalReason::Creative => NO_CREATIVE.to_owned(),
         RemovalReason::Rule(_) => format!("The rule {detail:?} stops it."),
         RemovalReason::Guardrail(_) => format!("The guardrail {detail:?} stops it."),
         RemovalReason::Filter { .. } => format!("The flow's filter {detail:?} stops it."),
