@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::{Body, HttpBody};
 use axum::extract::rejection::RawPathParamsRejection;
-use axum::extract::{RawPathParams, Request, State};
+use axum::extract::{MatchedPath, RawPathParams, Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -132,13 +132,18 @@ impl Routes {
 
     /// Returns the router. It answers unknown paths and methods with a problem document.
     pub fn finish(self) -> Router<Arc<App>> {
+        let declared: Arc<[Route]> = self.declared.into();
         self.router
             .fallback(|State(app): State<Arc<App>>, request: Request| async move {
-                let problem = Problem::not_found(request.uri().path());
+                let problem = Problem::unknown_route(request.uri().path());
                 unwanted(&app, request, problem).await
             })
-            .method_not_allowed_fallback(|State(app): State<Arc<App>>, request: Request| async move {
-                unwanted(&app, request, Problem::MethodNotAllowed).await
+            .method_not_allowed_fallback(move |State(app): State<Arc<App>>, request: Request| {
+                let path = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
+                let methods: Vec<&str> =
+                    declared.iter().filter(|route| route.path == path).map(|route| route.method).collect();
+                let problem = Problem::MethodNotAllowed(methods.join(", "));
+                async move { unwanted(&app, request, problem).await }
             })
     }
 }

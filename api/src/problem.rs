@@ -40,8 +40,8 @@ pub enum Problem {
     Forbidden(String),
     /// The route or the entity does not exist.
     NotFound(String),
-    /// The route exists, but not with this method.
-    MethodNotAllowed,
+    /// The route exists, but not with this method. Holds the allowed methods, separated by commas.
+    MethodNotAllowed(String),
     /// The request is valid, but conflicts with the stored state.
     Conflict {
         /// Description of the conflict.
@@ -155,6 +155,11 @@ impl Problem {
         Problem::NotFound(format!("{what} does not exist"))
     }
 
+    /// Returns the problem for a path that matches no route.
+    pub fn unknown_route(path: &str) -> Self {
+        Problem::NotFound(format!("the route {path} does not exist; /api/v1/docs lists the API's routes"))
+    }
+
     /// Converts the problem to a list of faults, to report it for one line of a bulk body.
     pub fn into_faults(self) -> Vec<Fault> {
         let detail = self.detail();
@@ -173,7 +178,7 @@ impl Problem {
             Problem::Unauthenticated(_) => StatusCode::UNAUTHORIZED,
             Problem::Forbidden(_) => StatusCode::FORBIDDEN,
             Problem::NotFound(_) => StatusCode::NOT_FOUND,
-            Problem::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
+            Problem::MethodNotAllowed(_) => StatusCode::METHOD_NOT_ALLOWED,
             Problem::Conflict { .. } | Problem::KeyReused | Problem::QuotaExceeded(_) => StatusCode::CONFLICT,
             Problem::OverBudget(_) => StatusCode::UNPROCESSABLE_ENTITY,
             Problem::Expired(_) => StatusCode::GONE,
@@ -196,7 +201,7 @@ impl Problem {
             Problem::Unauthenticated(_) => ("unauthenticated", "Unauthorized"),
             Problem::Forbidden(_) => ("forbidden", "Forbidden"),
             Problem::NotFound(_) => ("not-found", "Not found"),
-            Problem::MethodNotAllowed => ("method-not-allowed", "Method not allowed"),
+            Problem::MethodNotAllowed(_) => ("method-not-allowed", "Method not allowed"),
             Problem::Conflict { .. } => ("conflict", "Conflict"),
             Problem::QuotaExceeded(_) => ("quota-exceeded", "Quota exceeded"),
             Problem::OverBudget(_) => ("work-budget-exceeded", "Work budget exceeded"),
@@ -243,10 +248,8 @@ impl Problem {
             | Problem::Forbidden(message)
             | Problem::NotFound(message)
             | Problem::RevisionMismatch(message) => message.clone(),
-            Problem::MethodNotAllowed => {
-                "this route does not support the request's HTTP method; use a method from the Allow header or from \
-                 the route's documentation"
-                    .to_owned()
+            Problem::MethodNotAllowed(allowed) => {
+                format!("this route does not support the request's HTTP method; it allows {allowed}")
             }
             Problem::Conflict { message, .. } => message.clone(),
             Problem::KeyReused => {

@@ -126,7 +126,7 @@ impl<N: Responder> Responder for ListenerService<N> {
             return file.map(Body::from);
         }
         match self.switch.node.get() {
-            _ if !self.role.shows(path) => starting.finish(&request, Problem::not_found(path)),
+            _ if !self.role.shows(path) => starting.finish(&request, Problem::unknown_route(path)),
             Some(node) => node.respond(request).await,
             None => starting.answer(&request),
         }

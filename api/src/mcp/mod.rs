@@ -59,7 +59,7 @@ pub(crate) async fn answer(app: &App, api: Api, request: Request, over_rate: Opt
         )
         .into_response()
     } else if parts.method != Method::POST {
-        ([(header::ALLOW, "POST")], Problem::MethodNotAllowed).into_response()
+        ([(header::ALLOW, "POST")], Problem::MethodNotAllowed("POST".to_owned())).into_response()
     } else {
         let received = match over_rate {
             Some(problem) => Ok(Err(problem)),

@@ -190,7 +190,8 @@ async fn pass(app: &Arc<App>, parts: Parts, body: &mut Body, origin: &mut Option
     let is_head = parts.method == Method::HEAD && endpoint.method() == Method::GET;
     if parts.method != endpoint.method() && !is_head {
         let allowed = [(header::ALLOW, endpoint.method().to_string())];
-        return Ok((allowed, refuse(app, tracking::has_path(path), Problem::MethodNotAllowed)).into_response());
+        let problem = Problem::MethodNotAllowed(endpoint.method().to_string());
+        return Ok((allowed, refuse(app, tracking::has_path(path), problem)).into_response());
     }
 
     if let Endpoint::Tracking(action) = endpoint {
@@ -331,7 +332,8 @@ async fn find_site(
     Box::pin(app.handle.leased(deadline)).await?;
     find().ok_or_else(|| {
         Problem::NotFound(format!(
-            "a site of kind {} with this siteKey does not exist; GET /api/v1/sites lists each site's kind and siteKey",
+            "a site of kind {} with this siteKey does not exist; use a siteKey of that kind from GET /api/v1/sites, \
+             or create the site",
             kind.as_str()
         ))
     })

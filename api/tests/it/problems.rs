@@ -25,7 +25,9 @@ fn assert_problem(reply: &Reply, status: StatusCode, kind: &str) {
 async fn a_route_that_is_none_is_not_found() {
     let node = Node::start().await;
     for path in ["/", "/api/v1/nothing", "/api/v2/offers", "/api/v1/offers/x/y/z"] {
-        assert_problem(&node.call("GET", path, "").await, StatusCode::NOT_FOUND, "not-found");
+        let reply = node.call("GET", path, "").await;
+        assert_problem(&reply, StatusCode::NOT_FOUND, "not-found");
+        assert!(reply.json()["detail"].to_string().contains("/api/v1/docs"), "{path}");
     }
 }
 
@@ -35,6 +37,17 @@ async fn a_method_that_a_route_does_not_take_is_told_what_it_takes() {
     let reply = node.call("PATCH", "/api/v1/offers", "").await;
     assert_problem(&reply, StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed");
     assert!(reply.header("allow").contains("POST"));
+
+    let detail = node.call("PATCH", "/api/v1/offers/x", "").await.json()["detail"].to_string();
+    assert!(detail.contains("PUT") && !detail.contains("POST"), "{detail}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unknown_field_of_a_small_object_lists_the_valid_fields() {
+    let node = Node::start().await;
+    let body = r#"{"name": "A", "caps": [{"scope": "profile", "limit": 1, "per": {"days": 7}}]}"#;
+    let problem = node.call("POST", "/api/v1/offers", body).await.json().to_string();
+    assert!(problem.contains("unknown field; valid fields: hours"), "{problem}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -58,10 +58,20 @@ pub fn known_members<'a, const N: usize>(
     for (name, value) in members {
         match known.iter().position(|known| *known == &**name) {
             Some(place) => values[place] = Some(value),
-            None => faults.add_at(name, "unknown field"),
+            None => faults.add_at_with(name, || unknown_field(known)),
         }
     }
     values
+}
+
+/// Returns the message for a field that is not in `known`. It lists the valid fields if there are few.
+fn unknown_field(known: &[&str]) -> String {
+    const LISTED_MAX: usize = 8;
+    match known.len() {
+        0 => "unknown field; this object must be empty".to_owned(),
+        1..=LISTED_MAX => format!("unknown field; valid fields: {}", known.join(", ")),
+        _ => "unknown field; /api/v1/docs lists the valid fields".to_owned(),
+    }
 }
 
 /// Adds a fault for a value of the wrong JSON type, and returns `None`.
