@@ -141,11 +141,13 @@ impl Problem {
     }
 
     /// Returns the text of the error. A gateway's body may have only the standard fields of RFC 9457.
-    fn message(&self) -> &str {
+    fn message(&self) -> String {
         let text = self.problem["detail"].as_str().or(self.problem["title"].as_str());
-        text.unwrap_or(
+        let text = text.unwrap_or(
             "the response gives no reason; check that --url leads to a Proffer node, and any proxy on the way",
-        )
+        );
+        // The API points to a query parameter as `/query/name`.
+        text.strip_prefix("/query/").unwrap_or(text).replacen("the first: /query/", "the first: ", 1)
     }
 
     /// Returns true if the same call may succeed later.
@@ -188,6 +190,7 @@ pub(crate) fn has_status(error: &anyhow::Error, status: StatusCode) -> bool {
 
 /// Formats an error as `pointer: detail`.
 pub(crate) fn describe(FaultDocument { pointer, detail }: FaultDocument) -> String {
+    let pointer = pointer.strip_prefix("/query/").unwrap_or(&pointer);
     printable(&if pointer.is_empty() { detail } else { format!("{pointer}: {detail}") })
 }
 
@@ -240,9 +243,12 @@ impl Client {
     /// Creates a client for `target`. It connects on the first call.
     ///
     /// # Errors
-    /// When the URL has no scheme, or the authority's file has no certificate.
+    /// When the URL has no scheme or ends in `/api/v1`, or the authority's file has no certificate.
     pub fn new(mut target: Target) -> anyhow::Result<Self> {
         anyhow::ensure!(target.url.contains("://"), "--url {} must start with http:// or https://", target.url);
+        if let Some(base) = target.url.trim_end_matches('/').strip_suffix("/api/v1") {
+            anyhow::bail!("--url must not end in /api/v1; use {base}");
+        }
         target.key = match target.key_file.take() {
             Some(file) => read_key(&file)?,
             // A variable that Kubernetes fills from a key file ends with the file's newline.

@@ -24,7 +24,7 @@ use crate::limits::DEMO_DAYS;
 #[derive(Debug, clap::Args)]
 pub struct DemoArgs {
     /// Address of the HTTP interface; port 0 picks a free one.
-    #[arg(long, default_value = "127.0.0.1:7070")]
+    #[arg(long, default_value = "127.0.0.1:7070", value_parser = super::parse_address)]
     listen: SocketAddr,
     /// Data set to load.
     #[arg(long, value_enum, default_value = "rewards")]

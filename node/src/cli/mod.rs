@@ -1,5 +1,6 @@
 //! The command line, with one module for each command.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
@@ -46,6 +47,11 @@ pub fn welcome() -> String {
 `proffer help` lists all commands.
 "
     )
+}
+
+/// Parses an address to listen on.
+fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
+    text.parse().map_err(|_syntax| "must be HOST:PORT with an IP address as the host, such as 127.0.0.1:7080")
 }
 
 /// The arguments of `proffer`.

@@ -40,10 +40,10 @@ pub struct ServeArgs {
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Address of the HTTP interface; port 0 picks a free one.
-    #[arg(long, default_value = "127.0.0.1:7070")]
+    #[arg(long, default_value = "127.0.0.1:7070", value_parser = super::parse_address)]
     pub listen: SocketAddr,
     /// Address for operators. If set, /cluster, /metrics and the Studio are served only there. It serves /api/v1 too.
-    #[arg(long, value_name = "ADDR")]
+    #[arg(long, value_name = "ADDR", value_parser = super::parse_address)]
     pub admin: Option<SocketAddr>,
     /// Serve the Studio at /console.
     #[arg(long, action = ArgAction::Set, value_parser = one_of(CONSOLE), default_value = "on")]
@@ -68,7 +68,7 @@ pub struct ServeArgs {
     #[arg(long)]
     pub plain: bool,
     /// Address on which to listen for other nodes. Default: the --listen address, with its port raised by 100.
-    #[arg(long, value_name = "ADDR")]
+    #[arg(long, value_name = "ADDR", value_parser = super::parse_address)]
     pub peer: Option<SocketAddr>,
     /// Name or IP address under which other nodes reach this machine, if it listens on all of its addresses.
     #[arg(long, value_name = "HOST")]
@@ -234,8 +234,8 @@ impl ServeArgs {
         if self.is_empty()? {
             let place = if self.ephemeral { "memory".to_owned() } else { self.data.display().to_string() };
             bail!(
-                "there is no data in {place}; add --bootstrap to create a new cluster, or --join PEER_ADDR to join \
-                 an existing one"
+                "there is no data in {place}; add --bootstrap to create a new cluster, --join PEER_ADDR to join \
+                 an existing one, or --dev --ephemeral to try Proffer without keeping data"
             );
         }
         Ok(Begin::Neither)

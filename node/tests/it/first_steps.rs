@@ -23,6 +23,28 @@ fn no_arguments_show_the_product_and_three_commands() {
 }
 
 #[test]
+fn common_mistakes_get_a_remedy() {
+    for (line, remedy) in [
+        ("start", "'serve'"),
+        ("serve --listen 7080", "127.0.0.1:7080"),
+        ("import offers o.csv", "--kind offers"),
+        ("ready --url http://127.0.0.1:1/api/v1/", "must not end in /api/v1"),
+    ] {
+        let output = String::from_utf8(run(line).stderr).unwrap();
+        assert!(output.contains(remedy), "{line}: {output}");
+    }
+}
+
+#[test]
+fn an_error_names_a_query_parameter_without_its_pointer() {
+    for prefix in ["", "2 errors; the first: "] {
+        let problem = serde_json::json!({"detail": format!("{prefix}/query/offerId: is required")});
+        let error = proffer_node::client::Problem { status: hyper::StatusCode::BAD_REQUEST, problem };
+        assert_eq!(error.to_string(), format!("400 Bad Request: {prefix}offerId: is required"));
+    }
+}
+
+#[test]
 fn a_port_in_use_is_told_with_the_option_that_changes_it() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = listener.local_addr().unwrap();

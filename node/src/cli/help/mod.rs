@@ -4,7 +4,7 @@
 
 use std::ffi::OsString;
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, CommandFactory};
 
 use crate::cli::Cli;
@@ -101,8 +101,14 @@ pub fn command() -> Command {
 }
 
 /// Makes `proffer help imprt` fail like `proffer imprt`, because clap suggests similar commands only without `help`.
-pub(super) fn with_suggestions(error: clap::Error, arguments: &[OsString]) -> clap::Error {
+/// Also suggests `serve` for `proffer start`.
+pub(super) fn with_suggestions(mut error: clap::Error, arguments: &[OsString]) -> clap::Error {
     if error.kind() != ErrorKind::InvalidSubcommand {
+        return error;
+    }
+
+    if arguments.get(1).is_some_and(|argument| argument.to_str() == Some("start")) {
+        error.insert(ContextKind::SuggestedSubcommand, ContextValue::String("serve".to_owned()));
         return error;
     }
 

@@ -76,6 +76,13 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
         None => args.options.clone(),
     };
 
+    if let [first, _, ..] = args.files.as_slice()
+        && !first.exists()
+        && let Ok(kind) = Kind::parse(&first.to_string_lossy())
+    {
+        bail!("there is no file named {kind}; to name the kind of the other files, write --kind {kind}");
+    }
+
     let open =
         |file: &PathBuf| Source::new(file, &options).with_context(|| format!("cannot import {}", file.display()));
     let sources = args.files.iter().map(open).collect::<anyhow::Result<Vec<_>>>()?;
