@@ -275,7 +275,7 @@ test("a retry sends the same request, and the next decision another id", async (
 test("no fault reaches the page, which keeps its own content", async () => {
   const page = await open();
   for (const [tries, error] of [
-    [[hangUp, hangUp, hangUp], /fetch/],
+    [[hangUp, hangUp, hangUp], /fetch.*allowedOrigins/],
     [[status(404)], /404/],
     [[(response) => response.end("<h1>Sign in to this network</h1>")], /JSON/],
     [[(response) => response.end("{}")], /TypeError/],
@@ -283,6 +283,23 @@ test("no fault reaches the page, which keeps its own content", async () => {
     [calls, mishaps] = [[], [...tries]];
     assert.match(await decide(page), error);
     assert.deepEqual([await shown(page), calls.length], ["Own", tries.length]);
+  }
+});
+
+test("a slot without an element gets a warning, unless the page shows all offers itself", async () => {
+  slots = { hero: [], side: [] };
+  for (const [markup, expected] of [
+    [HERO, ['proffer: no element has data-proffer="side"; add one to show the slot']],
+    ["", []],
+  ]) {
+    const page = await open(markup);
+    const warnings = await page.evaluate(async () => {
+      const warnings = [];
+      console.warn = (text) => warnings.push(text);
+      await proffer.decide(["hero", "side"]);
+      return warnings;
+    });
+    assert.deepEqual(warnings, expected);
   }
 });
 

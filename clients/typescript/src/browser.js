@@ -63,7 +63,12 @@ async function post(url, message, timeout, keepalive) {
       status = response.status;
       throw new Error(`${status} from ${url}: ${text}`);
     } catch (error) {
-      if (signal.aborted || !pauses.length || (status && status < 500)) throw error;
+      if (signal.aborted || (status && status < 500)) throw error;
+      if (!pauses.length) {
+        // Browsers do not tell a script whether the network or CORS failed.
+        if (error instanceof TypeError) error.message += ` (${url}); check the node's address and the site's allowedOrigins`;
+        throw error;
+      }
     }
     await new Promise((resume) => {
       setTimeout(resume, pauses.shift());
@@ -242,10 +247,15 @@ export function connect(options) {
       for (const name of names) answer.slots[name] = [];
     }
     if (document.readyState === "loading") await new Promise((parsed) => document.addEventListener("DOMContentLoaded", parsed));
-    for (const element of document.querySelectorAll("[data-proffer]")) {
+    const elements = document.querySelectorAll("[data-proffer]");
+    // A page without such elements and without `render` shows the offers itself.
+    const missing = new Set(elements.length || options.render ? names : []);
+    for (const element of elements) {
       const name = element.getAttribute("data-proffer") ?? "";
+      missing.delete(name);
       if (newest.get(name) === requestId) attempt(() => fill(element, name, answer.slots[name]));
     }
+    for (const name of missing) console.warn(`proffer: no element has data-proffer="${name}"; add one to show the slot`);
     return answer;
   }
 
