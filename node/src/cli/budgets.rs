@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use proffer_api::answers::{BudgetState, Budgets};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::cli::table::{cell, fitted, new_table};
 use crate::client::{Client, Target, typed};
@@ -27,11 +27,28 @@ pub struct BudgetsArgs {
 /// When the node refuses the request or cannot be reached.
 pub async fn run(args: BudgetsArgs) -> anyhow::Result<()> {
     let answer = Client::new(args.target)?.get(&format!("/budgets?limit={}", args.limit)).await?;
-    let shown = if args.json { answer.to_string() } else { describe(typed(&answer)?) };
+    let shown = if args.json { answer.to_string() } else { describe(typed(&answer)?, &answer["forecasts"]) };
     Ok(writeln!(std::io::stdout().lock(), "{shown}")?)
 }
 
-fn describe(Budgets { items, total, yesterday, unreachable_nodes, .. }: Budgets<'_>) -> String {
+/// Describes a budget that is forecast to end early or to stay unused. The Studio warns about the same budgets.
+fn warning(forecast: &Value) -> Option<String> {
+    let offer = forecast["offerName"].as_str()?;
+    let budget = &forecast["budget"];
+    let outlook = match budget["pace"].as_str()? {
+        "early" => "ends early",
+        "late" => "stays partly unused",
+        _ => return None,
+    };
+    Some(format!(
+        "{offer}: {} of {} used ({}). At the current rate, the budget {outlook}.",
+        budget["spent"],
+        budget["limit"],
+        budget["key"].as_str()?
+    ))
+}
+
+fn describe(Budgets { items, total, yesterday, unreachable_nodes, .. }: Budgets<'_>, forecasts: &Value) -> String {
     let mut table = new_table(&["offer", "cap", "used", "plan", "state", "outlook"]);
     for item in &items {
         let used = format!("{} of {}", json!(item.used), json!(item.limit));
@@ -45,13 +62,22 @@ fn describe(Budgets { items, total, yesterday, unreachable_nodes, .. }: Budgets<
         table.add_row([item.offer_name, item.key, &used, &planned, state, &item.summary]);
     }
 
-    let mut lines = vec![match items.len() {
-        0 => "No active offer has a paced or an exhausted budget.".to_owned(),
-        _ => fitted(table).to_string(),
-    }];
+    let is_listed = |forecast: &Value| {
+        items.iter().any(|item| forecast["offerName"] == item.offer_name && forecast["budget"]["key"] == item.key)
+    };
+    let unlisted = forecasts.as_array().into_iter().flatten().filter(|forecast| !is_listed(forecast));
+    let warnings: Vec<_> = unlisted.filter_map(warning).collect();
+
+    let mut lines = Vec::new();
+    if !items.is_empty() {
+        lines.push(fitted(table).to_string());
+    } else if warnings.is_empty() {
+        lines.push("No active offer has a paced or an exhausted budget.".to_owned());
+    }
     if total > items.len() {
         lines.push(format!("These are the worst {} of {total}. --limit shows more.", items.len()));
     }
+    lines.extend(warnings);
     lines.extend(yesterday.map(|certificate| certificate.summary));
     for node in unreachable_nodes {
         lines.push(format!(

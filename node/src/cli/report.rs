@@ -58,17 +58,21 @@ pub async fn run(args: ReportArgs) -> anyhow::Result<()> {
     let format = if args.csv { "csv" } else { "json" };
     let groups = args.group_by.join(",");
     let mut body = Vec::new();
-    Client::new(args.target)?
+    let client = Client::new(args.target)?;
+    client
         .download(&format!("/api/v1/reports?from={from}&to={to}&groupBy={groups}&format={format}"), &mut body)
         .await?;
     if !args.csv && !args.json {
-        body = describe(&serde_json::from_slice(&body).context(UNEXPECTED_ANSWER)?, &args.group_by).into_bytes();
+        let settings = client.get("/settings").await?;
+        let currency = settings["reportingCurrency"].as_str();
+        body =
+            describe(&serde_json::from_slice(&body).context(UNEXPECTED_ANSWER)?, &args.group_by, currency).into_bytes();
     }
     body.extend((!args.csv).then_some(b'\n'));
     Ok(std::io::stdout().lock().write_all(&body)?)
 }
 
-fn describe(report: &OfferReport<Vec<Row<'_>>>, group_by: &[String]) -> String {
+fn describe(report: &OfferReport<Vec<Row<'_>>>, group_by: &[String], currency: Option<&str>) -> String {
     let is_grouped = GROUPS.map(|group| group_by.iter().any(|own| own == group));
     let groups: Vec<_> =
         GROUPS.into_iter().zip(is_grouped).filter_map(|(group, is_shown)| is_shown.then_some(group)).collect();
@@ -92,6 +96,11 @@ fn describe(report: &OfferReport<Vec<Row<'_>>>, group_by: &[String]) -> String {
     } else {
         table.to_string()
     });
+    if !report.items.is_empty() {
+        lines.extend(currency.map(|currency| format!("Revenue and spend are in {currency}.")));
+    }
+    lines.extend(explain_not_counted(&report.items));
+
     if !report.incomplete_days.is_empty() {
         lines.push(format!(
             "Incomplete: `proposed` may be too low on {}. The decision log has a gap there, so treat it as a lower \
@@ -107,6 +116,24 @@ fn describe(report: &OfferReport<Vec<Row<'_>>>, group_by: &[String]) -> String {
             .map(|node| format!("{node} did not answer. Run the report again when that node is back.")),
     );
     lines.join("\n")
+}
+
+/// Returns one line for each reason that kept outcomes from being counted.
+fn explain_not_counted(rows: &[Row<'_>]) -> Vec<String> {
+    let line = |count: fn(&NotCounted) -> u64, reason: &str| {
+        let total: u64 = rows.iter().map(|row| count(&row.not_counted)).sum();
+        let noun = if total == 1 { "outcome" } else { "outcomes" };
+        (total > 0).then(|| format!("Not counted: {total} {noun} {reason}."))
+    };
+    let lines = [
+        line(|counts| counts.repeat, "that had already been reported"),
+        line(|counts| counts.over_cap, "that exceeded a cap"),
+        line(|counts| counts.holdout, "of customers in an experiment's holdout, who did not get the offer"),
+        line(|counts| counts.expired, "that a web page sent with an expired token"),
+        line(|counts| counts.bot, "from bots"),
+        line(|counts| counts.ignored, "without consent, proof of identity, a share of a cap, or a matching decision"),
+    ];
+    lines.into_iter().flatten().collect()
 }
 
 /// Returns a row's value for each of [`GROUPS`]: a name, or the id of a deleted entity.
