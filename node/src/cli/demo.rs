@@ -40,7 +40,7 @@ pub struct DemoArgs {
 /// Sample data sets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Data {
-    /// A coffee house's rewards program: ten offers, a thousand members.
+    /// A coffee house's rewards program and shop: 13 offers, 1,000 members.
     Rewards,
     /// Open Bandit: 34 real items, ten thousand logged visits replayed.
     OpenBandit,
@@ -134,7 +134,7 @@ async fn show_decision(client: &Client, request: &Value, explain: bool) -> anyho
         funnel.total_candidates, funnel.after_qualification, answer.count
     )?;
     for entry in propositions(&answer) {
-        writeln!(out, "  {}. {:<34} score {:.2}", entry.rank, entry.offer_name, entry.score.0)?;
+        writeln!(out, "  {}. {}", entry.rank, entry.offer_name)?;
     }
 
     let mut removed = answer.explanation.iter().flat_map(|explanation| &explanation.removed);
@@ -164,7 +164,8 @@ async fn show_rewards(client: &Client, members: &[Value], explain: bool) -> anyh
 
 /// Gives the rewards program its past visits and a change to approve. Returns the number of visits.
 async fn add_history(client: &Client, clock: &LateClock) -> anyhow::Result<usize> {
-    let progress = start_step("Simulating two weeks of visits", DEMO_DAYS as u64 + 1)?;
+    let progress =
+        start_step("Simulating two weeks of visits. Proffer learns from them, so scores change", DEMO_DAYS as u64 + 1)?;
     visitors::prepare(client).await?;
     let visits = history::replay(client, clock, || progress.inc(1)).await?;
     history::ask_for_approval(client).await?;

@@ -29,7 +29,7 @@ pub async fn load(client: &Client) -> anyhow::Result<()> {
 
     // One person plays all visitors, from one address.
     let site = json!({"name": "Demo shop", "kind": "proffer", "siteKey": "demo-shop", "allowedOrigins": origins,
-        "slots": [{"activityId": "Shop, hero"}, {"activityId": "Shop, side"}, {"activityId": "Shop, checkout"}],
+        "slots": [{"activityId": "Shop hero"}, {"activityId": "Shop side"}, {"activityId": "Shop checkout"}],
         "capPercentPerAddress": 100});
     create(client, "sites", site).await.map(drop)
 }

@@ -1,6 +1,8 @@
 //! Visitors of the coffee house. They keep asking for offers and react to them, so that the Studio has something to show.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::Context;
 use proffer_api::wire::value::Json;
@@ -22,6 +24,10 @@ const SEED: u64 = 11;
 const FAVORITE: &str = "Weekend brunch for two";
 /// The budget of that offer. It is too small to last until the offer ends.
 const FAVORITE_IMPRESSIONS: u32 = 750;
+/// Number of an offer's clicks for each of its purchases.
+const CLICKS_PER_PURCHASE: u64 = 4;
+/// Number of visits without an offer for each purchase during such a visit.
+const VISITS_PER_UNPROMPTED_PURCHASE: u64 = 100;
 
 /// Extends the catalog of [`coffee::load`] with a currency, traces, a holdout, a draft and a budget's end date.
 ///
@@ -40,7 +46,7 @@ pub async fn prepare(client: &Client) -> anyhow::Result<()> {
     create(
         client,
         "algorithm-models",
-        json!({"name": "Effect of offers", "modelType": "uplift", "status": "active", "config": {"features": [
+        json!({"name": "Purchases by age", "modelType": "uplift", "status": "active", "config": {"features": [
         {"expression": "customer.age", "bins": [{"to": 50}]}]}}),
     )
     .await?;
@@ -49,10 +55,9 @@ pub async fn prepare(client: &Client) -> anyhow::Result<()> {
     let mut config = serde_json::to_value(Json(&rewards.draft_config))?;
     let mut trial = config.clone();
     trial["flowConfig"] = json!({"experiment": {"enabled": true, "key": "app-trial", "holdoutPercent": 30, "controlGroupAction": "no_offers"}});
-    *node_setting(&mut trial, "score", "upliftModelKey")? = json!("effect-of-offers");
+    *node_setting(&mut trial, "score", "upliftModelKey")? = json!("purchases-by-age");
     let flow =
-        create(client, "decision-flows", json!({"key": "app", "name": "App, with a holdout", "draftConfig": trial}))
-            .await?;
+        create(client, "decision-flows", json!({"key": "app", "name": "Mobile app", "draftConfig": trial})).await?;
     publish(client, &flow).await?;
     put("/settings", json!({"routes": [{"channelId": "mobile", "decisionFlowKey": "app"}]})).await?;
 
@@ -83,7 +88,22 @@ pub async fn run(clients: Vec<Client>) {
     }
 }
 
-/// Simulates one visit. The chance of a purchase is 1/3 for the favorite offer, 1/10 for others, and 1/20 with none.
+/// Counts an impression of `offer`, and returns the offer's total.
+fn count_impression(offer: &str) -> u64 {
+    static IMPRESSIONS: Mutex<BTreeMap<String, u64>> = Mutex::new(BTreeMap::new());
+
+    let mut impressions = IMPRESSIONS.lock().unwrap_or_else(PoisonError::into_inner);
+    let total = impressions.entry(offer.to_owned()).or_default();
+    *total += 1;
+    *total
+}
+
+/// Returns the number of impressions of `offer` for each click. Random clicks would give rare offers absurd rates.
+fn impressions_per_click(offer: &str) -> u64 {
+    if offer == FAVORITE { 12 } else { 13 + coffee::draw(SEED, 0, offer) % 6 }
+}
+
+/// Simulates one visit. A visitor who sees an offer buys only after a click.
 pub(super) async fn visit(client: &Client, number: usize) -> anyhow::Result<()> {
     // A repeated visit gets a new decision, so its outcomes need new idempotency keys.
     static ATTEMPTS: AtomicUsize = AtomicUsize::new(0);
@@ -100,7 +120,6 @@ pub(super) async fn visit(client: &Client, number: usize) -> anyhow::Result<()> 
     let answer = client.post("/recommend", &request).await?;
     let answer = typed(&answer)?;
 
-    let buys = |one_in| coffee::draw(SEED, number, "buys").is_multiple_of(one_in);
     let euros = 6 + coffee::draw(SEED, number, "spends") % 19;
     let mut purchase = json!({"customerId": customer, "outcome": "conversion", "conversionValue": euros,
         "idempotencyKey": format!("bought-{attempt}")});
@@ -111,17 +130,20 @@ pub(super) async fn visit(client: &Client, number: usize) -> anyhow::Result<()> 
     let has_bought = if let Some(shown) = proposed.get(place.saturating_sub(3)).or(proposed.first()) {
         let decision = answer.recommendation_id;
         respond(client, &answer, shown.rank, "impression", &format!("shown-{attempt}")).await?;
-        if coffee::draw(SEED, number, "clicks").is_multiple_of(4) {
+
+        let impressions = count_impression(shown.offer_name);
+        let per_click = impressions_per_click(shown.offer_name);
+        if impressions.is_multiple_of(per_click) {
             respond(client, &answer, shown.rank, "click", &format!("clicked-{attempt}")).await?;
         }
         client.post("/release", &json!({"customerId": customer, "recommendationId": decision})).await?;
 
         purchase["recommendationId"] = json!(decision);
         purchase["rank"] = json!(shown.rank);
-        buys(if shown.offer_name == FAVORITE { 3 } else { 10 })
+        impressions.is_multiple_of(per_click * CLICKS_PER_PURCHASE)
     } else {
         purchase["offerId"] = json!(FAVORITE);
-        buys(20)
+        coffee::draw(SEED, number, "buys").is_multiple_of(VISITS_PER_UNPROMPTED_PURCHASE)
     };
 
     if has_bought {

@@ -72,6 +72,8 @@ fn the_demo_fits_one_screen_logs_no_warning_and_keeps_serving() {
     let shown: Vec<_> = lines.by_ref().take_while(|line| !line.ends_with("/console#/demo")).collect();
     let url = shown.iter().find_map(|line| line.strip_prefix("listening on ")).unwrap_or_default();
     let decided = run(&format!("decide --customer newcomer --channel web --flow rewards --json --url {url}"));
+    let [report, table, budgets] = ["report --json", "report", "budgets"]
+        .map(|command| String::from_utf8(run(&format!("{command} --url {url}")).stdout).unwrap());
     demo.kill().unwrap();
     let log = String::from_utf8(demo.wait_with_output().unwrap().stderr).unwrap();
 
@@ -86,6 +88,18 @@ fn the_demo_fits_one_screen_logs_no_warning_and_keeps_serving() {
     assert!(!log.contains("WARN") && !log.contains("ERROR"), "{log}");
     let answer: Value = serde_json::from_slice(&decided.stdout).unwrap_or_default();
     assert_eq!(answer["count"], 3, "{decided:?}");
+
+    let report: Value = serde_json::from_str(&report).unwrap();
+    let offers = report["items"].as_array().unwrap();
+    for offer in offers {
+        let [impressions, clicks, conversions] =
+            ["impressions", "clicks", "conversions"].map(|sum| offer[sum].as_u64().unwrap());
+        assert!((impressions / 25..=impressions / 10).contains(&clicks), "implausible click rate: {offer}");
+        assert!(conversions <= clicks / 3, "implausible conversions: {offer}");
+    }
+    assert!(offers.iter().filter(|offer| offer["conversions"] != 0).count() > 1, "{table}");
+    assert!(table.contains("Revenue and spend are in EUR.") && table.contains("Not counted: "), "{table}");
+    assert!(budgets.lines().any(|line| line.contains("brunch") && line.contains("ends early")), "{budgets}");
 }
 
 #[test]
