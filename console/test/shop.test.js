@@ -137,7 +137,7 @@ test("the checkout holds, releases, redeems and refunds a code, and shows each r
   const step = async (name, message, total) => {
     await checkout.getByRole("button", { name, exact: true }).click();
     await checkout.getByText(message).waitFor();
-    assert.equal(await checkout.locator(".total").textContent(), total);
+    assert.equal(await checkout.locator(".total").textContent(), `€${total}`);
   };
   const buy = async (code) => {
     await page.keyboard.press("Escape");

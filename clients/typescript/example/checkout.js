@@ -17,7 +17,7 @@ const AFTER = {
 
 /** Opens the checkout with a new cart. @type {(product: string, price: string, customerId: string) => void} */
 export function openCheckout(product, price, customerId) {
-  const dialog = /** @type {HTMLDialogElement} */ (copyOf("#checkout", { h2: product, ".subtotal": price, ".total": price }));
+  const dialog = /** @type {HTMLDialogElement} */ (copyOf("#checkout", { h2: product, ".subtotal": `€${price}`, ".total": `€${price}` }));
   const input = /** @type {HTMLInputElement} */ (find("input", dialog));
   const buttons = [...find(".steps", dialog).querySelectorAll("button")];
   const cart = { customerId, cartId: crypto.getRandomValues(new Uint32Array(2)).join("-"), subtotal: Number(price) };
@@ -25,8 +25,8 @@ export function openCheckout(product, price, customerId) {
   /** @type {(message: string, steps: Step[], total?: number) => void} */
   const show = (message, steps, total = cart.subtotal) => {
     find("output", dialog).textContent = message;
-    find(".discount", dialog).textContent = (cart.subtotal - total).toFixed(2);
-    find(".total", dialog).textContent = total.toFixed(2);
+    find(".discount", dialog).textContent = `€${(cart.subtotal - total).toFixed(2)}`;
+    find(".total", dialog).textContent = `€${total.toFixed(2)}`;
     input.readOnly = !steps.includes("check");
     for (const button of buttons) button.hidden = !steps.includes(/** @type {Step} */ (button.value));
     if (!dialog.contains(document.activeElement) || document.activeElement?.hasAttribute("hidden")) input.focus();

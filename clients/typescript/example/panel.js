@@ -48,7 +48,7 @@ function explain(hero, side) {
   if (!hero || !side) return "Proffer left a slot empty. That slot shows the page's own content.";
   if (hero.fallback) return "This visitor has seen or reserved both drinks up to their caps, so the fallback offer steps in. Try a new visitor.";
   if (side.content.title === VOUCHER)
-    return "There are three free coffees, one to a visitor. This visitor gets one. Go to the next page, or try a new visitor.";
+    return "There are three free coffees, one per visitor. This visitor gets one. Go to the next page, or try a new visitor.";
   if (timesSeen(VOUCHER, true) >= 3 && timesSeen(VOUCHER, false) === 0)
     return "The three free coffees are gone, for everybody. This visitor gets the next best offer.";
   if (timesSeen(VOUCHER, false) === 0)
@@ -61,7 +61,7 @@ function showCaps() {
   localStorage.setItem(STORAGE_KEY, JSON.stringify(tally));
   const rows = CAPS.map(({ title, limit, isGlobal }) => {
     const seen = timesSeen(title, isGlobal);
-    const row = copyOf("#cap", { th: title, td: isGlobal ? `${limit} in all` : `${limit} a visitor`, ".seen": `${seen} of ${limit}` });
+    const row = copyOf("#cap", { th: title, td: isGlobal ? `${limit} in all` : `${limit} per visitor`, ".seen": `${seen} of ${limit}` });
     row.classList.toggle("reached", seen >= limit);
     return row;
   });

@@ -46,7 +46,7 @@ async function showPage() {
   for (const link of document.querySelectorAll("nav a")) link.ariaCurrent = link.getAttribute("href") === `#${page}` ? "page" : null;
   find("#section").textContent = find("nav [aria-current]").textContent;
   const products = PAGES[page].map(([name, price, picture]) => {
-    const product = copyOf("#product", { strong: name, span: price });
+    const product = copyOf("#product", { strong: name, span: `€${price}` });
     find("img", product).setAttribute("src", `/demo/shop/${picture}.svg`);
     find("button", product).onclick = () => {
       openCheckout(name, price, `visitor:demo-shop:${proffer.visitor}`);

@@ -37,7 +37,7 @@ async function publish(review) {
 
 async function createCategory() {
   // 1. Navigate to Business Hierarchy. 2. Click Create Category.
-  await menu(page, "Business Hierarchy");
+  await menu(page, "Categories");
   await click(page, "link", "+ New Category");
   // 3. Fill in category details.
   await fill(page, "Name", "Personal Loans");
@@ -71,7 +71,7 @@ async function createCategory() {
 
 async function createSubCategory() {
   // 1. Select parent category. 2. Click Add Sub-Category.
-  await menu(page, "Business Hierarchy");
+  await menu(page, "Categories");
   await click(page, "link", "Personal Loans");
   await click(page, "link", "+ Sub-Category");
   // 3. Fill in details. 4. Save.
@@ -258,7 +258,7 @@ test("the cross-sell tutorial is built through screens alone", async () => {
   await save();
 
   // 2. Define cross-sell offers. 3. Attach holding-aware qualification rules.
-  await menu(page, "Business Hierarchy");
+  await menu(page, "Categories");
   await click(page, "link", "+ New Category");
   await fill(page, "Name", "cross-sell");
   await save();

@@ -14,7 +14,7 @@ export const PACES = {
   early: ["warn", "Ends early"],
   late: ["warn", "Stays unused"],
   fine: ["good", "On track"],
-  unknown: ["", "No forecast yet"],
+  unknown: ["", "Too little data to forecast"],
 };
 
 /** @param {Api["BudgetForecast"]} entry */

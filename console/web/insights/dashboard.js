@@ -120,7 +120,7 @@ async function welcomeCards(view) {
       "Choose its audience, see how many customers qualify, and publish it.",
       linkButton("Create an offer", "offers", { new: true }),
     ),
-    step("Review a change", "See what a colleague's change would do before you approve it.", linkButton("Open the inbox", "changes")),
+    step("Review a change", "See what a colleague's change would do before you approve it.", linkButton("Open Changes", "changes")),
     step(
       "Ask why",
       "See what one customer gets, and what removed other offers.",

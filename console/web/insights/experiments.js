@@ -94,9 +94,11 @@ async function experiment(view, key, outcome) {
   ]);
   const flows = results.flows.map(({ decisionFlowKey, holdoutPercent, enabled }) =>
     hint(
-      "Flow ",
+      "The flow ",
       entityLink(view, "decision-flows", decisionFlowKey, "key"),
-      enabled ? ` holds out ${holdoutPercent}%. To end that, change its draft.` : " no longer holds anybody out.",
+      enabled
+        ? ` holds out ${holdoutPercent}% of customers as a control group. To end the experiment, edit and publish the flow.`
+        : " no longer holds anybody out.",
     ),
   );
   const routing = await loadRouting(view);
@@ -140,7 +142,7 @@ async function uplift({ signal }, model) {
   });
   return [
     offers.length
-      ? table(`Uplift of ${model.name}`, ["Offer", "Verdict", "#Treated / held out", "#Uplift", "#95% interval", "Against zero"], rows)
+      ? table(`Uplift of ${model.name}`, ["Offer", "Verdict", "#Treated / held out", "#Uplift", "#95% interval", "Interval chart"], rows)
       : p("It has counted no customer yet."),
     hint(
       "Uplift is the change in the rate of ",
@@ -198,7 +200,7 @@ export const experiments = {
             ),
           uplifts.map((model) =>
             card(
-              ["Uplift by offer: ", named(model.name)],
+              ["Uplift by offer (model: ", named(model.name), ")"],
               region(view, () => uplift(view, model)),
             ),
           ),

@@ -67,6 +67,13 @@ export function timeZone() {
 /** Formats an instant in the tenant's time zone. @type {(at: string | number, style?: "short" | "medium" | "long") => string} */
 export const time = (at, timeStyle = "short") => new Date(at).toLocaleString("en-GB", { timeZone: timeZone(), dateStyle: "medium", timeStyle });
 
+/** Formats the end of a period. One that ends at midnight shows its last day, as an offer's end date does. @param {string} until */
+function endTime(until) {
+  const dateOf = (/** @type {number} */ at) => new Date(at).toLocaleDateString("en-GB", { timeZone: timeZone(), dateStyle: "medium" });
+  const end = Date.parse(until);
+  return dateOf(end - 1) === dateOf(end) ? time(end) : dateOf(end - 1);
+}
+
 /** Formats a date such as `2027-01-04`. @type {(date: string, isShort?: boolean) => string} */
 export const day = (date, isShort) =>
   new Date(date).toLocaleDateString("en-GB", { timeZone: "UTC", day: "numeric", month: "short", year: isShort ? undefined : "numeric" });
@@ -165,10 +172,10 @@ export const unitOf = ({ key, unit }) => (key === CODES ? "codes" : unit === "mo
 export function forecastSentence(budget) {
   const { pace, unit, spent, limit, until, runsOutAt } = budget;
   const used = `${number(spent)} of ${number(limit)} ${unit === "money" ? "spent today" : `${unitOf(budget)} used`}.`;
-  const end = until ? time(until) : "";
+  const end = until ? endTime(until) : "";
   if (pace === "spent") return `${used} Nothing is left${end && ` in this period, which ends on ${end}`}.`;
-  if (pace === "late") return `${used} At its pace, much is left over on ${end}.`;
-  if (!runsOutAt || pace === "unknown") return `${used} There is no forecast yet.`;
-  if (until && runsOutAt >= until) return `${used} At its pace it lasts until its end, ${end}.`;
-  return `${used} At its pace it runs out on ${time(runsOutAt)}${end && `, before its planned end on ${end}`}.`;
+  if (pace === "late") return `${used} At the current rate, much is left over on ${end}.`;
+  if (!runsOutAt || pace === "unknown") return `${used} There is too little data for a forecast.`;
+  if (until && runsOutAt >= until) return `${used} At the current rate, it lasts until its end, ${end}.`;
+  return `${used} At the current rate, it runs out on ${time(runsOutAt)}${end && `, before its planned end on ${end}`}.`;
 }

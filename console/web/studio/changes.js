@@ -57,7 +57,14 @@ export async function waitingChanges(signal) {
 export async function unpublishedNote({ signal }) {
   const sets = (await call("get", "/api/v1/change-sets", { signal })).items.filter(({ published }) => !published);
   const links = sets.slice(0, 3).map(({ id, name }, index) => [index > 0 && ", ", link(named(name), "changes", { id })]);
-  return sets.length > 0 && hint("Not live yet: ", links, sets.length > links.length && [", and ", link("more", "changes")]);
+  return (
+    sets.length > 0 &&
+    hint(
+      sets.length === 1 ? "Unpublished change set: " : "Unpublished change sets: ",
+      links,
+      sets.length > links.length && [", and ", link("more", "changes")],
+    )
+  );
 }
 
 /**

@@ -160,7 +160,7 @@ async function usage(view, { key, name, status }, out) {
 /** @type {(view: View, items: Entity[]) => Promise<Child>} */
 async function flowTable(view, items) {
   const routing = await loadRouting(view);
-  const uses = (/** @type {Entity} */ { key }) => usesOf(routing, key).join(", ");
+  const uses = (/** @type {Entity} */ { key }) => usesOf(routing, key).join("; ");
   /** @type {import("../lib/list.js").Column<Entity>[]} */
   const columns = [
     { title: "Used by", sort: uses, cell: (flow) => (uses(flow) ? named(uses(flow)) : badge("warn", "Not routed")) },

@@ -140,7 +140,7 @@ function page(view, form) {
 /** @type {ConsoleScreen} */
 export const categories = {
   path: "categories",
-  title: "Business Hierarchy",
+  title: "Categories",
   needs: [READ],
   render(view) {
     if (view.params.has("id") || view.params.has("new")) return page(view, async (out) => categoryForm(view, out));

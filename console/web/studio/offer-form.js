@@ -81,7 +81,7 @@ function categoryFields(view, offer, categories) {
       redraw();
     };
     const [category, sub] = [watched(offer.at("categoryId"), switched), offer.at("subCategoryId")];
-    const help = categories.length ? undefined : ["Create one under ", link("Business Hierarchy", "categories"), "."];
+    const help = categories.length ? undefined : ["Create one under ", link("Categories", "categories"), "."];
     const definitions = chosen()?.customFields ?? [];
     return [
       labeled(category, "Category", entityChoice(view, category, { kind: "categories", none: "None" }), help),
