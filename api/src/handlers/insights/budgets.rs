@@ -347,7 +347,7 @@ fn certify(view: &TenantView, day: &Day, accounts: &[Spending]) -> Option<Certif
     let at_least = found.is_loose || is_first_day;
     let caveat = match (is_first_day, found.is_loose) {
         (true, _) => " A budget had its first day, so the true share is probably much higher.",
-        (false, true) => "Other limits also restricted the decisions, so the true share is higher.",
+        (false, true) => " Other limits also restricted the decisions, so the true share is higher.",
         (false, false) => "",
     };
     let summary = format!(
