@@ -244,6 +244,14 @@ groups:
           summary: "{{ $value }} paced budgets will stay partly unused"
           runbook: docs/operations/runbooks.md#profferbudgetstaysunused
 
+      - alert: ProfferChangeSetNotPublished
+        expr: max by (tenant, state) (proffer_change_sets) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} scheduled change sets of {{ $labels.tenant }} are {{ $labels.state }}"
+          runbook: docs/operations/runbooks.md#profferchangesetnotpublished
+
       - alert: ProfferOptOutsLost
         expr: increase(proffer_site_opt_outs_total{result="lost"}[15m]) > 0
         labels: {severity: warning}

@@ -200,6 +200,8 @@ pub const IMPORT_CHANGES_MAX: usize = 1_000;
 
 /// Maximum number of warnings that an import lists for each kind.
 pub const WARNINGS_MAX: usize = 100;
+/// Maximum number of ids in the header `X-Failing-Change-Sets`.
+pub const FAILING_SETS_LISTED: usize = 20;
 /// Time that a response waits for the shards' data for its warnings. A shard that takes longer is skipped.
 pub const WARNING_TIMEOUT: Duration = Duration::from_millis(250);
 /// Maximum size of a value that an explanation shows.

@@ -62,6 +62,12 @@ pub(crate) fn at_revision(mut response: Response, revision: Revision) -> Respons
 /// The header with the catalog revision that a write created or, for other calls, the revision in force.
 pub const CATALOG_REVISION: HeaderName = HeaderName::from_static("x-catalog-revision");
 
+/// The header with the ids of the scheduled change sets that will fail, or with [`UNCHECKED`].
+pub const FAILING_CHANGE_SETS: HeaderName = HeaderName::from_static("x-failing-change-sets");
+
+/// The value of [`FAILING_CHANGE_SETS`] if the schedule could not be checked in time.
+pub const UNCHECKED: &str = "unchecked";
+
 /// The header that names the leader of the customer's shard. Calling that node saves a hop.
 pub const LEADER: HeaderName = HeaderName::from_static("proffer-leader");
 

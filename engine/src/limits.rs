@@ -165,6 +165,8 @@ pub const CHANGES_MAX: usize = 100;
 pub const CHANGE_SET_BYTES_MAX: usize = 2 << 20;
 /// The least bytes that a change set counts against its quota. This limits the number of sets.
 pub const CHANGE_SET_BYTES_MIN: usize = 16 << 10;
+/// Time after which a due change set that is still scheduled counts as overdue.
+pub const CHANGE_SET_OVERDUE_MS: i64 = 60_000;
 /// Maximum work of a change set, which bounds the time that it holds up other writes: the sizes of all entities that it
 /// writes, plus the next two amounts.
 pub const CHANGE_SET_WORK_BYTES: usize = 4 << 20;

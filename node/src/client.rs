@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Bytes;
-use hyper::{Method, Request, StatusCode, http::request};
+use hyper::{HeaderMap, Method, Request, StatusCode, http::request};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use proffer_api::answers::{BadLine, Document, FaultDocument};
+use proffer_api::response::{FAILING_CHANGE_SETS, UNCHECKED};
 use proffer_api::wire::value::{self, ANSWER_DEPTH_MAX};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Record;
@@ -115,6 +116,16 @@ fn read_json(bytes: &[u8]) -> anyhow::Result<Value> {
         let read = value::read_nested(bytes, ANSWER_DEPTH_MAX).map_err(|_| error)?;
         Ok(serde_json::to_value(value::Json(&read))?)
     })
+}
+
+/// Prints a warning if a response names scheduled change sets that will fail, as that of a deletion can.
+fn warn_of_failing_sets(headers: &HeaderMap) {
+    let finding = match headers.get(FAILING_CHANGE_SETS).and_then(|ids| ids.to_str().ok()) {
+        Some(UNCHECKED) => "the scheduled change sets could not be checked in time".to_owned(),
+        Some(ids) => format!("with this change, these scheduled change sets will fail: {ids}"),
+        None => return,
+    };
+    eprintln!("warning: {finding}; see the Studio's dashboard or GET /api/v1/troubles");
 }
 
 /// Reads an answer as one of the types in [`proffer_api::answers`].
@@ -399,6 +410,7 @@ impl Client {
         let answering = async {
             let response = self.http.request(request).await.map_err(|error| connection_error(&url, error))?;
             let status = response.status();
+            warn_of_failing_sets(response.headers());
             let bytes = response.into_body().collect().await.with_context(|| {
                 format!("the connection to {url} broke during the response (check that the node is running)")
             })?;

@@ -471,6 +471,23 @@ tests:
               summary: "2 paced budgets will stay partly unused"
               runbook: docs/operations/runbooks.md#profferbudgetstaysunused
 
+  - name: suspended change sets raise one alert for all nodes, until they are resolved
+    interval: 1m
+    input_series:
+      - {series: 'proffer_change_sets{instance="a", tenant="shop", state="suspended"}', values: 0 0 2x4 0x4}
+      - {series: 'proffer_change_sets{instance="b", tenant="shop", state="suspended"}', values: 0 0 2x4 0x4}
+      - {series: 'proffer_change_sets{instance="a", tenant="shop", state="overdue"}', values: 0x11}
+    alert_rule_test:
+      - {alertname: ProfferChangeSetNotPublished, eval_time: 2m}
+      - alertname: ProfferChangeSetNotPublished
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, tenant: shop, state: suspended}
+            exp_annotations:
+              summary: "2 scheduled change sets of shop are suspended"
+              runbook: docs/operations/runbooks.md#profferchangesetnotpublished
+      - {alertname: ProfferChangeSetNotPublished, eval_time: 9m}
+
   - name: an opt-out is lost, and a retried one is not
     interval: 1m
     input_series:

@@ -199,6 +199,12 @@ impl RequestContext {
         self.app.config.clock.wall()
     }
 
+    /// Returns cluster time, by which keys expire and change sets become due.
+    pub fn cluster_time(&self) -> Timestamp {
+        // Cluster time comes with a lease, which the node had when it admitted the call.
+        self.handle().time().unwrap_or_else(|_| self.now())
+    }
+
     /// Returns the cipher for the tokens of one of the tenant's sites.
     pub fn site_cipher<'a>(&'a self, site_id: &'a str) -> SiteCipher<'a> {
         SiteCipher { keys: &self.app.config.token_keys, tenant: self.tenant(), site_id }
@@ -211,9 +217,7 @@ impl RequestContext {
 
     /// Builds a catalog command for any tenant. Operators use it to change other tenants.
     pub fn command_for(&self, tenant: &TenantId, op: Op) -> Command {
-        // Cluster time, by which keys expire; the lease that it comes with was there when the call came.
-        let at = self.handle().time().unwrap_or_else(|_| self.now());
-        Command { tenant: tenant.clone(), actor: self.actor(), at, op }
+        Command { tenant: tenant.clone(), actor: self.actor(), at: self.cluster_time(), op }
     }
 
     /// Returns the caller as the actor of a catalog change.

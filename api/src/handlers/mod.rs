@@ -9,4 +9,5 @@ mod lines;
 pub(crate) mod lookup;
 pub(crate) mod pages;
 mod pausing;
+mod schedules;
 pub(crate) mod warnings;

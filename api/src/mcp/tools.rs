@@ -97,7 +97,7 @@ A promotion code is a code pool. Only its offer's caps with countOn redemption l
 {"kind": "offers", "set": {"name": "Sale", "status": "active", "caps": [{"scope": "global", "limit": 100, "countOn": "redemption"}, {"scope": "profile", "limit": 1, "countOn": "redemption"}]}}
 {"kind": "code-pools", "set": {"name": "Sale", "offerId": "Sale", "kind": "shared", "code": "SALE", "terms": {"percent": 10}}}"#,
         route: ("POST", "/api/v1/change-sets"),
-        arguments: &["name", "changes", "dryRun"],
+        arguments: &["name", "changes", "after", "dryRun"],
         effect: Effect::Creates,
     },
     Tool {

@@ -29,6 +29,7 @@ pub fn write(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Re
     requests(encoder, &app.meters)?;
     decisions(encoder, &app.handle.meters().collect::<Vec<_>>())?;
     models(encoder, app)?;
+    change_sets(encoder, app)?;
     queues(encoder, app, gauges)?;
     tables(encoder, app, gauges)?;
     replicas(encoder, &gauges.replicas)?;
@@ -65,6 +66,21 @@ fn models(encoder: &mut MetricsEncoder<'_>, app: &App) -> Result<(), Error> {
         encoder.counters(name, help, rows)?;
     }
     Ok(())
+}
+
+fn change_sets(encoder: &mut MetricsEncoder<'_>, app: &App) -> Result<(), Error> {
+    let now = app.handle.time().ok();
+    let tenants = app.handle.tenants();
+    let mut rows = Vec::new();
+    for tenant in &tenants {
+        let Some(view) = app.handle.tenant(tenant) else { continue };
+        let suspended = view.catalog.change_sets().filter(|set| set.suspension.is_some()).count();
+        let overdue = view.catalog.change_sets().filter(|set| now.is_some_and(|now| set.is_overdue(now))).count();
+        for (state, count) in [("suspended", suspended), ("overdue", overdue)] {
+            rows.push(([("tenant", &*tenant.0), ("state", state)], count as u64));
+        }
+    }
+    encoder.gauges("proffer_change_sets", "Change sets that are suspended or overdue.", rows)
 }
 
 fn node(encoder: &mut MetricsEncoder<'_>, app: &App, gauges: &Gauges) -> Result<(), Error> {

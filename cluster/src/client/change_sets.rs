@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use proffer_engine::catalog::change_sets::{ChangeSet, SetAction, Subject, When};
 use proffer_engine::catalog::{Actor, Command, EntityKind, Op};
-use proffer_engine::collections::SortDyn;
 use proffer_engine::profile::command::OptOut;
 use tokio::time::{Instant, sleep};
 
@@ -79,13 +78,21 @@ impl Handle {
     /// Publishes a tenant's due change sets, earliest first. After a failure, the next search tries that set again.
     async fn publish_due(&self, view: &TenantView) {
         let Ok(now) = self.time() else { return };
-        let scheduled = view.catalog.change_sets().filter_map(|set| Some((set.schedule.as_ref()?.0, set)));
-        let mut due: Vec<_> = scheduled.filter(|(at, _)| *at <= now).collect();
-        due.sort_dyn_by_key(|(at, _)| *at);
-        for (_, set) in due {
+        for scheduled in view.catalog.scheduled_sets() {
+            if scheduled.publish_at() > Some(now) {
+                return;
+            }
+            // The shards must be asked about the catalog that the earlier sets have left.
+            let Some(view) = self.tenant(&view.tenant) else { return };
+            let Some(set) = view.catalog.change_set(&scheduled.id).filter(|set| view.catalog.is_due(set, now)) else {
+                continue;
+            };
+
             let publish = async {
-                let op =
-                    Op::ChangeSet { id: set.id.clone(), action: self.publication(view, set, When::Due, soon()).await? };
+                let op = Op::ChangeSet {
+                    id: set.id.clone(),
+                    action: self.publication(&view, set, When::Due, soon()).await?,
+                };
                 // The changes get the rights of the set's authors, not those of this actor.
                 let command = Command { tenant: view.tenant.clone(), actor: Actor::system("schedule"), at: now, op };
                 self.change(command, soon()).await

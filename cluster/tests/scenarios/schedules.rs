@@ -22,7 +22,7 @@ async fn a_due_set_that_waits_for_a_shard_does_not_hold_up_later_sets() {
         let document = object([("kind", Value::text("offers")), ("id", Value::text(id)), member]);
         let changes = vec![Change::read(&document, &mut Default::default()).unwrap()];
         let act = |action| change(&node, command(Op::ChangeSet { id: id.to_owned(), action }));
-        act(SetAction::Create { name: id.to_owned(), changes }).await;
+        act(SetAction::Create { name: id.to_owned(), changes, after: None }).await;
         let when = When::At(Timestamp(NOON).plus_ms(after_ms));
         act(SetAction::Publish { hash: stored(id).hash.clone(), when, with_history: Vec::new() }).await;
     }

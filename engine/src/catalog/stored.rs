@@ -207,7 +207,7 @@ impl Builder {
             Record::Caps(offer, caps) => drop(self.tenant()?.caps.insert(offer, caps)),
             Record::Version(flow, version) => self.tenant()?.flow_versions.entry(flow).or_default().push(version),
             Record::Rows(schema, rows) => self.pending()?.reference.entry(schema).or_default().extend(rows),
-            Record::ChangeSet(set) => drop(self.tenant()?.change_sets.insert_cow(set.id.clone(), set)),
+            Record::ChangeSet(set) => self.tenant()?.insert_change_set(set),
             Record::ModelFile(hash, at, piece) => restore(&mut self.tenant()?.model_files, &hash, &piece, at)?,
             Record::Codes(pool, import, run) => {
                 Arc::make_mut(self.tenant()?.code_lists.entry(pool).or_default()).push(import, run);

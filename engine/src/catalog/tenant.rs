@@ -1,6 +1,6 @@
 //! One tenant's catalog: its entity tables, and lookups in them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
@@ -93,6 +93,8 @@ macro_rules! tenant_catalog {
             pub(crate) history: History,
             pub(crate) trail: Trail,
             pub(crate) change_sets: Map<String, Arc<ChangeSet>, 32>,
+            /// The time and id of each scheduled change set. Derived from `change_sets`.
+            pub(crate) schedule: BTreeSet<(Timestamp, String)>,
         }
 
         impl TenantCatalog {$(

@@ -14,6 +14,7 @@ use proffer_engine::time::{SECOND_MS, Timestamp};
 use crate::auth::access::{MONITOR, allows};
 use crate::auth::key::KeyText;
 use crate::context::request::{HandlerResult, RequestContext, typed};
+use crate::handlers::schedules;
 use crate::limits::OVERLAP_SECONDS_MAX;
 use crate::problem::Problem;
 use crate::response::{at_revision, json, json_ok, no_content};
@@ -165,14 +166,16 @@ pub async fn rotate(ctx: Arc<RequestContext>) -> HandlerResult {
     };
 
     let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
-    Ok(issued_key_response(StatusCode::OK, &key, changed.revision))
+    let failing = schedules::failing_after(&ctx, changed.revision).await;
+    Ok(schedules::with_header(issued_key_response(StatusCode::OK, &key, changed.revision), failing))
 }
 
 /// `DELETE /api/v1/api-keys/{id}`: revokes an API key, and responds once no node accepts the key.
 pub async fn revoke(ctx: Arc<RequestContext>) -> HandlerResult {
     let op = Op::RevokeApiKey { id: changeable_key_id(&ctx)? };
     let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
-    Ok(at_revision(no_content(), changed.revision))
+    let failing = schedules::failing_after(&ctx, changed.revision).await;
+    Ok(schedules::with_header(at_revision(no_content(), changed.revision), failing))
 }
 
 /// Returns the tenant's newest catalog, for reading API keys and the audit trail. Changes to keys take effect at

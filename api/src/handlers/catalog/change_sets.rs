@@ -24,7 +24,7 @@ use crate::gate::Routes;
 use crate::handlers::catalog::entities::{describe_changed, entity_response, if_match, new_id};
 use crate::handlers::pages::limit;
 use crate::handlers::pausing::offloaded;
-use crate::handlers::warnings;
+use crate::handlers::{schedules, warnings};
 use crate::ids::entity_id;
 use crate::problem::Problem;
 use crate::response::{at_revision, json_ok, no_content};
@@ -39,6 +39,8 @@ record! {
         pub name: String => "name",
         /// Up to 100 changes. They are applied in order, so a change may name an entity that an earlier one creates.
         pub changes: Vec<Change> => "changes",
+        /// Id of an unpublished set to build on. The new set is validated on top of it, and cannot be published before it.
+        pub after: Option<String> => "after" = None,
     }
 }
 
@@ -100,6 +102,7 @@ record! {
         /// The old values of the fields that change. Null for a new entity.
         pub before: Value => "before" = Value::Null,
         /// The new values of the fields that change. Null for a deleted entity.
+        /// Until the set is published, both sides also have the fields that it sets to their current values.
         pub after: Value => "after" = Value::Null,
         /// For an existing offer, the keys of the caps that start counting at 0.
         pub new_caps: Vec<String> => "newCaps",
@@ -117,6 +120,8 @@ record! {
         pub status: ChangeSetStatus => "status",
         /// Identifies the set's content. Each edit changes it.
         pub hash: String => "hash",
+        /// Id of the set that this set builds on.
+        pub after: Option<String> => "after" = None,
         /// The changes, with the ids of new entities and the revisions of existing ones. Lists leave them out.
         pub changes: Option<Vec<Change>> => "changes" = None,
         /// Every entity that the set writes, including the dependents of a deletion. Lists leave them out.
@@ -135,7 +140,9 @@ record! {
         pub comment: Option<String> => "comment" = None,
         /// The time at which a scheduled set will be published.
         pub publish_at: Option<String> => "publishAt" = None,
-        /// The reason why a scheduled publication was refused or, outside lists, why the set conflicts with the catalog.
+        /// The reason why the set lost its schedule, until it is published, scheduled or unscheduled.
+        pub suspension: Option<String> => "suspension" = None,
+        /// The reason why the set conflicts with the catalog or will fail at its time. Otherwise, and in lists, `suspension`.
         pub problem: Option<String> => "problem" = None,
         /// The publication.
         pub published: Option<ChangeSetEvent> => "published" = None,
@@ -174,6 +181,7 @@ impl StoredChangeSet {
             name: set.name.clone(),
             status: set.status(),
             hash: set.hash.clone(),
+            after: set.after.clone(),
             changes: None,
             effects: None,
             warnings: None,
@@ -182,7 +190,8 @@ impl StoredChangeSet {
             approved: set.approval.as_ref().map(event),
             rejected: set.rejection.as_ref().map(|(signature, _)| event(signature)),
             comment: set.rejection.as_ref().map(|(_, comment)| comment.clone()),
-            publish_at: set.schedule.as_ref().map(|(at, _)| iso(*at)),
+            publish_at: set.publish_at().map(iso),
+            suspension: set.suspension.clone(),
             problem: set.suspension.clone(),
             published: set.publication.as_ref().map(|(signature, _)| event(signature)),
             published_revision: set.publication.as_ref().map(|(_, revision)| revision.0),
@@ -196,33 +205,39 @@ impl StoredChangeSet {
     }
 
     /// Describes a set in full. An unpublished one is tried against the catalog of `view`, and against the stored profiles.
-    async fn whole(ctx: &RequestContext, view: &Arc<TenantView>, set: &Arc<ChangeSet>) -> Value {
+    /// With `checks_schedule`, the description also covers the scheduled sets that will fail.
+    async fn whole(ctx: &RequestContext, view: &Arc<TenantView>, set: &Arc<ChangeSet>, checks_schedule: bool) -> Value {
         let mut summary = Self::summary(set);
         let mut found = set.warnings.clone();
         if set.publication.is_none() {
+            found.extend(view.catalog.overlap_warnings(set));
             let view = Arc::clone(view);
             let set = Arc::clone(set);
             let now = ctx.now();
             // The action may have been applied already, so a busy node leaves this check out instead of failing.
             match offloaded(&ctx.app, move || reads_of(&view, &set, now)).await {
                 Ok(Ok(reads)) => found.extend(warnings::of_reads(ctx, &reads).await),
-                Ok(Err(conflict)) => summary.problem = summary.problem.or(Some(conflict)),
+                Ok(Err(conflict)) => summary.problem = Some(conflict),
                 Err(_busy) => {}
             }
         }
 
-        let effect = |Write { subject, name, before, after, new_caps, .. }: &Write| {
-            let (kind, id) = subject.kind_and_id();
+        if checks_schedule || set.schedule.is_some() {
+            let failing = schedules::failing_in(ctx, &view.catalog).await;
+            // A scheduled set is judged by the catalog at its time, not by today's.
+            if set.schedule.is_some() {
+                let own = failing.iter().flatten().find(|failing| failing.set.id == set.id);
+                summary.problem = own.map(|own| own.problem.clone());
+            }
+            found.extend(schedules::warnings(failing));
+        }
+
+        let effect = |write: &Write| {
+            let [before, after] = write.reviewed();
+            let (kind, id) = write.subject.kind_and_id();
             let kind = kind.to_owned();
             let id = id.map(str::to_owned);
-            ChangeSetEffect {
-                kind,
-                id,
-                name: name.clone(),
-                before: before.clone(),
-                after: after.clone(),
-                new_caps: new_caps.clone(),
-            }
+            ChangeSetEffect { kind, id, name: write.name.clone(), before, after, new_caps: write.new_caps.clone() }
         };
 
         let changes = Some(set.changes.clone());
@@ -264,25 +279,37 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             write("POST", all, DRAFT)
                 .summary("Create a change set")
                 .description("Validates a list of changes, and stores it as a draft. Customers see none of it yet.")
-                .query(&["dryRun"]).request(Takes::Whole(NewChangeSet::shape)).answers(&[200, 201], set),
+                .query(&["dryRun"])
+                .request(Takes::Whole(NewChangeSet::shape))
+                .answers(&[200, 201], set),
             create,
         )
         .on(
             route("GET", one, READ)
                 .summary("Get a change set")
-                .description("Returns a change set with its changes and their effects. The `ETag` header holds its revision.")
+                .description(
+                    "Returns a change set with its changes and their effects. The `ETag` header holds its revision.",
+                )
                 .answers(&[200], set),
             get,
         )
         .on(
             Route { conditional: true, ..write("PUT", one, DRAFT) }
                 .summary("Edit a change set")
-                .description("Replaces the name or the changes, and makes you an author. An edit voids the approval and the schedule.")
+                .description(
+                    "Replaces the name or the changes, and makes you an author. An edit voids the approval, and \
+                     suspends a scheduled set.",
+                )
                 .request(Takes::Whole(ChangeSetEdit::shape))
                 .answers(&[200], set),
             edit,
         )
-        .on(write("DELETE", one, DRAFT).summary("Discard a change set").description("Deletes an unpublished change set."), discard)
+        .on(
+            write("DELETE", one, DRAFT)
+                .summary("Discard a change set")
+                .description("Deletes an unpublished change set. Unschedule a scheduled or suspended one first."),
+            discard,
+        )
         .on(
             action("/api/v1/change-sets/{id}/submit", DRAFT)
                 .summary("Ask for approval")
@@ -299,7 +326,10 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(
             action("/api/v1/change-sets/{id}/reject", APPROVE)
                 .summary("Reject a change set")
-                .description("Sends the set back to its authors with a comment. It loses its approval and its schedule.")
+                .description(
+                    "Sends the set back to its authors with a comment. It loses its approval, and is suspended if it \
+                     was scheduled.",
+                )
                 .request(Takes::Options(Rejection::shape)),
             reject,
         )
@@ -307,8 +337,9 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             action("/api/v1/change-sets/{id}/publish", WRITE)
                 .summary("Publish a change set")
                 .description(
-                    "Applies all changes as one revision, now or at the time `at`. Returns 409 and applies none if an \
-                     entity was changed after the set was saved, or if a required approval is missing.",
+                    "Applies all changes as one revision, now or at the time `at`. Returns 409 and applies none if one \
+                     of the set's fields was changed after the set was saved, if a scheduled set would fail, or if a \
+                     required approval is missing.",
                 )
                 .request(Takes::Options(Publication::shape))
                 .answers(&[200, 202], set),
@@ -317,7 +348,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(
             action("/api/v1/change-sets/{id}/unschedule", WRITE)
                 .summary("Cancel a scheduled publication")
-                .description("Removes the change set's schedule. Its approval stays."),
+                .description("Removes the change set's schedule or suspension. Its approval stays."),
             unschedule,
         )
         .on(
@@ -353,12 +384,12 @@ async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
 }
 
 async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
-    Ok(entity_response(StatusCode::OK, &StoredChangeSet::whole(&ctx, &ctx.view, find(&ctx)?).await))
+    Ok(entity_response(StatusCode::OK, &StoredChangeSet::whole(&ctx, &ctx.view, find(&ctx)?, false).await))
 }
 
 async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
-    let NewChangeSet { name, changes } = typed(&ctx.json()?)?;
-    let action = SetAction::Create { name, changes: with_ids(&ctx, changes) };
+    let NewChangeSet { name, changes, after } = typed(&ctx.json()?)?;
+    let action = SetAction::Create { name, changes: with_ids(&ctx, changes), after };
     if ctx.query.flag("dryRun")? {
         return rehearse(&ctx, action).await;
     }
@@ -374,7 +405,7 @@ async fn rehearse(ctx: &RequestContext, action: SetAction) -> HandlerResult {
         let id = copy.rehearse(Revision(view.revision.0 + 1), &command)?.id;
         copy.tenant(&view.tenant).and_then(|tenant| tenant.change_set(&id).cloned()).ok_or(Problem::Internal)
     });
-    Ok(json_ok(&Json(&StoredChangeSet::whole(ctx, &ctx.view, &set.await??).await)))
+    Ok(json_ok(&Json(&StoredChangeSet::whole(ctx, &ctx.view, &set.await??, false).await)))
 }
 
 async fn edit(ctx: Arc<RequestContext>) -> HandlerResult {
@@ -477,14 +508,17 @@ async fn act(ctx: &RequestContext, action: SetAction) -> HandlerResult {
 
 /// Applies an action, and responds with the set that it has written.
 async fn act_on(ctx: &RequestContext, id: String, action: SetAction, status: StatusCode) -> HandlerResult {
-    let changed = ctx.handle().change(ctx.command(Op::ChangeSet { id, action }), ctx.deadline).await?;
+    let checks_schedule = !matches!(action, SetAction::Create { .. } | SetAction::Submit | SetAction::Approve(_));
+    let command = ctx.command(Op::ChangeSet { id, action });
+    schedules::check(ctx, &command).await?;
+    let changed = ctx.handle().change(command, ctx.deadline).await?;
 
     let in_force = ctx.handle().revision_of(ctx.tenant());
     let mut set = None;
     if let Some(view) = ctx.handle().tenant(ctx.tenant())
         && let Some(stored) = view.catalog.change_set(&changed.id)
     {
-        set = Some(StoredChangeSet::whole(ctx, &view, stored).await);
+        set = Some(StoredChangeSet::whole(ctx, &view, stored, checks_schedule).await);
     }
     Ok(describe_changed(&changed, in_force, set, status))
 }

@@ -16,7 +16,7 @@ use crate::auth::tags;
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::gate::Routes;
 use crate::handlers::catalog::lists;
-use crate::handlers::warnings;
+use crate::handlers::{schedules, warnings};
 use crate::ids::entity_id;
 use crate::problem::Problem;
 use crate::response::{at_revision, json, no_content};
@@ -155,12 +155,18 @@ pub async fn delete_one(ctx: &RequestContext, kind: EntityKind, id: String) -> H
     if dry_run {
         let mut copy = Catalog::of_tenant(ctx.tenant().clone(), TenantCatalog::clone(catalog));
         copy.rehearse(Revision(ctx.view.revision.0 + 1), &ctx.command(op))?;
-        return Ok(at_revision(no_content(), ctx.view.revision));
+        let mut response = at_revision(no_content(), ctx.view.revision);
+        if let Some(after) = copy.tenant(ctx.tenant()).filter(|after| after.has_schedule()) {
+            let failing = schedules::failing_in(ctx, &Arc::new(after.clone())).await;
+            response = schedules::with_header(response, failing);
+        }
+        return Ok(response);
     }
 
     let command = ctx.command(op);
     let changed = ctx.handle().change(command, ctx.deadline).await?;
-    Ok(at_revision(no_content(), changed.revision))
+    let failing = schedules::failing_after(ctx, changed.revision).await;
+    Ok(schedules::with_header(at_revision(no_content(), changed.revision), failing))
 }
 
 async fn list(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
@@ -182,6 +188,7 @@ pub async fn change(ctx: &RequestContext, kind: EntityKind, status: StatusCode, 
         reads.add(&view.catalog, kind, &changed.id, &sent);
         found.extend(warnings::of_reads(ctx, &reads).await);
         found.extend(warnings::of_work(ctx, kind, std::slice::from_ref(&changed.id)).await);
+        found.extend(schedules::warnings(schedules::failing_in(ctx, &view.catalog).await));
         entity = view.catalog.get(kind, &changed.id).map(|entity| warnings::attach(entity, found));
     }
 

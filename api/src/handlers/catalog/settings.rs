@@ -8,7 +8,7 @@ use proffer_engine::catalog::Op;
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::catalog::entities::{entity_response, if_match};
 use crate::handlers::pages::{PageOf, limit};
-use crate::handlers::warnings;
+use crate::handlers::{schedules, warnings};
 use crate::response::{at_revision, json_ok};
 
 /// `GET /settings`: returns the tenant's settings.
@@ -23,8 +23,9 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
     // Tenants stay; were this one gone, the change would still have been made.
     let view = ctx.handle().tenant(ctx.tenant()).unwrap_or_else(|| Arc::clone(&ctx.view));
-    let unknown = warnings::of_names(&ctx, view.catalog.settings().zone_attribute().into_iter().collect()).await;
-    let settings = warnings::attach(view.catalog.settings_value(), unknown);
+    let mut found = warnings::of_names(&ctx, view.catalog.settings().zone_attribute().into_iter().collect()).await;
+    found.extend(schedules::warnings(schedules::failing_after(&ctx, changed.revision).await));
+    let settings = warnings::attach(view.catalog.settings_value(), found);
     Ok(at_revision(entity_response(StatusCode::OK, &settings), changed.revision))
 }
 

@@ -1,4 +1,4 @@
-//! `GET /troubles`: the offers that need somebody's attention.
+//! `GET /troubles`: the offers and change sets that need somebody's attention.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use proffer_cluster::TenantView;
 use proffer_cluster::delivery::{Bucket, Count, DeliveryQuery, DeliveryReport, Fate, Window};
 use proffer_cluster::requests::{Gathered, Spending};
 use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::catalog::change_sets::{ChangeSet, FailingSet};
 use proffer_engine::collections::SortDyn;
 use proffer_engine::keys::OfferKey;
 use proffer_engine::model::offer::{Offer, OfferKind};
@@ -20,6 +21,7 @@ use super::delivery::{DeliveryReason, is_running, reasons, sum};
 use super::forecast::{Forecast, Pace, forecasts};
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::pages::limit;
+use crate::handlers::schedules;
 use crate::limits::NEVER_PROPOSED_SAMPLES_MIN;
 use crate::response::json_ok;
 use crate::wire::node::NodeName;
@@ -33,15 +35,17 @@ pub(super) struct Troubles<'a> {
     total: usize,
     /// Nodes that did not answer. Unless this list is empty, no offer is reported as never proposed.
     unreachable_nodes: Vec<NodeName>,
-    /// The change sets whose scheduled publication was refused.
-    suspended_change_sets: Vec<SuspendedChangeSet<'a>>,
+    /// The change sets that lost their schedule without being published or unscheduled.
+    suspended_change_sets: Vec<ChangeSetTrouble<'a>>,
+    /// The scheduled change sets that will fail, are overdue, or could not be checked in time.
+    failing_change_sets: Vec<ChangeSetTrouble<'a>>,
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
-struct SuspendedChangeSet<'a> {
+struct ChangeSetTrouble<'a> {
     id: &'a str,
     name: &'a str,
-    /// The reason why the publication was refused.
+    /// The reason why the set needs attention.
     problem: &'a str,
 }
 
@@ -81,6 +85,14 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     );
     let accounts = accounts?;
 
+    let projected = schedules::failing_in(&ctx, &ctx.view.catalog).await;
+    let cluster_time = ctx.cluster_time();
+    let scheduled = ctx.view.catalog.scheduled_sets();
+    let failing = scheduled.iter().filter_map(|set| {
+        let problem = schedule_problem(set, projected.as_deref(), cluster_time)?;
+        Some(ChangeSetTrouble { id: &set.id, name: &set.name, problem })
+    });
+
     let last_day = LastDay::of(&gathered, now);
     let active = ctx.view.catalog.offers().iter().filter(|offer| offer.body.status == Status::Active);
     let mut found = Vec::new();
@@ -102,14 +114,29 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let unreachable_nodes = gathered.unreachable.iter().copied().map(NodeName).collect();
     let suspended =
         ctx.view.catalog.change_sets().filter_map(|set| {
-            Some(SuspendedChangeSet { id: &set.id, name: &set.name, problem: set.suspension.as_ref()? })
+            Some(ChangeSetTrouble { id: &set.id, name: &set.name, problem: set.suspension.as_ref()? })
         });
     Ok(json_ok(&Troubles {
         items: items.collect(),
         total,
         unreachable_nodes,
         suspended_change_sets: suspended.collect(),
+        failing_change_sets: failing.collect(),
     }))
+}
+
+/// Returns the reason why a scheduled set needs attention. `failing` is `None` if the schedule was not checked.
+fn schedule_problem<'a>(set: &ChangeSet, failing: Option<&'a [FailingSet]>, now: Timestamp) -> Option<&'a str> {
+    if set.is_overdue(now) {
+        return Some(
+            "the change set is more than a minute overdue; the cluster keeps trying, \
+             so ask an operator to check `proffer cluster status`",
+        );
+    }
+    match failing {
+        Some(sets) => sets.iter().find(|failing| failing.set.id == set.id).map(|own| own.problem.as_str()),
+        None => Some("the change set could not be checked in time; try again later"),
+    }
 }
 
 /// Returns the delivery problems of an active offer. An offer under an emergency exclusion has only `Stopped`.

@@ -1,6 +1,7 @@
 //! Change sets: drafting, publishing and scheduling.
 
 mod approval;
+mod composing;
 mod reverting;
 mod studio;
 
@@ -156,7 +157,7 @@ async fn an_invalid_change_is_refused_at_its_member_and_nothing_is_stored() {
 async fn a_later_write_is_a_conflict_that_names_the_entity_and_applies_nothing() {
     let shop = Shop::open().await;
     let set = shop.draft(Role::Editor, json!([launch()[0], update_a(json!({"priority": 1}))[0]])).await;
-    shop.put("offers/a", json!({"shortDesc": "Somebody's edit"})).await;
+    shop.put("offers/a", json!({"priority": 2})).await;
     assert_refused(&shop.try_action(Role::Editor, &set, "publish", Value::Null).await, 409, r#"the offer "A" (a)"#);
     assert_eq!(shop.by(Role::Viewer, "GET", "offers/B", Value::Null).await.status, 404);
     // Sending back what was read does not hide the conflict. Leaving out the revision does.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use super::run::{Failure, Run, Runner, digest};
 use super::undo::Removal;
 use super::{Change, ChangeSet, SetAction, Signature, Subject, When};
-use crate::calendar::iso;
 use crate::catalog::Catalog;
 use crate::catalog::command::{Actor, Op, Stamp};
 use crate::catalog::refusal::{Changed, Refusal, shown, start_of};
@@ -17,6 +16,9 @@ use crate::fields::fault::Faults;
 use crate::keys::TenantId;
 use crate::limits::{CHANGE_SET_BYTES_MAX, CHANGE_SET_BYTES_MIN, CHANGES_MAX, COMMENT_CHARS_MAX};
 use crate::value::Value;
+
+/// The start of the warning about a set that cannot be reverted.
+const NOT_REVERTIBLE: &str = "the change set cannot be reverted";
 
 /// The result of an action, before it is stored.
 struct Outcome {
@@ -35,14 +37,9 @@ impl Catalog {
     /// Suspends all scheduled sets in a restored catalog, because somebody may have canceled them after the backup.
     pub fn suspend_schedules(&mut self) {
         for tenant in self.tenants.values_mut() {
-            for set in tenant.change_sets().filter(|set| set.schedule.is_some()).cloned().collect::<Vec<_>>() {
-                let at = set.schedule.as_ref().map(|(at, _)| iso(*at)).unwrap_or_default();
-                let suspension = Some(format!(
-                    "the change set was scheduled for {at}, but the cluster was restored from a backup; \
-                     review the set, then publish or schedule it again"
-                ));
-                let set = ChangeSet { schedule: None, suspension, ..ChangeSet::clone(&set) };
-                tenant.change_sets.insert_cow(set.id.clone(), Arc::new(set));
+            for set in tenant.scheduled_sets() {
+                let set = ChangeSet::clone(&set).interrupted("the cluster was restored from a backup");
+                tenant.insert_change_set(Arc::new(set));
             }
         }
     }
@@ -63,6 +60,9 @@ impl Catalog {
         if let Some(run) = published {
             (*tenant, changed) =
                 (run.after, Changed { effect: run.changed.effect, excludes: run.changed.excludes, ..changed });
+            if let Some(at) = stored.as_ref().and_then(|stored| stored.publish_at()) {
+                tenant.hand_on(at, &set.writes);
+            }
         }
         tenant.state.revision = stamp.revision;
 
@@ -113,7 +113,7 @@ impl TenantCatalog {
 
     fn put_change_set(&mut self, set: ChangeSet, stamp: &Stamp<'_>) {
         let set = ChangeSet { updated_at: stamp.at, revision: stamp.revision, ..set };
-        self.change_sets.insert_cow(set.id.clone(), Arc::new(set));
+        self.insert_change_set(Arc::new(set));
     }
 
     /// Refuses an unpublished set that the quota has no room for. The last quarter of the room is for admins, and no
@@ -149,17 +149,31 @@ impl Runner<'_> {
         };
 
         let set = match action {
-            SetAction::Create { name, changes } => self.save(self.new_set(id)?, name, changes)?,
+            SetAction::Create { name, changes, after } => {
+                let set = ChangeSet { after: after.clone(), ..self.new_set(id)? };
+                if after.is_some() && self.current().predecessor(&set).is_none() {
+                    return Err(Refusal::invalid("/after", "must be the id of an unpublished change set"));
+                }
+                self.save(set, name, changes)?
+            }
             SetAction::Edit { name, changes, expected } => {
-                let old = open()?;
+                let old = open()?.interrupted("was then edited");
                 if let Some(expected) = expected.filter(|expected| *expected != old.revision) {
                     return Err(Refusal::RevisionMismatch { expected, actual: old.revision });
                 }
-                let ChangeSet { id, authors, rejection, created_at, .. } = old;
-                let kept = ChangeSet { id, authors, rejection, created_at, ..ChangeSet::default() };
+                let ChangeSet { id, after, authors, rejection, suspension, created_at, .. } = old;
+                let kept = ChangeSet { id, after, authors, rejection, suspension, created_at, ..ChangeSet::default() };
                 self.save(kept, name.as_ref().unwrap_or(&old.name), changes.as_ref().unwrap_or(&old.changes))?
             }
-            SetAction::Discard => open()?,
+            SetAction::Discard => {
+                let set = open()?;
+                if set.schedule.is_some() || set.suspension.is_some() {
+                    return Err(Refusal::conflict(
+                        "a scheduled or suspended change set cannot be discarded; an editor must unschedule it first",
+                    ));
+                }
+                set
+            }
             SetAction::Submit => {
                 let set = open()?;
                 if set.approval.is_some() || set.schedule.is_some() {
@@ -167,7 +181,7 @@ impl Runner<'_> {
                         "the change set is already approved or scheduled, so it does not need to be submitted",
                     ));
                 }
-                ChangeSet { is_submitted: true, rejection: None, suspension: None, ..set }
+                ChangeSet { is_submitted: true, rejection: None, ..set }
             }
             SetAction::Approve(hash) => {
                 let set = open()?;
@@ -178,21 +192,14 @@ impl Runner<'_> {
                 }
                 check_hash(&set, hash)?;
                 self.current().preview(self.tenant, &set, self.stamp.at).map_err(Refusal::conflict)?;
-                ChangeSet { approval: Some(self.signature()), rejection: None, suspension: None, ..set }
+                ChangeSet { approval: Some(self.signature()), rejection: None, ..set }
             }
             SetAction::Reject(comment) => {
                 let mut faults = Faults::new();
                 text::check_length("comment", comment, COMMENT_CHARS_MAX, &mut faults);
                 Refusal::from_findings(faults, Faults::new())?;
                 let rejection = Some((self.signature(), comment.clone()));
-                ChangeSet {
-                    rejection,
-                    is_submitted: false,
-                    approval: None,
-                    schedule: None,
-                    suspension: None,
-                    ..open()?
-                }
+                ChangeSet { rejection, is_submitted: false, approval: None, ..open()?.interrupted("was then rejected") }
             }
             SetAction::Unschedule => ChangeSet { schedule: None, suspension: None, ..open()? },
             SetAction::Publish { hash, when, with_history } => {
@@ -236,17 +243,19 @@ impl Runner<'_> {
 
         // Publishing checks the authors' rights. Until then, lacking ones are only a warning.
         let [own, admin] = [set.has_only_admins(), true].map(|admin| Actor { admin, ..actor.clone() });
-        let run = match self.as_actor(&own).run(self.current(), changes) {
+        let live = self.current();
+        let start = self.as_actor(&admin).starting_point(live, &set)?;
+        let run = match self.as_actor(&own).run(&start, changes, Some(live)) {
             Err(failure @ Failure { refusal: Refusal::Forbidden(_), .. }) => {
                 set.warnings.push(format!(
                     "the authors of the change set lack permission to publish it: {}",
                     failure.in_request().reason()
                 ));
-                self.as_actor(&admin).run(self.current(), changes)
+                self.as_actor(&admin).run(&start, changes, Some(live))
             }
             ran => ran,
         };
-        let Run { after, changes, writes, .. } = run.map_err(Failure::in_request)?;
+        let Run { after, changes, mut writes, .. } = run.map_err(Failure::in_request)?;
 
         for write in &writes {
             let Subject::Entity(kind, id) = &write.subject else { continue };
@@ -255,19 +264,22 @@ impl Runner<'_> {
             set.warnings.extend(found.into_iter().map(|warning| format!("{}: {warning}", write.describe())));
         }
 
-        let undone = self.as_actor(&admin).undo(&after, &writes, Removal::Delete);
-        set.is_revertible = undone.is_ok();
-        set.warnings
-            .extend(undone.err().map(|refusal| format!("the change set cannot be reverted: {}", refusal.reason())));
-        set.hash = digest(&(&set.id, name, &changes, &writes)).iter().map(|byte| format!("{byte:02x}")).collect();
+        let hash = digest(&(&set.id, name, &set.after, &changes, &writes));
+        set.hash = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+        writes.iter_mut().for_each(|write| write.record_expectations(&start, &after));
 
-        let set = ChangeSet { name: name.to_owned(), changes, writes, ..set };
-        match decoded_size(&set) {
-            bytes if bytes <= CHANGE_SET_BYTES_MAX => {
-                Ok(ChangeSet { bytes: bytes.max(CHANGE_SET_BYTES_MIN) as u64, ..set })
-            }
-            _ => Err(Refusal::invalid("/changes", "are too large for one change set; split the set")),
-        }
+        let mut set = ChangeSet { name: name.to_owned(), changes, writes, ..set };
+        self.try_revert(&mut set, &after);
+        set.measured()
+    }
+
+    /// Records whether `set` can be reverted in the catalog `after` it.
+    fn try_revert(&self, set: &mut ChangeSet, after: &TenantCatalog) {
+        let admin = Actor { admin: true, ..self.stamp.actor.clone() };
+        let undone = self.as_actor(&admin).undo(after, &set.writes, Removal::Delete);
+        set.is_revertible = undone.is_ok();
+        set.warnings.retain(|warning| !warning.starts_with(NOT_REVERTIBLE));
+        set.warnings.extend(undone.err().map(|refusal| format!("{NOT_REVERTIBLE}: {}", refusal.reason())));
     }
 
     fn as_actor<'b>(&'b self, actor: &'b Actor) -> Runner<'b> {
@@ -279,22 +291,45 @@ impl Runner<'_> {
             (When::Now, _) => self.publish(set, &self.signature()),
             (When::At(at), _) if at <= self.stamp.at => Err(Refusal::invalid("/at", "must be in the future")),
             (When::At(at), _) => {
-                self.publish(set.clone(), &self.signature())?;
+                self.authorize(&set, &self.signature())?;
                 Ok(ChangeSet { schedule: Some((at, self.signature())), suspension: None, ..set }.into())
             }
-            (When::Due, Some((at, scheduler))) if at <= self.stamp.at => {
-                let suspend =
-                    |refusal: Refusal| ChangeSet { suspension: Some(refusal.reason()), schedule: None, ..set.clone() };
-                Ok(self.publish(set.clone(), &scheduler).unwrap_or_else(|refusal| suspend(refusal).into()))
+            (When::Due, Some((_, scheduler))) if self.current().is_due(&set, self.stamp.at) => {
+                let published = self.publish(set.clone(), &scheduler);
+                Ok(published.unwrap_or_else(|refusal| set.suspended(refusal.reason()).into()))
             }
-            (When::Due, _) => {
-                Err(Refusal::conflict("the change set is not due; wait for its scheduled time, or publish it now"))
-            }
+            (When::Due, _) => Err(Refusal::conflict(
+                "the change set is not due; wait for its scheduled time and for earlier sets, or publish it now",
+            )),
         }
     }
 
-    /// Runs a set's changes for `publisher`, if the set may be published and has the effect that it had when it was saved.
-    fn publish(&self, set: ChangeSet, publisher: &Signature) -> Result<Outcome, Refusal> {
+    /// Runs a set's changes for `publisher`, if the set may be published and has no conflict.
+    fn publish(&self, mut set: ChangeSet, publisher: &Signature) -> Result<Outcome, Refusal> {
+        let actor = self.authorize(&set, publisher)?;
+        if let Some(earlier) = self.current().predecessor(&set) {
+            return Err(Refusal::conflict(format!(
+                "this set builds on {}; publish that set first, or schedule it for an earlier time",
+                earlier.describe()
+            )));
+        }
+        let mut run = self.as_actor(&actor).run_saved(self.current(), &set)?;
+
+        // A revert restores the values that were really replaced.
+        let is_as_saved = set.writes.iter().zip(&run.writes).all(|(saved, actual)| saved.before == actual.before);
+        set.writes = std::mem::take(&mut run.writes);
+        set.writes.iter_mut().for_each(|write| write.claims.clear());
+        if !is_as_saved {
+            self.try_revert(&mut set, &run.after);
+        }
+
+        let publication = Some((Signature { actor: publisher.actor.clone(), at: self.stamp.at }, self.stamp.revision));
+        let set = ChangeSet { publication, schedule: None, suspension: None, ..set.measured()? };
+        Ok(Outcome { set, published: Some(run) })
+    }
+
+    /// Checks a set's approval and keys, and returns `publisher` with the rights that its changes get.
+    fn authorize(&self, set: &ChangeSet, publisher: &Signature) -> Result<Actor, Refusal> {
         let is_approved = set.approval.as_ref().is_some_and(|approval| self.is_still_valid(approval));
         if self.current().settings().require_approval && !is_approved {
             let reason = if set.approval.is_some() {
@@ -318,11 +353,7 @@ impl Runner<'_> {
 
         // Without an approval, nobody has confirmed that an admin's draft is ready.
         let admin = set.has_only_admins() && (is_approved || publisher.actor.admin);
-        let actor = Actor { admin, ..publisher.actor.clone() };
-        let run = self.as_actor(&actor).run_saved(self.current(), &set)?;
-
-        let publication = Some((Signature { actor: publisher.actor.clone(), at: self.stamp.at }, self.stamp.revision));
-        Ok(Outcome { set: ChangeSet { publication, schedule: None, suspension: None, ..set }, published: Some(run) })
+        Ok(Actor { admin, ..publisher.actor.clone() })
     }
 
     /// Returns false if the key of an action was revoked or rotated since, or has expired. A rotation answers a theft.
@@ -359,6 +390,15 @@ impl Runner<'_> {
 }
 
 impl ChangeSet {
+    /// Returns the set with its `bytes`, unless it is too large.
+    fn measured(self) -> Result<ChangeSet, Refusal> {
+        let bytes = decoded_size(&self);
+        if bytes > CHANGE_SET_BYTES_MAX {
+            return Err(Refusal::invalid("/changes", "are too large for one change set; split the set"));
+        }
+        Ok(ChangeSet { bytes: bytes.max(CHANGE_SET_BYTES_MIN) as u64, ..self })
+    }
+
     fn has_only_admins(&self) -> bool {
         self.authors.iter().all(|author| author.admin)
     }

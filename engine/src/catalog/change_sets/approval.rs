@@ -33,13 +33,7 @@ impl TenantCatalog {
         }
         let admitted = match op {
             &Op::Update { kind, ref id, ref patch, expected } => {
-                let is_exempt = |member: &str, value: &Value| match member {
-                    "emergencyExcluded" => kind == EntityKind::Offer && *value == Value::Bool(true),
-                    "trustClaimedIds" => kind == EntityKind::Site && *value == Value::Bool(false),
-                    // The catalog ignores a lower version.
-                    "tokenVersion" => kind == EntityKind::Site,
-                    _ => false,
-                };
+                let is_exempt = |member: &str, value: &Value| revokes(Some(kind), member, value);
                 let stored = self.get(kind, id).ok_or_else(|| Refusal::not_found(kind, id))?;
                 exempt_part(patch, &stored, is_exempt).map(|patch| Op::Update { kind, id: id.clone(), patch, expected })
             }
@@ -65,6 +59,17 @@ impl TenantCatalog {
             | Op::DeleteRows { .. } => return Ok(Cow::Borrowed(op)),
         };
         admitted.map(Cow::Owned).ok_or_else(|| Refusal::Forbidden(NEEDS_APPROVAL.to_owned()))
+    }
+}
+
+/// Returns true if writing `value` to a field excludes an offer, or revokes a site's tokens or trust.
+pub(super) fn revokes(kind: Option<EntityKind>, name: &str, value: &Value) -> bool {
+    match name {
+        "emergencyExcluded" => kind == Some(EntityKind::Offer) && *value == Value::Bool(true),
+        "trustClaimedIds" => kind == Some(EntityKind::Site) && *value == Value::Bool(false),
+        // The catalog ignores a lower version.
+        "tokenVersion" => kind == Some(EntityKind::Site),
+        _ => false,
     }
 }
 

@@ -32,7 +32,7 @@ record! {
         pub publish: bool => "publish" = false,
         /// Flows only: publishes this earlier version again.
         pub version: Option<u32> => "version" = None,
-        /// The entity's revision that the change is based on. A change set conflicts with any other revision.
+        /// The entity's revision that the change is based on. A change set cannot be saved with any other revision.
         pub revision: Option<u64> => "revision" = None,
     }
 }

@@ -2,25 +2,30 @@
 //!
 //! `change` defines one change, and `run` applies a list of them to a copy of the catalog. `actions` has the transitions
 //! of a stored set, `undo` derives the inverse of a published one, and `approval` keeps direct writes out.
+//! `claims` decides whether a saved set conflicts with the catalog, and `schedule` makes scheduled sets compose.
 
 mod actions;
 mod approval;
 mod change;
+mod claims;
 mod run;
+mod schedule;
 mod undo;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
 pub use self::change::{Change, SETTINGS_KIND, Subject};
+pub use self::schedule::FailingSet;
 use crate::calendar::iso;
 use crate::catalog::command::Actor;
 use crate::catalog::tenant::TenantCatalog;
 use crate::fields::record::choice;
 use crate::keys::Revision;
 use crate::time::Timestamp;
-use crate::value::Value;
+use crate::value::{Members, Value};
 
 /// A SHA-256 hash.
 type Digest = [u8; 32];
@@ -34,13 +39,15 @@ pub struct ChangeSet {
     pub name: String,
     /// The changes, each with the id of its entity. A change of an existing entity has that entity's revision.
     pub changes: Vec<Change>,
-    /// The effect of the changes when they were saved. Publishing must have the same effect.
+    /// The id of the set that this set builds on, and cannot be published before.
+    pub after: Option<String>,
+    /// The effect of the changes when they were saved or, for a published set, when they were published.
     pub writes: Vec<Write>,
-    /// The SHA-256 of the id, name, changes and writes, in hexadecimal.
+    /// The SHA-256 of the id, name, `after`, changes and saved writes, in hexadecimal.
     pub hash: String,
     /// Likely mistakes, and consequences that a reviewer should know.
     pub warnings: Vec<String>,
-    /// True if the inverse changes were valid when the set was saved.
+    /// True if the inverse changes were valid when the set was saved or published.
     pub is_revertible: bool,
     /// Everybody who has saved the set.
     pub authors: Vec<Actor>,
@@ -52,7 +59,7 @@ pub struct ChangeSet {
     pub rejection: Option<(Signature, String)>,
     /// The time at which the set is to be published, and who asked for that.
     pub schedule: Option<(Timestamp, Signature)>,
-    /// The reason why a scheduled publication was refused.
+    /// The reason why the set lost its schedule. It stays until the set is published, scheduled or unscheduled.
     pub suspension: Option<String>,
     /// The publication, and the catalog revision that it made.
     pub publication: Option<(Signature, Revision)>,
@@ -87,8 +94,13 @@ pub struct Write {
     drops_count: bool,
     /// The revision before the change; `None` for a new entity.
     base: Option<Revision>,
-    /// For an offer, a hash of the revisions of its creatives and rules before the change.
-    dependents: Digest,
+    /// Until publication, the target of each field that the set names or changes.
+    pub(crate) claims: Members,
+    /// Until publication, a hash of the value that each claimed field must have, unless it has its target.
+    /// Earlier scheduled sets update these, so the set's hash leaves them out.
+    expected: BTreeMap<Arc<str>, Digest>,
+    /// Until publication, the ids of the active rules that a changed offer must end up with.
+    rules: BTreeSet<String>,
     /// A hash of the entity after the change, without the fields that a revert leaves alone.
     result: Digest,
 }
@@ -111,8 +123,10 @@ pub enum SetAction {
         name: String,
         /// The changes, in order.
         changes: Vec<Change>,
+        /// The id of an unpublished set to build on.
+        after: Option<String>,
     },
-    /// Edits an unpublished set. That voids its approval and its schedule.
+    /// Edits an unpublished set. That voids its approval, and suspends it if it is scheduled.
     Edit {
         /// The new name; `None` keeps the name.
         name: Option<String>,
@@ -121,13 +135,13 @@ pub enum SetAction {
         /// If set, the action is refused unless the set has this revision.
         expected: Option<Revision>,
     },
-    /// Deletes an unpublished set.
+    /// Deletes an unpublished set that is neither scheduled nor suspended.
     Discard,
     /// Asks for approval.
     Submit,
     /// Approves the content that has this hash.
     Approve(String),
-    /// Sends the set back to its authors with a comment. That voids its approval and its schedule.
+    /// Sends the set back to its authors with a comment. That voids its approval, and suspends it if it is scheduled.
     Reject(String),
     /// Publishes the set, or schedules it.
     Publish {
@@ -138,7 +152,7 @@ pub enum SetAction {
         /// The deleted entities that have a history in profiles; see `has_history` of `Op::Delete`.
         with_history: Vec<Subject>,
     },
-    /// Cancels the schedule.
+    /// Cancels the schedule, or ends the suspension.
     Unschedule,
     /// Creates a set with the inverse changes, and publishes it unless the tenant requires approval.
     Revert {
@@ -171,7 +185,7 @@ choice! {
         Approved => "approved",
         /// The set will be published at `publishAt`.
         Scheduled => "scheduled",
-        /// The scheduled publication was refused. `problem` has the reason.
+        /// The set was scheduled, and then refused, edited, rejected or restored. `suspension` has the reason.
         Suspended => "suspended",
         /// The changes were applied.
         Published => "published",
@@ -186,10 +200,10 @@ impl ChangeSet {
         match self {
             ChangeSet { reverted_by: Some(_), .. } => ChangeSetStatus::Reverted,
             ChangeSet { publication: Some(_), .. } => ChangeSetStatus::Published,
+            ChangeSet { is_submitted: true, approval: None, schedule: None, .. } => ChangeSetStatus::InReview,
             ChangeSet { suspension: Some(_), .. } => ChangeSetStatus::Suspended,
             ChangeSet { schedule: Some(_), .. } => ChangeSetStatus::Scheduled,
             ChangeSet { approval: Some(_), .. } => ChangeSetStatus::Approved,
-            ChangeSet { is_submitted: true, .. } => ChangeSetStatus::InReview,
             ChangeSet { .. } => ChangeSetStatus::Draft,
         }
     }
@@ -209,7 +223,7 @@ impl ChangeSet {
             ("authors", Value::list(self.authors.iter().map(|author| Value::text(&author.name)))),
             ("approvedBy", text(self.approval.as_ref().map(|approval| &approval.actor.name))),
             ("comment", text(self.rejection.as_ref().map(|(_, comment)| comment))),
-            ("publishAt", text(self.schedule.as_ref().map(|(at, _)| iso(*at)).as_ref())),
+            ("publishAt", text(self.publish_at().map(iso).as_ref())),
             ("reverts", text(self.reverts.as_ref())),
         ])
     }

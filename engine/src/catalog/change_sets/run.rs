@@ -1,15 +1,19 @@
 //! Applies a list of changes to a copy of a tenant's catalog, and describes their effect.
 
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
 use bincode::Encode;
 use sha2::{Digest as _, Sha256};
 
+use super::claims::claims_of;
+use super::schedule::by_subject;
 use super::{Change, ChangeSet, Digest, Subject, Write};
 use crate::catalog::Catalog;
 use crate::catalog::caps::CapDefinition;
 use crate::catalog::command::{Actor, Op, Stamp};
 use crate::catalog::kinds::{EntityKind, for_kind};
 use crate::catalog::refusal::{Changed, Refusal, Touched, shown};
-use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::catalog::validate::site;
 use crate::catalog::write::audit::differing;
@@ -24,7 +28,7 @@ use crate::value::Value;
 /// The fields that [`State`] adds to a flow: the number of its newest version, and that version's content.
 pub(super) const FLOW_VERSION: [&str; 2] = ["publishedVersion", "publishedConfig"];
 /// The fields that may change after a publication without being a conflict for its revert.
-const UNCOMPARED: [&str; 5] =
+pub(super) const UNCOMPARED: [&str; 5] =
     ["emergencyExcluded", "trustClaimedIds", "tokenVersion", "requireApproval", FLOW_VERSION[0]];
 
 /// An entity or the settings at one revision. The default stands for an entity that does not exist.
@@ -32,7 +36,7 @@ const UNCOMPARED: [&str; 5] =
 pub(super) struct State {
     pub(super) name: String,
     pub(super) revision: Option<Revision>,
-    members: Value,
+    pub(super) members: Value,
 }
 
 impl State {
@@ -110,7 +114,14 @@ struct Progress<'a> {
 
 impl Runner<'_> {
     /// Applies `changes` to a copy of `before`. O([`CHANGE_SET_WORK_BYTES`] + one change).
-    pub(super) fn run(&self, before: &TenantCatalog, changes: &[Change]) -> Result<Run, Failure> {
+    ///
+    /// To save the changes, pass the `live` catalog. Their revisions are then checked against it, and filled in.
+    pub(super) fn run(
+        &self,
+        before: &TenantCatalog,
+        changes: &[Change],
+        live: Option<&TenantCatalog>,
+    ) -> Result<Run, Failure> {
         let copy = Catalog::of_tenant(self.tenant.clone(), before.clone());
         let changed = Changed::plain("", Vec::new());
         let mut progress = Progress { before, copy, subjects: Vec::new(), changed, work: 0 };
@@ -133,8 +144,9 @@ impl Runner<'_> {
             };
             let fail = |member, refusal| Failure { index, subject: description.clone(), member, refusal };
 
-            let revision = base.revision.map(|revision| revision.0).filter(|_| !change.create);
-            if change.revision.is_some() && change.revision != revision {
+            let revision = live.filter(|_| !change.create).and_then(|live| State::of(live, &subject).revision);
+            let revision = revision.map(|revision| revision.0);
+            if live.is_some() && change.revision.is_some() && change.revision != revision {
                 let verb = if revision.is_some() { "changed" } else { "deleted" };
                 return Err(fail(
                     "/revision",
@@ -146,26 +158,59 @@ impl Runner<'_> {
             }
 
             let subject = self.apply(&mut progress, change, subject).map_err(|refusal| fail(member, refusal))?;
-            resolved.push(Change { id: subject.kind_and_id().1.map(str::to_owned), revision, ..change.clone() });
+            let mut change = Change { id: subject.kind_and_id().1.map(str::to_owned), revision, ..change.clone() };
+            change.drop_repeated_switches(&base.members);
+            resolved.push(change);
         }
 
         let Progress { mut copy, subjects, mut changed, .. } = progress;
         let after = copy.tenants.remove(self.tenant).expect("the copy is of this tenant");
-        let writes: Vec<Write> = subjects.into_iter().map(|subject| Write::of(subject, before, &after)).collect();
+        let writes: Vec<Write> =
+            subjects.into_iter().map(|subject| Write::of(subject, &resolved, before, &after)).collect();
         changed.effect = Touched::normalize(changed.effect);
 
         Ok(Run { after, changes: resolved, writes, changed })
     }
 
-    /// Like [`Runner::run`] for a stored set, whose changes must have the effect that they had when it was saved.
+    /// Like [`Runner::run`] for a stored set, whose changes must write their claims and nothing else.
     pub(super) fn run_saved(&self, before: &TenantCatalog, set: &ChangeSet) -> Result<Run, Refusal> {
-        let run = self.run(before, &set.changes).map_err(Failure::of_stored)?;
-        let mut both = set.writes.iter().chain(&run.writes);
-        if let Some(write) = both.find(|write| !set.writes.contains(write) || !run.writes.contains(write)) {
-            let reason = "this or a related entity was changed after the change set was saved; save the set again";
-            return Err(Refusal::conflict(format!("{}: {reason}", write.describe())));
+        let run = self.run(before, &set.changes, None).map_err(Failure::of_stored)?;
+        let refusal = |write: &Write, reason: &str| {
+            Refusal::conflict(format!(
+                "{}: {reason}; save the set again or, to build on a scheduled set, create a follow-up set with `after`",
+                write.describe()
+            ))
+        };
+
+        let mut unmatched = by_subject(&run.writes);
+        for saved in &set.writes {
+            let Some(actual) = unmatched.remove(&saved.subject) else {
+                return Err(refusal(saved, "the change set would no longer write this entity"));
+            };
+            if let Some(reason) = saved.conflict(actual, before, &run.after) {
+                return Err(refusal(saved, &reason));
+            }
+        }
+        if let Some(extra) = unmatched.into_values().next() {
+            return Err(refusal(extra, "the change set would now also write this entity"));
         }
         Ok(run)
+    }
+
+    /// Returns the catalog on which `set` is saved and reviewed: `live`, with the changes of the set that it builds on.
+    pub(super) fn starting_point<'t>(
+        &self,
+        live: &'t TenantCatalog,
+        set: &ChangeSet,
+    ) -> Result<Cow<'t, TenantCatalog>, Refusal> {
+        let Some(earlier) = live.predecessor(set) else { return Ok(Cow::Borrowed(live)) };
+        self.run_saved(live, earlier).map(|run| Cow::Owned(run.after)).map_err(|refusal| {
+            Refusal::conflict(format!(
+                "this set builds on {}, which conflicts with the live catalog: {}",
+                earlier.describe(),
+                refusal.reason()
+            ))
+        })
     }
 
     /// Applies one change. Returns its subject, with the id that the catalog has derived for a new category.
@@ -237,21 +282,18 @@ impl TenantCatalog {
     pub fn preview(&self, tenant: &TenantId, set: &ChangeSet, now: Timestamp) -> Result<TenantCatalog, String> {
         let stamp = Stamp { actor: &Actor::system("preview"), at: now, revision: Revision(self.revision().0 + 1) };
         let runner = Runner { catalog: &Catalog::new(), tenant, stamp, with_history: &[] };
-        runner.run_saved(self, set).map(|run| run.after).map_err(|refusal| refusal.reason())
+        let run = runner.starting_point(self, set).and_then(|start| runner.run_saved(&start, set));
+        run.map(|run| run.after).map_err(|refusal| refusal.reason())
     }
 }
 
 impl Write {
-    fn of(subject: Subject, before: &TenantCatalog, after: &TenantCatalog) -> Self {
+    fn of(subject: Subject, changes: &[Change], before: &TenantCatalog, after: &TenantCatalog) -> Self {
         let old = State::of(before, &subject);
         let new = State::of(after, &subject);
 
         let offer = if let Subject::Entity(EntityKind::Offer, id) = &subject { before.offers.key_of(id) } else { None };
-        let users = offer.into_iter().flat_map(|key| before.index.users(EntityRef::new(EntityKind::Offer, key)));
-        let revision =
-            |user: EntityRef| for_kind!(user.kind, Body => Body::table(before).get(user.key()).map(|row| row.revision));
-        let decisive = users.filter(|user| matches!(user.kind, EntityKind::Creative | EntityKind::Rule));
-        let dependents = digest(&decisive.map(revision).collect::<Vec<_>>());
+        let claims = claims_of(&subject, changes, &old.members, &new.members);
         let result = new.digest();
 
         // A cap that one change removes and another adds again looks unchanged, but it is a new cap.
@@ -264,7 +306,19 @@ impl Write {
 
         let name = if new.revision.is_some() { new.name } else { old.name };
         let (before, after) = differing(old.members, new.members);
-        Write { subject, name, before, after, new_caps, drops_count, base: old.revision, dependents, result }
+        Write {
+            subject,
+            name,
+            before,
+            after,
+            new_caps,
+            drops_count,
+            base: old.revision,
+            claims,
+            expected: BTreeMap::new(),
+            rules: BTreeSet::new(),
+            result,
+        }
     }
 
     pub(super) fn describe(&self) -> String {

@@ -67,6 +67,11 @@ impl Runner<'_> {
             }
         }
 
+        if writes.iter().all(|write| write.before == write.after) {
+            return Err(Refusal::conflict(
+                "the change set only sets values that are already in place, so it has nothing to revert",
+            ));
+        }
         if changes.is_empty() {
             return Err(Refusal::conflict(
                 "the change set has nothing to revert, because a revert never lifts an exclusion or a revocation; \
@@ -76,7 +81,7 @@ impl Runner<'_> {
 
         let is_ours =
             |write: &Write| write.before.is_null() || writes.iter().any(|published| published.subject == write.subject);
-        match self.run(tenant, &changes) {
+        match self.run(tenant, &changes, None) {
             // A deletion has reached an entity that somebody else has added since.
             Ok(run) if removal == Removal::Delete && !run.writes.iter().all(is_ours) => {
                 self.undo(tenant, writes, Removal::Pause)

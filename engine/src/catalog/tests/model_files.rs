@@ -81,7 +81,10 @@ fn a_replaced_file_is_kept_for_replays_and_then_takes_its_history_along() {
     assert_eq!(fixture.keeps(MODEL_FILE_GRACE_MS / 2, [&unused, &new]), [true, true]);
     fixture.update(EntityKind::Model, "m", &body(&new)).unwrap();
     fixture
-        .apply(Op::ChangeSet { id: "set".to_owned(), action: SetAction::Create { name: "set".to_owned(), changes } })
+        .apply(Op::ChangeSet {
+            id: "set".to_owned(),
+            action: SetAction::Create { name: "set".to_owned(), changes, after: None },
+        })
         .unwrap();
     assert_eq!(fixture.keeps(MODEL_FILE_TRACED_MS - 1_000, [&old, &new, &drafted, &unused]), [true, true, true, false]);
     assert!(fixture.tenant().at(then).is_some());

@@ -159,8 +159,8 @@ impl TenantCatalog {
     fn unneeded_files(&self, now: Timestamp) -> Vec<(String, usize)> {
         let writes = self.change_sets().flat_map(|set| &set.writes);
         let writes = writes.filter(|write| write.subject.kind() == Some(EntityKind::Model));
-        let drafted =
-            writes.flat_map(|write| [&write.before, &write.after]).filter_map(|body| body.as_map()?.get("config"));
+        let bodies = writes.flat_map(|write| [write.before.as_map(), write.after.as_map(), Some(&write.claims)]);
+        let drafted = bodies.filter_map(|body| body?.get("config"));
         let configs = self.models.iter().map(|row| &row.body.config).chain(drafted);
         let named: BTreeSet<&str> = configs.filter_map(file_named_by).collect();
 

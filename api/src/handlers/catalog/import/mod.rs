@@ -36,7 +36,7 @@ use crate::handlers::catalog::rows;
 use crate::handlers::catalog::writing::{part_written, write_entities, write_opt_outs, write_rows};
 use crate::handlers::customers::preferences;
 use crate::handlers::pausing::run_with_pauses;
-use crate::handlers::warnings;
+use crate::handlers::{schedules, warnings};
 use crate::limits::{BULK_LINES_MAX, CATALOG_DEPTH_MAX, IMPORT_CHANGES_MAX};
 use crate::problem::Problem;
 use crate::response::{at_revision, json_ok};
@@ -295,6 +295,8 @@ struct Plan {
     imported: Vec<Imported>,
     /// True if the import only reports its changes, and writes nothing.
     dry_run: bool,
+    /// The catalog that a dry run would leave, if the tenant has scheduled change sets.
+    rehearsed: Option<Arc<TenantCatalog>>,
 }
 
 impl Plan {
@@ -307,7 +309,8 @@ impl Plan {
         pace: &dyn Fn(),
     ) -> Result<Plan, Problem> {
         let mut scratch = DryRun::of(ctx, pace)?;
-        let mut plan = Plan { batches: Vec::with_capacity(batches.len()), imported: Vec::new(), dry_run };
+        let mut plan =
+            Plan { batches: Vec::with_capacity(batches.len()), imported: Vec::new(), dry_run, rehearsed: None };
         let settings = SettingsImport::begin(&mut batches, &mut scratch, &mut bad);
         for mut batch in batches {
             if batch.names_kind {
@@ -343,6 +346,7 @@ impl Plan {
         }
         plan.activate_last(ctx, scratch.tenant());
         plan.batches.extend(last);
+        plan.rehearsed = (dry_run && scratch.tenant().has_schedule()).then(|| Arc::new(scratch.tenant().clone()));
         Ok(plan)
     }
 
@@ -370,7 +374,8 @@ impl Plan {
     }
 
     /// Performs the planned writes, unless the import is a dry run.
-    async fn carry_out(self, ctx: &RequestContext) -> Result<(Vec<Imported>, Revision), Problem> {
+    async fn carry_out(mut self, ctx: &RequestContext) -> Result<(Vec<Imported>, Revision), Problem> {
+        let rehearsed = self.rehearsed.take();
         let (mut imported, revision) = self.write(ctx).await?;
         let found = join_all(imported.iter().map(|kind| warnings::of_reads(ctx, &kind.reads))).await;
         for (kind, found) in imported.iter_mut().zip(found) {
@@ -379,11 +384,21 @@ impl Plan {
             }
             kind.warnings.extend(found);
         }
+
+        let of_catalog =
+            imported.iter_mut().find(|kind| kind.kind == SETTINGS || EntityKind::parse(&kind.kind).is_some());
+        if let Some(kind) = of_catalog {
+            let failing = match &rehearsed {
+                Some(catalog) => schedules::failing_in(ctx, catalog).await,
+                None => schedules::failing_after(ctx, revision).await,
+            };
+            kind.warnings.extend(schedules::warnings(failing));
+        }
         Ok((imported, revision))
     }
 
     async fn write(self, ctx: &RequestContext) -> Result<(Vec<Imported>, Revision), Problem> {
-        let Plan { batches, mut imported, dry_run } = self;
+        let Plan { batches, mut imported, dry_run, .. } = self;
         let mut revision = ctx.handle().revision_of(ctx.tenant());
         if dry_run {
             return Ok((imported, revision));

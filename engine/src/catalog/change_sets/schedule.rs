@@ -1,0 +1,211 @@
+//! The order of scheduled change sets, and the projection that finds those that will fail (docs/adr/0077).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::claims::{field, field_names};
+use super::run::digest;
+use super::{ChangeSet, SetAction, Subject, When, Write};
+use crate::calendar::iso;
+use crate::catalog::Catalog;
+use crate::catalog::command::{Actor, Command, Op};
+use crate::catalog::refusal::shown;
+use crate::catalog::tenant::TenantCatalog;
+use crate::collections::CollectByInsert;
+use crate::keys::{Revision, TenantId};
+use crate::limits::CHANGE_SET_OVERDUE_MS;
+use crate::time::Timestamp;
+
+/// A scheduled set that cannot be published at its time.
+#[derive(Clone, Debug)]
+pub struct FailingSet {
+    /// The scheduled set.
+    pub set: Arc<ChangeSet>,
+    /// The reason why its publication will be refused.
+    pub problem: String,
+}
+
+impl ChangeSet {
+    /// Returns the words by which a message names the set.
+    pub fn describe(&self) -> String {
+        format!("the change set {:?} ({})", shown(&self.name), self.id)
+    }
+
+    /// Returns the time for which the set is scheduled.
+    pub fn publish_at(&self) -> Option<Timestamp> {
+        self.schedule.as_ref().map(|(at, _)| *at)
+    }
+
+    /// Returns true if the set is still scheduled well after its time.
+    pub fn is_overdue(&self, now: Timestamp) -> bool {
+        self.publish_at().is_some_and(|at| at.plus_ms(CHANGE_SET_OVERDUE_MS) < now)
+    }
+
+    /// Returns true for an unpublished set that only excludes offers, or revokes the tokens or trust of sites.
+    pub fn only_revokes(&self) -> bool {
+        self.writes.iter().all(|write| !write.claims.is_empty() && write.only_revokes())
+    }
+
+    /// Returns the set with a suspension in place of its schedule, if it has one.
+    pub(super) fn interrupted(self, cause: &str) -> ChangeSet {
+        let Some(at) = self.publish_at() else { return self };
+        self.suspended(format!(
+            "the change set was scheduled for {}, but {cause}; review the set, then publish or schedule it again",
+            iso(at)
+        ))
+    }
+
+    pub(super) fn suspended(self, reason: String) -> ChangeSet {
+        ChangeSet { schedule: None, suspension: Some(reason), is_submitted: false, ..self }
+    }
+}
+
+pub(super) fn by_subject(writes: &[Write]) -> BTreeMap<&Subject, &Write> {
+    writes.iter().map(|write| (&write.subject, write)).collect_by_insert()
+}
+
+impl TenantCatalog {
+    /// Returns true if any change set is scheduled. O(1).
+    pub fn has_schedule(&self) -> bool {
+        !self.schedule.is_empty()
+    }
+
+    /// Returns the scheduled sets in the order of their publication: by time, then by id.
+    pub fn scheduled_sets(&self) -> Vec<Arc<ChangeSet>> {
+        self.schedule.iter().filter_map(|(_, id)| self.change_set(id).cloned()).collect()
+    }
+
+    /// Adds or replaces a set, and keeps the index of scheduled sets up to date.
+    pub(crate) fn insert_change_set(&mut self, set: Arc<ChangeSet>) {
+        if let Some(at) = self.change_set(&set.id).and_then(|old| old.publish_at()) {
+            self.schedule.remove(&(at, set.id.clone()));
+        }
+        self.schedule.extend(set.publish_at().map(|at| (at, set.id.clone())));
+        self.change_sets.insert_cow(set.id.clone(), set);
+    }
+
+    /// Returns the set that `set` names in `after`, while that set is stored and unpublished.
+    pub(super) fn predecessor(&self, set: &ChangeSet) -> Option<&Arc<ChangeSet>> {
+        self.change_set(set.after.as_ref()?).filter(|earlier| earlier.publication.is_none())
+    }
+
+    /// Returns true if a scheduled set's time has come, and it waits for no earlier set.
+    pub fn is_due(&self, set: &ChangeSet, now: Timestamp) -> bool {
+        let own = if set.only_revokes() { BTreeMap::new() } else { by_subject(&set.writes) };
+        let is_awaited = |earlier: &Arc<ChangeSet>| {
+            set.after.as_ref() == Some(&earlier.id)
+                || earlier.writes.iter().any(|write| own.contains_key(&write.subject))
+        };
+        let ids = self.schedule.iter().map(|(_, id)| id).take_while(|id| **id != set.id);
+        set.publish_at().is_some_and(|at| at <= now) && !ids.filter_map(|id| self.change_set(id)).any(is_awaited)
+    }
+
+    /// Makes the sets that are scheduled later than `at` expect the new values of `published`, where they accepted the
+    /// old ones. O(size of the scheduled sets).
+    pub(super) fn hand_on(&mut self, at: Timestamp, published: &[Write]) {
+        let mut replaced = BTreeMap::<&Subject, Vec<_>>::new();
+        for write in published {
+            for name in field_names(&write.before, &write.after) {
+                let old = field(&write.before, name);
+                let digests = [digest(&old), digest(&field(&write.after, name))];
+                replaced.entry(&write.subject).or_default().push((Arc::clone(name), old, digests));
+            }
+        }
+
+        for mut set in self.scheduled_sets() {
+            if set.publish_at() <= Some(at) || !set.writes.iter().any(|write| replaced.contains_key(&write.subject)) {
+                continue;
+            }
+            for write in &mut Arc::make_mut(&mut set).writes {
+                for (name, old, [old_digest, new_digest]) in replaced.get(&write.subject).into_iter().flatten() {
+                    if let Some(expected) = write.expected.get_mut(name)
+                        && (*expected == *old_digest || write.claims.get(name) == Some(old))
+                    {
+                        *expected = *new_digest;
+                    }
+                }
+            }
+            self.insert_change_set(set);
+        }
+    }
+
+    /// Returns a warning for each other approved or scheduled set that writes an entity of `set`.
+    pub fn overlap_warnings(&self, set: &ChangeSet) -> Vec<String> {
+        let own = by_subject(&set.writes);
+        let mut warnings = Vec::new();
+        for other in self.change_sets().filter(|other| other.id != set.id && other.publication.is_none()) {
+            let stage = match other.publish_at() {
+                Some(at) => format!("scheduled for {}", iso(at)),
+                None if other.approval.is_some() => "approved".to_owned(),
+                None => continue,
+            };
+
+            let mut shared = Vec::new();
+            for write in &other.writes {
+                let Some(ours) = own.get(&write.subject) else { continue };
+                let fields = write.shared_fields(ours).join(", ");
+                let entity = write.describe();
+                shared.push(if fields.is_empty() { entity } else { format!("{entity}, where both set {fields}") });
+            }
+            if !shared.is_empty() {
+                warnings.push(format!(
+                    "{} is {stage}, and also writes {}; check that the two sets fit together",
+                    other.describe(),
+                    shared.join(", and ")
+                ));
+            }
+        }
+        warnings
+    }
+
+    /// Publishes the scheduled sets on a copy of the catalog, each at its time, and returns those that fail.
+    /// Returns `None` once `is_wanted` is false. `with_history` is as in [`SetAction::Publish`].
+    pub fn failing_sets(
+        &self,
+        tenant: &TenantId,
+        now: Timestamp,
+        with_history: &[Subject],
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Option<Vec<FailingSet>> {
+        let mut copy = Catalog::of_tenant(tenant.clone(), self.clone());
+        let mut failing = Vec::new();
+        for (set, revision) in self.scheduled_sets().into_iter().zip(self.revision().0 + 1..) {
+            if !is_wanted() {
+                return None;
+            }
+            let action =
+                SetAction::Publish { hash: set.hash.clone(), when: When::Due, with_history: with_history.to_vec() };
+            let op = Op::ChangeSet { id: set.id.clone(), action };
+            let at = set.publish_at().map_or(now, |at| at.max(now));
+            let command = Command { tenant: tenant.clone(), actor: Actor::system("schedule"), at, op };
+
+            let problem = match copy.rehearse(Revision(revision), &command) {
+                Ok(_) => copy.tenants[tenant].change_set(&set.id).and_then(|tried| tried.suspension.clone()),
+                Err(refusal) => Some(refusal.reason()),
+            };
+            failing.extend(problem.map(|problem| FailingSet { set, problem }));
+        }
+        Some(failing)
+    }
+
+    /// Returns the sets that fail only because of `command`, an action on a set. That set counts even if it failed before.
+    /// Returns `None` if the command is refused, or once `is_wanted` is false.
+    pub fn sets_broken_by(&self, command: &Command, is_wanted: &dyn Fn() -> bool) -> Option<Vec<FailingSet>> {
+        let Command { tenant, at, op, .. } = command;
+        let mut copy = Catalog::of_tenant(tenant.clone(), self.clone());
+        let own_id = copy.rehearse(Revision(self.revision().0 + 1), command).ok()?.id;
+
+        let with_history: &[Subject] =
+            if let Op::ChangeSet { action: SetAction::Publish { with_history, .. }, .. } = op {
+                with_history
+            } else {
+                &[]
+            };
+        let mut failing = copy.tenants[tenant].failing_sets(tenant, *at, with_history, is_wanted)?;
+        if !failing.is_empty() {
+            let known = self.failing_sets(tenant, *at, &[], is_wanted)?;
+            failing.retain(|new| new.set.id == own_id || known.iter().all(|old| old.set.id != new.set.id));
+        }
+        Some(failing)
+    }
+}
