@@ -169,6 +169,27 @@ test("the review warns of a limit that is used up already, and shows no new cont
   await sees(page, "the hash does not match");
 });
 
+test("a follow-up restores today's value after a scheduled change, and the dashboard shows a schedule at risk", async () => {
+  const { id } = await call("change-sets", { name: "Push", changes: [{ kind: "offers", id: "tea", set: { priority: 90 } }] });
+  await call(`change-sets/${id}/publish`, { at: "2099-01-01" });
+  const page = await open(`changes?id=${id}`);
+  await click(page, "link", "Add a follow-up change");
+  await fill(page, "Priority", "50");
+  await click(page, "button", "Review changes");
+  await page.getByRole("row", { name: "Priority 90 50" }).waitFor();
+  assert.equal((await call("change-sets?status=draft")).items[0].after, id);
+
+  await call("offers/tea", { priority: 70 }, "PUT");
+  await sees(await open(""), "Schedule at risk");
+});
+
+test("a change that sets today's value shows it, and keeps it through an edit", async () => {
+  const { id } = await call("change-sets", { name: "Reset", changes: [{ kind: "offers", id: "tea", set: { priority: 50 } }] });
+  const page = await open(`offers?id=tea&change=${id}`);
+  await click(page, "button", "Review changes");
+  await page.getByRole("row", { name: "Priority 50 Sets 50" }).waitFor();
+});
+
 test("the history undoes an edit of the Studio and one of the API", async () => {
   await call("offers/tea", { schedule: { endDate: "2099-01-01" } }, "PUT");
   const page = await open("offers?id=tea");

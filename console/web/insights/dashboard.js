@@ -36,9 +36,10 @@ function explain({ budget, reason }) {
 
 /** @param {View} view */
 async function troubles({ signal }) {
-  const { items, total, unreachableNodes, suspendedChangeSets } = await call("get", "/api/v1/troubles", { signal });
+  const { items, total, unreachableNodes, suspendedChangeSets, failingChangeSets } = await call("get", "/api/v1/troubles", { signal });
   const rows = [
     ...suspendedChangeSets.map(({ id, name, problem }) => [link(named(name), "changes", { id }), badge("bad", "Not published"), named(problem)]),
+    ...failingChangeSets.map(({ id, name, problem }) => [link(named(name), "changes", { id }), badge("bad", "Schedule at risk"), named(problem)]),
     ...items.map((trouble) => [
       offerLink(trouble),
       trouble.reason?.stage === "creative" ? badge("warn", "No active creative") : badge(...KINDS[trouble.kind]),

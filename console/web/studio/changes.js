@@ -28,6 +28,9 @@ const STATUSES = {
 /** @param {ChangeSet} set */
 const statusBadge = ({ status, rejected }) => (rejected && status === "draft" ? badge("bad", "Rejected") : badge(...STATUSES[status]));
 
+/** Returns the problem that keeps a set from being published. A suspension alone does not. @param {ChangeSet} set */
+const conflictOf = ({ problem, suspension }) => (problem === suspension ? null : problem);
+
 /** Removes the ids from a message of the API, which has the names too. @param {string} message */
 const withoutIds = (message) => capitalized(message.replace(/" \([\w-]+\)/g, '"'));
 
@@ -125,7 +128,9 @@ export async function undo(view, set) {
  * @type {(view: View, set: ChangeSet, needsApproval: boolean, out: HTMLElement) => Child}
  */
 function buttons(view, set, needsApproval, out) {
-  const { id, hash, status, approved, problem } = set;
+  const { id, hash, status, approved, suspension } = set;
+  const problem = conflictOf(set);
+  const hasSchedule = status === "scheduled" || Boolean(suspension);
   /** Makes a button for an action on the set. `prepare` returns the action's body, or null to cancel. */
   const act = (
     /** @type {string} */ text,
@@ -160,14 +165,21 @@ function buttons(view, set, needsApproval, out) {
     return answer && { hash, at: `${answer.at}:00` };
   };
   return [
-    mayEdit && act("Discard", "", () => ask("Discard this change", p("The change will be deleted. Nothing that is live is affected."))),
+    mayEdit &&
+      !hasSchedule &&
+      act("Discard", "", () => ask("Discard this change", p("The change will be deleted. Nothing that is live is affected."))),
     mayEdit && main && linkButton("Edit", main.kind, { id: main.id, change: id }),
+    may(DRAFT) &&
+      main &&
+      !problem &&
+      ["approved", "scheduled"].includes(status) &&
+      linkButton("Add a follow-up change", main.kind, { id: main.id, after: id }),
     may(APPROVE) &&
       !isAuthor &&
       status !== "draft" &&
       act("Reject", "/reject", () => ask("Reject", field("Comment for the author", h("textarea", { name: "comment", rows: 3 })))),
-    mayEdit && !problem && status === "draft" && act("Ask for approval", "/submit", () => ({}), !mayPublish),
-    status === "scheduled" && may(WRITE) && act("Cancel the schedule", "/unschedule", () => ({})),
+    mayEdit && !problem && !approved && ["draft", "suspended"].includes(status) && act("Ask for approval", "/submit", () => ({}), !mayPublish),
+    hasSchedule && may(WRITE) && act("Cancel the schedule", "/unschedule", () => ({})),
     mayPublish && status !== "scheduled" && act("Schedule", "/publish", schedule),
     mayJudge && !problem && status !== "scheduled" && act("Approve", "/approve", () => ({ hash }), status === "inReview" || !mayPublish),
     mayPublish && act("Publish now", "/publish", () => ({ hash }), !(mayJudge && status === "inReview")),
@@ -175,13 +187,17 @@ function buttons(view, set, needsApproval, out) {
 }
 
 /** Says where a set stands, and what happens next. @type {(set: ChangeSet, needsApproval: boolean) => Child} */
-function standing({ status, rejected, comment, publishAt, problem, published, revertedBy, authors }, needsApproval) {
+function standing({ status, rejected, comment, publishAt, problem, suspension, published, revertedBy, authors }, needsApproval) {
   if (problem)
     return notice(
       "bad",
-      h("p", { class: "lead" }, "This change cannot be published as it is."),
+      h("p", { class: "lead" }, suspension ? "The schedule of this change is suspended." : "This change cannot be published as it is."),
       p(withoutIds(problem)),
-      p("Edit it and save it again, or discard it."),
+      rejected && comment && p("Comment: ", h("q", {}, named(comment))),
+      status === "inReview" && p("Waiting for approval."),
+      p(
+        suspension || publishAt ? "Correct it if needed and schedule it again, or cancel the schedule." : "Edit it and save it again, or discard it.",
+      ),
     );
   if (revertedBy) return notice("", p("This change was undone. ", link("View the undo", "changes", { id: revertedBy })));
   if (published) return notice("good", p(`Published on ${time(published.at)}.`));
@@ -204,7 +220,7 @@ function standing({ status, rejected, comment, publishAt, problem, published, re
 }
 
 /** @param {ChangeSet} set */
-function timeline({ authors, createdAt, approved, published, reverts }) {
+function timeline({ authors, createdAt, approved, published, reverts, after }) {
   /** @type {(title: string, event: Api["ChangeSetEvent"] | null) => [Child, Child][]} */
   const entry = (title, event) => (event ? [[title, [h("bdi", { title: event.by }, person(event.by)), `, ${time(event.at)}`]]] : []);
   return [
@@ -213,6 +229,7 @@ function timeline({ authors, createdAt, approved, published, reverts }) {
       ...entry("Approved by", approved),
       ...entry("Published by", published),
     ]),
+    after && p(link("View the change that this one follows", "changes", { id: after })),
     reverts && p(link("View the change that this one undoes", "changes", { id: reverts })),
   ];
 }
@@ -232,7 +249,7 @@ async function changePage(view, id) {
   return [
     out,
     standing(set, requireApproval),
-    !set.problem && region(view, () => unusedFlows(view, set)),
+    !conflictOf(set) && region(view, () => unusedFlows(view, set)),
     !set.published &&
       requireApproval &&
       effects.some(({ kind, after }) => kind === "offers" && Object(after).status === "paused") &&
@@ -246,7 +263,7 @@ async function changePage(view, id) {
       described.some(Boolean) ? described : hint("No value changes."),
       row(stored.map(({ kind, id: own, name }) => link(["Open ", named(name || kind)], kind, { id: own }))),
     ),
-    !set.published && !set.problem && [may(ALL_CUSTOMERS) && region(view, () => audienceAfter(view, set)), impactCards(view, set)],
+    !set.published && !conflictOf(set) && [may(ALL_CUSTOMERS) && region(view, () => audienceAfter(view, set)), impactCards(view, set)],
     card("Activity", timeline(set)),
   ];
 }

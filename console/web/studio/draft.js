@@ -96,6 +96,12 @@ export function membersOf({ effects }, { kind, id, set }) {
   return members;
 }
 
+/** Returns a merge patch with the fields of `patch` and the values of `value`. @type {(patch: Json, value: Json) => Json} */
+const refilled = (patch, value) =>
+  isObject(patch) && isObject(value)
+    ? Object.fromEntries(Object.keys(patch).map((name) => [name, refilled(patch[name], value[name])]))
+    : (value ?? null);
+
 /** Returns true if two merge patches write to the same member. @type {(a: Json, b: Json) => boolean} */
 const overlaps = (a, b) => !isObject(a) || !isObject(b) || Object.keys(a).some((name) => name in b && overlaps(a[name], b[name]));
 
@@ -106,6 +112,8 @@ export class Part {
   /** Identifies the part in the pointers of its fields. */
   pointer = `part-${++partCount}`;
   isRemoved = false;
+  /** The stored change's fields. They are sent even if they equal the base, which a scheduled set may change. @type {Record<string, Json>} */
+  claimed = {};
   /** Returns members that follow from the others, such as the name of a rule. @type {() => object} */
   derived = () => ({});
 
@@ -140,7 +148,12 @@ export class Part {
   /** Returns the members to send. @param {object} [more] */
   edits(more) {
     const value = { ...this.value, ...this.derived(), ...more };
-    return this.base ? updateOf(this.kind, this.base, value) : value;
+    if (!this.base) return value;
+
+    const { merged } = kindOf(this.kind);
+    const names = Object.keys(this.claimed).filter((name) => !SYSTEM_MEMBERS.includes(name));
+    const kept = names.map((name) => [name, merged.includes(name) ? refilled(this.claimed[name], value[name]) : (value[name] ?? null)]);
+    return updated(this.kind, Object.fromEntries(kept), updateOf(this.kind, this.base, value));
   }
 
   get isEdited() {
@@ -165,6 +178,8 @@ export class Draft extends EventTarget {
   others = [];
   /** True if an entity was changed after that set was saved. */
   isRebased = false;
+  /** The unpublished set that the edits build on. @type {Api["StoredChangeSet"] | null} */
+  earlier = null;
 
   get main() {
     return this.parts[0];
@@ -202,8 +217,9 @@ export class Draft extends EventTarget {
       if (change.create && part) continue;
       if (change.create && isOnly && isShown(change)) this.create(change.kind, membersOf(set, change), change.id ?? undefined);
       else if (part && isOnly && !change.version && !change.force) {
-        this.isRebased ||= change.revision !== part.base?.revision;
-        Object.assign(part, { isRemoved: change.delete, value: updated(part.kind, part.value, membersOf(set, change)) });
+        this.isRebased ||= (change.revision ?? undefined) !== part.base?.revision;
+        part.claimed = membersOf(set, change);
+        Object.assign(part, { isRemoved: change.delete, value: updated(part.kind, part.value, part.claimed) });
       } else this.others.push(change);
     }
   }

@@ -102,10 +102,35 @@ export const proposeButton = (verb, kind, { id, name }, change, out, text = verb
 
 /** @typedef {Source & Record<"draw" | "buttons", (draft: Draft, tools: Tools) => Child>} Form */
 
-/** @type {(view: View, source: Source, id: string | null) => Promise<Loaded[]>} */
-async function loadEntities(view, { kind, loadParts }, id) {
-  const main = await getEntity(view, kind, id ?? "");
-  return [[kind, main], ...((await loadParts?.(main.id)) ?? [])];
+/**
+ * Returns the set that a follow-up names in `after`, unless that set is published or gone.
+ * @type {(view: View, id: string | null) => Promise<Api["StoredChangeSet"] | null>}
+ */
+export async function earlierSet({ signal }, id) {
+  if (!id) return null;
+  const set = await call("get", "/api/v1/change-sets/{id}", { id, signal }).catch((error) => (hasStatus(error, 404) ? null : Promise.reject(error)));
+  return set?.published ? null : set;
+}
+
+/**
+ * Loads a form's entities as the `earlier` set leaves them. They keep their live revisions, so a new one has none.
+ * @type {(view: View, source: Source, id: string | null, earlier: Api["StoredChangeSet"] | null) => Promise<Loaded[]>}
+ */
+async function loadEntities(view, { kind, loadParts }, id, earlier) {
+  const effects = earlier?.effects ?? [];
+  /** @type {Loaded[]} */
+  const created = effects.filter(({ before }) => !before).map((effect) => [effect.kind, { ...Object(effect.after), id: effect.id }]);
+  const main = created.find(([own, entity]) => own === kind && entity.id === id)?.[1] ?? (await getEntity(view, kind, id ?? ""));
+  const newParts = created.filter(
+    ([own, { offerId, scopeId }]) => (own === "creatives" && offerId === main.id) || (own === "qualification-rules" && scopeId === main.id),
+  );
+
+  /** @type {Loaded[]} */
+  const loaded = [[kind, main], ...(loadParts ? [...(await loadParts(main.id)), ...newParts] : [])];
+  return loaded.flatMap(([own, entity]) => {
+    const effect = effects.find((effect) => effect.kind === own && (effect.id ?? undefined) === entity.id);
+    return effect && !effect.after ? [] : [/** @type {Loaded} */ ([own, { ...entity, ...Object(effect?.after) }])];
+  });
 }
 
 /**
@@ -115,16 +140,18 @@ async function loadEntities(view, { kind, loadParts }, id) {
 export async function openDraft(view, source, id, set) {
   const [draft, { kind, blank, owns }] = [new Draft(), source];
   if (set?.published) throw new Error("This change is already published.");
+  draft.earlier = await earlierSet(view, set ? set.after : view.params.get("after"));
   const creation = set?.changes?.find((change) => change.create && change.kind === kind && change.id === id);
   if (set && creation) draft.create(kind, membersOf(set, creation), id ?? undefined);
-  else if (id || kind === "settings") draft.load(await loadEntities(view, source, id));
+  else if (id || kind === "settings") draft.load(await loadEntities(view, source, id, draft.earlier));
   else draft.create(kind, ...blank());
   if (set) draft.resume(set, (change) => owns?.(change, draft) ?? false);
   return draft;
 }
 
 /**
- * Returns the form of the entity that the URL's `id` names, or of a new one. `change` in the URL names an unpublished set to continue.
+ * Returns the form of the entity that the URL's `id` names, or of a new one. `change` in the URL names an unpublished set to continue,
+ * and `after` one to build on.
  * @param {View} view
  * @param {Form} form
  */
@@ -149,7 +176,8 @@ export async function editor(view, form) {
 
   /** Returns a notice if somebody else has changed the entities. Otherwise brings their revisions up to date. */
   const conflict = async () => {
-    const current = draft.main.base ? await loadEntities(view, form, id) : [];
+    draft.earlier &&= await earlierSet(view, draft.earlier.id);
+    const current = draft.main.base ? await loadEntities(view, form, id, draft.earlier) : [];
     const effects = draft.effectsOfOthers(current);
     if (!effects.length) return void (draft.rebase(current) && draw());
     const merge = () => {
@@ -183,12 +211,13 @@ export async function editor(view, form) {
     const changes = draft.changes({ set, publish });
     const name = `${verb ?? (draft.main.base ? "Edit" : "Create")} ${draft.main.value.name ?? kindOf(kind).noun}`;
     try {
-      return await send(
-        newSet(
+      return await send({
+        ...newSet(
           name,
           changes.map(([change]) => change),
         ),
-      );
+        after: draft.earlier?.id,
+      });
     } catch (error) {
       if (hasStatus(error, 412))
         throw new Error(
@@ -219,7 +248,7 @@ export async function editor(view, form) {
           })
         : await call("post", "/api/v1/change-sets", { query: EVERYWHERE, body: edits });
       unsaved.delete(fragment);
-      await publishOrReview(set, saving.isHarmless && !stored ? () => go(kind, { id: set.changes?.[0].id }) : undefined);
+      await publishOrReview(set, saving.isHarmless && !stored && !draft.earlier ? () => go(kind, { id: set.changes?.[0].id }) : undefined);
       return null;
     };
     return submit(saving, (edits) => {
@@ -247,15 +276,25 @@ export async function editor(view, form) {
   };
   draw();
   showState();
-  return show(element, draft.stored && resumedNote(draft), body, h("div", { class: "savebar" }, out, row(state, buttons)));
+  return show(
+    element,
+    draft.stored && resumedNote(draft),
+    draft.earlier && followUpNote(draft.earlier),
+    body,
+    h("div", { class: "savebar" }, out, row(state, buttons)),
+  );
 }
+
+/** @param {Api["StoredChangeSet"]} earlier */
+const followUpNote = ({ id, name }) =>
+  notice("", p("This form shows the values after ", link(named(name), "changes", { id }), ". Your change can be published only after that one."));
 
 /** @param {Draft} draft */
 function resumedNote({ stored, others, isRebased }) {
   return notice(
     isRebased ? "warn" : "",
     p("You are editing the unpublished change ", link(named(stored?.name ?? ""), "changes", { id: stored?.id }), "."),
-    (stored?.approved || stored?.publishAt) && p("Saving cancels its approval and its schedule."),
+    (stored?.approved || stored?.publishAt) && p("Saving cancels its approval and suspends its schedule."),
     isRebased &&
       p("Somebody has published other edits since it was saved. The form shows this change on top of theirs, so check the next page carefully."),
     others.length > 0 && hint(`It has ${count(others.length, "more change")}, which this form leaves as they are.`),

@@ -41,15 +41,16 @@ const TITLES = {
 const memberOf = (object, name) => (object != null && Object.hasOwn(object, name) ? object[name] : undefined);
 
 /**
- * Returns every value in which two documents differ.
- * @type {(place: Omit<Difference, "before" | "after">, before: Json, after: Json) => Difference[]}
+ * Returns every value in which two documents differ. With `listsSame`, also the values of top-level fields that are equal in both.
+ * @type {(place: Omit<Difference, "before" | "after">, before: Json, after: Json, listsSame?: boolean) => Difference[]}
  */
-function differences(place, before, after) {
+function differences(place, before, after, listsSame = false) {
   const { path, name, schema } = place;
   const isNewDefault = (before == null || after == null) && schema.default !== undefined && isUsual(before ?? after, schema);
   // In an author's own data, such as a custom field, a formula or a channel can tell an empty text from none.
   const isEmptied = !name && path.length > 1 && (before === "") !== (after === "");
-  if ((isSame(before, after) && !isEmptied) || isNewDefault) return [];
+  const isListed = listsSame && (path.length === 1 || after != null);
+  if (!isListed && ((isSame(before, after) && !isEmptied) || isNewDefault)) return [];
   const values = [before, after].filter((value) => value != null);
   // An entity's variant is already chosen, and an effect may lack the member that names it.
   const shape = !path.length && tagOf(schema) ? schema : variantFor(variantsOf(schema), after ?? before);
@@ -68,6 +69,7 @@ function differences(place, before, after) {
         { path: [...path, title], name: declared ? own : "", schema: declared ?? {}, siblings: after ?? before },
         memberOf(before, own),
         memberOf(after, own),
+        listsSame && memberOf(after, own) !== undefined && isSame(memberOf(before, own), memberOf(after, own)),
       );
     });
   }
@@ -80,7 +82,7 @@ function differences(place, before, after) {
     const [old, now] = [keyed(before ?? []), keyed(after ?? [])];
     const [oldOrder, order] = [old, now].map((side) => [...side.keys()].filter((key) => old.has(key) && now.has(key)));
     const items = [...new Set([...now.keys(), ...old.keys()])].flatMap((key) =>
-      differences({ path: [...path, key], name: "", schema: shape.items ?? {}, siblings: {} }, old.get(key), now.get(key)),
+      differences({ path: [...path, key], name: "", schema: shape.items ?? {}, siblings: {} }, old.get(key), now.get(key), listsSame),
     );
     return isSame(oldOrder, order)
       ? items
@@ -170,14 +172,15 @@ function describeEffect(view, { kind, id, name, before, after }, isPending) {
     (isWhole && path.length === 1 && own === "name") ||
     (isWhole && kind === "qualification-rules" && SAID.includes(own)) ||
     (path[0] === TITLES.draftConfig && after?.publishedConfig && isSame(after.draftConfig, after.publishedConfig));
-  const all = differences({ path: [], name: "", schema: known, siblings: {} }, before, after);
+  const all = differences({ path: [], name: "", schema: known, siblings: {} }, before, after, isPending && !isWhole && Object.keys(after).length > 0);
   if (!all.length) return null;
   const found = all.filter((difference) => !isSaid(difference));
   const title = (/** @type {Difference} */ { path }) => path.filter(Boolean).join(" › ");
   const rows = found.map((difference) => [
     title(difference),
     describeValue(view, difference, difference.before),
-    describeValue(view, difference, difference.after),
+    // An earlier scheduled change may replace the value that this one sets again.
+    [JSON.stringify(difference.before) === JSON.stringify(difference.after) && "Sets ", describeValue(view, difference, difference.after)],
   ]);
   const sentences = h("div", {}, isWhole && sentencesOf(view, kind, after ?? before));
   if (!isWhole && isPending && id)

@@ -113,7 +113,7 @@ export function lifecycleButtons(kind, entity, out) {
  */
 export function showHeading(view, { kind, base, value }, out) {
   view.name(base?.name ?? value.name ?? `New ${nounOf(kind)}`, base && statusBadge(base));
-  view.actions(base && lifecycleButtons(kind, base, out));
+  view.actions(base?.revision ? lifecycleButtons(kind, base, out) : null);
 }
 
 /** Returns the button that saves a form of one entity. @type {import("./editor.js").Form["buttons"]} */
@@ -137,7 +137,7 @@ function entityPage(view, kind) {
         : kind === POOLS
           ? poolControls(view, main)
           : {};
-    if (kind === POOLS && main.base && !above.firstChild) show(above, poolUse(view, main.base));
+    if (kind === POOLS && main.base?.revision && !above.firstChild) show(above, poolUse(view, main.base));
     return h(
       "div",
       { class: "card" },

@@ -174,7 +174,10 @@ const firstConfig = () => ({ version: 2, nodes: FIRST_STEPS.reduce(withStep, [])
 /** @type {(view: View, out: HTMLElement) => Promise<Child>} */
 async function flowPage(view, out) {
   const id = view.params.get("id");
-  const stored = id && !view.params.has("change") ? await call("get", "/api/v1/decision-flows/{id}/versions", { id, signal: view.signal }) : null;
+  const stored =
+    id && !view.params.has("change") && !view.params.has("after")
+      ? await call("get", "/api/v1/decision-flows/{id}/versions", { id, signal: view.signal })
+      : null;
   const versions = /** @type {Version[]} */ (stored?.items ?? []);
   /** @type {import("./editor.js").Form["draw"]} */
   const draw = ({ main }) => {

@@ -7,6 +7,7 @@ import { readNumber } from "../lib/controls.js";
 import { badge, card, field, form, h, hint, named, notice, p, row, select, table } from "../lib/dom.js";
 import { count, day, localMoment, momentText, number, percent, plusDays, stageName, time, today } from "../lib/format.js";
 import { output, perform, region, roleHint } from "../lib/widgets.js";
+import { earlierSet } from "./editor.js";
 import { loadRouting } from "./routing.js";
 import { scopesOf } from "./words.js";
 
@@ -148,7 +149,8 @@ async function requestChoices(view, effects, concerned) {
 }
 
 /** @type {(view: View, set: Api["StoredChangeSet"]) => Promise<Child>} */
-async function cards(view, { changes, effects }) {
+async function cards(view, { changes, effects, after }) {
+  const earlier = await earlierSet(view, after);
   const written = (/** @type {string} */ kind) => (effects ?? []).filter((effect) => effect.kind === kind && effect.after);
   const current = async (/** @type {Api["ChangeSetEffect"]} */ { kind, id, before, after }) => ({
     ...(before ? await findEntity(view, kind, id ?? "") : {}),
@@ -172,7 +174,7 @@ async function cards(view, { changes, effects }) {
   const at = h("input", { type: "datetime-local", value: usualTime });
   /** @type {Trial} */
   const trial = {
-    changes: changes ?? [],
+    changes: [...(earlier?.changes ?? []), ...(changes ?? [])],
     offerIds,
     request,
     at: () => `${at.value || usualTime}:00`,
@@ -183,6 +185,7 @@ async function cards(view, { changes, effects }) {
     return sampled(view, trial);
   });
   return [
+    earlier && hint("These predictions compare today with the result of both ", named(earlier.name), " and this change."),
     card("Which offers win and lose", row(field("Requests for", target), flow.length > 1 && field("Flow", flow), field("Time", at)), notes, sample),
     card(
       "Forecast",
@@ -221,8 +224,11 @@ function limitsOf({ budget, caps = [] }) {
  * Warns if a set lowers a limit to what is used already, which stops the offer.
  * @type {(view: View, set: Api["StoredChangeSet"]) => Promise<Child>}
  */
-export function spentLimits({ signal }, { effects }) {
+export function spentLimits(view, { effects }) {
+  const { signal } = view;
   const warn = async (/** @type {Api["ChangeSetEffect"]} */ { id, name, before, after }) => {
+    // A follow-up may change an offer that is not live yet.
+    if (!(await findEntity(view, "offers", id ?? ""))) return null;
     const [old, limits, { budgets }] = [
       limitsOf(before),
       limitsOf(after),

@@ -77,7 +77,7 @@ function offerPage(view) {
   /** @param {import("./draft.js").Draft} draft */
   const opened = ({ main: { base, value } }) => {
     if (below.firstChild) return;
-    if (!base) return view.name(value.name ?? "New offer");
+    if (!base?.revision) return view.name(value.name ?? "New offer");
     const stop = exclusion(view, base, (offer) => view.name(offer.name, statusBadge(offer)));
     view.name(base.name, statusBadge(base));
     view.actions(lifecycleButtons("offers", base, out), stop.button);
