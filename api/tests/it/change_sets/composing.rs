@@ -390,3 +390,19 @@ proptest! {
         PausedRuntime::new().block_on(check_no_silent_failure(steps));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn two_edits_of_an_offer_cannot_each_remove_the_rule_that_the_other_keeps() {
+    let shop = Shop::open().await;
+    let config = json!({"expression": "customer.age > 17"});
+    for name in ["First", "Second"] {
+        let rule = json!({"name": name, "ruleType": "expression", "scope": "offer", "scopeId": "A", "config": config});
+        shop.post("qualification-rules", rule).await;
+    }
+
+    // The Studio's form always sends a change of the offer, which may be empty.
+    let removal = |rule| json!([update_a(json!({}))[0], {"kind": "qualification-rules", "id": rule, "delete": true}]);
+    let second = shop.draft(Role::Editor, removal("Second")).await;
+    shop.publish(removal("First")).await;
+    assert_refused(&shop.try_action(Role::Editor, &second, "publish", Value::Null).await, 409, "no longer apply");
+}

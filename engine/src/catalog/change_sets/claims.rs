@@ -104,9 +104,9 @@ impl Write {
         names.filter(|name| other.claims.contains_key(*name) && !GUARDS.contains(name)).collect()
     }
 
-    /// Returns true if the write claims nothing but an exclusion or a revocation.
+    /// Returns true if the write claims an exclusion or a revocation, and nothing else.
     pub(super) fn only_revokes(&self) -> bool {
-        self.claims.iter().all(|(name, target)| revokes(self.subject.kind(), name, target))
+        !self.claims.is_empty() && self.claims.iter().all(|(name, target)| revokes(self.subject.kind(), name, target))
     }
 
     /// Records the values and rules that the write relies on, from the catalogs `before` and `after` its set.

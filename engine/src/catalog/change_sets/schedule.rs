@@ -43,7 +43,7 @@ impl ChangeSet {
 
     /// Returns true for an unpublished set that only excludes offers, or revokes the tokens or trust of sites.
     pub fn only_revokes(&self) -> bool {
-        self.writes.iter().all(|write| !write.claims.is_empty() && write.only_revokes())
+        self.writes.iter().all(Write::only_revokes)
     }
 
     /// Returns the set with a suspension in place of its schedule, if it has one.
