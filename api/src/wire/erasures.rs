@@ -2,6 +2,7 @@
 
 use proffer_cluster::client::erasure::ErasureList;
 use proffer_engine::calendar::iso;
+use proffer_engine::keys::TenantId;
 use proffer_engine::profile::apply::erasures::Erasure;
 use proffer_engine::time::Timestamp;
 
@@ -21,14 +22,22 @@ struct ErasedCustomer {
     /// A keyed hash of the tenant and the customer id. Only the cluster and its backups have the key.
     digest: String,
     at: String,
+    /// The customer's tenant.
+    #[serde(default)]
+    tenant: String,
+    /// True if the erasure counts toward the quota `visitorErasures`.
+    #[serde(default)]
+    visitor: bool,
 }
 
 impl Erasures {
     pub(crate) fn new(list: &ErasureList, listed_at: Timestamp) -> Self {
-        let items = list
-            .erasures
-            .iter()
-            .map(|erasure| ErasedCustomer { digest: format!("{:016x}", erasure.digest), at: iso(erasure.at) });
+        let items = list.erasures.iter().map(|erasure| ErasedCustomer {
+            digest: format!("{:016x}", erasure.digest),
+            at: iso(erasure.at),
+            tenant: erasure.tenant.to_string(),
+            visitor: erasure.is_visitor,
+        });
         Erasures { key_id: format!("{:016x}", list.key_id), listed_at: iso(listed_at), items: items.collect() }
     }
 
@@ -43,7 +52,12 @@ impl Erasures {
     pub fn parse(&self) -> Option<ErasureList> {
         let erasures = self.items.iter().map(|item| {
             let at = Timestamp(item.at.parse::<jiff::Timestamp>().ok()?.as_millisecond());
-            Some(Erasure { digest: u64::from_str_radix(&item.digest, 16).ok()?, at })
+            Some(Erasure {
+                digest: u64::from_str_radix(&item.digest, 16).ok()?,
+                at,
+                tenant: TenantId::new(&item.tenant),
+                is_visitor: item.visitor,
+            })
         });
         Some(ErasureList {
             key_id: u64::from_str_radix(&self.key_id, 16).ok()?,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_engine::keys::{CustomerId, TenantId};
-use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, Erasure};
+use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, Erasure, former_alias_digest};
 use proffer_engine::profile::command::ShardOp;
 use proffer_engine::profile::slots::Slot;
 use proffer_engine::time::Timestamp;
@@ -93,21 +93,29 @@ impl Handle {
     ///
     /// Fails if the list of erasures is full, because a restore would bring an unrecorded customer back.
     pub(crate) async fn list_erasure(&self, tenant: &TenantId, id: &CustomerId, call: Call) -> Result<(), Error> {
-        self.list_erased_hash(tenant, self.customer_hash(tenant, id), id.is_visitor(), call).await
+        self.list_erased_hash(tenant, self.customer_hash(tenant, id), id.is_visitor(), None, call).await
     }
 
     /// As [`Handle::list_erasure`], for the id with the keyed hash `digest`.
+    /// For a former alias of the erased customer, `left_at` is the time when the alias ended.
     pub(crate) async fn list_erased_hash(
         &self,
         tenant: &TenantId,
         digest: u64,
         is_visitor: bool,
+        left_at: Option<Timestamp>,
         call: Call,
     ) -> Result<(), Error> {
+        let digest = if left_at.is_some() { former_alias_digest(digest) } else { digest };
         let client = &self.inner.leader_client;
         let view = &*self.known(tenant)?;
-        let request =
-            &|| write_request(tenant, ShardOp::ListErasure { tenant: tenant.clone(), digest, is_visitor }, call.trust);
+        let request = &|| {
+            write_request(
+                tenant,
+                ShardOp::ListErasure { tenant: tenant.clone(), digest, is_visitor, at: left_at },
+                call.trust,
+            )
+        };
         let write = CustomerCall { local: &client.local, view, retry: Retry::Idempotent, request };
         client.call_slot(Slot::of(digest), &write, call.deadline).await.map(drop)
     }

@@ -64,16 +64,16 @@ impl LastErasures {
     }
 
     pub(crate) fn add(&mut self, erasures: impl IntoIterator<Item = Erasure>) {
-        for Erasure { digest, at } in erasures {
+        for Erasure { digest, at, .. } in erasures {
             self.times.entry(digest).and_modify(|last| *last = at.max(*last)).or_insert(at);
         }
     }
 
-    /// Returns the customer's erasure if it may be later than `exported_at`. An earlier erasure is ignored.
-    pub fn after(&self, exported_at: Timestamp, tenant: &TenantId, customer: &CustomerId) -> Option<Erasure> {
+    /// Returns the time of the customer's erasure if it may be later than `exported_at`. An earlier erasure is ignored.
+    pub fn after(&self, exported_at: Timestamp, tenant: &TenantId, customer: &CustomerId) -> Option<Timestamp> {
         let digest = self.key.digest(tenant, &customer.0);
         let at = *self.times.get(&digest)?;
-        (at.plus_ms(ERASURE_SLACK_MS) >= exported_at).then_some(Erasure { digest, at })
+        (at.plus_ms(ERASURE_SLACK_MS) >= exported_at).then_some(at)
     }
 }
 

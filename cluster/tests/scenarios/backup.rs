@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use proffer_engine::catalog::Op;
+use proffer_engine::keys::CustomerId;
 use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::time::Timestamp;
@@ -187,14 +188,18 @@ async fn erase(node: &Handle, number: usize) {
     node.delete_profile(&tenant(), &customer(number), Call::until(soon())).await.unwrap();
 }
 
+async fn opt_out(node: &Handle, id: CustomerId) {
+    let mut patch = ProfilePatch::default();
+    patch.opt_outs.add.push(OptOut::All);
+    node.patch_profiles(&tenant(), vec![(id, patch)], soon()).await.unwrap();
+}
+
 /// Erases ten customers one second apart, and stores an opt-out of each right after the erasure.
 async fn erase_and_opt_out(node: &Handle, first: usize) {
     for number in first..first + 10 {
         sleep(Duration::from_secs(1)).await;
         erase(node, number).await;
-        let mut patch = ProfilePatch::default();
-        patch.opt_outs.add.push(OptOut::All);
-        node.patch_profiles(&tenant(), vec![(customer(number), patch)], soon()).await.unwrap();
+        opt_out(node, customer(number)).await;
     }
 }
 
@@ -246,4 +251,128 @@ async fn constant_erasures_do_not_hold_up_a_backup() {
     erase(node, 0).await;
     let (_, backup) = tokio::join!(erase_and_opt_out(node, 0), timeout(Duration::from_secs(9), take(node)));
     assert!(backup.is_ok());
+}
+
+/// Returns true if decisions for the id see an opt-out.
+async fn is_opted_out(node: &Handle, number: usize) -> bool {
+    let found = node.find_profile(&tenant(), &customer(number), soon()).await.unwrap();
+    found.profile.and_then(|profile| profile.interactions).is_some_and(|history| !history.opt_outs.is_empty())
+}
+
+/// Runs steps on the ids `a` and `b`: Put, Opt out, Erase, Unlink, or Merge into the other id.
+/// Returns the ids that were erased, directly or as a current alias.
+async fn run_steps(node: &Handle, [a, b]: [usize; 2], steps: &[&str]) -> Vec<usize> {
+    let resolve = async |number: usize| node.find_profile(&tenant(), &customer(number), soon()).await.unwrap().customer;
+    let mut erased = Vec::new();
+    for step in steps {
+        let (own, other) = if step.ends_with('a') { (a, b) } else { (b, a) };
+        match &step[..1] {
+            "P" => put(node, own, 1.0).await.unwrap(),
+            "O" => opt_out(node, resolve(own).await).await,
+            "U" => node.end_alias(&tenant(), &customer(own), soon()).await.unwrap(),
+            "M" => node.merge_profiles(&tenant(), &customer(other), &customer(own), Call::until(soon())).await.unwrap(),
+            _ => {
+                erased.push(own);
+                erased.extend((resolve(other).await == customer(own)).then_some(other));
+                erase(node, own).await;
+            }
+        }
+    }
+    erased
+}
+
+/// Returns sequences of steps, each split in every way into three phases.
+fn phased_steps() -> Vec<[Vec<&'static str>; 3]> {
+    let sequences = [
+        "Pa Ma Ua Pa Oa Eb",
+        "Pa Ma Ea Pa Oa Eb",
+        "Pa Oa Ma Ua Eb",
+        "Pa Ma Ob Eb",
+        "Pb Ma Ob Ea",
+        "Ma Ua Oa",
+        "Oa Ma Ua Ma Eb",
+        "Oa Ea Oa Ea",
+    ];
+    let mut cases = Vec::new();
+    for sequence in sequences {
+        let steps: Vec<_> = sequence.split(' ').collect();
+        for export in 0..=steps.len() {
+            for backup in 0..=export {
+                cases.push([steps[..backup].to_vec(), steps[backup..export].to_vec(), steps[export..].to_vec()]);
+            }
+        }
+    }
+    cases
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_keeps_every_opt_out_and_no_erased_data_whenever_ids_were_merged() {
+    let cluster = Cluster::of("merged-and-erased", 1).await;
+    let node = cluster.node(1);
+    change(node, command(Op::CreateTenant)).await;
+
+    let cases = phased_steps();
+    let run_phase = async |phase: usize| {
+        let mut erased = Vec::new();
+        for (index, case) in cases.iter().enumerate() {
+            erased.extend(run_steps(node, [2 * index, 2 * index + 1], &case[phase]).await);
+        }
+        sleep(Duration::from_secs(10)).await;
+        erased
+    };
+
+    run_phase(0).await;
+    let (file, _) = take(node).await;
+    run_phase(1).await;
+    let lines = export_opt_outs(node).await;
+    let mut opted_out = Vec::new();
+    for number in 0..2 * cases.len() {
+        opted_out.push(is_opted_out(node, number).await);
+    }
+    let erased = run_phase(2).await;
+
+    let erasures = node.erasures(Timestamp(0), soon()).await.unwrap();
+    let disk = Arc::new(MemoryDisk::new());
+    let (ports, _) = ports(Arc::clone(&disk) as _, 93);
+    restore(ports, Cursor::new(file), Some(erasures), lines, Some(2)).await.unwrap();
+    let other = begin("merged-and-restored", &disk).await;
+
+    let original = node.erasures_after(Timestamp(0), soon()).await.unwrap();
+    let relisted = other.erasures_after(Timestamp(0), soon()).await.unwrap();
+    for (number, was_opted_out) in opted_out.into_iter().enumerate() {
+        let case = &cases[number / 2];
+        let label = format!("{} in {case:?}", ["a", "b"][number % 2]);
+        if was_opted_out {
+            assert_eq!(is_opted_out(&other, number).await, !erased.contains(&number), "opt-out of {label}");
+        }
+
+        // Each sequence erases all data that precedes an id's last put. So only a put before the backup survives.
+        let is_put_later = case[1..].iter().any(|steps| steps.contains(&["Pa", "Pb"][number % 2]));
+        let expected = age(node, number).await.ok().flatten().filter(|_| !is_put_later);
+        assert_eq!(age(&other, number).await.ok().flatten(), expected, "data of {label}");
+
+        let [before, after] = [&original, &relisted].map(|last| last.after(Timestamp(0), &tenant(), &customer(number)));
+        assert_eq!(before, after, "erasure of {label}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erasure_covers_a_former_alias_until_the_alias_ended() {
+    let cluster = Cluster::of("former-alias", 3).await;
+    let node = cluster.node(1);
+    change(node, command(Op::CreateTenant)).await;
+    let (source, target) = pair(&cluster, 0);
+
+    let mut times = Vec::new();
+    for step in ["Pa", "Ma", "Ua"] {
+        sleep(Duration::from_secs(3)).await;
+        run_steps(node, [source, target], &[step]).await;
+        sleep(Duration::from_secs(3)).await;
+        times.push(node.time().unwrap());
+    }
+    erase(node, target).await;
+
+    for (at, expected) in times.into_iter().zip([true, true, false]) {
+        assert_eq!(node.predates_erasure(&tenant(), &customer(source), at, Call::until(soon())).await, Ok(expected));
+    }
 }

@@ -1,12 +1,13 @@
 //! Restores a backup into the data directory of a new cluster's first node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::sync::Arc;
 
 use proffer_engine::catalog::Catalog;
-use proffer_engine::keys::ShardId;
-use proffer_engine::profile::store::access::ProfileId;
+use proffer_engine::profile::apply::erasures::{Erasure, former_alias_digest};
+use proffer_engine::profile::slots::{Slot, SlotKey};
+use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::handover::regroup;
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{Span, Timestamp};
@@ -41,30 +42,73 @@ pub struct Replayed {
     pub opt_outs_of_unknown: usize,
 }
 
-impl Replayed {
-    /// Adds the exported opt-outs of one shard to its state.
-    fn add_opt_outs(
-        &mut self,
-        state: &mut ShardState,
-        catalog: &Catalog,
-        lines: Vec<ExportedOptOut>,
-        last: &LastErasures,
-    ) {
+/// The shards of a backup, while a restore applies later erasures and opt-outs to them.
+struct Replay<'a> {
+    states: &'a mut [ShardState],
+    map: &'a ShardMap,
+    catalog: &'a Catalog,
+    key: SlotKey,
+    counts: Replayed,
+}
+
+impl Replay<'_> {
+    fn shard(&mut self, slot: Slot) -> &mut ShardState {
+        &mut self.states[usize::from(self.map.owner(slot).0)]
+    }
+
+    /// Removes the data that was erased since the backup, and lists all erasures with their original times.
+    fn erase(&mut self, erasures: &[Erasure], taken_at: Timestamp) {
+        let since = erasures.iter().filter(|erasure| erasure.at.plus_ms(ERASURE_SLACK_MS) >= taken_at);
+        let digests: BTreeSet<u64> = since.map(|erasure| erasure.digest).collect();
+        let key = self.key;
+        let digest = |id: &ProfileId| key.digest(&id.tenant, &id.customer.0);
+        let is_erased = |id: &ProfileId| digests.contains(&digest(id));
+        let is_former_alias = |id: &ProfileId| digests.contains(&former_alias_digest(digest(id)));
+
+        for state in &mut *self.states {
+            // An id gets its opt-outs back when its alias ends.
+            let kept = state.opt_outs_where(|id| is_former_alias(id) && !is_erased(id));
+            self.counts.left_out += state.erase_where(|id| is_former_alias(id) || is_erased(id));
+            for (id, opt_out) in kept {
+                if let Some(tenant) = self.catalog.tenant(&id.tenant) {
+                    state.replay_opt_out(id, opt_out, taken_at, tenant.quotas());
+                }
+            }
+        }
+
+        // The entries of older files name no tenant.
+        for erasure in erasures.iter().filter(|erasure| !erasure.tenant.0.is_empty()) {
+            self.shard(Slot::of(erasure.digest)).relist_erasure(erasure);
+        }
+    }
+
+    /// Adds exported opt-outs, except those of customers who were erased after the export.
+    fn add_opt_outs(&mut self, lines: Vec<ExportedOptOut>, erasures: Vec<Erasure>) {
+        let key = self.key;
+        let catalog = self.catalog;
+        let mut last = LastErasures::new(key);
+        last.add(erasures);
+        // An export may be older than the backup.
+        last.add(self.states.iter().flat_map(|state| state.erasures(Timestamp(0), usize::MAX).0));
+
         for line in lines {
-            let Some(tenant) = catalog.tenant(&line.tenant) else {
-                self.opt_outs_of_unknown += 1;
-                continue;
-            };
-            let id = ProfileId { tenant: line.tenant.clone(), customer: line.customer.clone() };
-            if let Some(erasure) = last.after(line.exported_at, &line.tenant, &line.customer) {
-                // A later import of the same file must skip the customer too.
-                state.relist_erasure(&id, erasure);
-                self.opt_outs_of_erased += 1;
-            } else if let Some(opt_out) = line.resolve(tenant) {
-                state.replay_opt_out(id, opt_out, line.exported_at, tenant.quotas());
-                self.opt_outs += 1;
+            if last.after(line.exported_at, &line.tenant, &line.customer).is_some() {
+                self.counts.opt_outs_of_erased += 1;
+            } else if let Some(tenant) = catalog.tenant(&line.tenant)
+                && let Some(opt_out) = line.resolve(tenant)
+            {
+                let id = ProfileId { tenant: line.tenant.clone(), customer: line.customer.clone() };
+                let state = self.shard(key.slot(&id.tenant, &id.customer.0));
+                if let Some(target) = state.replay_opt_out(id, opt_out, line.exported_at, tenant.quotas()) {
+                    let state = self.shard(key.slot(&target.tenant, &target.customer.0));
+                    // The target of an unfinished merge may have been erased.
+                    if StateReader::profile(&*state, &target).is_some() {
+                        state.replay_opt_out(target, opt_out, line.exported_at, tenant.quotas());
+                    }
+                }
+                self.counts.opt_outs += 1;
             } else {
-                self.opt_outs_of_unknown += 1;
+                self.counts.opt_outs_of_unknown += 1;
             }
         }
     }
@@ -116,25 +160,16 @@ pub async fn restore(
     catalog.take_numbers_back(&mut states);
     regroup(&mut states, &map.all().map(|shard| map.slots_of(shard)).collect::<Vec<_>>(), 0);
 
-    let mut last = LastErasures::new(key);
-    let mut replayed = Replayed::default();
-    last.add(erased.iter().flat_map(|list| &list.erasures).copied());
-    let since = erased
-        .into_iter()
-        .flat_map(|list| list.erasures)
-        .filter(|erasure| erasure.at.plus_ms(ERASURE_SLACK_MS) >= taken_at);
-    let digests: BTreeSet<u64> = since.map(|erasure| erasure.digest).collect();
-    let mut lines = BTreeMap::<ShardId, Vec<_>>::new();
-    for line in opt_outs {
-        lines.entry(map.owner(key.slot(&line.tenant, &line.customer.0))).or_default().push(line);
-    }
-    for (shard, state) in map.all().zip(&mut states) {
+    for state in &mut states {
         state.forget_generations();
-        // An export may be older than the backup.
-        last.add(state.erasures(Timestamp(0), usize::MAX).0);
-        replayed.left_out += state.erase_where(|id| digests.get(&key.digest(&id.tenant, &id.customer.0)).copied());
-        replayed.add_opt_outs(state, catalog.catalog(), lines.remove(&shard).unwrap_or_default(), &last);
     }
+
+    let erasures = erased.map(|list| list.erasures).unwrap_or_default();
+    let mut replay =
+        Replay { states: &mut states, map: &map, catalog: catalog.catalog(), key, counts: Replayed::default() };
+    replay.erase(&erasures, taken_at);
+    replay.add_opt_outs(opt_outs, erasures);
+    let replayed = replay.counts;
 
     let replicas = replicas_of(&ports, None, false).await?;
     let catalog = catalog.in_another_cluster(founding, &states);

@@ -6,7 +6,7 @@ use bincode::{Decode, Encode};
 
 use crate::keys::{CustomerId, TenantId};
 use crate::limits::ERASURE_LISTED_MS;
-use crate::profile::apply::draft::{Draft, Writes};
+use crate::profile::apply::draft::Draft;
 use crate::profile::command::{Merge, MergeStep};
 use crate::profile::records::{LogRecord, RecordBody};
 use crate::profile::slots::Slot;
@@ -25,33 +25,52 @@ pub const ERASURE_TICK_MS: i64 = 2_000;
 const LISTS: [KeyKind; 2] = [KeyKind::Erasure, KeyKind::VisitorErasure];
 
 /// A record that a customer was erased.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Erasure {
     /// A hash of tenant and customer, keyed with the cluster's secret.
     pub digest: u64,
     /// The time of the erasure, up to two seconds late.
     pub at: Timestamp,
+    /// The customer's tenant.
+    pub tenant: TenantId,
+    /// True if the erasure is in the list of visitors.
+    pub is_visitor: bool,
+}
+
+/// Returns the digest that lists an id as a former alias of an erased customer. It is in the same slot as `digest`.
+///
+/// Such an entry has the time when the alias ended. It covers the id's data up to then, but not its opt-outs.
+pub fn former_alias_digest(digest: u64) -> u64 {
+    digest ^ 1
 }
 
 /// Returns true if the shard has recorded that the customer with the hash `digest` was erased at or after `since`.
 /// Times are rounded, so an erasure up to two seconds before `since` may also count.
 pub fn was_erased_since(reader: &impl StateReader, tenant: &TenantId, digest: u64, since: Timestamp) -> bool {
+    let digests = [digest, former_alias_digest(digest)];
+    LISTS.into_iter().any(|kind| digests.into_iter().any(|digest| is_listed_since(reader, tenant, kind, digest, since)))
+}
+
+fn is_listed_since(reader: &impl StateReader, tenant: &TenantId, kind: KeyKind, digest: u64, since: Timestamp) -> bool {
     let time_of_day = since.0.rem_euclid(DAY_MS);
     // The entries of that day expire at this time, and those of later days outlast it.
     let expiry = since.plus_ms(ERASURE_LISTED_MS - time_of_day);
-    LISTS.into_iter().any(|kind| {
-        let listed_at = |time| reader.key(tenant, kind, digest, time);
-        listed_at(expiry.plus_ms(-1))
-            .is_some_and(|tag| i64::from(tag) * ERASURE_TICK_MS > time_of_day || listed_at(expiry).is_some())
-    })
+    let listed_at = |time| reader.key(tenant, kind, digest, time);
+    listed_at(expiry.plus_ms(-1))
+        .is_some_and(|tag| i64::from(tag) * ERASURE_TICK_MS > time_of_day || listed_at(expiry).is_some())
 }
 
 impl<L: StateReader> Draft<'_, L> {
-    pub(crate) fn list_erasure(&mut self, tenant: &TenantId, digest: u64, is_visitor: bool) {
+    /// Lists an erasure at the time `at`, unless a later one is listed already.
+    pub(crate) fn list_erasure(&mut self, tenant: &TenantId, digest: u64, is_visitor: bool, at: Timestamp) {
         let kind = if is_visitor { KeyKind::VisitorErasure } else { KeyKind::Erasure };
-        let time_of_day = self.now().0.rem_euclid(DAY_MS);
+        if is_listed_since(self.reader(), tenant, kind, digest, at.plus_ms(ERASURE_TICK_MS)) {
+            return;
+        }
+
+        let time_of_day = at.0.rem_euclid(DAY_MS);
         let tag = (time_of_day / ERASURE_TICK_MS + 1) as u16;
-        let until = self.now().plus_ms(ERASURE_LISTED_MS - time_of_day);
+        let until = at.plus_ms(ERASURE_LISTED_MS - time_of_day);
         self.writes.keys.push((tenant.clone(), kind, KeyEntry { digest, tag, until }));
     }
 
@@ -83,49 +102,56 @@ impl ShardState {
     /// Returns about `enough` erasures of all tenants at or after `since`, and the first slot that was not read.
     pub fn erasures(&self, since: Timestamp, enough: usize) -> (Vec<Erasure>, Option<Slot>) {
         read_page(self.share.slots.iter(), enough, |slot| {
-            let lists = self.tenants.iter().flat_map(|tenant| LISTS.map(|kind| &tenant.keys[kind as usize]));
-            let entries = lists.flat_map(move |list| list.in_slot(slot));
-            let erasures = entries.map(|KeyEntry { digest, tag, until }| Erasure {
-                digest,
-                at: until.plus_ms(i64::from(tag) * ERASURE_TICK_MS - ERASURE_LISTED_MS),
+            let lists = self.tenants.iter().flat_map(|tenant| LISTS.map(|kind| (tenant, kind)));
+            let erasures = lists.flat_map(move |(tenant, kind)| {
+                tenant.keys[kind as usize].in_slot(slot).map(move |KeyEntry { digest, tag, until }| Erasure {
+                    digest,
+                    at: until.plus_ms(i64::from(tag) * ERASURE_TICK_MS - ERASURE_LISTED_MS),
+                    tenant: tenant.id.clone(),
+                    is_visitor: kind == KeyKind::VisitorErasure,
+                })
             });
             erasures.filter(move |erasure| erasure.at >= since)
         })
     }
 
     /// Adds another cluster's erasure to the list, with its original time. Call this only before replicas start.
-    pub fn relist_erasure(&mut self, id: &ProfileId, Erasure { digest, at }: Erasure) {
+    pub fn relist_erasure(&mut self, erasure: &Erasure) {
+        let mut draft = Draft::new(&*self, self.log_time);
         // Listing rounds the time up, and `at` is rounded already.
-        let mut draft = Draft::new(&*self, at.plus_ms(-1));
-        draft.list_erasure(&id.tenant, digest, id.customer.is_visitor());
-        Writes { now: self.log_time, ..draft.finish() }.commit(self, &mut Vec::new());
+        draft.list_erasure(&erasure.tenant, erasure.digest, erasure.is_visitor, erasure.at.plus_ms(-1));
+        draft.finish().commit(self, &mut Vec::new());
     }
 
-    /// Erases each customer for whom `erased` returns a digest, and adds them to the erasure list. Returns their
-    /// number. Call this only before replicas start. O(profiles).
-    pub fn erase_where(&mut self, erased: impl Fn(&ProfileId) -> Option<u64>) -> usize {
+    /// Erases each customer that `erased` selects, and all links to them. Returns their number.
+    /// Call this only before replicas start. O(profiles).
+    pub fn erase_where(&mut self, erased: impl Fn(&ProfileId) -> bool) -> usize {
         let mut found = Vec::new();
         let mut mentions = Vec::new();
         for entry in self.unsorted() {
             let id = self.id_of(entry.tenant, &entry.customer);
-            let is_erased = |from: &CustomerId| erased(&ProfileId { customer: from.clone(), ..id.clone() }).is_some();
+            let is_erased = |from: &CustomerId| erased(&ProfileId { customer: from.clone(), ..id.clone() });
             let arrivals = entry.profile.merges().into_iter().flat_map(Merges::arrivals);
             mentions
                 .extend(arrivals.filter(|arrival| is_erased(&arrival.from)).map(|arrival| (id.clone(), arrival.merge)));
-            found.extend(erased(&id).map(|digest| (digest, id)));
+            mentions
+                .extend(entry.profile.away().filter(|away| is_erased(&away.into)).map(|away| (id.clone(), away.merge)));
+            found.extend(erased(&id).then_some(id));
         }
         let count = found.len();
         let now = self.log_time;
         // A customer must not name an erased id, or an export of opt-outs would bring the id back.
-        for (ProfileId { tenant, customer }, merge) in mentions {
-            let mut draft = Draft::new(&*self, now);
-            if draft.merge(&Merge { tenant, customer, merge, step: MergeStep::Forget }).is_ok() {
-                draft.finish().commit(self, &mut Vec::new());
+        for (id, merge) in mentions {
+            for step in [MergeStep::Unlink, MergeStep::Forget] {
+                let ProfileId { tenant, customer } = id.clone();
+                let mut draft = Draft::new(&*self, now);
+                if draft.merge(&Merge { tenant, customer, merge, step }).is_ok() {
+                    draft.finish().commit(self, &mut Vec::new());
+                }
             }
         }
         let mut draft = Draft::new(&*self, now);
-        for (digest, id) in found {
-            draft.list_erasure(&id.tenant, digest, id.customer.is_visitor());
+        for id in found {
             draft.erase(id);
         }
         draft.finish().commit(self, &mut Vec::new());

@@ -207,7 +207,7 @@ impl<L: StateReader> Draft<'_, L> {
             MergeStep::Forget => self.arrive(&mut profile, merge.merge, Arriving::Settled, None),
             MergeStep::Unlink if merge.merge != MergeId::default() && left_by != Some(merge.merge) => {}
             MergeStep::Unlink if profile.is_merging() && left_by.is_some() => return Err(Refusal::Moving),
-            MergeStep::Unlink => unlink(&mut profile),
+            MergeStep::Unlink => unlink(&mut profile, self.now()),
             MergeStep::Leave | MergeStep::Reopen => {}
         }
         self.store_profile(id, profile);

@@ -251,7 +251,9 @@ fn run<L: StateReader>(
             draft.log_erasure(&id);
             draft.erase(id);
         }
-        ShardOp::ListErasure { tenant, digest, is_visitor } => draft.list_erasure(tenant, *digest, *is_visitor),
+        ShardOp::ListErasure { tenant, digest, is_visitor, at } => {
+            draft.list_erasure(tenant, *digest, *is_visitor, at.unwrap_or(draft.now()));
+        }
         ShardOp::TrimHistory { tenant, customer, age_ms } => {
             let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
             let mut profile = draft.open_profile(&id);

@@ -46,17 +46,39 @@ impl ShardState {
         self.used_slots().any(|slot| self.opt_outs_in(tenant, slot).any(|(_, opt_out)| opt_out == scope))
     }
 
+    /// Returns the own opt-outs of each id that `is_wanted` selects. O(profiles).
+    pub fn opt_outs_where(&self, is_wanted: impl Fn(&ProfileId) -> bool) -> Vec<(ProfileId, OptOut)> {
+        let mut found = Vec::new();
+        for entry in self.unsorted() {
+            let id = self.id_of(entry.tenant, &entry.customer);
+            if is_wanted(&id) {
+                found.extend(entry.profile.own_opt_outs().iter().map(|opt_out| (id.clone(), *opt_out)));
+            }
+        }
+        found
+    }
+
     /// Adds an opt-out to `id`, without following aliases or checking quotas. Call this only before replicas start.
+    /// Returns the profile that `id` is an alias of or is being merged into, which needs the opt-out too.
     ///
     /// `exported_at` is recorded as a visit, because an export file does not have the time of the last visit.
-    pub fn replay_opt_out(&mut self, id: ProfileId, opt_out: OptOut, exported_at: Timestamp, quotas: &Quotas) {
+    pub fn replay_opt_out(
+        &mut self,
+        id: ProfileId,
+        opt_out: OptOut,
+        exported_at: Timestamp,
+        quotas: &Quotas,
+    ) -> Option<ProfileId> {
         let now = self.log_time;
         let mut draft = Draft::new(&*self, now);
         let mut profile = draft.open_profile(&id);
         // The first tick would drop an alias that has ended since the backup, together with its opt-outs.
         if profile.check_active(exported_at).is_ok() {
-            unlink(&mut profile);
+            unlink(&mut profile, now);
         }
+        let away = profile.away().filter(|away| !matches!(away.leaving, Leaving::Unlinked { .. }));
+        let target = away.map(|away| ProfileId { tenant: id.tenant.clone(), customer: away.into.clone() });
+
         let history = profile.interactions.get_or_insert_default();
         if !history.merges.keep_in_alias(opt_out) {
             history.bar(opt_out);
@@ -65,5 +87,6 @@ impl ShardState {
         let caller = Caller { idle_seconds: quotas.visitor_idle_seconds, ..Caller::default() };
         draft.note_visit(&ShardOp::Tick, &caller, exported_at.max(now));
         draft.finish().commit(self, &mut Vec::new());
+        target
     }
 }

@@ -153,7 +153,7 @@ impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn drop_visitor(&mut self, id: ProfileId, keeps_keys: bool) {
         let mut profile = self.open_profile(&id);
         let now = self.now();
-        unlink(&mut profile);
+        unlink(&mut profile, now);
         let mut history = profile.interactions.unwrap_or_default();
         history.give_back(self, |_| true);
         let recent = history.decisions.iter().filter(|record| keeps_keys && now.since_ms(record.at) < DAY_MS);

@@ -16,7 +16,7 @@ impl Profile {
             self.unpack_opt_outs();
             // A visitor's own opt-outs outlast the alias.
             if self.check_active(now).is_ok() {
-                unlink(self);
+                unlink(self, now);
             }
         }
         self.trim_history(now, RETENTION_MS);

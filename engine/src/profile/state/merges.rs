@@ -65,9 +65,13 @@ pub enum Leaving {
     /// The merge is complete, and the source's id is an alias of the target until this time. Also holds the source's
     /// opt-outs, in case the alias ends early.
     Gone(Timestamp, Vec<OptOut>),
-    /// The alias has ended early, and the source's id names a profile of its own again. The record lasts until this
-    /// time, so that a backup can match it with the target's record.
-    Unlinked(Timestamp),
+    /// The alias has ended early, and the source's id names a profile of its own again.
+    Unlinked {
+        /// The expiry of this record, which lets a backup match the source with the target's record.
+        until: Timestamp,
+        /// The time when the alias ended.
+        at: Timestamp,
+    },
 }
 
 impl Leaving {
@@ -75,7 +79,7 @@ impl Leaving {
     pub fn until(&self) -> Option<Timestamp> {
         match self {
             Leaving::Sealed(_) => None,
-            Leaving::Gone(until, _) | Leaving::Unlinked(until) => Some(*until),
+            Leaving::Gone(until, _) | Leaving::Unlinked { until, .. } => Some(*until),
         }
     }
 }
@@ -188,7 +192,7 @@ impl Merges {
                 + match &away.leaving {
                     Leaving::Sealed(held) => size_of_val(held.as_slice()),
                     Leaving::Gone(_, opt_outs) => size_of_val(opt_outs.as_slice()),
-                    Leaving::Unlinked(_) => 0,
+                    Leaving::Unlinked { .. } => 0,
                 }
         });
         let arrivals = self.arrivals().iter().map(|arrival| size_of::<Arrival>() + arrival.from.0.len());
@@ -228,10 +232,10 @@ impl Profile {
 }
 
 /// Ends an alias, and restores the opt-outs that the id had before the merge.
-pub(crate) fn unlink(profile: &mut Profile) {
+pub(crate) fn unlink(profile: &mut Profile, at: Timestamp) {
     let Some(InteractionHistory { merges, opt_outs, .. }) = profile.interactions.as_deref_mut() else { return };
     let Some(Away { leaving, .. }) = merges.0.as_mut().and_then(|known| known.away.as_mut()) else { return };
     if let Leaving::Gone(until, kept) = leaving {
-        (*opt_outs, *leaving) = (std::mem::take(kept), Leaving::Unlinked(*until));
+        (*opt_outs, *leaving) = (std::mem::take(kept), Leaving::Unlinked { until: *until, at });
     }
 }

@@ -477,7 +477,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         ),
         (
             &[seal.clone(), MergeStep::Leave, MergeStep::Unlink],
-            b"\x01\x07\x03bob\xfb\xd0\x07\0\x02\xfd\xd0\x97\xfd\x34\x01\x00\x00\x00\0\0",
+            b"\x01\x07\x03bob\xfb\xd0\x07\0\x02\xfd\xd0\x97\xfd\x34\x01\x00\x00\x00\xfb\xd0\x07\0\0",
         ),
     ];
     for (steps, bytes) in kept {

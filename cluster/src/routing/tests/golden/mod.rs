@@ -451,7 +451,10 @@ pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
         of_shard(ShardAnswer::Usage(Default::default(), 9)),
         of_shard(ShardAnswer::Handover(Box::new(HandoverProgress { generation: 1, epoch: 4, part: None }))),
         of_shard(ShardAnswer::Evidence(Vec::new())),
-        of_shard(ShardAnswer::Erasures(vec![Erasure { digest: 9, at: Timestamp(1) }], None)),
+        of_shard(ShardAnswer::Erasures(
+            vec![Erasure { digest: 9, at: Timestamp(1), tenant: tenant(), is_visitor: true }],
+            None,
+        )),
         of_shard(ShardAnswer::OptOuts(vec![(CustomerId::new("c"), OptOut::All)], Some(Slot(7)))),
         of_shard(ShardAnswer::Transfer(Box::default())),
         of_shard(ShardAnswer::Arriving(Some(Arriving::Received))),

@@ -280,7 +280,7 @@ fn a_restore_removes_the_mention_of_an_erased_alias() {
     for (merge, source) in [(1, "old"), (2, "older")] {
         merge_within(&mut state, START, merge, source, "ann").unwrap();
     }
-    assert_eq!(state.erase_where(|erased| (*erased == id("older")).then_some(7)), 1);
+    assert_eq!(state.erase_where(|erased| *erased == id("older")), 1);
     let arrivals = state.profile(&id("ann")).unwrap().merges().unwrap().arrivals();
     assert_eq!(Vec::from_iter(arrivals.iter().map(|arrival| &*arrival.from.0)), ["old"]);
 }
