@@ -156,6 +156,7 @@ async fn a_restore_and_an_import_replay_exported_opt_outs_but_not_those_of_erase
     let copy = output.split(' ').find_map(|word| word.lines().next()?.strip_suffix("opt-outs.ndjson.")).unwrap();
     let output = run(root.path(), &restored.url, &format!("import channels.ndjson {copy}opt-outs.ndjson"));
     assert_eq!(count(&restored, "eve").await, 1, "{output}");
+    assert!(output.contains("opt-outs written: 3") && output.contains("erased after the export: 1"), "{output}");
     assert!(restored.client().get("/profiles/ben").await.is_err());
     assert_eq!(run(root.path(), &restored.url, "export opt-outs").lines().count(), 3);
 }

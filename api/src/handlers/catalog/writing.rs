@@ -34,16 +34,19 @@ pub(super) async fn write_entities(
     Err(part_written(proffer_cluster::Error::Partial { applied, asked, refused, cause }, kind, lines))
 }
 
+/// Writes opt-outs. Returns the number of lines that were skipped because their customer was erased after the export.
 pub(super) async fn write_opt_outs(ctx: &RequestContext, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
     let mut bad = BadLines::default();
     let mut patches = plan_opt_outs(&ctx.renewed()?.view.catalog, lines, &mut bad, &|| ());
     bad.into_result()?;
 
+    let mut skipped = 0;
     let exported_at = |line: &Line| parse_time(line.members().get("exportedAt")?.as_text()?);
     if let Some(oldest) = lines.iter().filter_map(exported_at).min() {
         let erasures = ctx.handle().erasures_after(oldest, ctx.deadline).await?;
         for (line, (customer, patch)) in lines.iter().zip(&mut patches) {
             if exported_at(line).is_some_and(|at| erasures.after(at, ctx.tenant(), customer).is_some()) {
+                skipped += usize::from(!patch.opt_outs.add.is_empty());
                 patch.opt_outs.add.clear();
             }
         }
@@ -61,7 +64,7 @@ pub(super) async fn write_opt_outs(ctx: &RequestContext, kind: Option<&str>, lin
         written = write(patches).await;
     }
 
-    written.map_err(|error| part_written(error, kind, lines))
+    written.map(|_| skipped).map_err(|error| part_written(error, kind, lines))
 }
 
 pub(super) async fn write_rows(

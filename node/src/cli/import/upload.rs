@@ -48,7 +48,7 @@ pub(super) struct Upload<'a> {
     together: Vec<Loaded>,
     /// The number of lines that passed validation, for each entry of `parts`.
     valid: Vec<usize>,
-    /// The number of lines that the node has reported as unchanged since this was last reset.
+    /// The number of lines of history or opt-outs that the node has skipped since this was last reset.
     unchanged: usize,
     /// The lines of each part of history, which the check has read and the write sends in another order.
     history: BTreeMap<usize, ByCustomer>,
@@ -178,10 +178,20 @@ impl<'a> Upload<'a> {
         if let [(part, _)] = together[..] {
             self.write_part(part).await?;
         } else if !together.is_empty() {
+            self.unchanged = 0;
             let refused = self.send_together(&together, Pass::Write).await?;
             self.faults.print(parts);
             ensure!(refused == 0, "the node rejected lines that had passed validation; correct the errors above");
-            together.iter().for_each(|(part, _)| self.print_count(*part, "written"));
+
+            // The node counts skipped lines by kind, so files of opt-outs then share one count.
+            let (shared, separate): (Vec<usize>, Vec<usize>) = together
+                .iter()
+                .map(|(part, _)| *part)
+                .partition(|part| self.unchanged > 0 && parts[*part].kind == Kind::OptOuts);
+            separate.into_iter().for_each(|part| self.print_count(part, "written"));
+            if !shared.is_empty() {
+                self.print_opt_outs(&shared);
+            }
         }
 
         for part in of_kind(|kind| matches!(kind, Kind::Rows(_) | Kind::History)) {
@@ -193,7 +203,12 @@ impl<'a> Upload<'a> {
     async fn write_part(&mut self, part: usize) -> anyhow::Result<()> {
         self.unchanged = 0;
         self.valid[part] = self.stream(part, Pass::Write).await?;
-        let skipped = if self.parts[part].kind == Kind::History { self.unchanged } else { 0 };
+        if self.parts[part].kind == Kind::OptOuts {
+            self.print_opt_outs(&[part]);
+            return Ok(());
+        }
+
+        let skipped = self.unchanged;
         self.valid[part] -= skipped;
         self.print_count(part, "written");
         if skipped > 0 {
@@ -332,7 +347,9 @@ impl<'a> Upload<'a> {
         let problem: Problem = match answer {
             Ok(kinds) => {
                 for Imported { kind, warnings, needs_approval, unchanged, .. } in kinds {
-                    self.unchanged += unchanged;
+                    if matches!(kind.as_str(), "history" | "opt-outs") {
+                        self.unchanged += unchanged;
+                    }
                     anyhow::ensure!(
                         !needs_approval,
                         "this tenant requires approval, so {kind} must go into a change set (POST /api/v1/change-sets)"
@@ -376,6 +393,17 @@ impl<'a> Upload<'a> {
 
     fn print_count(&self, part: usize, state: &str) {
         eprintln!("{}: {} {state}: {}", self.parts[part].source, self.parts[part].kind, self.valid[part]);
+    }
+
+    /// Prints the numbers of written and skipped opt-outs of the parts that were just sent.
+    fn print_opt_outs(&self, parts: &[usize]) {
+        let files = parts.iter().map(|part| self.parts[*part].source.to_string()).collect::<Vec<_>>().join(", ");
+        let sent: usize = parts.iter().map(|part| self.valid[*part]).sum();
+        let skipped = self.unchanged;
+        eprintln!("{files}: opt-outs written: {}", sent.saturating_sub(skipped));
+        if skipped > 0 {
+            eprintln!("{files}: opt-outs skipped because their customers were erased after the export: {skipped}");
+        }
     }
 
     pub fn print_warnings(&self) {

@@ -104,7 +104,8 @@ pub struct Imported {
     /// Number of lines that did not create a new entity.
     updated: usize,
     /// Number of lines in `updated` that equal the stored entity, and so are not written. For history, the lines that
-    /// add nothing; a dry run finds only the events that no metric counts.
+    /// add nothing; a dry run finds only the events that no metric counts. For opt-outs, the lines whose customer was
+    /// erased after `exportedAt`; a dry run does not find them.
     pub unchanged: usize,
     /// Dry runs only: true if the import would be refused, because the tenant requires approval for these changes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -413,7 +414,11 @@ impl Plan {
                     let written = ctx.handle().patch_profiles(ctx.tenant(), writes, ctx.deadline).await;
                     written.map_err(|error| part_written(error, kind, &lines))
                 }
-                Writes::OptOuts => write_opt_outs(ctx, kind, &lines).await,
+                Writes::OptOuts => write_opt_outs(ctx, kind, &lines).await.map(|skipped| {
+                    let of_opt_outs = imported.iter_mut().filter(|result| result.kind == name);
+                    of_opt_outs.for_each(|result| result.unchanged = skipped);
+                    lines.len()
+                }),
                 Writes::History(planned) => history::write(ctx, planned, kind, &mut lines).await.map(|added| {
                     let of_history = imported.iter_mut().filter(|result| result.kind == name);
                     of_history.for_each(|result| result.unchanged = result.lines - added);
