@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proffer_engine::keys::{CustomerId, TenantId};
-use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, Erasure, former_alias_digest};
+use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, Erasure};
 use proffer_engine::profile::command::ShardOp;
 use proffer_engine::profile::slots::Slot;
-use proffer_engine::time::Timestamp;
+use proffer_engine::time::{Span, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use crate::client::customers::write_request;
@@ -97,22 +97,21 @@ impl Handle {
     }
 
     /// As [`Handle::list_erasure`], for the id with the keyed hash `digest`.
-    /// For a former alias of the erased customer, `left_at` is the time when the alias ended.
+    /// For a former alias of the erased customer, `alias_end` bounds the time when the alias ended.
     pub(crate) async fn list_erased_hash(
         &self,
         tenant: &TenantId,
         digest: u64,
         is_visitor: bool,
-        left_at: Option<Timestamp>,
+        alias_end: Option<Span>,
         call: Call,
     ) -> Result<(), Error> {
-        let digest = if left_at.is_some() { former_alias_digest(digest) } else { digest };
         let client = &self.inner.leader_client;
         let view = &*self.known(tenant)?;
         let request = &|| {
             write_request(
                 tenant,
-                ShardOp::ListErasure { tenant: tenant.clone(), digest, is_visitor, at: left_at },
+                ShardOp::ListErasure { tenant: tenant.clone(), digest, is_visitor, alias_end },
                 call.trust,
             )
         };

@@ -13,12 +13,13 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, TryFutureExt};
 use proffer_engine::collections::CollectByInsert;
 use proffer_engine::keys::{CustomerId, TenantId};
+use proffer_engine::limits::MERGED_MS;
 use proffer_engine::profile::apply::Refusal;
 use proffer_engine::profile::apply::merging::{OpenMerge, Unmergeable};
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{Merge, MergeStep, ProfileTransfer, ShardOp};
 use proffer_engine::profile::state::merges::{Arrival, Arriving, Leaving, MergeId, Merges};
-use proffer_engine::time::Timestamp;
+use proffer_engine::time::{Span, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use crate::client::handle::{Handle, Inner};
@@ -344,20 +345,20 @@ impl Handle {
         Ok(true)
     }
 
-    /// Returns the time when a merged id stopped being an alias of `target`; `None` if it still is one.
-    /// Falls back to the time of the merge if the id has no record of that merge anymore.
+    /// Returns bounds on the time when a merged id stopped being an alias of `target`; `None` if it still is one.
     async fn alias_end(
         &self,
         tenant: &TenantId,
         target: &CustomerId,
         arrival: &Arrival,
         deadline: Instant,
-    ) -> Result<Option<Timestamp>, Error> {
+    ) -> Result<Option<Span>, Error> {
         let (into, merges) = self.links(tenant, &arrival.from, deadline).await?;
         if into.as_ref() != Some(target) {
-            return Ok(Some(arrival.at));
+            return Ok(Some(longest_alias(arrival.at)));
         }
-        Ok(merges.away().and_then(|away| if let Leaving::Unlinked { at, .. } = away.leaving { Some(at) } else { None }))
+        let Some(&Leaving::Unlinked { at, .. }) = merges.away().map(|away| &away.leaving) else { return Ok(None) };
+        Ok(Some(Span { from: at, until: at }))
     }
 
     /// Records a customer's erasure, unlinks the id from any merge target, and erases its aliases. Returns the merges.
@@ -381,9 +382,9 @@ impl Handle {
         check_settled(&own).and(check_settled(&arrivals))?;
 
         let forgotten = arrivals.iter().map(async |arrival| {
-            let left_at = self.alias_end(tenant, customer, arrival, deadline).await?;
+            let alias_end = self.alias_end(tenant, customer, arrival, deadline).await?;
             let hash = self.customer_hash(tenant, &arrival.from);
-            match self.list_erased_hash(tenant, hash, arrival.from.is_visitor(), left_at, call).await {
+            match self.list_erased_hash(tenant, hash, arrival.from.is_visitor(), alias_end, call).await {
                 // Anybody with a token can merge visitors into a customer. They must not block the customer's erasure.
                 Err(Error::QuotaExceeded(_)) if arrival.from.is_visitor() => {}
                 listed => listed?,
@@ -395,7 +396,7 @@ impl Handle {
         // Of an id that came through another profile, only the hash is left. Most such ids are visitors.
         let direct: Vec<u64> = arrivals.iter().map(|arrival| self.customer_hash(tenant, &arrival.from)).collect();
         let indirect = merges.former_ids().iter().filter(|id| !direct.contains(&id.hash)).map(async |id| {
-            match self.list_erased_hash(tenant, id.hash, true, Some(id.through), call).await {
+            match self.list_erased_hash(tenant, id.hash, true, Some(longest_alias(id.through)), call).await {
                 Err(Error::QuotaExceeded(_)) => Ok(()),
                 listed => listed,
             }
@@ -409,6 +410,11 @@ impl Handle {
         }
         Ok(arrivals)
     }
+}
+
+/// Returns the time for which an alias lasts unless it is ended early.
+fn longest_alias(merged_at: Timestamp) -> Span {
+    Span { from: merged_at, until: merged_at.plus_ms(MERGED_MS) }
 }
 
 /// Runs calls to shards a few at a time, because all at once could overflow a shard's inbox.

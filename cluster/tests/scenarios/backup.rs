@@ -376,3 +376,38 @@ async fn an_erasure_covers_a_former_alias_until_the_alias_ended() {
         assert_eq!(node.predates_erasure(&tenant(), &customer(source), at, Call::until(soon())).await, Ok(expected));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_erasure_covers_a_former_alias_that_was_merged_again() {
+    let cluster = Cluster::of("merged-again", 3).await;
+    let node = cluster.node(1);
+    change(node, command(Op::CreateTenant)).await;
+    let (source, target) = pair(&cluster, 0);
+
+    run_steps(node, [source, target], &["Pa", "Ma"]).await;
+    sleep(Duration::from_secs(10)).await;
+    let as_alias = node.time().unwrap();
+    run_steps(node, [source, 9_999], &["Ua", "Ma", "Ua"]).await;
+    erase(node, target).await;
+
+    assert_eq!(node.predates_erasure(&tenant(), &customer(source), as_alias, Call::until(soon())).await, Ok(true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_keeps_the_new_profile_of_an_alias_that_ended_right_before_the_backup() {
+    let cluster = Cluster::of("just-unlinked", 1).await;
+    let node = cluster.node(1);
+    change(node, command(Op::CreateTenant)).await;
+
+    run_steps(node, [0, 1], &["Pa", "Ma", "Ua", "Pa"]).await;
+    let (file, _) = take(node).await;
+    erase(node, 1).await;
+
+    let erasures = node.erasures(Timestamp(0), soon()).await.unwrap();
+    let disk = Arc::new(MemoryDisk::new());
+    let (ports, _) = ports(Arc::clone(&disk) as _, 93);
+    restore(ports, Cursor::new(file), Some(erasures), Vec::new(), None).await.unwrap();
+
+    let other = begin("unlinked-and-restored", &disk).await;
+    assert_eq!([age(&other, 0).await, age(&other, 1).await], [Ok(Some(Value::Number(1.0))), Ok(None)]);
+}

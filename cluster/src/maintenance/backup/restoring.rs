@@ -1,11 +1,11 @@
 //! Restores a backup into the data directory of a new cluster's first node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::sync::Arc;
 
 use proffer_engine::catalog::Catalog;
-use proffer_engine::profile::apply::erasures::{Erasure, former_alias_digest};
+use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, Erasure, former_alias_digest};
 use proffer_engine::profile::slots::{Slot, SlotKey};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::handover::regroup;
@@ -58,10 +58,21 @@ impl Replay<'_> {
 
     /// Removes the data that was erased since the backup, and lists all erasures with their original times.
     fn erase(&mut self, erasures: &[Erasure], taken_at: Timestamp) {
-        let since = erasures.iter().filter(|erasure| erasure.at.plus_ms(ERASURE_SLACK_MS) >= taken_at);
-        let digests: BTreeSet<u64> = since.map(|erasure| erasure.digest).collect();
         let key = self.key;
         let digest = |id: &ProfileId| key.digest(&id.tenant, &id.customer.0);
+
+        // If the backup has the end of an alias, the id's data is newer than that end.
+        let mut alias_ends = BTreeMap::new();
+        for (id, at) in self.states.iter().flat_map(ShardState::ended_aliases) {
+            alias_ends.insert(former_alias_digest(digest(&id)), at);
+        }
+        let is_after_backup = |erasure: &&Erasure| {
+            let is_known =
+                alias_ends.get(&erasure.digest).is_some_and(|end| erasure.at <= end.plus_ms(ERASURE_TICK_MS));
+            !is_known && erasure.at.plus_ms(ERASURE_SLACK_MS) >= taken_at
+        };
+
+        let digests: BTreeSet<u64> = erasures.iter().filter(is_after_backup).map(|erasure| erasure.digest).collect();
         let is_erased = |id: &ProfileId| digests.contains(&digest(id));
         let is_former_alias = |id: &ProfileId| digests.contains(&former_alias_digest(digest(id)));
 

@@ -11,12 +11,12 @@ use crate::profile::command::{Merge, MergeStep};
 use crate::profile::records::{LogRecord, RecordBody};
 use crate::profile::slots::Slot;
 use crate::profile::state::Profile;
-use crate::profile::state::merges::Merges;
+use crate::profile::state::merges::{Leaving, Merges};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
 use crate::profile::store::read_page;
 use crate::profile::store::shard::ShardState;
-use crate::time::{DAY_MS, Timestamp};
+use crate::time::{DAY_MS, Span, Timestamp};
 
 /// The resolution of erasure times, in milliseconds. The erasure list has a bucket for each day, and stores the time of
 /// day in this unit, rounded up.
@@ -74,6 +74,14 @@ impl<L: StateReader> Draft<'_, L> {
         self.writes.keys.push((tenant.clone(), kind, KeyEntry { digest, tag, until }));
     }
 
+    /// Lists an id as a former alias of an erased customer, up to the latest time at which the alias can have ended.
+    pub(crate) fn list_former_alias(&mut self, tenant: &TenantId, digest: u64, is_visitor: bool, end: Span) {
+        // If the id itself was erased meanwhile, that erasure covers the rest of its time as an alias.
+        let is_covered = was_erased_since(self.reader(), tenant, digest, end.from);
+        let at = if is_covered { end.from } else { end.until.min(self.now()) };
+        self.list_erasure(tenant, former_alias_digest(digest), is_visitor, at);
+    }
+
     /// Logs the erasure of a customer, and of each id that was merged into the profile.
     pub(crate) fn log_erasure(&mut self, id: &ProfileId) {
         let reader = self.reader();
@@ -121,6 +129,14 @@ impl ShardState {
         // Listing rounds the time up, and `at` is rounded already.
         draft.list_erasure(&erasure.tenant, erasure.digest, erasure.is_visitor, erasure.at.plus_ms(-1));
         draft.finish().commit(self, &mut Vec::new());
+    }
+
+    /// Returns each id whose alias has ended early, with the time of that end. O(profiles).
+    pub fn ended_aliases(&self) -> impl Iterator<Item = (ProfileId, Timestamp)> {
+        self.unsorted().filter_map(|entry| {
+            let Leaving::Unlinked { at, .. } = entry.profile.away()?.leaving else { return None };
+            Some((self.id_of(entry.tenant, &entry.customer), at))
+        })
     }
 
     /// Erases each customer that `erased` selects, and all links to them. Returns their number.

@@ -251,9 +251,10 @@ fn run<L: StateReader>(
             draft.log_erasure(&id);
             draft.erase(id);
         }
-        ShardOp::ListErasure { tenant, digest, is_visitor, at } => {
-            draft.list_erasure(tenant, *digest, *is_visitor, at.unwrap_or(draft.now()));
-        }
+        ShardOp::ListErasure { tenant, digest, is_visitor, alias_end } => match alias_end {
+            Some(end) => draft.list_former_alias(tenant, *digest, *is_visitor, *end),
+            None => draft.list_erasure(tenant, *digest, *is_visitor, draft.now()),
+        },
         ShardOp::TrimHistory { tenant, customer, age_ms } => {
             let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
             let mut profile = draft.open_profile(&id);

@@ -140,8 +140,8 @@ pub enum ShardOp {
         digest: u64,
         /// True if the id is a visitor's. Visitors have a separate list, so that they cannot fill the customers' list.
         is_visitor: bool,
-        /// The time of the erasure, if it is backdated for a former alias.
-        at: Option<Timestamp>,
+        /// For a former alias of the erased customer, the earliest and the latest time at which the alias can have ended.
+        alias_end: Option<Span>,
     },
     /// Drop old impressions and outcomes of a profile, for a tenant with a short `historySeconds`.
     TrimHistory {
