@@ -406,3 +406,41 @@ async fn two_edits_of_an_offer_cannot_each_remove_the_rule_that_the_other_keeps(
     shop.publish(removal("First")).await;
     assert_refused(&shop.try_action(Role::Editor, &second, "publish", Value::Null).await, 409, "no longer apply");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_follow_up_is_published_only_on_top_of_the_content_that_it_was_reviewed_with() {
+    for cause in ["no longer exists", "was edited", "was reverted"] {
+        let shop = open_sale().await;
+        let earlier = shop.draft(Role::Editor, update_a(json!({"priority": 1}))).await;
+        let later = follow_up(&shop, &earlier, discount(90)).await;
+
+        if cause == "was edited" {
+            shop.put(&path(&earlier), json!({"changes": update_a(json!({"priority": 2}))})).await;
+        }
+        if cause == "no longer exists" {
+            assert_eq!(shop.by(Role::Editor, "DELETE", &path(&earlier), Value::Null).await.status, 204);
+        } else {
+            shop.act(Role::Editor, &earlier, "publish", Value::Null).await;
+        }
+        if cause == "was reverted" {
+            shop.act(Role::Editor, &earlier, "revert", Value::Null).await;
+        }
+        assert_refused(&shop.try_action(Role::Admin, &later, "publish", Value::Null).await, 409, cause);
+
+        let saved = shop.put(&path(&later), json!({"name": "Next"})).await;
+        assert_ne!(saved["hash"], later["hash"]);
+        shop.act(Role::Admin, &saved, "publish", Value::Null).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_end_of_a_discount_is_not_used_up_before_its_start() {
+    let shop = open_sale().await;
+    let friday = schedule(&shop, discount(40), FRIDAY).await;
+    let monday = schedule(&shop, discount(20), MONDAY).await;
+    assert_refused(&shop.try_action(Role::Editor, &monday, "publish", Value::Null).await, 409, id_of(&friday));
+
+    shop.act(Role::Approver, &friday, "reject", json!({"comment": "Not yet"})).await;
+    shop.travel_to(&midnight(MONDAY));
+    assert_eq!(shop.after_schedule(&monday).await["status"], "suspended");
+}

@@ -244,6 +244,7 @@ impl Runner<'_> {
         // Publishing checks the authors' rights. Until then, lacking ones are only a warning.
         let [own, admin] = [set.has_only_admins(), true].map(|admin| Actor { admin, ..actor.clone() });
         let live = self.current();
+        set.after_hash = live.predecessor(&set).map(|earlier| earlier.hash.clone());
         let start = self.as_actor(&admin).starting_point(live, &set)?;
         let run = match self.as_actor(&own).run(&start, changes, Some(live)) {
             Err(failure @ Failure { refusal: Refusal::Forbidden(_), .. }) => {
@@ -264,7 +265,7 @@ impl Runner<'_> {
             set.warnings.extend(found.into_iter().map(|warning| format!("{}: {warning}", write.describe())));
         }
 
-        let hash = digest(&(&set.id, name, &set.after, &changes, &writes));
+        let hash = digest(&(&set.id, name, &set.after_hash, &changes, &writes));
         set.hash = hash.iter().map(|byte| format!("{byte:02x}")).collect();
         writes.iter_mut().for_each(|write| write.record_expectations(&start, &after));
 
@@ -313,7 +314,11 @@ impl Runner<'_> {
                 earlier.describe()
             )));
         }
+        self.current().check_predecessor(&set)?;
         let mut run = self.as_actor(&actor).run_saved(self.current(), &set)?;
+        if run.writes.iter().all(|write| write.before == write.after) && !set.only_revokes() {
+            self.current().check_not_too_early(&set, self.stamp.at)?;
+        }
 
         // A revert restores the values that were really replaced.
         let is_as_saved = set.writes.iter().zip(&run.writes).all(|(saved, actual)| saved.before == actual.before);

@@ -41,9 +41,11 @@ pub struct ChangeSet {
     pub changes: Vec<Change>,
     /// The id of the set that this set builds on, and cannot be published before.
     pub after: Option<String>,
+    /// The hash that the set named by `after` had when this set was saved, if it was still unpublished then.
+    after_hash: Option<String>,
     /// The effect of the changes when they were saved or, for a published set, when they were published.
     pub writes: Vec<Write>,
-    /// The SHA-256 of the id, name, `after`, changes and saved writes, in hexadecimal.
+    /// The SHA-256 of the id, name, `after_hash`, changes and saved writes, in hexadecimal.
     pub hash: String,
     /// Likely mistakes, and consequences that a reviewer should know.
     pub warnings: Vec<String>,

@@ -203,6 +203,7 @@ impl Runner<'_> {
         live: &'t TenantCatalog,
         set: &ChangeSet,
     ) -> Result<Cow<'t, TenantCatalog>, Refusal> {
+        live.check_predecessor(set)?;
         let Some(earlier) = live.predecessor(set) else { return Ok(Cow::Borrowed(live)) };
         self.run_saved(live, earlier).map(|run| Cow::Owned(run.after)).map_err(|refusal| {
             Refusal::conflict(format!(

@@ -9,7 +9,7 @@ use super::{ChangeSet, SetAction, Subject, When, Write};
 use crate::calendar::iso;
 use crate::catalog::Catalog;
 use crate::catalog::command::{Actor, Command, Op};
-use crate::catalog::refusal::shown;
+use crate::catalog::refusal::{Refusal, shown};
 use crate::catalog::tenant::TenantCatalog;
 use crate::collections::CollectByInsert;
 use crate::keys::{Revision, TenantId};
@@ -87,6 +87,41 @@ impl TenantCatalog {
     /// Returns the set that `set` names in `after`, while that set is stored and unpublished.
     pub(super) fn predecessor(&self, set: &ChangeSet) -> Option<&Arc<ChangeSet>> {
         self.change_set(set.after.as_ref()?).filter(|earlier| earlier.publication.is_none())
+    }
+
+    /// Refuses a follow-up set unless the set that it was reviewed on still has the same content.
+    pub(super) fn check_predecessor(&self, set: &ChangeSet) -> Result<(), Refusal> {
+        let (Some(id), Some(hash)) = (&set.after, &set.after_hash) else { return Ok(()) };
+        let cause = match self.change_set(id) {
+            None => "no longer exists",
+            Some(earlier) if earlier.hash != *hash => "was edited",
+            Some(earlier) if earlier.reverted_by.is_some() => "was reverted",
+            Some(_) => return Ok(()),
+        };
+        Err(Refusal::conflict(format!(
+            "this set builds on the change set {id}, which {cause}; review this set, and save it again"
+        )))
+    }
+
+    /// Refuses a set that changes nothing, if it would overtake a set that writes the same fields.
+    /// The end of a discount would otherwise be used up before the discount starts.
+    pub(super) fn check_not_too_early(&self, set: &ChangeSet, now: Timestamp) -> Result<(), Refusal> {
+        let is_on_time = set.publish_at().is_some_and(|at| at <= now);
+        let own = by_subject(&set.writes);
+        let overlaps =
+            |write: &Write| own.get(&write.subject).is_some_and(|ours| !write.shared_fields(ours).is_empty());
+
+        for other in self.change_sets().filter(|other| other.id != set.id) {
+            let is_overtaken = other.suspension.is_some() || other.schedule.is_some() && !is_on_time;
+            if is_overtaken && other.writes.iter().any(overlaps) {
+                return Err(Refusal::conflict(format!(
+                    "this set changes nothing yet, because {} sets the same fields and is not published; \
+                     publish or unschedule that set first",
+                    other.describe()
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Returns true if a scheduled set's time has come, and it waits for no earlier set.
