@@ -330,7 +330,7 @@ pub fn authorities(file: &Path) -> anyhow::Result<RootCertStore> {
     for certificate in certificates(file)? {
         roots.add(certificate).with_context(|| {
             format!(
-                "{} contains an invalid CA certificate; use the authority's PEM file, such as ca.pem",
+                "{} contains an invalid CA certificate; replace it with an intact copy of the authority's certificate",
                 file.display()
             )
         })?;

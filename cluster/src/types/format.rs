@@ -10,5 +10,6 @@ pub const FORMAT: u8 = 40;
 pub(crate) const MIGRATION: &str = "The catalog, profiles and opt-outs move by export and import. \
     History, spent budgets, issued codes, tenants and API keys do not. \
     Run `proffer catalog export` and `proffer export profiles` with the older build. \
+    The option --history of the second command keeps the recent outcomes that caps count. \
     Start the newer build on an empty directory, then run `proffer catalog apply --publish` and `proffer import`. \
     See docs/operations/install.md";

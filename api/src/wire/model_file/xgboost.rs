@@ -176,8 +176,8 @@ impl<'de, T: Deserialize<'de>, const N: usize> Deserialize<'de> for Limited<T, N
 pub(super) fn unreadable(error: impl ToString) -> String {
     let message = error.to_string();
     format!(
-        "is not a supported XGBoost model: {}; if that names a limit, train a smaller model, and otherwise upload an \
-         unmodified file from save_model()",
+        "is not a supported XGBoost model: {}; upload an unmodified file from save_model(), \
+         and train a smaller model if that file is refused too",
         abbreviate(&message, 200)
     )
 }

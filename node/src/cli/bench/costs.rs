@@ -40,7 +40,10 @@ impl Scrape {
             (Err(reason), _) | (_, Err(reason)) => return format!("server costs are unknown: {reason}"),
         };
         if now.iter().any(|page| samples(page, PROCESSOR_SECONDS).next().is_none()) {
-            return format!("server costs are unknown: /metrics has no {PROCESSOR_SECONDS}");
+            return format!(
+                "server costs are unknown: /metrics has no {PROCESSOR_SECONDS}; \
+                 to see them, call nodes of this release directly, without a proxy"
+            );
         }
 
         let total = |pages: &[String], name: &str| pages.iter().flat_map(|page| samples(page, name)).sum::<f64>();
@@ -103,6 +106,7 @@ mod tests {
     #[test]
     fn a_node_without_the_metric_does_not_pass_for_a_free_one() {
         let old = Scrape { pages: Ok(vec!["proffer_ready 1\n".to_owned()]), at: Instant::now() };
-        assert_eq!(old.costs_since(&old, 1), "server costs are unknown: /metrics has no process_cpu_seconds_total");
+        let costs = old.costs_since(&old, 1);
+        assert!(costs.starts_with("server costs are unknown: /metrics has no process_cpu_seconds_total;"), "{costs}");
     }
 }
