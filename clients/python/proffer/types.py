@@ -450,6 +450,12 @@ class ChangeSetEvent(TypedDict):
     by: str
 
 
+class ChangeSetTrouble(TypedDict):
+    id: str
+    name: str
+    problem: str
+
+
 class Channel(TypedDict):
     channelType: str | None
     couplingMode: Literal["partial", "atomic"]
@@ -1097,6 +1103,8 @@ class EpsilonGreedyInput(TypedDict):
 class ErasedCustomer(TypedDict):
     at: str
     digest: str
+    tenant: str
+    visitor: bool
 
 
 class Erasures(TypedDict):
@@ -1834,6 +1842,7 @@ class MutualExclusionUpdate(TypedDict):
 
 
 class NewChangeSet(TypedDict):
+    after: NotRequired[str | None]
     changes: list[ChangeInput]
     name: str
 
@@ -2954,6 +2963,7 @@ class Stored(TypedDict):
 
 
 class StoredChangeSet(TypedDict):
+    after: str | None
     approved: ChangeSetEvent | None
     authors: list[str]
     changes: list[Change] | None
@@ -2982,6 +2992,7 @@ class StoredChangeSet(TypedDict):
         "published",
         "reverted",
     ]
+    suspension: str | None
     updatedAt: str
     warnings: list[str] | None
 
@@ -3057,12 +3068,6 @@ class Sums(TypedDict):
     propositions: int
     revenue: float
     totalCandidates: int
-
-
-class SuspendedChangeSet(TypedDict):
-    id: str
-    name: str
-    problem: str
 
 
 class Tag(TypedDict):
@@ -5450,8 +5455,9 @@ class Trouble(TypedDict):
 
 
 class Troubles(TypedDict):
+    failingChangeSets: list[ChangeSetTrouble]
     items: list[Trouble]
-    suspendedChangeSets: list[SuspendedChangeSet]
+    suspendedChangeSets: list[ChangeSetTrouble]
     total: int
     unreachableNodes: list[str]
 

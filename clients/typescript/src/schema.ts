@@ -3386,6 +3386,11 @@ export interface components {
             items: components["schemas"]["StoredChangeSet"][];
             nextCursor: string | null;
         };
+        ChangeSetTrouble: {
+            id: string;
+            name: string;
+            problem: string;
+        };
         Channel: {
             channelType: string | null;
             /** @enum {string} */
@@ -4296,6 +4301,10 @@ export interface components {
         ErasedCustomer: {
             at: string;
             digest: string;
+            /** @default  */
+            tenant: string;
+            /** @default false */
+            visitor: boolean;
         };
         Erasures: {
             items: components["schemas"]["ErasedCustomer"][];
@@ -5386,6 +5395,8 @@ export interface components {
             offerIds?: string[];
         };
         NewChangeSet: {
+            /** @default null */
+            after?: string | null;
             changes: components["schemas"]["ChangeInput"][];
             name: string;
         };
@@ -7297,6 +7308,7 @@ export interface components {
             rows: number;
         };
         StoredChangeSet: {
+            after: string | null;
             approved: components["schemas"]["ChangeSetEvent"] | null;
             authors: string[];
             changes: components["schemas"]["Change"][] | null;
@@ -7318,6 +7330,7 @@ export interface components {
             revision: number;
             /** @enum {string} */
             status: "draft" | "inReview" | "approved" | "scheduled" | "suspended" | "published" | "reverted";
+            suspension: string | null;
             updatedAt: string;
             warnings: string[] | null;
         };
@@ -7384,11 +7397,6 @@ export interface components {
             propositions: number;
             revenue: number;
             totalCandidates: number;
-        };
-        SuspendedChangeSet: {
-            id: string;
-            name: string;
-            problem: string;
         };
         Tag: {
             name: string;
@@ -7565,8 +7573,9 @@ export interface components {
         /** @enum {string} */
         TroubleKind: "stopped" | "budgetSpent" | "budgetEarly" | "neverQualifies" | "budgetLate" | "neverChosen";
         Troubles: {
+            failingChangeSets: components["schemas"]["ChangeSetTrouble"][];
             items: components["schemas"]["Trouble"][];
-            suspendedChangeSets: components["schemas"]["SuspendedChangeSet"][];
+            suspendedChangeSets: components["schemas"]["ChangeSetTrouble"][];
             total: number;
             unreachableNodes: string[];
         };
@@ -7751,12 +7760,19 @@ export interface operations {
     getActivities: {
         parameters: {
             query?: {
+                search?: string;
                 text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
                 offerId?: string;
                 shared?: boolean;
                 tags?: string;
+                channelId?: string;
+                createdFrom?: string;
+                createdTo?: string;
+                updatedFrom?: string;
+                updatedTo?: string;
+                sort?: "name" | "-name" | "status" | "-status" | "createdAt" | "-createdAt" | "updatedAt" | "-updatedAt";
                 limit?: number;
                 cursor?: string;
             };
@@ -7964,12 +7980,18 @@ export interface operations {
     getAlgorithmModels: {
         parameters: {
             query?: {
+                search?: string;
                 text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
                 offerId?: string;
                 shared?: boolean;
                 tags?: string;
+                createdFrom?: string;
+                createdTo?: string;
+                updatedFrom?: string;
+                updatedTo?: string;
+                sort?: "name" | "-name" | "status" | "-status" | "createdAt" | "-createdAt" | "updatedAt" | "-updatedAt";
                 limit?: number;
                 cursor?: string;
             };
@@ -8488,12 +8510,18 @@ export interface operations {
     getBehavioralMetrics: {
         parameters: {
             query?: {
+                search?: string;
                 text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
                 offerId?: string;
                 shared?: boolean;
                 tags?: string;
+                createdFrom?: string;
+                createdTo?: string;
+                updatedFrom?: string;
+                updatedTo?: string;
+                sort?: "name" | "-name" | "status" | "-status" | "createdAt" | "-createdAt" | "updatedAt" | "-updatedAt";
                 limit?: number;
                 cursor?: string;
             };
@@ -8695,12 +8723,18 @@ export interface operations {
     getCategories: {
         parameters: {
             query?: {
+                search?: string;
                 text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
                 offerId?: string;
                 shared?: boolean;
                 tags?: string;
+                createdFrom?: string;
+                createdTo?: string;
+                updatedFrom?: string;
+                updatedTo?: string;
+                sort?: "name" | "-name" | "status" | "-status" | "createdAt" | "-createdAt" | "updatedAt" | "-updatedAt";
                 limit?: number;
                 cursor?: string;
             };
@@ -8880,7 +8914,14 @@ export interface operations {
     getCategoriesIdSubCategories: {
         parameters: {
             query?: {
+                search?: string;
+                text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
+                createdFrom?: string;
+                createdTo?: string;
+                updatedFrom?: string;
+                updatedTo?: string;
+                sort?: "name" | "-name" | "status" | "-status" | "createdAt" | "-createdAt" | "updatedAt" | "-updatedAt";
                 limit?: number;
                 cursor?: string;
             };
@@ -9376,12 +9417,18 @@ export interface operations {
     getChannels: {
         parameters: {
             query?: {
+                search?: string;
                 text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
                 offerId?: string;
                 shared?: boolean;
                 tags?: string;
+                createdFrom?: string;
+                createdTo?: string;
+                updatedFrom?: string;
+                updatedTo?: string;
+                sort?: "name" | "-name" | "status" | "-status" | "createdAt" | "-createdAt" | "updatedAt" | "-updatedAt";
                 limit?: number;
                 cursor?: string;
             };
@@ -9561,12 +9608,18 @@ export interface operations {
     getCodePools: {
         parameters: {
             query?: {
+                search?: string;
                 text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
                 offerId?: string;
                 shared?: boolean;
                 tags?: string;
+                createdFrom?: string;
+                createdTo?: string;
+                updatedFrom?: string;
+                updatedTo?: string;
+                sort?: "name" | "-name" | "status" | "-status" | "createdAt" | "-createdAt" | "updatedAt" | "-updatedAt";
                 limit?: number;
                 cursor?: string;
             };
@@ -9774,12 +9827,18 @@ export interface operations {
     getCollections: {
         parameters: {
             query?: {
+                search?: string;
                 text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
                 offerId?: string;
                 shared?: boolean;
                 tags?: string;
+                createdFrom?: string;
+                createdTo?: string;
+                updatedFrom?: string;
+                updatedTo?: string;
+                sort?: "name" | "-name" | "status" | "-status" | "createdAt" | "-createdAt" | "updatedAt" | "-updatedAt";
                 limit?: number;
                 cursor?: string;
             };
@@ -9979,12 +10038,19 @@ export interface operations {
     getContactPolicies: {
         parameters: {
             query?: {
+                search?: string;
                 text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
                 offerId?: string;
                 shared?: boolean;
                 tags?: string;
+                channelId?: string;
+                createdFrom?: string;
+                createdTo?: string;
+                updatedFrom?: string;
+                updatedTo?: string;
+                sort?: "name" | "-name" | "status" | "-status" | "createdAt" | "-createdAt" | "updatedAt" | "-updatedAt" | "priority" | "-priority";
                 limit?: number;
                 cursor?: string;
             };
@@ -10188,12 +10254,19 @@ export interface operations {
     getCreatives: {
         parameters: {
             query?: {
+                search?: string;
                 text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
                 offerId?: string;
                 shared?: boolean;
                 tags?: string;
+                channelId?: string;
+                createdFrom?: string;
+                createdTo?: string;
+                updatedFrom?: string;
+                updatedTo?: string;
+                sort?: "name" | "-name" | "status" | "-status" | "createdAt" | "-createdAt" | "updatedAt" | "-updatedAt";
                 limit?: number;
                 cursor?: string;
             };
@@ -10373,12 +10446,18 @@ export interface operations {
     getDecisionFlows: {
         parameters: {
             query?: {
+                search?: string;
                 text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
                 offerId?: string;
                 shared?: boolean;
                 tags?: string;
+                createdFrom?: string;
+                createdTo?: string;
+                updatedFrom?: string;
+                updatedTo?: string;
+                sort?: "name" | "-name" | "status" | "-status" | "createdAt" | "-createdAt" | "updatedAt" | "-updatedAt";
                 limit?: number;
                 cursor?: string;
             };
@@ -10867,12 +10946,18 @@ export interface operations {
     getGuardrails: {
         parameters: {
             query?: {
+                search?: string;
                 text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
                 offerId?: string;
                 shared?: boolean;
                 tags?: string;
+                createdFrom?: string;
+                createdTo?: string;
+                updatedFrom?: string;
+                updatedTo?: string;
+                sort?: "name" | "-name" | "status" | "-status" | "createdAt" | "-createdAt" | "updatedAt" | "-updatedAt" | "priority" | "-priority";
                 limit?: number;
                 cursor?: string;
             };
@@ -11165,6 +11250,7 @@ export interface operations {
     getOfferSearch: {
         parameters: {
             query?: {
+                search?: string;
                 text?: string;
                 excluded?: boolean;
                 limit?: number;
@@ -11189,12 +11275,21 @@ export interface operations {
     getOffers: {
         parameters: {
             query?: {
+                search?: string;
                 text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
                 offerId?: string;
                 shared?: boolean;
                 tags?: string;
+                channelId?: string;
+                scheduledFrom?: string;
+                scheduledTo?: string;
+                createdFrom?: string;
+                createdTo?: string;
+                updatedFrom?: string;
+                updatedTo?: string;
+                sort?: "name" | "-name" | "status" | "-status" | "createdAt" | "-createdAt" | "updatedAt" | "-updatedAt" | "priority" | "-priority" | "startDate" | "-startDate" | "endDate" | "-endDate";
                 limit?: number;
                 cursor?: string;
             };
@@ -11524,12 +11619,19 @@ export interface operations {
     getPlacements: {
         parameters: {
             query?: {
+                search?: string;
                 text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
                 offerId?: string;
                 shared?: boolean;
                 tags?: string;
+                channelId?: string;
+                createdFrom?: string;
+                createdTo?: string;
+                updatedFrom?: string;
+                updatedTo?: string;
+                sort?: "name" | "-name" | "status" | "-status" | "createdAt" | "-createdAt" | "updatedAt" | "-updatedAt";
                 limit?: number;
                 cursor?: string;
             };
@@ -12038,12 +12140,19 @@ export interface operations {
     getQualificationRules: {
         parameters: {
             query?: {
+                search?: string;
                 text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
                 offerId?: string;
                 shared?: boolean;
                 tags?: string;
+                channelId?: string;
+                createdFrom?: string;
+                createdTo?: string;
+                updatedFrom?: string;
+                updatedTo?: string;
+                sort?: "name" | "-name" | "status" | "-status" | "createdAt" | "-createdAt" | "updatedAt" | "-updatedAt" | "priority" | "-priority";
                 limit?: number;
                 cursor?: string;
             };
@@ -12510,12 +12619,18 @@ export interface operations {
     getSchemas: {
         parameters: {
             query?: {
+                search?: string;
                 text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
                 offerId?: string;
                 shared?: boolean;
                 tags?: string;
+                createdFrom?: string;
+                createdTo?: string;
+                updatedFrom?: string;
+                updatedTo?: string;
+                sort?: "name" | "-name" | "status" | "-status" | "createdAt" | "-createdAt" | "updatedAt" | "-updatedAt";
                 limit?: number;
                 cursor?: string;
             };
@@ -12897,12 +13012,18 @@ export interface operations {
     getSites: {
         parameters: {
             query?: {
+                search?: string;
                 text?: string;
                 status?: "draft" | "active" | "paused" | "archived";
                 categoryId?: string;
                 offerId?: string;
                 shared?: boolean;
                 tags?: string;
+                createdFrom?: string;
+                createdTo?: string;
+                updatedFrom?: string;
+                updatedTo?: string;
+                sort?: "name" | "-name" | "status" | "-status" | "createdAt" | "-createdAt" | "updatedAt" | "-updatedAt";
                 limit?: number;
                 cursor?: string;
             };
