@@ -66,7 +66,8 @@ impl Change {
     fn names(&self, name: &str) -> bool {
         let is_sent = |name: &str| self.set.as_map().is_some_and(|patch| patch.contains_key(name));
         let publishes = self.publish || self.version.is_some();
-        is_sent(name)
+        // An offer stores its `category` as `categoryId`.
+        name != "category" && is_sent(name)
             || name == "categoryId" && is_sent("category")
             || publishes && [FLOW_VERSION[1], "status"].contains(&name)
     }
