@@ -9,7 +9,6 @@ pub const FORMAT: u8 = 40;
 /// The instructions that an error gives for a data directory, a backup or a peer that has an older format.
 pub(crate) const MIGRATION: &str = "The catalog, profiles and opt-outs move by export and import. \
     History, spent budgets, issued codes, tenants and API keys do not. \
-    Run `proffer catalog export` and `proffer export profiles` with the older build. \
-    The option --history of the second command keeps the recent outcomes that caps count. \
+    Run `proffer catalog export` and `proffer export profiles --history` with the older build. \
     Start the newer build on an empty directory, then run `proffer catalog apply --publish` and `proffer import`. \
     See docs/operations/install.md";
