@@ -15,7 +15,7 @@ use crate::expr::{Meter, Spender};
 use crate::keys::{ChannelKey, PlacementKey, RuleKey, SchemaKey, Slot, Symbol};
 use crate::profile::state::view::Subject;
 use crate::snapshot::flows::{Flow, Loading};
-use crate::snapshot::logic::facts::{NULL, OfferFacts, RequestFacts};
+use crate::snapshot::logic::facts::{Hidden, NULL, OfferFacts, RequestFacts};
 use crate::snapshot::logic::policies::Policy;
 use crate::snapshot::logic::predicate::Predicate;
 use crate::snapshot::logic::rules::{Effect, Rule, Scopes, Selector};
@@ -110,7 +110,9 @@ impl<'a> FlowEvaluation<'a> {
 
     /// Returns true if `scopes` cover every offer for this customer: globally, or through one of their segments.
     pub(crate) fn binds_everything(&self, scopes: &Scopes) -> bool {
-        scopes.global || scopes.segments.iter().any(|segment| self.facts.is_in(*segment))
+        let covers =
+            |segment: &u32| if scopes.restricts { self.facts.may_be_in(*segment) } else { self.facts.is_in(*segment) };
+        scopes.global || scopes.segments.iter().any(covers)
     }
 
     /// Returns true if `scopes` cover the offer at `offer_index` in `slot_scope`. Creative scopes are ignored.
@@ -151,6 +153,21 @@ impl<'a> FlowEvaluation<'a> {
         let (part, position) = ctx.locate(offer_index);
         let at = OfferFacts::new(&self.facts, ctx.shared, &part.block, position);
         self.facts.meter.charge(spender, || predicate.holds(&at, &|offer| ctx.last_shown(offer)))
+    }
+
+    /// Returns true if a comparison holds for the offer at `offer_index`, or depends on a hidden fact.
+    pub(crate) fn may_hold(
+        &self,
+        ctx: &DecisionContext<'_>,
+        spender: Spender,
+        predicate: &Predicate,
+        offer_index: u32,
+    ) -> bool {
+        let is_hidden = || {
+            let (part, position) = ctx.locate(offer_index);
+            predicate.is_hidden(&OfferFacts::new(&self.facts, ctx.shared, &part.block, position))
+        };
+        self.holds(ctx, spender, predicate, offer_index) || self.facts.hidden.is_some() && is_hidden()
     }
 
     /// Returns true if an offer passes the predicates of its own `eligibility` that `wanted` selects.
@@ -236,7 +253,7 @@ pub(crate) fn lead<'a>(
 ) -> (&'a Flow, RequestFacts<'a>) {
     let facts = gather_facts(ctx, flow, subject, binding, read);
     let Some(fork) = flow.fork.as_ref() else { return (flow, facts) };
-    let way = fork.choose(|when| when.holds(&facts));
+    let way = fork.choose(|when| when.appears_to_hold(&facts));
     let mut facts = if way.enrich == flow.enrich {
         facts
     } else {
@@ -329,6 +346,7 @@ pub(crate) fn gather_facts<'a>(
     segments.sort_unstable();
     segments.dedup();
     RequestFacts {
+        hidden: readable.map(|readable| Box::new(find_hidden(ctx, flow, readable, &facts))),
         facts,
         segments,
         now: ctx.at.now,
@@ -340,6 +358,39 @@ pub(crate) fn gather_facts<'a>(
         uplift: OnceCell::new(),
         meter: Meter::new(ctx.steps),
     }
+}
+
+/// Finds the facts and segments that `readable` hides under `flow`. O(facts × listed attributes).
+#[cold]
+fn find_hidden(ctx: &DecisionContext<'_>, flow: &Flow, readable: &Readable, values: &[&Value]) -> Hidden {
+    let names = &ctx.snapshot.names;
+    let hide_unlisted = |facts: &mut [bool], namespace: u16| {
+        for (path, slot) in names.facts_in(namespace) {
+            facts[usize::from(slot.0)] |= !readable.attributes.iter().any(|listed| listed == path);
+        }
+    };
+
+    let mut facts = vec![false; values.len()];
+    hide_unlisted(&mut facts, CUSTOMER);
+    for (slot, reading) in names.measured() {
+        facts[usize::from(slot.0)] = ctx.measures().hides(reading.metric);
+    }
+
+    for loading in &flow.enrich {
+        match loading {
+            Loading::Own { namespace, .. } => hide_unlisted(&mut facts, *namespace),
+            Loading::Shared { source, name } => {
+                let is_row_hidden = facts[usize::from(name.0)];
+                for (_, slot) in ctx.snapshot.references.columns(*source) {
+                    let slot = usize::from(slot.0);
+                    facts[slot] = is_row_hidden || facts[slot] && values[slot].is_null();
+                }
+            }
+        }
+    }
+
+    let listed_segments = readable.segments.iter().filter_map(|name| names.find_segment(name)).collect();
+    Hidden { facts, listed_segments, incomparable: Value::map([("hidden", Value::Null)]) }
 }
 
 fn overlay<'a>(facts: &mut [&'a Value], slots: &[u32], named: impl IntoIterator<Item = &'a (Symbol, Value)>) {
@@ -387,7 +438,7 @@ pub(crate) fn qualify(ctx: &DecisionContext<'_>, evaluation: &mut FlowEvaluation
             }
             (Predicate::Recency { .. }, Effect::Hard) => bar_recent(ctx, evaluation, number, rule, scopes),
             (_, Effect::Hard) => {
-                if !scopes.global && scopes.segments.iter().any(|segment| evaluation.facts.is_in(*segment)) {
+                if !scopes.global && evaluation.binds_everything(scopes) {
                     evaluation.late_everywhere.push(number);
                 } else if !scopes.channels.is_empty() || !scopes.placements.is_empty() {
                     evaluation.late_by_slot.push(number);

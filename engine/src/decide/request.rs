@@ -62,6 +62,7 @@ pub struct Request {
 /// The parts of a profile that a decision may read for an unverified customer id, besides impression metrics.
 ///
 /// Opt-outs, the time zone and the history of impressions and outcomes always apply.
+/// A restriction that depends on any other part blocks.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Readable {
     /// The names of the attributes, and of the columns of customer rows, that the decision may read.

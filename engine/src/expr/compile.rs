@@ -180,7 +180,7 @@ fn has_date(value: &Value) -> bool {
 }
 
 /// Returns the value of an operation if `operand` alone determines it, as in `true || x`.
-fn absorb(operator: BinaryOperator, operand: &Value) -> Option<Value> {
+pub(super) fn absorb(operator: BinaryOperator, operand: &Value) -> Option<Value> {
     let decides = match operator {
         BinaryOperator::Or => *operand == Value::Bool(true),
         BinaryOperator::And => *operand == Value::Bool(false),

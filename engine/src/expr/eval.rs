@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use smallvec::SmallVec;
 
 use super::ast::{BinaryOperator, UnaryOperator};
-use super::compile::{Instruction, Program};
+use super::compile::{Instruction, Program, Source, absorb};
 use super::functions::Function;
 use super::limits::{LIST_DEPTH_MAX, LIST_VALUES_MAX, TEXT_BYTES_MAX};
 use super::meter::{Meter, comparison_steps, weight};
@@ -249,6 +249,74 @@ impl Program {
 
         machine.result()
     }
+
+    /// Returns true if the program's value may depend on a hidden input. For example, `hidden || true` does not.
+    pub fn depends_on(&self, environment: &dyn Environment, is_hidden: &dyn Fn(Source) -> bool) -> bool {
+        let machine = Machine { stack: SmallVec::new(), kept: SmallVec::new(), meter: environment.meter() };
+        if !machine.pay(|| self.code.len() as u64) {
+            return true;
+        }
+
+        let calendar = environment.calendar();
+        // `None` stands for a value that depends on a hidden input.
+        let mut stack: Vec<Option<Value>> = Vec::new();
+        let mut next = 0;
+        while let Some(instruction) = self.code.get(next) {
+            next += 1;
+            let value = match *instruction {
+                Instruction::Constant(index) => Some(self.constants[usize::from(index)].clone()),
+                Instruction::Fact(slot) => (!is_hidden(Source::Fact(slot))).then(|| environment.fact(slot).clone()),
+                Instruction::Offer(field) => (!is_hidden(Source::Offer(field))).then(|| environment.offer(field)),
+                Instruction::Unary(operator) => stack.pop().flatten().map(|operand| unary(operator, &operand)),
+                Instruction::Binary(operator) => match (stack.pop().flatten(), stack.pop().flatten()) {
+                    (Some(right), Some(left)) => Some(machine.paid_binary(operator, &left, &right, calendar)),
+                    (Some(known), None) | (None, Some(known)) => absorb(operator, &known),
+                    (None, None) => None,
+                },
+                Instruction::List(count) => pop_known(&mut stack, usize::from(count)).map(Value::list),
+                Instruction::Call(function, count) => pop_known(&mut stack, usize::from(count)).map(|known| {
+                    let arguments: Vec<_> = known.iter().map(Cow::Borrowed).collect();
+                    machine.paid_call(function, &arguments, environment.now(), calendar)
+                }),
+                Instruction::KeepIf(decided, target) => {
+                    if stack.last() == Some(&Some(Value::Bool(decided))) {
+                        next = usize::from(target);
+                    }
+                    continue;
+                }
+                Instruction::KeepIfPresent(target) => {
+                    if stack.pop_if(|top| matches!(top, Some(Value::Null))).is_none() {
+                        next = usize::from(target);
+                    }
+                    continue;
+                }
+                Instruction::JumpUnlessTrue(target) => {
+                    if let Some(condition) = stack.pop().flatten() {
+                        if truth(&condition) != Some(true) {
+                            next = usize::from(target);
+                        }
+                        continue;
+                    }
+                    // Skips both branches: the first one ends with the jump over the second.
+                    next = usize::from(target) - 1;
+                    None
+                }
+                Instruction::Jump(target) => {
+                    next = usize::from(target);
+                    continue;
+                }
+            };
+            stack.push(value);
+        }
+
+        stack.pop().flatten().is_none()
+    }
+}
+
+/// Pops `count` values. Returns `None` if any of them is unknown.
+fn pop_known(stack: &mut Vec<Option<Value>>, count: usize) -> Option<Vec<Value>> {
+    let base = stack.len() - count;
+    stack.drain(base..).collect()
 }
 
 /// Returns true if a value is within the size limits for an expression's result. O([`LIST_VALUES_MAX`]).

@@ -99,6 +99,11 @@ impl Field for Dimension {
 }
 
 impl BehavioralMetric {
+    /// Returns true if the metric counts impressions and nothing else.
+    pub(crate) fn counts_only_impressions(&self) -> bool {
+        self.events.is_empty() && self.outcomes == ["impression"]
+    }
+
     /// Returns true if the metric's value depends on the candidate offer.
     pub fn is_by_candidate(&self) -> bool {
         self.group_by.iter().any(|by| matches!(by, Dimension::Offer | Dimension::Category))

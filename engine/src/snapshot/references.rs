@@ -55,6 +55,11 @@ impl References {
         self.0.is_empty()
     }
 
+    /// Returns the columns of `source` that compiled expressions read, each with its fact slot.
+    pub(crate) fn columns(&self, source: usize) -> &[(usize, Slot)] {
+        &self.0[source].columns
+    }
+
     /// Returns the table of `source` and its row named `name`.
     pub(crate) fn row(&self, source: usize, name: &str) -> Option<(&Reference, &ReferenceRow)> {
         let reference = &self.0[source];

@@ -26,7 +26,7 @@ use crate::primitives::score::LargestValues;
 use crate::snapshot::logic::guardrails::Guardrails;
 use crate::snapshot::logic::lower::program;
 use crate::snapshot::logic::metrics::{self, Metric};
-use crate::snapshot::logic::rules::{Rule, Scopes};
+use crate::snapshot::logic::rules::{Effect, Rule, Scopes};
 use crate::value::Value;
 
 /// A compiled channel: the settings that decisions read.
@@ -180,7 +180,9 @@ impl Shared {
             .filter(|rule| rule.body.status == Status::Active)
             .filter_map(|rule| {
                 let scopes = Scopes::new(catalog, names, &rule.body.all_scopes());
-                scopes.is_wide().then(|| Some(((Rule::new(catalog, names, rule)?, scopes), Arc::clone(rule))))?
+                let compiled = scopes.is_wide().then(|| Rule::new(catalog, names, rule))??;
+                let scopes = Scopes { restricts: compiled.effect == Effect::Hard, ..scopes };
+                Some(((compiled, scopes), Arc::clone(rule)))
             })
             .collect();
         wide.sort_dyn_by_key(|((rule, _), _)| rule.order());

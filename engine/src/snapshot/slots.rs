@@ -212,6 +212,11 @@ impl Names {
         self.0.namespaces[usize::from(namespace)].1.get(path).copied()
     }
 
+    /// Returns the paths and slots of the facts in a namespace, in no particular order.
+    pub(crate) fn facts_in(&self, namespace: u16) -> impl Iterator<Item = (&str, Slot)> {
+        self.0.namespaces[usize::from(namespace)].1.iter().map(|(path, slot)| (&**path, *slot))
+    }
+
     /// Returns the number of a segment, if a compiled condition tests it. Names are case-insensitive.
     pub fn find_segment(&self, name: &str) -> Option<u32> {
         self.0.segments.get(&*fold_case(name)).copied()

@@ -313,9 +313,9 @@ fn evaluate_for_all(text: &str, known: &dyn Fn(&Name) -> Value, now: Timestamp, 
 }
 
 /// Knows the time and nothing else.
-struct Nowhere<'a> {
-    calendar: &'a Calendar,
-    now: Timestamp,
+pub(super) struct Nowhere<'a> {
+    pub(super) calendar: &'a Calendar,
+    pub(super) now: Timestamp,
 }
 
 impl Environment for Nowhere<'_> {

@@ -11,6 +11,7 @@ mod case;
 mod choice;
 mod creatives;
 mod flow;
+mod hidden;
 mod learners;
 mod limits;
 mod metrics;

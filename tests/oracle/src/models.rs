@@ -193,7 +193,7 @@ impl Case<'_> {
             && self.scoring_model(offer, Some(slot)).is_some_and(unscored);
         let compares = |rule: &RuleRow| {
             let is_hard = matches!(rule.body.effective_stage(), RuleStage::Eligibility | RuleStage::Fit);
-            self.is_threshold(rule) && (is_hard || !by_priority) && self.binds(&rule.body.all_scopes(), offer, slot)
+            self.is_threshold(rule) && (is_hard || !by_priority) && self.binds(rule, offer, slot)
         };
         is_scored_blindly
             || !by_priority && self.formula_models().iter().any(|key| self.formula_value(key, offer).is_none())

@@ -71,8 +71,10 @@ impl Case<'_> {
 
     /// The scopes of the policy that take in what is proposed.
     fn matching_scopes(&self, policy: &PolicyRow, proposed: &Proposed<'_>) -> Vec<Scope> {
+        let restricts = !matches!(self.policy_config(policy), PolicyConfig::AllowOverride(_));
         let matches = |scope: &Scope| {
             self.binds_one(scope, proposed.offer, proposed.slot)
+                || restricts && self.hides_scope(scope)
                 || proposed.creative.is_some_and(|creative| Self::binds_creative(std::slice::from_ref(scope), creative))
         };
         policy.body.all_scopes().into_iter().filter(matches).collect()
@@ -101,7 +103,7 @@ impl Case<'_> {
             PolicyConfig::BudgetExhausted(config) => self.budget_is_exhausted(config, offer),
             PolicyConfig::OutcomeBased(config) => self.follows_outcome(config, offer),
             PolicyConfig::SegmentExclusion(config) => {
-                config.exclude_segments.iter().any(|segment| self.is_in_segment(segment))
+                config.exclude_segments.iter().any(|segment| self.is_in_segment(segment) || self.hides_segment(segment))
             }
             PolicyConfig::TimeWindow(config) => !LocalHours::of_policy(config).are_open(&self.at.frame),
             PolicyConfig::MutualExclusion(config) => {
@@ -119,6 +121,7 @@ impl Case<'_> {
                 let metric = self.catalog.metrics().by_name(&config.metric);
                 metric.is_none_or(|metric| metric.body.status != Status::Active)
                     || self.holds(config.condition(), offer)
+                    || self.hides(&config.condition().0, offer)
             }
             PolicyConfig::AllowOverride(_) => false,
         }

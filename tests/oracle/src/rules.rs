@@ -14,7 +14,6 @@ use proffer_engine::model::offer::Eligibility;
 use proffer_engine::model::rule::{QualificationRule, RuleConfig, RuleStage, Scope, ScopeKind};
 use proffer_engine::model::{Entity, Status};
 use proffer_engine::time::DAY_MS;
-use proffer_engine::value::Value;
 
 pub(super) type RuleRow = Arc<Entity<RuleKey, QualificationRule>>;
 
@@ -39,9 +38,13 @@ impl Case<'_> {
         self.catalog.rule_config(rule.key).expect("every stored rule has a typed config")
     }
 
-    /// Returns true if one of the scopes takes in any proposition of `offer` in `slot`, whatever its creative.
-    pub(super) fn binds(&self, scopes: &[Scope], offer: &OfferRow, slot: &Slot) -> bool {
-        scopes.iter().any(|scope| self.binds_one(scope, offer, slot))
+    /// Returns true if a scope of the rule takes in any proposition of `offer` in `slot`, whatever its creative.
+    pub(super) fn binds(&self, rule: &RuleRow, offer: &OfferRow, slot: &Slot) -> bool {
+        let is_hard = matches!(rule.body.effective_stage(), RuleStage::Eligibility | RuleStage::Fit);
+        rule.body
+            .all_scopes()
+            .iter()
+            .any(|scope| self.binds_one(scope, offer, slot) || is_hard && self.hides_scope(scope))
     }
 
     /// The same for one scope.
@@ -73,7 +76,7 @@ impl Case<'_> {
             RuleConfig::SegmentRequired(config) => self.is_in_all(&config.required_segments),
             RuleConfig::AttributeCondition(config) => self.holds(config.condition(), offer),
             RuleConfig::OfferAttribute(config) => self.holds(config.condition(), offer),
-            RuleConfig::Expression(config) => self.evaluate(&config.expression, offer) == Value::Bool(true),
+            RuleConfig::Expression(config) => self.is_true(&config.expression, offer),
             RuleConfig::PropensityThreshold(config) => self.expected(offer).value >= config.min_propensity,
             RuleConfig::RecencyCheck(config) => self.is_recent_enough(config.min_days, offer),
             RuleConfig::MetricCondition(config) => self.holds(config.condition(), offer),
@@ -85,7 +88,7 @@ impl Case<'_> {
     }
 
     pub(super) fn holds(&self, (name, condition): (Name, Condition), offer: &OfferRow) -> bool {
-        condition.holds(&self.value(&name, offer), &self.calendar)
+        condition.holds(&self.value(&name, offer), &self.calendar) && !self.hides(&name, offer)
     }
 
     /// Active guardrails of a mode, by priority (highest first), then key.
@@ -98,12 +101,13 @@ impl Case<'_> {
 
     /// Returns true if `offer` meets a guardrail.
     pub(super) fn meets(&self, guardrail: &Guardrail, offer: &OfferRow) -> bool {
-        self.evaluate(&guardrail.expression, offer) == Value::Bool(true)
+        self.is_true(&guardrail.expression, offer)
     }
 
     /// Returns true if `offer` meets a filter.
     pub(super) fn passes_filter(&self, filter: &FilterGroup, offer: &OfferRow) -> bool {
         let mut terms = filter.conditions.iter().map(|term| match term {
+            FilterTerm::Condition(condition) if self.hides(&condition.name(), offer) => false,
             FilterTerm::Condition(condition) => {
                 let actual = self.value(&condition.name(), offer);
                 match condition.condition() {

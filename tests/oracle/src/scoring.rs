@@ -176,7 +176,7 @@ impl Case<'_> {
         let mut modifiers = Modifiers { fatigue: score::fatigue_factor(strength, value), ..Modifiers::NONE };
         for rule in self.rules() {
             let scopes = rule.body.all_scopes();
-            let binds = self.binds(&scopes, offer, slot)
+            let binds = self.binds(&rule, offer, slot)
                 || creative.is_some_and(|creative| Self::binds_creative(&scopes, creative));
             if !binds {
                 continue;

@@ -158,7 +158,7 @@ impl Case<'_> {
         let had_creatives = !creatives.is_empty();
         for rule in self.hard_rules() {
             let scopes = rule.body.all_scopes();
-            let binds = self.binds(&scopes, offer, slot);
+            let binds = self.binds(&rule, offer, slot);
             let binds_some = creatives.iter().any(|creative| Self::binds_creative(&scopes, creative));
             if !(binds || binds_some) || self.passes(&rule, offer) {
                 continue;

@@ -47,6 +47,53 @@ async fn rules_read_only_the_listed_parts_of_a_claimed_profile() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restriction_on_hidden_data_binds_every_claimed_id() {
+    let shop = Shop::open(json!([]), json!({"trustClaimedIds": true, "callsPerSecondPerAddress": 0})).await;
+    let node = &shop.node;
+    let kid = r#"{"attributes": {"age": 12, "banned": true}, "segments": ["minor"]}"#;
+    node.ok("PUT", "/api/v1/profiles/kid", kid).await;
+    node.create("behavioral-metrics", r#"{"name": "spent", "aggregation": "sum", "events": ["buy"], "per": "day"}"#)
+        .await;
+    let shown = async |customer: &str| name(&shop.hero(json!({"customer": customer})).await).to_owned();
+    let put_site = async |body: Value| node.ok("PUT", "/api/v1/sites/Web?wait=all", &body.to_string()).await;
+
+    let of_bike =
+        |kind: &str, config: Value| json!({"ruleType": kind, "scope": "offer", "scopeId": "Bike", "config": config});
+    let rule = |config: Value| ("qualification-rules", of_bike("attribute_condition", config));
+    let guardrail = |test: &str| ("guardrails", json!({"expression": format!("({test}) || offer.name != 'Bike'")}));
+    let no_bike = of_bike("expression", json!({"expression": "offer.name != 'Bike'"}));
+    for (kind, body) in [
+        ("contact-policies", of_bike("segment_exclusion", json!({"excludeSegments": ["minor"]}))),
+        ("qualification-rules", with(no_bike, &json!({"scope": "segment", "scopeId": "minor"}))),
+        rule(json!({"attribute": "age", "operator": "gte", "value": 18, "onMissing": "pass"})),
+        rule(json!({"attribute": "banned", "operator": "eq", "value": false, "onMissing": "pass"})),
+        rule(json!({"attribute": "banned", "operator": "not_exists"})),
+        guardrail("isNull(customer.banned)"),
+        guardrail("coalesce(customer.age, 18) >= 18"),
+        guardrail("customer.banned ? false : true"),
+    ] {
+        let body = with(body, &json!({"name": "Adults", "status": "active"}));
+        let written = edit(&shop, "POST", kind, body.clone()).await.json();
+        let site = put_site(json!({"claimedSegments": [], "claimedAttributes": []})).await;
+        for answer in [written, site] {
+            assert!(answer["warnings"].to_string().contains("ALL CLAIMED IDS"), "{answer}");
+        }
+        assert_eq!([shown("kid").await, shown("ann").await], ["Book", "Book"], "{body}");
+
+        let site = put_site(json!({"claimedSegments": ["Minor"], "claimedAttributes": ["age", "banned"]})).await;
+        assert!(site["warnings"].is_null(), "{site}");
+        assert_eq!([shown("kid").await, shown("ann").await], ["Book", "Bike"], "{body}");
+        assert!(node.call("DELETE", &format!("/api/v1/{kind}/Adults?wait=all"), "").await.status.is_success());
+    }
+
+    let limit = of_bike("metric_condition", json!({"metric": "spent", "operator": "gt", "value": 100}));
+    let written = edit(&shop, "POST", "contact-policies", with(limit, &json!({"name": "Limit"}))).await.json();
+    assert!(written["warnings"].to_string().contains("ALL CLAIMED IDS"), "{written}");
+    let token = shop.token("web", json!({})).await;
+    assert_eq!([shown("ann").await, shown(&token).await], ["Book", "Bike"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_placeholder_that_escaping_does_not_protect_is_refused() {
     let shop = Shop::plain().await;
     let link = json!({"content": r#"<a href="{{context.q}}">Bike</a>"#});

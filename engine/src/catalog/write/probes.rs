@@ -9,6 +9,7 @@ use crate::calendar::IsoDate;
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::flow;
+use crate::expr::compare::fold_case;
 use crate::expr::operator::Operator;
 use crate::expr::{self, Ast, BinaryOperator, Condition, Name, Namespace, NodeId, NodeKind, UnaryOperator};
 use crate::fields::fault::Faults;
@@ -18,6 +19,7 @@ use crate::model::flow::{FlowConfig, Node};
 use crate::model::policy::PolicyConfig;
 use crate::model::rule::AttributeTest;
 use crate::model::rule::{RuleConfig, Scope, ScopeKind};
+use crate::model::site::Site;
 use crate::value::Value;
 
 /// Maximum number of attributes, of segments and of conditions that one call checks.
@@ -50,6 +52,7 @@ pub enum Probe {
 pub struct CustomerReads {
     attributes: BTreeSet<String>,
     segments: BTreeSet<String>,
+    metrics: BTreeSet<String>,
     conditions: Vec<(String, Condition)>,
 }
 
@@ -69,6 +72,21 @@ impl CustomerReads {
             probes.extend(values.take(CHECKED_MAX));
         }
         probes
+    }
+
+    /// Returns the first data that `site` hides from claimed ids: its noun, its name and a remedy.
+    pub(super) fn hidden_by(&self, tenant: &TenantCatalog, site: &Site) -> Option<[&str; 3]> {
+        let is_listed = |name: &str| site.claimed_segments.iter().any(|listed| fold_case(listed) == fold_case(name));
+        if let Some(name) = self.segments.iter().find(|name| !is_listed(name)) {
+            return Some(["segment", name.as_str(), "add it to claimedSegments"]);
+        }
+        if let Some(name) = self.attributes.iter().find(|name| !site.claimed_attributes.contains(name)) {
+            return Some(["attribute", name.as_str(), "add it to claimedAttributes"]);
+        }
+
+        let is_hidden =
+            |name: &&String| tenant.metrics().by_name(name).is_some_and(|row| !row.body.counts_only_impressions());
+        self.metrics.iter().find(is_hidden).map(|name| ["metric", name.as_str(), "count only impressions"])
     }
 
     /// Adds the customer data that an entity reads. For a flow, uses the draft in the request body `sent`, or the
@@ -100,9 +118,9 @@ impl CustomerReads {
                         }
                     }
                     RuleConfig::Expression(config) => self.add_expression(&config.expression),
+                    RuleConfig::MetricCondition(config) => self.add_name(&config.condition().0, None),
                     RuleConfig::PropensityThreshold(_)
                     | RuleConfig::RecencyCheck(_)
-                    | RuleConfig::MetricCondition(_)
                     | RuleConfig::OfferAttribute(_) => {}
                 }
             }
@@ -116,6 +134,8 @@ impl CustomerReads {
                 let config = &**tenant.policy_config(policy.key)?;
                 if let PolicyConfig::SegmentExclusion(config) = config {
                     self.add_segments(&config.exclude_segments);
+                } else if let PolicyConfig::MetricCondition(config) = config {
+                    self.add_name(&config.condition().0, None);
                 } else if let PolicyConfig::AllowOverride(config) = config {
                     self.add_segments(&config.required_segments);
                 }
@@ -179,6 +199,9 @@ impl CustomerReads {
     }
 
     fn add_name(&mut self, name: &Name, condition: Option<Condition>) {
+        if name.namespace == Namespace::Metric && self.metrics.len() < CHECKED_MAX {
+            self.metrics.extend(name.path.split('.').next().map(str::to_owned));
+        }
         if name.namespace != Namespace::Customer {
             return;
         }

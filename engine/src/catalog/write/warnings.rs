@@ -3,11 +3,15 @@
 use crate::calendar::Calendar;
 use crate::catalog::kinds::{EntityKind, for_kind};
 use crate::catalog::tenant::{Stored, TenantCatalog};
+use crate::catalog::write::probes::CustomerReads;
 use crate::catalog::write::revocations::Kept;
 use crate::model::Status;
-use crate::model::site::SiteSlot;
+use crate::model::site::{Site, SiteSlot};
 use crate::time::Timestamp;
 use crate::value::Value;
+
+/// Maximum number of entities that the write of a site checks for hidden data.
+const READERS_CHECKED_MAX: usize = 2_000;
 
 impl TenantCatalog {
     /// Returns warnings about an entity that is valid but may not behave as intended, such as a draft that is not live.
@@ -67,6 +71,8 @@ impl TenantCatalog {
             ));
         }
 
+        warnings.extend(self.claimed_id_warning(kind, id, sent));
+
         let Some(sent) = sent.as_map() else { return warnings };
         for Kept { member, reason } in self.kept(kind, id, sent) {
             warnings.push(format!("{member} was not changed: the {noun} {name:?} {reason}"));
@@ -85,6 +91,44 @@ impl TenantCatalog {
         }
 
         warnings
+    }
+
+    /// Returns a warning if a condition reads data that a site hides from claimed ids.
+    fn claimed_id_warning(&self, kind: EntityKind, id: &str, sent: &Value) -> Option<String> {
+        use EntityKind::{Flow, Guardrail, Policy, Rule};
+        let trusting = self.sites().iter().filter(|site| site.body.trust_claimed_ids);
+        if matches!(kind, Policy | Guardrail | Flow | Rule) {
+            let sites: Vec<_> = trusting.map(|site| &site.body).collect();
+            return self.hidden_read(&sites, kind, id, sent);
+        }
+
+        let site = self.sites().by_id(id).filter(|site| kind == EntityKind::Site && site.body.trust_claimed_ids)?;
+        let policies = self.policies().iter().map(|row| (Policy, &row.id));
+        let guardrails = self.guardrails().iter().map(|row| (Guardrail, &row.id));
+        let flows = self.flows().iter().map(|row| (Flow, &row.id));
+        let rules = self.rules().iter().map(|row| (Rule, &row.id));
+        let mut readers = policies.chain(guardrails).chain(flows).chain(rules).take(READERS_CHECKED_MAX);
+        readers.find_map(|(kind, id)| self.hidden_read(&[&site.body], kind, id, &Value::Null))
+    }
+
+    /// Describes the first data that an entity reads and one of `sites` hides.
+    fn hidden_read(&self, sites: &[&Site], kind: EntityKind, id: &str, sent: &Value) -> Option<String> {
+        if sites.is_empty() {
+            return None;
+        }
+
+        let mut reads = CustomerReads::default();
+        reads.add(self, kind, id, sent);
+        let (site, [noun, name, remedy]) =
+            sites.iter().find_map(|site| Some((&site.name, reads.hidden_by(self, site)?)))?;
+
+        let reader = for_kind!(kind, Body => Body::table(self).by_id(id).map(|row| row.body.name()))?;
+        let result = if kind == EntityKind::Flow { "take the wrong branch or lose offers" } else { "lose offers" };
+        Some(format!(
+            "the {} {reader:?} reads the {noun} {name:?}, which the site {site:?} hides, \
+             so ALL CLAIMED IDS can {result}; {remedy}, or use customer tokens",
+            kind.noun()
+        ))
     }
 
     /// Returns the name of a site that has a slot on `channel` and does not allow HTML that can run code.

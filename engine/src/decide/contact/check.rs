@@ -85,7 +85,7 @@ pub(super) fn blocks(
                 OutcomeAction::SuppressAll => true,
             })
         }
-        PolicyCheck::Segments(segments) => segments.iter().any(|segment| evaluation.facts.is_in(*segment)),
+        PolicyCheck::Segments(segments) => segments.iter().any(|segment| evaluation.facts.may_be_in(*segment)),
         PolicyCheck::Hours(hours) => !hours.are_open(&ctx.at.frame),
         PolicyCheck::Mutual { offers, lookback_ms } => {
             let inside = |offer: &OfferKey| offers.binary_search(offer).is_ok();
@@ -102,7 +102,7 @@ pub(super) fn blocks(
                 || shown_of(ctx, *lookback_ms, seen_there).0.is_some()
         }),
         PolicyCheck::Predicate(predicate) => {
-            evaluation.holds(ctx, Spender::Policy(policy.key), predicate, candidate.offer_index)
+            evaluation.may_hold(ctx, Spender::Policy(policy.key), predicate, candidate.offer_index)
         }
     }
 }

@@ -272,16 +272,18 @@ fn gather(
             }
         }
         PolicyCheck::Segments(segments) => {
-            return Gathered::all_if(segments.iter().any(|segment| evaluation.facts.is_in(*segment)));
+            return Gathered::all_if(segments.iter().any(|segment| evaluation.facts.may_be_in(*segment)));
         }
         PolicyCheck::Hours(hours) => return Gathered::all_if(!hours.are_open(&ctx.at.frame)),
-        PolicyCheck::Predicate(Predicate::Request(check)) => return Gathered::all_if(check.holds(&evaluation.facts)),
+        PolicyCheck::Predicate(Predicate::Request(check)) => {
+            return Gathered::all_if(check.may_hold(&evaluation.facts));
+        }
         PolicyCheck::Predicate(_) if evaluation.facts.meter.is_exceeded() => {}
         PolicyCheck::Predicate(predicate) => {
             for part in &ctx.snapshot.parts {
                 for position in bitset::ones(&part.present.0) {
                     let offer_index = part.first() + position;
-                    if evaluation.holds(ctx, Spender::Policy(policy.key), predicate, offer_index) {
+                    if evaluation.may_hold(ctx, Spender::Policy(policy.key), predicate, offer_index) {
                         bitset::set(set.write(), offer_index);
                     }
                 }

@@ -1,8 +1,10 @@
 //! Evaluates checks and predicates against the facts of a request and an offer.
 
+use std::cell::RefCell;
+
 use super::facts::{OfferFacts, RequestFacts};
 use super::predicate::{Check, Predicate, is_true};
-use crate::expr::{Environment, compare};
+use crate::expr::{Environment, Source, compare};
 use crate::keys::OfferKey;
 use crate::limits::CELL_STEPS_MAX;
 use crate::time::{DAY_MS, Timestamp};
@@ -14,8 +16,31 @@ pub(crate) type LastShown<'a> = &'a dyn Fn(OfferKey) -> Option<Timestamp>;
 pub(crate) const NEVER_SHOWN: LastShown<'static> = &|_| None;
 
 impl Check {
-    /// Evaluates the check for a request.
+    /// Evaluates the check for a request. A check that depends on a hidden fact does not hold.
+    #[inline]
     pub(crate) fn holds(&self, facts: &RequestFacts<'_>) -> bool {
+        self.appears_to_hold(facts) && (facts.hidden.is_none() || !self.is_hidden(facts))
+    }
+
+    /// Returns true for a comparison or an expression that depends on a hidden fact.
+    #[cold]
+    fn is_hidden(&self, facts: &RequestFacts<'_>) -> bool {
+        match self {
+            Check::Condition { slot, .. } | Check::Matches { slot, .. } => facts.hides(*slot),
+            Check::Program(program) => {
+                program.depends_on(facts, &|source| matches!(source, Source::Fact(slot) if facts.hides(slot)))
+            }
+            Check::Segments(_) | Check::Any(_) | Check::Constant(_) => false,
+        }
+    }
+
+    /// Returns true if a comparison holds, or depends on a hidden fact.
+    pub(crate) fn may_hold(&self, facts: &RequestFacts<'_>) -> bool {
+        self.appears_to_hold(facts) || facts.hidden.is_some() && self.is_hidden(facts)
+    }
+
+    /// Evaluates a comparison or an expression as if the profile lacked its hidden parts.
+    pub(crate) fn appears_to_hold(&self, facts: &RequestFacts<'_>) -> bool {
         match self {
             Check::Condition { slot, condition } => facts.meter.holds(condition, facts.value(*slot), facts.calendar),
             Check::Matches { slot, pattern } => facts.meter.matches(pattern, facts.value(*slot)),
@@ -34,11 +59,27 @@ impl Check {
 }
 
 impl Predicate {
-    /// Evaluates the predicate for one offer.
+    /// Evaluates the predicate for one offer. A predicate that depends on a hidden fact does not hold.
+    #[inline]
     pub(crate) fn holds(&self, at: &OfferFacts<'_, '_>, last_shown: LastShown<'_>) -> bool {
+        self.appears_to_hold(at, last_shown) && (at.facts.hidden.is_none() || !self.is_hidden(at))
+    }
+
+    /// Returns true for a comparison or an expression that depends on a hidden fact.
+    #[cold]
+    pub(crate) fn is_hidden(&self, at: &OfferFacts<'_, '_>) -> bool {
+        match self {
+            Self::Request(check) => check.is_hidden(at.facts),
+            Self::Program(program) => at.hides_result(program, &RefCell::default()),
+            Self::Field { field, .. } | Self::Matches { field, .. } => at.hides_field(*field, &RefCell::default()),
+            Self::Recency { .. } | Self::Propensity { .. } | Self::All(_) | Self::Any(_) => false,
+        }
+    }
+
+    fn appears_to_hold(&self, at: &OfferFacts<'_, '_>, last_shown: LastShown<'_>) -> bool {
         let facts = at.facts;
         match self {
-            Self::Request(check) => check.holds(facts),
+            Self::Request(check) => check.appears_to_hold(facts),
             Self::Program(program) => is_true(&program.eval(at)),
             Self::Field { field, condition } => facts.meter.holds(condition, &at.offer(*field), facts.calendar),
             Self::Matches { field, pattern } => facts.meter.matches(pattern, &at.offer(*field)),

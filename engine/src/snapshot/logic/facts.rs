@@ -1,12 +1,13 @@
 //! The inputs of checks and programs at decision time: facts by slot, segments, and the current offer.
 
 use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 
 use super::metrics::Measures;
 use crate::calendar::Calendar;
-use crate::expr::{Environment, Meter};
+use crate::expr::{Environment, Meter, Program, Source};
 use crate::keys::{CategoryKey, ModelKey, OfferKey, Slot};
 use crate::learn::{Learned, NOTHING, Uplift};
 use crate::limits::CELL_STEPS_MAX;
@@ -21,6 +22,18 @@ use crate::value::Value;
 /// The null value returned for every missing fact.
 pub static NULL: Value = Value::Null;
 
+/// The parts of a profile that a decision for a claimed id cannot read. They are the same for every customer, so a
+/// result that follows from them reveals nothing.
+#[derive(Debug)]
+pub(crate) struct Hidden {
+    /// True for each hidden fact, indexed by slot.
+    pub(crate) facts: Vec<bool>,
+    /// Numbers of the only segments that are not hidden.
+    pub(crate) listed_segments: Vec<u32>,
+    /// A value that is not missing, and that fails every comparison of a predicate index.
+    pub(crate) incomparable: Value,
+}
+
 /// The facts of one request under one flow.
 #[derive(Debug)]
 pub struct RequestFacts<'a> {
@@ -28,6 +41,8 @@ pub struct RequestFacts<'a> {
     pub(crate) facts: SmallVec<[&'a Value; 32]>,
     /// Numbers of the segments the customer is in, ascending.
     pub(crate) segments: Vec<u32>,
+    /// The hidden parts of the profile; `None` unless the id is claimed.
+    pub(crate) hidden: Option<Box<Hidden>>,
     /// The time of the decision.
     pub(crate) now: Timestamp,
     /// The tenant's calendar.
@@ -52,6 +67,7 @@ impl<'a> RequestFacts<'a> {
         RequestFacts {
             facts: SmallVec::new(),
             segments: Vec::new(),
+            hidden: None,
             now: Timestamp(0),
             calendar,
             measures: Measures::default(),
@@ -85,6 +101,25 @@ impl<'a> RequestFacts<'a> {
     #[inline]
     pub fn is_in(&self, segment: u32) -> bool {
         self.segments.binary_search(&segment).is_ok()
+    }
+
+    /// Returns true if the customer is in `segment`, or the segment is hidden.
+    pub(crate) fn may_be_in(&self, segment: u32) -> bool {
+        self.is_in(segment) || self.hidden.as_ref().is_some_and(|hidden| !hidden.listed_segments.contains(&segment))
+    }
+
+    /// Returns true if the fact in `slot` is hidden.
+    pub(crate) fn hides(&self, slot: Slot) -> bool {
+        self.hidden.as_ref().is_some_and(|hidden| hidden.facts[usize::from(slot.0)])
+    }
+
+    /// Returns the value to look up in a predicate index. A hidden fact must not pass as a missing one.
+    #[inline]
+    pub(crate) fn indexed_value(&self, slot: Slot) -> &Value {
+        match &self.hidden {
+            Some(hidden) if self.hides(slot) => &hidden.incomparable,
+            Some(_) | None => self.value(slot),
+        }
     }
 }
 
@@ -144,6 +179,30 @@ impl<'a, 'b> OfferFacts<'a, 'b> {
             known.insert(place, (index, value.clone()));
         }
         value
+    }
+
+    /// Returns true if the value of `program` depends on a hidden fact. `seen` caches the answers for computed fields.
+    pub(super) fn hides_result(&self, program: &Program, seen: &RefCell<BTreeMap<u32, bool>>) -> bool {
+        program.depends_on(self, &|source| match source {
+            Source::Fact(slot) => self.facts.hides(slot),
+            Source::Offer(field) => self.hides_field(field, seen),
+            Source::Constant(_) => false,
+        })
+    }
+
+    /// Like [`Self::hides_result`], for a field of the offer.
+    pub(super) fn hides_field(&self, field: u16, seen: &RefCell<BTreeMap<u32, bool>>) -> bool {
+        match &self.block.fields[usize::from(field)].cells[self.position as usize] {
+            Cell::Stored(_) => false,
+            Cell::Metric(reading) => self.facts.measures.hides(reading.metric),
+            Cell::Computed(index) => {
+                let program = &self.shared.computed[*index as usize].program;
+                let cached = seen.borrow().get(index).copied();
+                let is_hidden = cached.unwrap_or_else(|| self.hides_result(program, seen));
+                seen.borrow_mut().insert(*index, is_hidden);
+                is_hidden
+            }
+        }
     }
 
     /// Returns the keys of the offer and its category.

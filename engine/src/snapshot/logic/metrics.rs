@@ -50,12 +50,7 @@ pub(crate) fn compile(catalog: &TenantCatalog) -> Box<[Metric]> {
 
 /// Returns the metrics that count impressions and nothing else.
 pub(crate) fn of_impressions(catalog: &TenantCatalog) -> Vec<MetricKey> {
-    catalog
-        .metrics()
-        .iter()
-        .filter(|row| row.body.events.is_empty() && row.body.outcomes == ["impression"])
-        .map(|row| row.key)
-        .collect()
+    catalog.metrics().iter().filter(|row| row.body.counts_only_impressions()).map(|row| row.key).collect()
 }
 
 /// The context in which a request reads metrics, including the profile and the time.
@@ -70,6 +65,11 @@ pub struct Measures<'a> {
 }
 
 impl Measures<'_> {
+    /// Returns true if the request may not read `metric` from the profile.
+    pub(crate) fn hides(&self, metric: MetricKey) -> bool {
+        self.readable.is_some_and(|keys| !keys.contains(&metric))
+    }
+
     /// Returns the value of a metric for the offer `candidate`, or null if the metric is inactive.
     /// O(log metrics + log series + buckets).
     pub(crate) fn value(&self, reading: &Reading, candidate: Option<(OfferKey, Option<CategoryKey>)>) -> Value {
@@ -84,10 +84,7 @@ impl Measures<'_> {
             property: reading.property.as_deref(),
         };
         // Nothing is counted under no category or no channel.
-        let known = self
-            .profile
-            .and_then(Profile::metrics)
-            .filter(|_| self.readable.is_none_or(|keys| keys.contains(&metric.key)));
+        let known = self.profile.and_then(Profile::metrics).filter(|_| !self.hides(metric.key));
         let tally = known.and_then(|known| known.tally(metric.key, metric.generation, &group, self.now));
         aggregate(metric.aggregation, tally)
     }

@@ -161,6 +161,7 @@ impl Policy {
     ) -> Option<Self> {
         let config = catalog.policy_config(policy.key)?;
         let check = compile_check(catalog, names, config)?;
+        let restricts = !matches!(check, PolicyCheck::Override(_));
         Some(Policy {
             least: check.least(),
             key: policy.key,
@@ -168,7 +169,7 @@ impl Policy {
             bypassable: policy.body.is_bypassable(),
             strict: enforcement(config) == Enforcement::Strict,
             check,
-            scopes: Scopes::new(catalog, names, &policy.body.all_scopes()),
+            scopes: Scopes { restricts, ..Scopes::new(catalog, names, &policy.body.all_scopes()) },
         })
     }
 }

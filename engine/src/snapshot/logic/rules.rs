@@ -78,6 +78,8 @@ pub struct Scopes {
     pub global: bool,
     /// The segments whose customers are in scope.
     pub segments: Vec<u32>,
+    /// True for a hard rule or a blocking policy, which also binds a customer whose segments are hidden.
+    pub restricts: bool,
     /// The channels whose propositions are in scope.
     pub channels: Vec<ChannelKey>,
     /// The categories whose offers are in scope.
@@ -115,7 +117,17 @@ impl Scopes {
 
     /// Returns true if there is no scope other than categories.
     pub(crate) fn is_only_categories(&self) -> bool {
-        let Scopes { global, segments, channels, categories: _, sub_categories, offers, creatives, placements } = self;
+        let Scopes {
+            global,
+            segments,
+            restricts: _,
+            channels,
+            categories: _,
+            sub_categories,
+            offers,
+            creatives,
+            placements,
+        } = self;
         !global
             && segments.is_empty()
             && channels.is_empty()

@@ -261,13 +261,13 @@ impl PredicateIndex {
         for thresholds in self.thresholds.chunks(AT_ONCE) {
             let failing = &mut [Failing::default(); AT_ONCE][..thresholds.len()];
             for (failing, thresholds) in failing.iter_mut().zip(thresholds) {
-                *failing = thresholds.failing(facts.value(thresholds.slot));
+                *failing = thresholds.failing(facts.indexed_value(thresholds.slot));
             }
             bitset::or_all(into, failing.iter().map(|failing| failing.row).filter(|row| !row.is_empty()));
             fail_groups(failing, into);
         }
         for memberships in &*self.memberships {
-            memberships.fail_into(facts.value(memberships.slot), into, spare);
+            memberships.fail_into(facts.indexed_value(memberships.slot), into, spare);
         }
         for layer in &*self.segments {
             let answered = facts.segments().iter().filter_map(|segment| layer.members.get(segment));
