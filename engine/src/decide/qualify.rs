@@ -244,6 +244,8 @@ pub(crate) fn covers_slot(scopes: &Scopes, slot_scope: SlotScope) -> bool {
 }
 
 /// Returns the branch of `flow` that its conditions select for this customer, and its facts: see [`gather_facts`].
+///
+/// If the branch depends on a hidden fact, returns `flow` itself, which is inactive: any branch may hold a restriction.
 pub(crate) fn lead<'a>(
     ctx: &DecisionContext<'a>,
     flow: &'a Flow,
@@ -252,8 +254,7 @@ pub(crate) fn lead<'a>(
     read: &mut Vec<(SchemaKey, ReferenceRow)>,
 ) -> (&'a Flow, RequestFacts<'a>) {
     let facts = gather_facts(ctx, flow, subject, binding, read);
-    let Some(fork) = flow.fork.as_ref() else { return (flow, facts) };
-    let way = fork.choose(|when| when.appears_to_hold(&facts));
+    let Some(way) = flow.fork.as_ref().and_then(|fork| fork.choose(&facts)) else { return (flow, facts) };
     let mut facts = if way.enrich == flow.enrich {
         facts
     } else {

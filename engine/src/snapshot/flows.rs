@@ -26,6 +26,7 @@ use crate::model::flow::{
 use crate::model::schema::SchemaEntity;
 use crate::model::{Entity, Ref, Status};
 use crate::profile::command::decision::RemovalReason;
+use crate::snapshot::logic::facts::RequestFacts;
 use crate::snapshot::logic::lower::{Patterns, lower_filter, program};
 use crate::snapshot::logic::predicate::{Check, Predicate};
 use crate::snapshot::logic::rules::Selector;
@@ -38,7 +39,7 @@ pub struct Flow {
     pub key: Option<FlowKey>,
     /// The flow's published version number.
     pub version: u32,
-    /// True if the flow is active and published.
+    /// True if the flow is active and published. False if it has a `fork`, because only its branches can decide.
     pub active: bool,
     /// True if responses contain only IDs, scores and ranks.
     pub compact: bool,
@@ -233,6 +234,7 @@ impl Flow {
         };
         let mut flow = compiler.way(&unrolled);
         flow.fork = unrolled.open.map(|conditional| Box::new(compiler.fork(conditional, &mut Vec::new())));
+        flow.active &= flow.fork.is_none();
         flow
     }
 }
@@ -256,14 +258,18 @@ pub(super) enum BranchTarget {
 }
 
 impl Fork {
-    /// Returns the flow of the branch that a request takes. O(conditions).
-    pub(crate) fn choose(&self, holds: impl Fn(&Check) -> bool) -> &Flow {
+    /// Returns the flow of the branch that a request takes, or `None` if that depends on a hidden fact. O(conditions).
+    pub(crate) fn choose(&self, facts: &RequestFacts<'_>) -> Option<&Flow> {
         let mut fork = self;
         loop {
-            let taken = fork.conditions.iter().position(&holds).unwrap_or(fork.conditions.len());
-            match &fork.targets[taken] {
+            let taken = fork.conditions.iter().position(|when| when.may_hold(facts));
+            if facts.hidden.is_some() && taken.is_some_and(|index| fork.conditions[index].is_hidden(facts)) {
+                return None;
+            }
+
+            match &fork.targets[taken.unwrap_or(fork.conditions.len())] {
                 BranchTarget::Fork(next) => fork = next,
-                BranchTarget::Way(flow) => return flow,
+                BranchTarget::Way(flow) => return Some(flow),
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Everything one decision looks at: facts by name, segments, fields of offers, values of expressions.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::creatives::{CreativeRow, creatives_by_offer};
@@ -93,35 +93,18 @@ impl<'a> Case<'a> {
         seed: u64,
     ) -> Self {
         let calendar = Calendar::of(catalog.settings());
-        let mut flow = Flow::choose(catalog, request);
+        let flow = Flow::choose(catalog, request);
         let visible = &visible_part(profile, symbols, request);
         let mut segments: BTreeSet<String> =
             visible.segments.iter().map(|symbol| fold_case(symbols.name(*symbol)).into_owned()).collect();
         segments.extend(request.segments.iter().map(|segment| fold_case(segment).into_owned()));
-        let mut known = facts(catalog, visible, symbols, request, &flow);
-        // Branches are chosen by what is loaded on every way.
-        let known_to_all = |name: &Name| match name.namespace {
-            Namespace::Metric => metric_value(catalog, profile, request, at.now, &name.path, None),
-            Namespace::Bare
-            | Namespace::Offer
-            | Namespace::Customer
-            | Namespace::Attributes
-            | Namespace::Context
-            | Namespace::Other(_) => known.get(&name.to_string()).cloned().unwrap_or_default(),
-        };
-        let holds = |when: &str| evaluate_for_all(when, &known_to_all, at.now, &calendar) == Value::Bool(true);
-        if let Some(chosen) = flow.choose_branches(catalog, &holds) {
-            flow = chosen;
-            known = facts(catalog, visible, symbols, request, &flow);
-        }
-        let facts = known;
         let values = profile.attributes.iter().chain(profile.rows.iter().flat_map(|(_, row)| row));
         let mut zones =
             values.filter(|(name, _)| Some(symbols.name(*name).to_string()) == catalog.settings().zone_attribute());
         let own = zones.find_map(|(_, zone)| Calendar::new(zone.as_text()?, catalog.settings().week_start).ok());
         let tenant_frame = at.frame;
         let at = Instant { frame: own.map_or(at.frame, |own| own.frame(at.now)), ..at };
-        Case {
+        let mut case = Case {
             catalog,
             calendar,
             tenant_frame,
@@ -131,13 +114,28 @@ impl<'a> Case<'a> {
             request,
             at,
             seed,
+            facts: facts(catalog, visible, symbols, request, &flow),
             flow,
             largest_values: largest_values(catalog),
             creatives: creatives_by_offer(catalog),
             segments,
-            facts,
             computed: RefCell::default(),
+        };
+
+        // Branches are chosen by what is loaded on every way.
+        let is_hidden = Cell::new(false);
+        let chosen = case.flow.choose_branches(catalog, &|when| {
+            is_hidden.set(is_hidden.get() || case.hides_branch(when));
+            case.evaluate_for_everybody(when) == Value::Bool(true)
+        });
+        if is_hidden.get() {
+            case.flow.is_active = false;
+        } else if let Some(chosen) = chosen {
+            case.facts = facts(catalog, visible, symbols, request, &chosen);
+            case.flow = chosen;
         }
+
+        case
     }
 
     /// The same case on the same way through its flow, for a customer with the `empty` profile.
@@ -265,7 +263,12 @@ impl<'a> Case<'a> {
 
     /// The value of an expression about no offer.
     pub(super) fn evaluate_for_everybody(&self, text: &str) -> Value {
-        let known = |name: &Name| match name.namespace {
+        evaluate_for_all(text, &|name| self.value_for_everybody(name), self.now(), &self.calendar)
+    }
+
+    /// Returns the value of `name` without an offer.
+    pub(super) fn value_for_everybody(&self, name: &Name) -> Value {
+        match name.namespace {
             Namespace::Metric => metric_value(self.catalog, self.profile, self.request, self.at.now, &name.path, None),
             Namespace::Bare
             | Namespace::Offer
@@ -273,8 +276,7 @@ impl<'a> Case<'a> {
             | Namespace::Attributes
             | Namespace::Context
             | Namespace::Other(_) => self.facts.get(&name.to_string()).cloned().unwrap_or_default(),
-        };
-        evaluate_for_all(text, &known, self.now(), &self.calendar)
+        }
     }
 
     /// The value of an expression about `offer`. Names are replaced by what they stand for before anything is computed.

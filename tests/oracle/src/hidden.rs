@@ -25,13 +25,17 @@ impl Case<'_> {
     }
 
     pub(super) fn hides(&self, name: &Name, offer: &OfferRow) -> bool {
-        Hiding::new(self, offer).is_some_and(|mut hiding| hiding.name(name))
+        Hiding::new(self, Some(offer)).is_some_and(|mut hiding| hiding.name(name))
+    }
+
+    pub(super) fn hides_branch(&self, when: &str) -> bool {
+        Hiding::new(self, None).is_some_and(|mut hiding| hiding.expression(when))
     }
 
     /// Returns true if an expression is true whatever the hidden values are.
     pub(super) fn is_true(&self, text: &str, offer: &OfferRow) -> bool {
         self.evaluate(text, offer) == Value::Bool(true)
-            && Hiding::new(self, offer).is_none_or(|mut hiding| !hiding.expression(text))
+            && Hiding::new(self, Some(offer)).is_none_or(|mut hiding| !hiding.expression(text))
     }
 }
 
@@ -39,13 +43,17 @@ impl Case<'_> {
 struct Hiding<'c, 'a> {
     case: &'c Case<'a>,
     readable: &'c Readable,
-    offer: &'c OfferRow,
+    offer: Option<&'c OfferRow>,
     computed: BTreeMap<String, bool>,
 }
 
 impl<'c, 'a> Hiding<'c, 'a> {
-    fn new(case: &'c Case<'a>, offer: &'c OfferRow) -> Option<Self> {
+    fn new(case: &'c Case<'a>, offer: Option<&'c OfferRow>) -> Option<Self> {
         Some(Hiding { case, readable: case.request.readable.as_deref()?, offer, computed: BTreeMap::new() })
+    }
+
+    fn value(&self, name: &Name) -> Value {
+        self.offer.map_or_else(|| self.case.value_for_everybody(name), |offer| self.case.value(name, offer))
     }
 
     fn expression(&mut self, text: &str) -> bool {
@@ -70,7 +78,8 @@ impl<'c, 'a> Hiding<'c, 'a> {
 
     fn field(&mut self, name: &str) -> bool {
         let case = self.case;
-        let field = case.custom_fields(self.offer).iter().find(|field| is_computed(field) && field.name == name);
+        let Some(offer) = self.offer else { return false };
+        let field = case.custom_fields(offer).iter().find(|field| is_computed(field) && field.name == name);
         let Some(formula) = field.and_then(|field| field.formula.as_ref()) else { return false };
 
         let cached = self.computed.get(name).copied();
@@ -95,7 +104,7 @@ impl<'c, 'a> Hiding<'c, 'a> {
             is_hidden = match schema.body.entity_type {
                 SchemaEntity::Customer => is_hidden || is_unlisted,
                 SchemaEntity::Reference if is_column => {
-                    self.fact(&source.key_name(), place) || is_hidden && self.case.value(name, self.offer).is_null()
+                    self.fact(&source.key_name(), place) || is_hidden && self.value(name).is_null()
                 }
                 SchemaEntity::Reference => is_hidden,
             };
@@ -107,6 +116,6 @@ impl<'c, 'a> Hiding<'c, 'a> {
 
 impl Resolver for Hiding<'_, '_> {
     fn resolve(&mut self, name: &Name) -> Source {
-        if self.name(name) { Source::Fact(Slot(0)) } else { Source::Constant(self.case.value(name, self.offer)) }
+        if self.name(name) { Source::Fact(Slot(0)) } else { Source::Constant(self.value(name)) }
     }
 }

@@ -94,6 +94,42 @@ async fn a_restriction_on_hidden_data_binds_every_claimed_id() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_claimed_id_gets_nothing_if_its_branch_depends_on_hidden_data() {
+    let shop = Shop::open(json!([]), json!({"trustClaimedIds": true, "callsPerSecondPerAddress": 0})).await;
+    let node = &shop.node;
+    node.ok("PUT", "/api/v1/profiles/kid", r#"{"attributes": {"minor": true}}"#).await;
+
+    let no_bike = json!({"conditions": [{"field": "name", "operator": "eq", "value": "Book"}]});
+    let filter = json!({"id": "safe", "type": "filter", "phase": 1, "position": 0, "config": no_bike});
+    let branches = json!([
+        {"when": "context.page == 'toys'", "nodes": []},
+        {"when": "customer.minor && context.page == 'bar'", "nodes": [filter]},
+    ]);
+    let nodes = json!([
+        {"id": "all", "type": "inventory", "phase": 1, "position": 0, "config": {}},
+        {"id": "who", "type": "conditional", "phase": 1, "position": 1, "config": {"branches": branches}},
+    ]);
+    let flow = json!({"key": "main", "name": "Main", "draftConfig": {"version": 2, "nodes": nodes}});
+    let written = edit(&shop, "POST", "decision-flows", flow).await.json();
+    assert!(written["warnings"].to_string().contains("ALL CLAIMED IDS"), "{written}");
+    node.ok("POST", "/api/v1/decision-flows/main/publish", "").await;
+    node.ok("PUT", "/api/v1/activities/Hero?wait=all", r#"{"decisionFlowKey": "main"}"#).await;
+
+    let shown = async |customer: &str, page: &str| {
+        let offer = shop.hero(json!({"customer": customer, "context": {"page": page}})).await;
+        if offer.is_null() { String::new() } else { name(&offer).to_owned() }
+    };
+    assert_eq!([shown("kid", "bar").await, shown("ann", "bar").await], ["", ""]);
+    assert_eq!([shown("kid", "toys").await, shown("kid", "home").await], ["Bike", "Bike"], "the page alone decides");
+
+    let token = shop.token("web", json!({"customerId": "kid"})).await;
+    assert_eq!(shown(&token, "bar").await, "Book");
+
+    node.ok("PUT", "/api/v1/sites/Web?wait=all", r#"{"claimedAttributes": ["minor"]}"#).await;
+    assert_eq!([shown("kid", "bar").await, shown("ann", "bar").await], ["Book", "Bike"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_placeholder_that_escaping_does_not_protect_is_refused() {
     let shop = Shop::plain().await;
     let link = json!({"content": r#"<a href="{{context.q}}">Bike</a>"#});

@@ -123,7 +123,7 @@ impl TenantCatalog {
             sites.iter().find_map(|site| Some((&site.name, reads.hidden_by(self, site)?)))?;
 
         let reader = for_kind!(kind, Body => Body::table(self).by_id(id).map(|row| row.body.name()))?;
-        let result = if kind == EntityKind::Flow { "take the wrong branch or lose offers" } else { "lose offers" };
+        let result = if kind == EntityKind::Flow { "lose some or all offers" } else { "lose offers" };
         Some(format!(
             "the {} {reader:?} reads the {noun} {name:?}, which the site {site:?} hides, \
              so ALL CLAIMED IDS can {result}; {remedy}, or use customer tokens",

@@ -24,7 +24,7 @@ impl Check {
 
     /// Returns true for a comparison or an expression that depends on a hidden fact.
     #[cold]
-    fn is_hidden(&self, facts: &RequestFacts<'_>) -> bool {
+    pub(crate) fn is_hidden(&self, facts: &RequestFacts<'_>) -> bool {
         match self {
             Check::Condition { slot, .. } | Check::Matches { slot, .. } => facts.hides(*slot),
             Check::Program(program) => {
@@ -40,7 +40,7 @@ impl Check {
     }
 
     /// Evaluates a comparison or an expression as if the profile lacked its hidden parts.
-    pub(crate) fn appears_to_hold(&self, facts: &RequestFacts<'_>) -> bool {
+    fn appears_to_hold(&self, facts: &RequestFacts<'_>) -> bool {
         match self {
             Check::Condition { slot, condition } => facts.meter.holds(condition, facts.value(*slot), facts.calendar),
             Check::Matches { slot, pattern } => facts.meter.matches(pattern, facts.value(*slot)),

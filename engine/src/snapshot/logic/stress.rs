@@ -73,7 +73,7 @@ impl<'w, 'a> Stress<'w, 'a> {
     }
 
     fn flow(self, flow: &Flow) {
-        let way = flow.fork.as_ref().map_or(flow, |fork| fork.choose(|when| when.holds(self.facts)));
+        let way = flow.fork.as_ref().and_then(|fork| fork.choose(self.facts)).unwrap_or(flow);
         way.screens.iter().for_each(|screen| self.screen(screen));
     }
 
