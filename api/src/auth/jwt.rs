@@ -242,7 +242,7 @@ impl Claims {
             (
                 granted.map(|(_, role)| *role).collect(),
                 "the token has no group or app role that --jwt-role maps to a role; ask an administrator to add the \
-                 user to a mapped group",
+                 user to a mapped group, and then sign in again or request a new token",
             )
         };
 

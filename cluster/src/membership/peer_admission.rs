@@ -140,7 +140,7 @@ impl PeerAdmission for RosterAdmission {
 
         if !is_met {
             // One that is connected already may have gone on since it said this.
-            self.stale_disk_check.judge(&reaches).map_err(|reason| format!("node n{}: {reason}", hello.node))?;
+            self.stale_disk_check.judge(hello.node, &reaches)?;
         }
         self.stale_disk_check.note(&reaches);
         Ok(())

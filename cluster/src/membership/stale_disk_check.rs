@@ -49,11 +49,11 @@ impl StaleDiskCheck {
         self.lock().clone()
     }
 
-    /// Checks the replica progress that a newly connected process reports against the recorded progress.
+    /// Checks the replica progress that a newly connected process of `node` reports against the recorded progress.
     ///
     /// # Errors
     /// The reason why the process's disk is stale.
-    pub(crate) fn judge(&self, reaches: &[(u64, Reach)]) -> Result<(), String> {
+    pub(crate) fn judge(&self, node: u64, reaches: &[(u64, Reach)]) -> Result<(), String> {
         if is(InjectedFault::ReplicaIdReused) {
             return Ok(());
         }
@@ -61,8 +61,9 @@ impl StaleDiskCheck {
         let behind = |(replica, reach): &&(u64, Reach)| seen.get(replica).is_some_and(|before| reach.is_behind(before));
         let Some((replica, reach)) = reaches.iter().find(behind) else { return Ok(()) };
         Err(format!(
-            "{} {} before: the node runs on an older copy of its disk, or has lost its latest writes; \
-             start it on an empty data directory, and remove its old name with `proffer cluster remove`",
+            "node n{node} runs on an older copy of its disk, or has lost its latest writes: {} {} before; \
+             start n{node}, and no other node, on an empty data directory, where it joins under a new name, \
+             and then run `proffer cluster remove n{node}` if n{node} is still listed",
             refusal_prefix(*replica, reach),
             in_words(&seen[replica])
         ))
@@ -162,18 +163,19 @@ mod tests {
             (reach(4, Some((3, 149))), false),
             (reach(4, Some((4, 120))), false),
         ] {
-            assert_eq!(stale_disk_check.judge(&[(6, Reach::default()), (7, now)]).is_err(), is_old, "{now:?}");
+            assert_eq!(stale_disk_check.judge(3, &[(6, Reach::default()), (7, now)]).is_err(), is_old, "{now:?}");
         }
-        let message = stale_disk_check.judge(&[(7, reach(3, Some((3, 149))))]).unwrap_err();
+        let message = stale_disk_check.judge(3, &[(7, reach(3, Some((3, 149))))]).unwrap_err();
         assert!(message.contains("older copy") && message.contains("entry 150"), "{message}");
-        assert!(stale_disk_check.judge(&[(8, Reach::default())]).is_ok(), "nothing is known of it");
+        assert!(message.contains("start n3, and no other node,"), "{message}");
+        assert!(stale_disk_check.judge(3, &[(8, Reach::default())]).is_ok(), "nothing is known of it");
     }
 
     #[test]
     fn a_node_believes_only_a_refusal_of_its_own_present_progress() {
         let older = reach(3, Some((3, 149)));
         let newer = reach(3, Some((3, 150)));
-        let reason = StaleDiskCheck::new([(17, newer)].into()).judge(&[(17, older)]).unwrap_err();
+        let reason = StaleDiskCheck::new([(17, newer)].into()).judge(3, &[(17, older)]).unwrap_err();
         assert!(confirms_refusal(&[(6, newer), (17, older)], &reason));
         assert!(!confirms_refusal(&[(17, newer)], &reason), "the refused hello was overtaken");
         assert!(!confirms_refusal(&[(1, older), (7, older)], &reason), "another node was refused");
@@ -184,9 +186,9 @@ mod tests {
         let stale_disk_check = StaleDiskCheck::default();
         stale_disk_check.note(&[(7, reach(3, Some((3, 150))))]);
         stale_disk_check.note(&[(7, reach(3, Some((3, 140))))]);
-        assert!(stale_disk_check.judge(&[(7, reach(3, Some((3, 145))))]).is_err());
+        assert!(stale_disk_check.judge(3, &[(7, reach(3, Some((3, 145))))]).is_err());
         stale_disk_check.note(&[(7, reach(5, Some((3, 140))))]);
-        assert!(stale_disk_check.judge(&[(7, reach(5, Some((3, 140))))]).is_ok());
+        assert!(stale_disk_check.judge(3, &[(7, reach(5, Some((3, 140))))]).is_ok());
     }
 
     proptest! {
@@ -209,10 +211,10 @@ mod tests {
                         now.last = now.last.filter(|_| left > 0).map(|last| Position { index: left, ..last });
                     }
                 }
-                prop_assert!(stale_disk_check.judge(&[(1, now)]).is_ok());
+                prop_assert!(stale_disk_check.judge(3, &[(1, now)]).is_ok());
                 if is_reported { stale_disk_check.note(&[(1, now)]) } else { late.push((1, now)) }
                 if by == 7 { stale_disk_check.note(&late) }
-                prop_assert!(stale_disk_check.judge(&[(1, now)]).is_ok());
+                prop_assert!(stale_disk_check.judge(3, &[(1, now)]).is_ok());
             }
         }
     }

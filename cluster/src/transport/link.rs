@@ -176,7 +176,7 @@ impl Dialer {
                 created.elapsed() < Duration::from_millis(PEER_START_GRACE_MS) && !matches!(ended, Ended::Refused(_));
             if was_up || logged != reason && !may_be_starting {
                 tracing::warn!(
-                    node = self.node,
+                    peer = self.node,
                     lane = ?self.lane,
                     address,
                     reason = remedy::or_default(&reason, "check that the peer is up and its --peer port is reachable"),

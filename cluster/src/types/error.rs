@@ -10,7 +10,7 @@ use proffer_engine::model::settings::quotas::ShardTable;
 use proffer_engine::profile::apply::refunds::OrderError;
 
 use crate::types::limits::RETRY_AFTER_START_MS;
-use crate::types::remedy::REPLACE_OR_RESTORE;
+use crate::types::remedy::{self, REPLACE_OR_RESTORE};
 
 /// The known effect of a failed call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -272,8 +272,9 @@ pub enum StartError {
     },
     /// A snapshot has valid checksums, but this release cannot decode it. The data is left as it is.
     #[error(
-        "cannot recover {what}, perhaps because a newer release wrote it: {reason}; start the release that wrote this \
-         data directory; if the release has not changed, report this as a bug, and then, {REPLACE_OR_RESTORE}"
+        "cannot recover {what}, perhaps because a newer release wrote it: {}; start the release that wrote this \
+         data directory; if the release has not changed, report this as a bug, and then, {REPLACE_OR_RESTORE}",
+        remedy::cause_of(.reason)
     )]
     Undecodable {
         /// The group whose snapshot cannot be decoded.

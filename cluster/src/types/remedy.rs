@@ -31,7 +31,7 @@ pub(crate) fn for_damage(message: &dyn Display, remedy: &str) -> String {
     or_default(message, remedy).replace(REPLACE_OR_RESTORE, remedy)
 }
 
-/// Returns a message without its remedy, for a node that retries a call whose error advises a human caller.
+/// Returns a message without its remedy, for a caller that retries by itself or has a better remedy.
 pub(crate) fn cause_of(message: &dyn Display) -> String {
     message.to_string().split("; ").next().unwrap_or_default().to_owned()
 }

@@ -22,6 +22,7 @@ use crate::types::format::{FORMAT, MIGRATION};
 use crate::types::founding::Founding;
 use crate::types::group::Group;
 use crate::types::limits::SNAPSHOT_CHUNK_BYTES_MAX;
+use crate::types::remedy;
 
 const MAGIC: [u8; 8] = *b"PROFBKUP";
 const PREFIX_BYTES: usize = 8;
@@ -71,8 +72,9 @@ pub enum ArchiveError {
     Newer(Level),
     /// A part cannot be decoded.
     #[error(
-        "this backup cannot be read, perhaps because a newer release wrote it: {0}; \
-         use the release that wrote it; if that is this release, report this as a bug, and use another backup"
+        "this backup cannot be read, perhaps because a newer release wrote it: {}; \
+         use the release that wrote it; if that is this release, report this as a bug, and use another backup",
+        remedy::cause_of(.0)
     )]
     Unreadable(#[from] DecodeError),
 }

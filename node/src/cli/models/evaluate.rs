@@ -17,8 +17,8 @@ use crate::client::{Client, Target, typed};
 const BATCH: usize = 500;
 /// The effective sample size below which a normal interval cannot be trusted.
 const EFFECTIVE_SIZE_MIN: f64 = 30.0;
-const EXPLORE: &str =
-    "Set epsilon on the flow's score node, such as 0.1, and evaluate the decisions made after that (--from)";
+const EXPLORE: &str = "Set epsilon on the flow's score node, such as 0.1, and publish the flow. \
+    Wait for new decisions and their outcomes, then evaluate again with --from set to the time of publishing";
 
 /// Arguments of `proffer evaluate`.
 #[derive(Debug, clap::Args)]
