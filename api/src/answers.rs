@@ -4,7 +4,10 @@
 //! Most of them borrow their strings. Deserialize them from a `&serde_json::Value`: a parser cannot lend a string
 //! that has escapes. A field is public once a client reads it.
 
-pub use crate::handlers::catalog::import::{Change, Imported, ImportedCatalog, PUBLISHED_CONFIG, SETTINGS};
+pub use crate::handlers::catalog::change_sets::ChangeSetLink;
+pub use crate::handlers::catalog::import::{
+    CREATION_ORDER, Change, Imported, ImportedCatalog, PUBLISHED_CONFIG, SETTINGS,
+};
 pub use crate::handlers::customers::attributes::Attribute;
 pub use crate::handlers::decisions::why_not::WhyNot;
 pub use crate::handlers::insights::budgets::{BudgetEntry, BudgetState, Budgets, Certificate, Outlook};

@@ -17,20 +17,21 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
 use futures_util::future::BoxFuture;
 use proffer_cluster::{Handle, Outcome};
+use proffer_engine::catalog::{EntityKind, Role};
 use proffer_engine::keys::{Revision, TenantId};
 use tokio::time::{Instant, timeout, timeout_at};
 
 pub(crate) use self::caller::admit;
-use crate::auth::access::{self, Access, LOAD, MONITOR, Route, Takes, WRITE, Weight};
+use crate::auth::access::{self, Access, DRAFT, LOAD, MONITOR, Route, Takes, Weight};
 use crate::auth::tags::Tag;
 use crate::context::app::App;
 use crate::context::fairness;
 use crate::context::request::{HandlerResult, QueryParams, RequestContext, discard, read_body, tenant_view};
 use crate::context::request_meters::RouteIndex;
 use crate::limits::{
-    AUTHOR_PATIENCE, BODY_BYTES_MAX, BULK_BODY_BYTES_MAX, BULK_BUSY_PAUSE, BULK_TIMEOUT, BUSY_PAUSE, IMPORT_TIMEOUT,
-    KEY_CHECK_FRESH, LAST_WORD, LOST_RETRY_AFTER_MS, MODEL_FORM_BYTES_MAX, PARSED_BYTES_MAX, PARSED_CATALOG_BYTES_MAX,
-    SMALL_ANSWER_BYTES,
+    AUTHOR_PATIENCE, BODY_BYTES_MAX, BULK_BODY_BYTES_MAX, BULK_BUSY_PAUSE, BULK_TIMEOUT, BUSY_PAUSE,
+    CATALOG_BODY_BYTES_MAX, IMPORT_TIMEOUT, KEY_CHECK_FRESH, LAST_WORD, LOST_RETRY_AFTER_MS, MODEL_FORM_BYTES_MAX,
+    PARSED_BYTES_MAX, SMALL_ANSWER_BYTES,
 };
 use crate::problem::Problem;
 use crate::response::{CATALOG_REVISION, FailedRoute, Pause};
@@ -82,7 +83,8 @@ impl Routes {
 
     /// Adds a route with a boxed handler. This function is not generic, so the gate is compiled once for all routes.
     fn add_gated(mut self, route: Route, handler: Box<Handler>) -> Self {
-        let gated = Arc::new(Gated { route, index: RouteIndex(self.declared.len()), handler });
+        let as_ordinary = Route { weight: Weight::Ordinary, ..route };
+        let gated = Arc::new(Gated { route, as_ordinary, index: RouteIndex(self.declared.len()), handler });
         self.declare(route);
         if route.is_of_customer && !route.path.contains('{') {
             self.hot.push(Arc::clone(&gated));
@@ -151,15 +153,22 @@ impl Routes {
 /// A route with its handler.
 pub(crate) struct Gated {
     pub(crate) route: Route,
+    /// The route for a call with a small change set.
+    as_ordinary: Route,
     pub(crate) index: RouteIndex,
     handler: Box<Handler>,
 }
 
 impl Gated {
+    fn route_for(&self, is_small_set: bool) -> &Route {
+        if is_small_set { &self.as_ordinary } else { &self.route }
+    }
+
     /// Authenticates and admits a request, runs the route's handler, and returns the response.
     pub(crate) async fn answer(self: &Arc<Self>, app: &Arc<App>, path: PathParams, request: Request) -> Response {
-        let route = &self.route;
         let (parts, mut body) = request.into_parts();
+        let is_small_set = self.route.runs_change_set && has_ordinary_size(&parts.headers, &body);
+        let route = self.route_for(is_small_set);
         let started_at = Instant::now();
         let deadline = started_at + time_limit(app, route);
         let has_expect_continue = expects_continue(&parts);
@@ -175,8 +184,8 @@ impl Gated {
             let mut answer = match app.config.background.as_ref().filter(|_| is_background) {
                 Some(runtime) => {
                     let gated = Arc::clone(self);
-                    fairness::run_on(runtime, Box::pin(async move { work(ctx, &gated.route, &*gated.handler).await }))
-                        .await?
+                    let task = async move { work(ctx, gated.route_for(is_small_set), &*gated.handler).await };
+                    fairness::run_on(runtime, Box::pin(task)).await?
                 }
                 None => work(ctx, route, &*self.handler).await?,
             };
@@ -210,16 +219,23 @@ impl Gated {
     }
 }
 
+/// Returns true if the caller may send a whole catalog to the route, which then limits its own memory.
+fn takes_catalog(route: &Route, path: &[(String, String)], roles: &[Role]) -> bool {
+    let names_entities = path.iter().any(|(name, value)| name == "kind" && EntityKind::parse(value).is_some());
+    let takes = &route.contract.takes;
+    (matches!(takes, Takes::Catalog) || matches!(takes, Takes::Lines) && names_entities) && access::allows(DRAFT, roles)
+}
+
 async fn work(ctx: RequestContext, route: &Route, handler: &Handler) -> Result<Response, Problem> {
     if route.weight == Weight::Bulk {
-        let is_catalog = matches!(route.contract.takes, Takes::Catalog) && access::allows(WRITE, &ctx.identity.roles);
-        let limit = if is_catalog { PARSED_CATALOG_BYTES_MAX } else { PARSED_BYTES_MAX };
-        if !matches!(route.contract.takes, Takes::ModelForm | Takes::Text) && !fits_when_parsed(&ctx.body, limit) {
+        let is_parsed_whole = !matches!(route.contract.takes, Takes::ModelForm | Takes::Text)
+            && !takes_catalog(route, &ctx.path, &ctx.identity.roles);
+        if is_parsed_whole && !fits_when_parsed(&ctx.body, PARSED_BYTES_MAX) {
             return Err(Problem::invalid(
                 "",
                 format!(
                     "the body needs more than {} MiB of memory to parse; send it in parts, as `proffer import` does",
-                    limit >> 20
+                    PARSED_BYTES_MAX >> 20
                 ),
             ));
         }
@@ -290,6 +306,12 @@ pub(crate) fn expects_continue(parts: &Parts) -> bool {
     parts.headers.contains_key(header::EXPECT)
 }
 
+/// Returns true if the body is known to fit the limit of an ordinary call.
+fn has_ordinary_size(headers: &HeaderMap, body: &Body) -> bool {
+    let declared = headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
+    declared.or(body.size_hint().upper()).is_some_and(|bytes| bytes <= BODY_BYTES_MAX as u64)
+}
+
 fn filter(route: &Route) -> MethodFilter {
     let method = Method::from_bytes(route.method.as_bytes()).ok().and_then(|method| method.try_into().ok());
     method.expect("routes have standard methods only")
@@ -297,6 +319,7 @@ fn filter(route: &Route) -> MethodFilter {
 
 fn time_limit(app: &App, route: &Route) -> Duration {
     match route.weight {
+        Weight::Ordinary if route.runs_change_set => IMPORT_TIMEOUT,
         Weight::Ordinary if route.writes_catalog => app.config.request_timeout * AUTHOR_PATIENCE,
         Weight::Ordinary => app.config.request_timeout,
         Weight::Bulk if route.access == LOAD || route.writes_catalog => IMPORT_TIMEOUT,
@@ -356,6 +379,8 @@ async fn pass(
         Weight::Bulk => {
             let limit = if matches!(route.contract.takes, Takes::ModelForm) {
                 MODEL_FORM_BYTES_MAX
+            } else if takes_catalog(route, &path, &caller.roles) {
+                CATALOG_BODY_BYTES_MAX
             } else {
                 BULK_BODY_BYTES_MAX
             };
@@ -543,6 +568,14 @@ pub(crate) mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_write_that_has_not_reached_every_node_is_applied_and_not_retryable() {
+        let app = app(Duration::from_secs(2)).await;
+        let deadline = Instant::now() + Duration::from_secs(1);
+        let problem = wait_everywhere(&app, None, Revision(1_000_000), deadline).await.unwrap_err();
+        assert_eq!((problem.outcome(), problem.retryable()), (Outcome::Applied, false));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn unread_answers_fill_only_their_tenants_share_and_small_ones_still_pass() {
         let app = app(Duration::from_secs(10)).await;
         let ask = async |bytes: usize| {
@@ -591,6 +624,22 @@ pub(crate) mod tests {
         let refused = answer(too_large).await.unwrap();
         assert_eq!(refused.status(), StatusCode::TOO_MANY_REQUESTS);
         assert_eq!(refused.headers()["retry-after"], "1");
+
+        for (length, status) in [(BODY_BYTES_MAX, 204), (BODY_BYTES_MAX + 1, 429)] {
+            let route = bulk("POST", "/api/v1/change-sets", crate::auth::access::WRITE).running_change_set();
+            let routes = Routes::default().on(route, |_| async {
+                tokio::time::sleep(Duration::from_secs(10)).await;
+                Ok(StatusCode::NO_CONTENT.into_response())
+            });
+            let request = Request::builder()
+                .method("POST")
+                .uri(route.path)
+                .header("X-API-Key", "key")
+                .header("Content-Length", length);
+            let answer = routes.router.with_state(Arc::clone(&app)).oneshot(request.body(Body::empty()).unwrap());
+            assert_eq!(answer.await.unwrap().status().as_u16(), status);
+        }
+
         drop(under_way);
         for _ in 0..2 * UPLOADS_PER_TENANT {
             assert_eq!(answer(0).await.unwrap().status(), StatusCode::NO_CONTENT);

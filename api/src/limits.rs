@@ -74,7 +74,13 @@ pub const EDIT_PAUSE: Duration = Duration::from_millis(25);
 pub const COMPUTATION_SLICE: Duration = Duration::from_micros(500);
 /// Maximum memory that the parsed values of one bulk body may take.
 pub const PARSED_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// Maximum memory that the parsed values of a whole catalog may take, when an editor or admin imports one.
+/// Maximum size of the body of an import that can hold entities, for a caller who may draft changes.
+pub const CATALOG_BODY_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Maximum number of kinds in one import. The rows of each schema are one kind.
+pub const IMPORT_KINDS_MAX: usize = 1_000;
+/// Number of concurrent calls with which an import checks for merged ids, or excludes offers.
+pub const IMPORT_CALLS_IN_FLIGHT: usize = 32;
+/// Maximum memory that the flows, schemas, rows and customer data of one `POST /import` may take once parsed.
 pub const PARSED_CATALOG_BYTES_MAX: usize = 4 * PARSED_BYTES_MAX;
 /// Number of concurrent decisions of one batch. It is far below a shard's capacity.
 pub const BATCH_IN_FLIGHT: usize = 8;
@@ -148,7 +154,7 @@ pub const REQUEST_ID_BYTES_MAX: usize = 128;
 pub const PAGE_DEFAULT: usize = 100;
 /// Maximum number of items in a page of a list.
 pub const PAGE_MAX: usize = 1_000;
-/// Size at which a page of profiles or reference rows ends early.
+/// Size at which a page of profiles, reference rows, changes or effects ends early.
 pub const LISTED_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Number of profiles that a page of `GET /profiles` reads at the same time.
 pub const PROFILES_READ_AT_ONCE: usize = 32;
@@ -200,6 +206,8 @@ pub const IMPORT_CHANGES_MAX: usize = 1_000;
 
 /// Maximum number of warnings that an import lists for each kind.
 pub const WARNINGS_MAX: usize = 100;
+/// Maximum number of changes that a change set returns without paging.
+pub const SET_CHANGES_LISTED: usize = 1_000;
 /// Maximum number of ids in the header `X-Failing-Change-Sets`.
 pub const FAILING_SETS_LISTED: usize = 20;
 /// Time that a response waits for the shards' data for its warnings. A shard that takes longer is skipped.

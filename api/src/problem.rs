@@ -312,9 +312,10 @@ impl Problem {
         }
     }
 
-    /// Returns the suggested delay before a retry, in milliseconds; `None` if a retry cannot succeed.
+    /// Returns the suggested delay before a retry, in milliseconds; `None` if a retry cannot succeed or is needless.
     pub fn retry_after_ms(&self) -> Option<u64> {
         match self {
+            Problem::Unavailable { outcome: Outcome::Applied, .. } => None,
             Problem::Busy { retry_after_ms, .. } | Problem::Unavailable { retry_after_ms, .. } => Some(*retry_after_ms),
             Problem::Partial { cause, .. } => cause.retry_after_ms(),
             Problem::Timeout => Some(1_000),
@@ -451,6 +452,9 @@ impl From<Refusal> for Problem {
             Refusal::NotFound(what) => Problem::not_found(what),
             Refusal::Conflict { message, faults } => Problem::Conflict { message, faults },
             mismatch @ Refusal::RevisionMismatch { .. } => Problem::RevisionMismatch(mismatch.to_string()),
+            busy @ Refusal::Busy => {
+                Problem::Unavailable { message: busy.to_string(), retry_after_ms: 1_000, outcome: Outcome::NotApplied }
+            }
         }
     }
 }

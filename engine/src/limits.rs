@@ -159,17 +159,33 @@ pub const HINT_PROFILES_MAX: usize = 10_000;
 pub const HINT_VALUES_READ_MAX: usize = 100_000;
 /// Maximum number of suggested values.
 pub const HINT_VALUES_MAX: usize = 300;
-/// Maximum number of changes in a change set or a what-if.
+/// Maximum number of changes in a what-if.
 pub const CHANGES_MAX: usize = 100;
-/// Maximum stored size of a change set with its effects, in bytes.
-pub const CHANGE_SET_BYTES_MAX: usize = 2 << 20;
+/// Maximum number of changes in a change set.
+pub const CHANGE_SET_CHANGES_MAX: u32 = 500_000;
+/// Maximum number of changes of one entity in a change set.
+pub const CHANGES_PER_ENTITY_MAX: usize = 100;
+/// Maximum number of times that a refused change is tried again after the other changes of its set.
+pub const CHANGE_ROUNDS_MAX: u8 = 16;
+/// Target size of the changes that one command carries, in bytes.
+pub const CHANGE_PIECE_BYTES: usize = 128 << 10;
+/// Number of faults after which the refusal of a change set lists no further change.
+pub const CHANGE_SET_FAULTS_MAX: usize = 1_000;
+/// Maximum number of warnings that a change set lists.
+pub const CHANGE_SET_WARNINGS_MAX: usize = 500;
+/// Number of a set's audit entries after which its routine changes get none of their own.
+pub const AUDITED_CHANGES_MAX: u64 = 1_000;
+/// Stored size above which a change set counts as large, in bytes. Large sets have their own room.
+pub const LARGE_CHANGE_SET_BYTES: u64 = 2 << 20;
+/// Time without a step after which an open transaction no longer keeps other writes out.
+pub const TRANSACTION_IDLE_MS: i64 = 15_000;
 /// The least bytes that a change set counts against its quota. This limits the number of sets.
 pub const CHANGE_SET_BYTES_MIN: usize = 16 << 10;
 /// Time after which a due change set that is still scheduled counts as overdue.
 pub const CHANGE_SET_OVERDUE_MS: i64 = 60_000;
-/// Maximum work of a change set, which bounds the time that it holds up other writes: the sizes of all entities that it
-/// writes, plus the next two amounts.
-pub const CHANGE_SET_WORK_BYTES: usize = 4 << 20;
+/// The work of one step of a transaction, which bounds the time that it holds up other writes: the sizes of the entities
+/// that it writes, plus the next two amounts.
+pub const STEP_WORK_BYTES: usize = 1 << 20;
 /// The work that each written entity adds to a change set, besides its size.
 pub const WRITE_WORK_BYTES: usize = 4 << 10;
 /// The work that publishing a flow adds to a change set.
@@ -233,6 +249,10 @@ pub const COMPUTED_DEPTH_MAX: usize = 64;
 pub const COLLECTION_OFFERS_MAX: usize = 10_000;
 /// Maximum number of columns of one schema.
 pub const SCHEMA_FIELDS_MAX: usize = 500;
+/// Number of changes in a set above which its reference rows get no audit entries of their own.
+pub const AUDITED_ROWS_MAX: u32 = 100;
+/// Size in bytes above which an audit entry has the count and hash of reference rows instead of their values.
+pub const AUDITED_ROW_BYTES_MAX: usize = 2 << 10;
 /// Maximum number of rows of one reference schema.
 pub const REFERENCE_ROWS_MAX: usize = 100_000;
 /// Maximum size in bytes of all reference rows of one tenant. Every node and every catalog snapshot holds these rows.
@@ -390,5 +410,7 @@ pub const IMPORTED_CODES_MAX: u64 = 1_000_000;
 pub const GENERATED_CODES_MAX: u64 = 1_000_000_000;
 /// Maximum size of one command's part of a list of codes.
 pub const CODE_PIECE_BYTES: usize = 128 * 1_024;
+/// Time for which an interrupted upload of codes is kept, in milliseconds.
+pub const CODE_UPLOAD_GRACE_MS: i64 = crate::time::HOUR_MS;
 /// Maximum number of personal codes in a profile. Beyond it, the oldest are dropped.
 pub const CODES_PER_PROFILE: usize = 1_024;

@@ -13,7 +13,7 @@ use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use proffer_api::answers::{BadLine, Document, FaultDocument};
-use proffer_api::response::{FAILING_CHANGE_SETS, UNCHECKED};
+use proffer_api::response::{CATALOG_REVISION, FAILING_CHANGE_SETS, UNCHECKED};
 use proffer_api::wire::value::{self, ANSWER_DEPTH_MAX};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Record;
@@ -314,6 +314,13 @@ impl Client {
         self.call(Method::GET, &format!("/api/v1{path}"), &Value::Null).await
     }
 
+    /// Sends a `GET` request like [`Client::get`], and also returns the catalog revision that was in force after it.
+    pub(crate) async fn get_with_revision(&self, path: &str) -> anyhow::Result<(Value, u64)> {
+        let path = format!("/api/v1{path}");
+        let (answer, revision) = self.exchange(Method::GET, &path, "application/json", Vec::new(), &[]).await?;
+        Ok((answer, revision.context(UNEXPECTED_ANSWER)?))
+    }
+
     /// Asks the node's `/readyz`.
     ///
     /// # Errors
@@ -396,6 +403,18 @@ impl Client {
         body: Vec<u8>,
         headers: &[(&str, &str)],
     ) -> anyhow::Result<Value> {
+        Ok(self.exchange(method, path, content_type, body, headers).await?.0)
+    }
+
+    /// Sends a request, and returns the body and the catalog revision of its answer.
+    async fn exchange(
+        &self,
+        method: Method,
+        path: &str,
+        content_type: &str,
+        body: Vec<u8>,
+        headers: &[(&str, &str)],
+    ) -> anyhow::Result<(Value, Option<u64>)> {
         let (url, mut request) = self.request(method, path);
         request = request.header("Content-Type", content_type);
         for (name, value) in headers {
@@ -411,10 +430,12 @@ impl Client {
             let response = self.http.request(request).await.map_err(|error| connection_error(&url, error))?;
             let status = response.status();
             warn_of_failing_sets(response.headers());
+            let revision =
+                response.headers().get(CATALOG_REVISION).and_then(|text| text.to_str().ok()?.parse::<u64>().ok());
             let bytes = response.into_body().collect().await.with_context(|| {
                 format!("the connection to {url} broke during the response (check that the node is running)")
             })?;
-            anyhow::Ok((status, bytes.to_bytes()))
+            anyhow::Ok((status, revision, bytes.to_bytes()))
         };
 
         let patience = if ["/import", "/rows", "/model-files"].iter().any(|slow| path.contains(slow)) {
@@ -423,7 +444,7 @@ impl Client {
             ANSWER_MAX
         };
         let answered = timeout(patience, answering).await;
-        let (status, bytes) = answered.with_context(|| {
+        let (status, revision, bytes) = answered.with_context(|| {
             format!(
                 "{url} did not respond within {patience:?} (check the node's load and log, and whether the request \
                  took effect)"
@@ -434,9 +455,10 @@ impl Client {
             return Err(self.refused(status, &bytes));
         }
         if !matches!(bytes.first(), Some(b'{' | b'[')) {
-            return Ok(Value::Null);
+            return Ok((Value::Null, revision));
         }
         read_json(&bytes)
+            .map(|answer| (answer, revision))
             .with_context(|| format!("the response from {url} is not valid JSON (check that --url is a Proffer node)"))
     }
 }

@@ -45,6 +45,8 @@ pub const ADMIT_MAX: Duration = Duration::from_secs(10);
 pub const ADMIT_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum number of attempts to take a consistent backup.
 pub const BACKUP_TRIES: usize = 5;
+/// Maximum number of attempts to read a consistent catalog for an export.
+pub const EXPORT_TRIES: usize = 5;
 /// Pause between attempts to take a backup.
 pub const BACKUP_PAUSE: Duration = Duration::from_secs(2);
 /// The command line's timeout for a response. It is longer than a node's own timeout of one minute.

@@ -25,7 +25,7 @@ pub enum Access {
 pub enum Weight {
     /// Allows a body of up to 1 MiB, and has the ordinary time limit.
     Ordinary,
-    /// Allows a body of up to 32 MiB, and has a longer time limit.
+    /// Allows a body of up to 32 MiB, or 256 MiB for a catalog, and has a longer time limit.
     Bulk,
 }
 
@@ -44,6 +44,8 @@ pub struct Contract {
     pub needs: &'static [&'static str],
     /// True if the route honors the `Idempotency-Key` header.
     pub keyed: bool,
+    /// True if the response can have the `X-Failing-Change-Sets` header.
+    pub names_failing_sets: bool,
     /// The format of the request body.
     pub takes: Takes,
     /// The format of a successful response's body.
@@ -119,6 +121,9 @@ pub struct Route {
     pub reads_customers: bool,
     /// Body size limit and time limit.
     pub weight: Weight,
+    /// True if a call may run a change set of any size. It gets the time limit of an import, but counts as a bulk call only
+    /// if its body needs that, so that imports cannot keep a small set out.
+    pub runs_change_set: bool,
     /// True if the route honors `If-Match`. Other routes refuse the header, because ignoring it would be unsafe.
     pub conditional: bool,
     /// True if each call is about one customer. Such calls count toward the node's load and the tenant's rate.
@@ -171,6 +176,17 @@ impl Route {
         Route { reads_customers: true, ..self }
     }
 
+    /// Marks the route as one that may run a change set of any size.
+    pub(crate) const fn running_change_set(self) -> Route {
+        Route { runs_change_set: true, writes_catalog: true, ..self }
+    }
+
+    /// Marks the route as one whose response can have `X-Failing-Change-Sets`.
+    pub(crate) const fn naming_failing_sets(mut self) -> Route {
+        self.contract.names_failing_sets = true;
+        self
+    }
+
     /// Marks the route as one that honors `Idempotency-Key`.
     pub(crate) const fn keyed(mut self) -> Route {
         self.contract.keyed = true;
@@ -211,6 +227,8 @@ pub(crate) const TENANT: Access =
 pub(crate) const WRITE: Access = Access::Roles(&[Role::Editor, Role::Admin]);
 /// Roles that may write rows and profiles in bulk.
 pub(crate) const LOAD: Access = Access::Roles(&[Role::Channel, Role::Editor, Role::Admin]);
+/// Roles that may call an import. Each kind of data checks the roles again.
+pub(crate) const IMPORT: Access = Access::Roles(&[Role::Channel, Role::Editor, Role::Admin, Role::Drafter]);
 /// Roles that may start a batch. Each decision of the batch also checks the roles of its own route.
 pub(crate) const BATCH: Access = Access::Roles(&[Role::Channel, Role::Editor, Role::Admin]);
 /// Roles that may read stored customer data.
@@ -245,6 +263,7 @@ pub(crate) const fn route(method: &'static str, path: &'static str, access: Acce
         access,
         reads_customers: false,
         weight: Weight::Ordinary,
+        runs_change_set: false,
         conditional: false,
         is_of_customer: false,
         works_without_lease: false,
@@ -256,6 +275,7 @@ pub(crate) const fn route(method: &'static str, path: &'static str, access: Acce
             query: &[],
             needs: &[],
             keyed: false,
+            names_failing_sets: false,
             takes: Takes::Nothing,
             answers: Content::Nothing,
             statuses: &[204],

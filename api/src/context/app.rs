@@ -3,8 +3,11 @@
 use std::sync::Arc;
 
 use proffer_cluster::Handle;
-use proffer_engine::keys::TenantId;
+use proffer_cluster::types::per_tenant::PerTenant;
+use proffer_engine::catalog::change_sets::FailingSet;
+use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::model::settings::quotas::TableUse;
+use tokio::sync::Mutex;
 
 use crate::admission::evidence::EvidenceQuota;
 use crate::admission::load::Load;
@@ -39,6 +42,8 @@ pub struct App {
     pub(crate) site_meters: SiteMeters,
     /// The tracking batches that wait for a retry.
     pub(crate) unfinished_batches: UnfinishedBatches,
+    /// The last full projection of each tenant's schedule, with the revision that it holds for.
+    pub(crate) failing_sets: PerTenant<Mutex<Option<(Revision, Vec<FailingSet>)>>>,
     /// Metrics for monitoring the node.
     pub(crate) meters: Meters,
 }
@@ -64,6 +69,7 @@ impl App {
             evidence_quota,
             site_meters,
             unfinished_batches,
+            failing_sets: PerTenant::default(),
             meters,
         }
     }

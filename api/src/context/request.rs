@@ -63,7 +63,7 @@ pub struct QueryParams(BTreeMap<String, String>);
 
 impl QueryParams {
     /// The names of all boolean parameters.
-    pub const FLAGS: [&str; 12] = [
+    pub const FLAGS: [&str; 13] = [
         "anonymous",
         "debug",
         "dryRun",
@@ -71,6 +71,7 @@ impl QueryParams {
         "explain",
         "force",
         "history",
+        "prune",
         "publish",
         "replace",
         "shared",

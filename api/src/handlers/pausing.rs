@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use proffer_cluster::TenantView;
 use proffer_cluster::ports::offload::{self, Pool};
+use tokio::time::{Instant, timeout};
 
 use crate::context::app::App;
 use crate::context::request::RequestContext;
@@ -42,6 +43,17 @@ pub(super) async fn run_while_wanted<T: Send + 'static>(
         })
     })
     .await
+}
+
+/// Like [`run_while_wanted`], for an optional check. Returns `None` after half of the time that the request has left.
+pub(super) async fn run_if_in_time<T: Send + 'static>(
+    ctx: &RequestContext,
+    work: impl FnOnce(&RequestContext, &dyn Fn() -> bool) -> T + Send + 'static,
+) -> Option<T> {
+    let shared = Arc::new(ctx.clone());
+    let task = run_while_wanted(&shared, move |ctx, is_wanted| Ok(work(ctx, is_wanted)));
+    let time_limit = ctx.deadline.saturating_duration_since(Instant::now()) / 2;
+    timeout(time_limit, task).await.ok()?.ok()
 }
 
 /// Like [`run_with_pauses`], for work that outlasts its request and so must not hold the request's permits.

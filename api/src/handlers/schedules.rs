@@ -6,33 +6,67 @@ use std::sync::Arc;
 
 use axum::http::HeaderValue;
 use axum::response::Response;
-use proffer_engine::catalog::change_sets::{FailingSet, SetAction, When};
-use proffer_engine::catalog::{Command, Op, TenantCatalog};
+use proffer_engine::catalog::change_sets::{Depth, FailingSet, SetAction, When};
+use proffer_engine::catalog::{Command, EntityKind, Op, TenantCatalog};
 use proffer_engine::keys::Revision;
-use tokio::time::{Instant, timeout};
 
 use crate::context::request::RequestContext;
-use crate::handlers::pausing::run_while_wanted;
+use crate::handlers::pausing::run_if_in_time;
 use crate::limits::FAILING_SETS_LISTED;
 use crate::problem::Problem;
 use crate::response::{FAILING_CHANGE_SETS, UNCHECKED};
 
-/// Returns the scheduled sets of `catalog` that will fail.
+/// Returns the scheduled sets of `catalog` that a quick projection finds to fail.
 pub(super) async fn failing_in(ctx: &RequestContext, catalog: &Arc<TenantCatalog>) -> Option<Vec<FailingSet>> {
+    failing_at_depth(ctx, catalog, Depth::Quick).await
+}
+
+/// Returns the scheduled sets that a full projection finds to fail. The node keeps the result until the catalog changes.
+pub(super) async fn all_failing(ctx: &RequestContext) -> Option<Vec<FailingSet>> {
+    let catalog = &ctx.view.catalog;
+    let cache = ctx.app.failing_sets.get_or_insert_with(ctx.tenant(), Default::default);
+    let mut known = cache.lock().await;
+    if known.as_ref().is_none_or(|(revision, _)| *revision != catalog.revision()) {
+        *known = Some((catalog.revision(), failing_at_depth(ctx, catalog, Depth::Full).await?));
+    }
+    known.as_ref().map(|(_, failing)| failing.clone())
+}
+
+/// Returns the depth for checking a deletion. Only a full projection finds a deleted reference, but feeds delete offers,
+/// creatives and rules too often for that.
+pub(super) fn depth_for_deletion(kind: EntityKind) -> Depth {
+    if matches!(kind, EntityKind::Offer | EntityKind::Creative | EntityKind::Rule) { Depth::Quick } else { Depth::Full }
+}
+
+/// Like [`failing_in`], at any depth.
+pub(super) async fn failing_at_depth(
+    ctx: &RequestContext,
+    catalog: &Arc<TenantCatalog>,
+    depth: Depth,
+) -> Option<Vec<FailingSet>> {
     if !catalog.has_schedule() {
         return Some(Vec::new());
     }
-    Box::pin(project(ctx, Arc::clone(catalog), None)).await
+    Box::pin(project(ctx, Arc::clone(catalog), None, depth)).await
 }
 
 /// Returns the scheduled sets that will fail after the write that made `revision`.
 pub(super) async fn failing_after(ctx: &RequestContext, revision: Revision) -> Option<Vec<FailingSet>> {
+    failing_after_at_depth(ctx, revision, Depth::Quick).await
+}
+
+/// Like [`failing_after`], at any depth.
+pub(super) async fn failing_after_at_depth(
+    ctx: &RequestContext,
+    revision: Revision,
+    depth: Depth,
+) -> Option<Vec<FailingSet>> {
     let in_force = ctx.handle().revision_of(ctx.tenant());
     let view = ctx.handle().tenant(ctx.tenant())?;
     if view.catalog.has_schedule() && in_force < revision {
         return None;
     }
-    failing_in(ctx, &view.catalog).await
+    failing_at_depth(ctx, &view.catalog, depth).await
 }
 
 /// Refuses an action on a change set that would make a scheduled set fail.
@@ -45,6 +79,7 @@ pub(super) async fn check(ctx: &RequestContext, command: &Command) -> Result<(),
         SetAction::Revert { .. } => catalog.has_schedule(),
         SetAction::Edit { .. } | SetAction::Unschedule => own.schedule.is_some(),
         SetAction::Create { .. }
+        | SetAction::Apply { .. }
         | SetAction::Discard
         | SetAction::Submit
         | SetAction::Approve(_)
@@ -54,7 +89,13 @@ pub(super) async fn check(ctx: &RequestContext, command: &Command) -> Result<(),
         return Ok(());
     }
 
-    let broken = Box::pin(project(ctx, Arc::clone(catalog), Some(command.clone()))).await.unwrap_or_default();
+    let deleted = own.summary.iter().filter(|(_, counts)| counts.deleted > 0);
+    let needs_full_depth = own.is_long()
+        || !matches!(action, SetAction::Publish { when: When::Now, .. })
+        || deleted.filter_map(|(kind, _)| EntityKind::parse(kind)).any(|kind| depth_for_deletion(kind) == Depth::Full);
+    let depth = if needs_full_depth { Depth::Full } else { Depth::Quick };
+
+    let broken = Box::pin(project(ctx, Arc::clone(catalog), Some(command.clone()), depth)).await.unwrap_or_default();
     let Some(first) = broken.first() else { return Ok(()) };
     let message = if first.set.id == *id {
         format!("the change set would fail at its scheduled time: {}", first.problem)
@@ -79,18 +120,14 @@ async fn project(
     ctx: &RequestContext,
     catalog: Arc<TenantCatalog>,
     command: Option<Command>,
+    depth: Depth,
 ) -> Option<Vec<FailingSet>> {
     let now = ctx.cluster_time();
-    let shared = Arc::new(ctx.clone());
-    let task = run_while_wanted(&shared, move |ctx, is_wanted| {
-        Ok(match &command {
-            Some(command) => catalog.sets_broken_by(command, is_wanted),
-            None => catalog.failing_sets(ctx.tenant(), now, &[], is_wanted),
-        })
+    let task = run_if_in_time(ctx, move |ctx, is_wanted| match &command {
+        Some(command) => catalog.sets_broken_by(command, depth, is_wanted),
+        None => catalog.failing_sets(ctx.tenant(), now, &[], depth, is_wanted),
     });
-
-    let time_limit = ctx.deadline.saturating_duration_since(Instant::now()) / 2;
-    timeout(time_limit, task).await.ok()?.ok()?
+    task.await.flatten()
 }
 
 /// Returns a warning for each failing set.

@@ -45,6 +45,12 @@ fn deadline(ctx: &RequestContext) -> Instant {
     now + ctx.app.config.warning_timeout.min(ctx.deadline.saturating_duration_since(now) / 2)
 }
 
+/// Returns the request with a near deadline, so that the response to an exclusion does not wait long for its warnings.
+pub fn hurried(ctx: &RequestContext) -> RequestContext {
+    let deadline = ctx.deadline.min(Instant::now() + 2 * ctx.app.config.warning_timeout);
+    RequestContext { deadline, ..ctx.clone() }
+}
+
 /// Warns of attributes, values and segments that entities read but profiles lack. Waits until [`deadline`].
 ///
 /// Call this after the write. Values and segments are checked only if the caller may read customers.

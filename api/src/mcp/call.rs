@@ -28,6 +28,9 @@ const FORWARDED: [&str; 7] = [
     "tracestate",
 ];
 
+/// The largest response that a tool reads. That of a change set repeats the arguments, and adds their effects.
+const RESPONSE_BYTES_MAX: usize = 4 * MCP_RESULT_BYTES_MAX;
+
 /// A request extension that marks the request of a tool. The client's rate limits have already counted its message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ToolCall;
@@ -91,15 +94,27 @@ fn request_of(
 /// Reads a route's response. Of a stream of lines only the last counts, which is the report or the problem.
 async fn result_of(response: Response) -> Result<Value, Problem> {
     let is_success = response.status().is_success();
-    let Ok(bytes) = to_bytes(response.into_body(), MCP_RESULT_BYTES_MAX).await else {
+    let too_large = || {
         let ending = if is_success { "succeeded" } else { "failed" };
-        return Ok(error(format!(
-            "The call {ending}, but its result exceeds {MCP_RESULT_BYTES_MAX} bytes. Request less data."
-        )));
+        error(format!("The call {ending}, but its result exceeds {MCP_RESULT_BYTES_MAX} bytes. Request less data."))
+    };
+    let Ok(bytes) = to_bytes(response.into_body(), RESPONSE_BYTES_MAX).await else {
+        return Ok(too_large());
     };
 
     let last = bytes.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
     let Opaque(mut answer) = serde_json::from_slice(last).map_err(|_| Problem::Internal)?;
+
+    if bytes.len() > MCP_RESULT_BYTES_MAX {
+        // A change set is stored by now, so the agent needs its id and summary.
+        if answer.get("changeCount").is_some() {
+            answer["changes"] = Value::Null;
+            answer["effects"] = Value::Null;
+        }
+        if answer.to_string().len() > MCP_RESULT_BYTES_MAX {
+            return Ok(too_large());
+        }
+    }
 
     // The routes of codes refuse with status 200.
     if answer["valid"] == false {

@@ -36,7 +36,7 @@ pub(super) const TOOLS: &[Tool] = &[
     Tool {
         name: "recommend",
         description: "Get the best offers for one customer, ranked, with their content. This is a real decision: it is \
-            logged, and it reserves units of the offers' caps and budgets. Call it only to show offers to the customer.",
+            logged, and reserves units of caps and budgets. Call it only to show offers to the customer.",
         route: ("POST", "/api/v1/recommend"),
         arguments: &[
             "customerId",
@@ -61,7 +61,7 @@ pub(super) const TOOLS: &[Tool] = &[
     Tool {
         name: "search_offers",
         description: "Find offers by id or by words of their name, or list them all. Returns each offer's id, name and \
-            status, and the total number of matches. Use it to get the `offerId` for other tools.",
+            status, and the total number of matches. Other tools take the id as `offerId`.",
         route: ("GET", "/api/v1/offer-search"),
         arguments: &["search", "text", "excluded", "limit"],
         effect: Effect::Reads,
@@ -86,10 +86,10 @@ pub(super) const TOOLS: &[Tool] = &[
     },
     Tool {
         name: "draft_change_set",
-        description: r#"Save changes to offers, rules or other entities as a draft, and get their effects and warnings.
+        description: r#"Save changes to offers, rules or other entities as a draft, and get its `summary`, first `effects` and warnings.
 Customers see nothing until a person publishes the change set. No tool can do that, so give the person its name and id.
 A change's own `publish` also waits for that person. Common kinds: offers, creatives, qualification-rules, contact-policies, code-pools.
-Example changes, which update an offer, create one, and restrict the new one:
+Examples that update, create and restrict an offer:
 {"kind": "offers", "id": "Gold card", "set": {"priority": 80}}
 {"kind": "offers", "set": {"name": "Lounge pass", "status": "active"}}
 {"kind": "qualification-rules", "set": {"name": "Adults", "scope": "offer", "scopeId": "Lounge pass", "ruleType": "expression", "config": {"expression": "customer.age >= 18"}}}
@@ -102,10 +102,10 @@ A promotion code is a code pool. Only its offer's caps with countOn redemption l
     },
     Tool {
         name: "simulate_change_set",
-        description: r#"Compare decisions with and without the `changes` of a change set, before or after you draft it. Stores nothing.
+        description: r#"Compare decisions with and without up to 100 `changes`, drafted or not. Stores nothing.
 Returns how many decisions change, and how often each offer is proposed before and after.
 Give `profiles` to decide for stored customers, such as {"limit": 200, "request": {"channel": "web", "limit": 1}}.
-Without it, the tool repeats recently traced decisions, of which there may be none."#,
+Otherwise it repeats recently traced decisions, if any."#,
         route: ("POST", "/api/v1/what-if"),
         arguments: &["changes", "profiles", "decisionFlowKey"],
         effect: Effect::Reads,

@@ -53,12 +53,14 @@ const QUERY: &[(&str, &str)] = &[
     ("groupBy", "Comma-separated: `day`, `offer`, `category`, `creative`, `channel`, `placement`. Default: one total."),
     ("history", "Adds each profile's impressions and outcomes."),
     ("id", "Id of the entity."),
+    ("kind", "Returns only the effects of this kind, such as `offers`."),
     ("limit", "Maximum number of items to return."),
     ("locale", "Becomes `context.locale`."),
     ("model", "Key of a `champion_challenger` model whose two arms to compare."),
     ("offerId", "Id or exact name of the offer. Lists and reports then have only what refers to this offer."),
     ("outcome", "Key of the outcome that counts."),
     ("placement", "Key or id of the placement."),
+    ("prune", "Delete the entities of all kinds that are missing from the body."),
     ("publish", "Publish the flows that the import changes."),
     ("replace", "Replace the parts that a line gives. By default they are merged."),
     ("scheduledFrom", "Returns only offers whose schedule has not ended at this ISO 8601 date or time."),
@@ -139,6 +141,10 @@ pub(crate) fn describe(routes: &[Route]) -> Value {
                 },
             },
             "headers": {
+                "failingChangeSets": {
+                    "description": "Up to 20 comma-separated ids of scheduled change sets that will fail, or `unchecked` if the check ran out of time.",
+                    "schema": {"type": "string"},
+                },
                 "leader": {
                     "description": "The node that leads the customer's shard. A call at that node saves a hop. Absent while no leader is known.",
                     "schema": named_by("node"),
@@ -228,7 +234,7 @@ fn operation(route: &Route, order: usize, answer: Option<Value>, shapes: &mut Sh
     for status in contract.statuses {
         let reason = StatusCode::from_u16(*status).ok().and_then(|status| status.canonical_reason());
         let mut response = json!({"description": reason.unwrap_or("Done")});
-        if let Some(content) = &answer {
+        if let Some(content) = answer.as_ref().filter(|_| *status != 204) {
             response["content"] = content.clone();
         }
         if route.is_of_customer {
@@ -236,6 +242,9 @@ fn operation(route: &Route, order: usize, answer: Option<Value>, shapes: &mut Sh
                 "Proffer-Leader": {"$ref": "#/components/headers/leader"},
                 "Proffer-Node": {"$ref": "#/components/headers/node"},
             });
+        }
+        if contract.names_failing_sets {
+            response["headers"] = json!({"X-Failing-Change-Sets": {"$ref": "#/components/headers/failingChangeSets"}});
         }
         operation["responses"][status.to_string()] = response;
     }

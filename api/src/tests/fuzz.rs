@@ -153,7 +153,8 @@ fn bulk_bodies(bytes: &[u8]) {
     if choices.below(4) == 0 {
         choices.damage(&mut text);
     }
-    let Ok(batches) = read_catalog(&text, &mut BadLines::default()) else { return };
+    let Ok(mut batches) = read_catalog(&text) else { return };
+    batches.sort_by_key(|batch| proffer_engine::catalog::EntityKind::parse(&batch.name).map(|kind| kind.place()));
     let tenant = TenantId::new("t");
     let mut catalog = Catalog::default();
     let actor = || Actor::system("test");
@@ -161,7 +162,7 @@ fn bulk_bodies(bytes: &[u8]) {
     catalog.apply(Revision(1), &command(Op::CreateTenant)).expect("it is the first");
     for (batch, place) in batches.into_iter().zip(2..) {
         let Some(kind) = proffer_engine::catalog::EntityKind::parse(&batch.name) else { continue };
-        for line in batch.lines {
+        for line in batch.lines(&mut BadLines::default(), &|| ()) {
             let create = Op::Create { kind, id: format!("{}{}", kind.id_prefix(), line.number), body: line.value };
             drop(catalog.apply(Revision(place), &command(create)));
         }

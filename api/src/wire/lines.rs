@@ -47,6 +47,11 @@ impl BadLines {
         }
     }
 
+    /// Counts further invalid lines whose faults are not known.
+    pub fn add_unlisted(&mut self, count: usize) {
+        self.count += count;
+    }
+
     /// Runs `check`, and returns its result. If it finds faults, records the line as invalid and returns `None`.
     pub fn check<T>(&mut self, line: usize, check: impl FnOnce(&mut Faults) -> Option<T>) -> Option<T> {
         let mut faults = Faults::new();
@@ -82,7 +87,12 @@ pub fn read(body: &[u8], bad: &mut BadLines, pace: &dyn Fn()) -> Vec<Line> {
 }
 
 /// Passes the number and the text of each line that is not blank to `take`. Calls `pace` before each line.
-pub fn split(body: &[u8], bad: &mut BadLines, pace: &dyn Fn(), mut take: impl FnMut(usize, &[u8], &mut BadLines)) {
+pub fn split<'b>(
+    body: &'b [u8],
+    bad: &mut BadLines,
+    pace: &dyn Fn(),
+    mut take: impl FnMut(usize, &'b [u8], &mut BadLines),
+) {
     let mut count = 0;
     let mut start = 0;
     for (end, number) in memchr::memchr_iter(b'\n', body).chain([body.len()]).zip(1..) {

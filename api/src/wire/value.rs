@@ -10,6 +10,7 @@ use std::sync::Arc;
 use proffer_engine::value::{Members, Value};
 use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Serialize, Serializer};
+use serde_json::value::RawValue;
 
 use crate::limits::JSON_DEPTH_MAX;
 use crate::problem::Problem;
@@ -85,7 +86,7 @@ pub fn fits_when_parsed(json: &[u8], limit: usize) -> bool {
 }
 
 /// Estimates the bytes of memory that `json` takes once parsed, excluding string contents.
-fn parsed_bytes(json: &[u8]) -> usize {
+pub(crate) fn parsed_bytes(json: &[u8]) -> usize {
     let mut bytes = json.iter();
     let mut total = 0;
     while let Some(byte) = bytes.next() {
@@ -102,6 +103,48 @@ fn parsed_bytes(json: &[u8]) -> usize {
         }
     }
     total
+}
+
+/// Returns the names and texts of an object's fields, or the texts of a list's items, without parsing them. Other values
+/// have no parts. Keeps at most `limit + 1` parts. O(bytes).
+pub(crate) fn split(json: &[u8], limit: usize) -> Result<Vec<(String, &[u8])>, Problem> {
+    if !matches!(json.trim_ascii_start().first(), Some(b'{' | b'[')) {
+        return read(json).map(|_| Vec::new());
+    }
+    let mut reader = serde_json::Deserializer::from_slice(json);
+    let parts = Deserializer::deserialize_any(&mut reader, Parts { limit });
+    parts.and_then(|parts| reader.end().map(|()| parts)).map_err(|error| malformed(&error))
+}
+
+/// The reader of [`split`].
+struct Parts {
+    limit: usize,
+}
+
+impl<'de> Visitor<'de> for Parts {
+    type Value = Vec<(String, &'de [u8])>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object or a list")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
+        let mut parts = Vec::new();
+        while let Some(item) = items.next_element::<&'de RawValue>()? {
+            parts.push((String::new(), item.get().as_bytes()));
+            parts.truncate(self.limit + 1);
+        }
+        Ok(parts)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Self::Value, A::Error> {
+        let mut parts = Vec::new();
+        while let Some((name, value)) = members.next_entry::<String, &'de RawValue>()? {
+            parts.push((name, value.get().as_bytes()));
+            parts.truncate(self.limit + 1);
+        }
+        Ok(parts)
+    }
 }
 
 fn malformed(error: &serde_json::Error) -> Problem {

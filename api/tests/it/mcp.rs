@@ -202,6 +202,18 @@ async fn a_repeated_hold_takes_one_unit_and_a_refused_code_is_a_refusal() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_draft_that_exceeds_the_size_of_a_result_still_returns_its_id_and_summary() {
+    let shop = Shop::open().await;
+    let text = "x".repeat(1_000);
+    let change = |number| json!({"kind": "offers", "set": {"name": format!("Bulk {number}"), "description": text}});
+    let changes: Vec<Value> = (0..150).map(change).collect();
+
+    let set = call(&shop.node, ADMIN, "draft_change_set", json!({"name": "Bulk", "changes": changes})).await.unwrap();
+    assert!(set["id"].is_string());
+    assert_eq!(json!([set["summary"][0]["created"], set["changes"], set["effects"]]), json!([150, null, null]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_agent_drafts_and_simulates_but_cannot_publish_even_as_an_admin() {
     let shop = Shop::open().await;
     shop.put("profiles/ann", json!({"attributes": {"age": 30}})).await;

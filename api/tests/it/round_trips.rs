@@ -86,16 +86,44 @@ async fn decisions(node: &Node) -> Vec<Value> {
     decisions.iter().map(|one| json!([one["offerId"], one["creative"]["content"]])).collect()
 }
 
-/// Makes one write, and checks that a copy equals the source. The import must warn about exactly the names in `stale`.
-async fn assert_round_trip(method: &str, path: &str, body: &str, stale: &[&str]) {
+/// Makes one write, and checks that a copy equals the source.
+async fn assert_round_trip(method: &str, path: &str, body: &str) {
     let source = source().await;
     source.ok(method, &format!("/api/v1/{path}"), body).await;
-    let file = file_of(&source).await;
+    assert_copy(&source, path, &[]).await;
+}
+
+/// Checks that an update is refused because it breaks one of the readers in `stale`, and that an export which already
+/// has the update imports all the same. Returns a node with that export.
+async fn assert_only_imported(path: &str, body: &str, stale: &[&str]) -> Node {
+    let source = source().await;
+    let mut file = file_of(&source).await;
+    let reply = source.call("PUT", &format!("/api/v1/{path}"), body).await;
+    let problem = reply.json().to_string().replace("\\\"", "'");
+    assert!(reply.status == 409 && stale.iter().any(|name| problem.contains(&format!("'{name}'"))), "{problem}");
+    assert_eq!(file_of(&source).await, file, "{path}");
+
+    let entity = match path.split_once('/') {
+        Some((kind, name)) => file[kind].as_array_mut().unwrap().iter_mut().find(|one| one["name"] == name).unwrap(),
+        None => &mut file[path],
+    };
+    let patch: serde_json::Map<String, Value> = serde_json::from_str(body).unwrap();
+    entity.as_object_mut().unwrap().extend(patch);
+
+    let node = Node::start().await;
+    node.ok("POST", IMPORT, &file.to_string()).await;
+    assert_copy(&node, path, stale).await;
+    node
+}
+
+/// Checks that a copy equals `source`. The import must warn about exactly the names in `stale`.
+async fn assert_copy(source: &Node, path: &str, stale: &[&str]) {
+    let file = file_of(source).await;
 
     let copy = Node::start().await;
     let answer = copy.ok("POST", IMPORT, &file.to_string()).await;
     assert_eq!(file_of(&copy).await, file, "{path}");
-    assert_eq!(decisions(&copy).await, decisions(&source).await, "{path}");
+    assert_eq!(decisions(&copy).await, decisions(source).await, "{path}");
     copy.ok("POST", IMPORT, &file.to_string()).await;
 
     let warnings = answer["kinds"].as_array().unwrap().iter().filter_map(|kind| kind["warnings"].as_array()).flatten();
@@ -107,40 +135,52 @@ async fn assert_round_trip(method: &str, path: &str, body: &str, stale: &[&str])
 #[tokio::test(start_paused = true)]
 async fn readers_of_a_removed_custom_field_are_imported() {
     let stale = ["Banner", "Field", "Formula", "Guard", "called", "trainingData"];
-    assert_round_trip("DELETE", "categories/C?force=true", "", &stale).await;
-    assert_round_trip("PUT", "categories/C", r#"{"customFields": []}"#, &stale).await;
+    let node = assert_only_imported("categories/C", r#"{"customFields": []}"#, &stale).await;
+    assert_eq!(node.call("POST", "/api/v1/decision-flows/called/publish", "").await.status, 400);
+
+    for reader in ["creatives/Banner", "qualification-rules/Field", "guardrails/Guard"] {
+        node.ok("PUT", &format!("/api/v1/{reader}"), r#"{"status": "paused"}"#).await;
+    }
+    node.ok("DELETE", "/api/v1/categories/C?force=true", "").await;
+    assert_copy(&node, "categories/C", &stale).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_creative_of_an_offer_that_left_its_category_is_imported() {
-    assert_round_trip("PUT", "offers/A", r#"{"categoryId": null}"#, &["Banner"]).await;
-    assert_round_trip("PUT", "offers/A", r#"{"categoryId": "Other", "customFields": {}}"#, &["Banner"]).await;
+    assert_only_imported("offers/A", r#"{"categoryId": null, "category": null}"#, &["Banner"]).await;
+
+    let moved = r#"{"categoryId": "cat_other", "category": "Other", "customFields": {}}"#;
+    assert_only_imported("offers/A", moved, &["Banner"]).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn readers_of_a_retyped_field_or_column_are_imported() {
     let category = r#"{"customFields": [{"name": "p", "type": "text"}]}"#;
-    assert_round_trip("PUT", "categories/C", category, &["Field", "called"]).await;
+    assert_only_imported("categories/C", category, &["Field", "called"]).await;
 
     let schema = r#"{"fields": [{"name": "id", "dataType": "text", "isUnique": true},
         {"name": "age", "dataType": "text"}]}"#;
-    assert_round_trip("PUT", "schemas/S", schema, &["Age", "called"]).await;
+    assert_only_imported("schemas/S", schema, &["Age", "called"]).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn users_of_a_removed_outcome_are_imported() {
-    assert_round_trip("PUT", "settings", r#"{"outcomes": []}"#, &["likes", "Lift", "Ads"]).await;
+    let node = assert_only_imported("settings", r#"{"outcomes": []}"#, &["likes", "Lift", "Ads"]).await;
+
+    // The faults that these readers already have block nothing.
+    node.ok("PUT", "/api/v1/settings", r#"{"outcomes": [{"key": "shared"}]}"#).await;
+    node.ok("PUT", "/api/v1/settings", r#"{"outcomes": []}"#).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_creative_is_imported_before_the_flow_that_loads_its_rows() {
-    assert_round_trip("PUT", "creatives/Banner", r#"{"content": "{{row.age|none}}"}"#, &[]).await;
+    assert_round_trip("PUT", "creatives/Banner", r#"{"content": "{{row.age|none}}"}"#).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_called_flow_is_published_with_any_status() {
-    assert_round_trip("PUT", "decision-flows/called", r#"{"status": "archived"}"#, &[]).await;
-    assert_round_trip("PUT", "decision-flows/called", r#"{"status": "draft"}"#, &[]).await;
+    assert_round_trip("PUT", "decision-flows/called", r#"{"status": "archived"}"#).await;
+    assert_round_trip("PUT", "decision-flows/called", r#"{"status": "draft"}"#).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -159,17 +199,14 @@ async fn an_unknown_field_is_refused_unless_the_entity_is_new_and_exported() {
     for (path, body) in [("guardrails", &edited), ("import/guardrails", &edited), ("import/guardrails", &partial)] {
         assert_eq!(node.call("POST", &format!("/api/v1/{path}"), &body.to_string()).await.status, 400, "{path} {body}");
     }
-
-    node.ok("DELETE", "/api/v1/categories/C?force=true", "").await;
-    assert_eq!(node.call("POST", "/api/v1/decision-flows/called/publish", "").await.status, 400);
 }
 
 #[tokio::test(start_paused = true)]
 async fn entities_that_share_a_name_stay_separate() {
-    assert_round_trip("POST", "creatives", r#"{"name": "Banner", "offerId": "A", "channelId": "mail"}"#, &[]).await;
+    assert_round_trip("POST", "creatives", r#"{"name": "Banner", "offerId": "A", "channelId": "mail"}"#).await;
 
     let rule = r#"{"name": "Age", "ruleType": "expression", "config": {"expression": "customer.age < 99"}}"#;
-    assert_round_trip("POST", "qualification-rules", rule, &[]).await;
+    assert_round_trip("POST", "qualification-rules", rule).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -213,5 +250,5 @@ async fn no_flow_calls_an_archived_flow_that_lost_its_model() {
 
 #[tokio::test(start_paused = true)]
 async fn the_number_of_a_deleted_creative_is_imported() {
-    assert_round_trip("DELETE", "creatives/Banner?force=true", "", &[]).await;
+    assert_round_trip("DELETE", "creatives/Banner?force=true", "").await;
 }

@@ -30,7 +30,7 @@ AVOID_FOR = 5.0
 TRY_FOR = 3.0
 """Seconds for a try, at most, if another node could take the call. A node that works gives up after two, and says so."""
 LONG = re.compile(
-    "/api/v1/(attributes|batch-decisions|decision-log|import|model-files|replay|what-if|[^/]+/[^/]+/(rows|score))|/cluster/(backup|doctor|erasures)"
+    "/api/v1/(attributes|batch-decisions|change-sets|decision-log|import|model-files|replay|what-if|[^/]+/[^/]+/(rows|score))|/cluster/(backup|doctor|erasures)"
 )
 """Paths for which a node takes more time than that."""
 LEADERS_MAX = 100_000

@@ -408,6 +408,8 @@ class ChampionChallengerInput(TypedDict):
 
 
 class Change(TypedDict):
+    codes: str | None
+    config: Any
     create: bool
     delete: bool
     force: bool
@@ -415,11 +417,14 @@ class Change(TypedDict):
     kind: str
     publish: bool
     revision: int | None
+    row: str | None
     set: Any
     version: int | None
 
 
 class ChangeInput(TypedDict):
+    codes: NotRequired[str | None]
+    config: NotRequired[Any]
     create: NotRequired[bool | None]
     delete: NotRequired[bool | None]
     force: NotRequired[bool | None]
@@ -427,8 +432,21 @@ class ChangeInput(TypedDict):
     kind: str
     publish: NotRequired[bool | None]
     revision: NotRequired[int | None]
+    row: NotRequired[str | None]
     set: NotRequired[Any]
     version: NotRequired[int | None]
+
+
+class ChangePage(TypedDict):
+    items: list[Change]
+    nextCursor: str | None
+
+
+class ChangeSetCounts(TypedDict):
+    created: int
+    deleted: int
+    kind: str
+    updated: int
 
 
 class ChangeSetEdit(TypedDict):
@@ -448,6 +466,13 @@ class ChangeSetEffect(TypedDict):
 class ChangeSetEvent(TypedDict):
     at: str
     by: str
+
+
+class ChangeSetLink(TypedDict):
+    hash: str
+    id: str
+    status: str
+    url: str
 
 
 class ChangeSetTrouble(TypedDict):
@@ -1046,10 +1071,19 @@ class Done(TypedDict):
     message: str
 
 
+class DraftedDeletion(TypedDict):
+    changeSet: ChangeSetLink
+
+
 class Earlier(TypedDict):
     counts: list[Count]
     othersAtMost: int
     until: str
+
+
+class EffectPage(TypedDict):
+    items: list[ChangeSetEffect]
+    nextCursor: str | None
 
 
 class Eligibility(TypedDict):
@@ -1544,10 +1578,12 @@ class ImportedChange(TypedDict):
     before: Any
     id: str
     line: int
+    name: str
 
 
 class ImportedCodes(TypedDict):
     added: int
+    changeSet: NotRequired[ChangeSetLink | None]
     total: int
 
 
@@ -2670,6 +2706,7 @@ class SchemaFieldInput(TypedDict):
 
 
 class SchemaInput(TypedDict):
+    approvalExempt: NotRequired[bool | None]
     description: NotRequired[str | None]
     displayName: NotRequired[str | None]
     entityType: NotRequired[Literal["customer", "reference"] | None]
@@ -2679,6 +2716,7 @@ class SchemaInput(TypedDict):
 
 
 class SchemaUpdate(TypedDict):
+    approvalExempt: NotRequired[bool | None]
     description: NotRequired[str | None]
     displayName: NotRequired[str | None]
     entityType: NotRequired[Literal["customer", "reference"] | None]
@@ -2958,6 +2996,7 @@ class Status(TypedDict):
 
 
 class Stored(TypedDict):
+    changeSet: NotRequired[ChangeSetLink | None]
     dryRun: bool
     rows: int
 
@@ -2966,9 +3005,11 @@ class StoredChangeSet(TypedDict):
     after: str | None
     approved: ChangeSetEvent | None
     authors: list[str]
+    changeCount: int
     changes: list[Change] | None
     comment: str | None
     createdAt: str
+    effectCount: int
     effects: list[ChangeSetEffect] | None
     hash: str
     id: str
@@ -2992,6 +3033,7 @@ class StoredChangeSet(TypedDict):
         "published",
         "reverted",
     ]
+    summary: list[ChangeSetCounts]
     suspension: str | None
     updatedAt: str
     warnings: list[str] | None
@@ -4458,18 +4500,22 @@ class GaussianInput(TypedDict):
 
 
 class Imported(TypedDict):
+    changeSet: NotRequired[ChangeSetLink | None]
     changes: NotRequired[list[ImportedChange]]
     created: int
+    deleted: int
     dryRun: bool
     kind: str
     lines: int
     needsApproval: NotRequired[bool]
+    notWritten: NotRequired[int | None]
     unchanged: int
     updated: int
     warnings: NotRequired[list[str]]
 
 
 class ImportedCatalog(TypedDict):
+    changeSet: NotRequired[ChangeSetLink | None]
     dryRun: bool
     kinds: list[Imported]
 
@@ -5150,6 +5196,7 @@ class ScheduleInput(TypedDict):
 
 
 class Schema(TypedDict):
+    approvalExempt: bool
     createdAt: str
     description: str
     displayName: str
@@ -5732,6 +5779,7 @@ class Offer(TypedDict):
     eligibility: Eligibility
     emergencyExcluded: bool
     fatigue: FatigueOverride
+    formerNames: list[str]
     frequencyCaps: FrequencyCaps
     id: str
     kind: Literal["general", "fallback"]
@@ -5771,6 +5819,7 @@ class OfferInput(TypedDict):
     eligibility: NotRequired[EligibilityInput | None]
     emergencyExcluded: NotRequired[bool | None]
     fatigue: NotRequired[FatigueOverrideInput | None]
+    formerNames: NotRequired[list[str] | None]
     frequencyCaps: NotRequired[FrequencyCapsInput | None]
     kind: NotRequired[Literal["general", "fallback"] | None]
     mandatory: NotRequired[bool | None]
@@ -5803,6 +5852,7 @@ class OfferUpdate(TypedDict):
     eligibility: NotRequired[EligibilityInput | None]
     emergencyExcluded: NotRequired[bool | None]
     fatigue: NotRequired[FatigueOverrideInput | None]
+    formerNames: NotRequired[list[str] | None]
     frequencyCaps: NotRequired[FrequencyCapsInput | None]
     id: NotRequired[str]
     kind: NotRequired[Literal["general", "fallback"] | None]

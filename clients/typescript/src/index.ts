@@ -18,7 +18,7 @@ const AVOID_FOR = 5;
 /** Seconds for a try, at most, if another node could take the call. A node that works gives up after two, and says so. */
 const TRY_FOR = 3;
 /** Paths for which a node takes more time than that. */
-const LONG = RegExp("^(/api/v1/(attributes|batch-decisions|decision-log|import|replay|what-if|schemas/[^/]+/rows)|/cluster/(backup|doctor|erasures))");
+const LONG = RegExp("^(/api/v1/(attributes|batch-decisions|change-sets|decision-log|import|replay|what-if|schemas/[^/]+/rows)|/cluster/(backup|doctor|erasures))");
 /** Customers in each of the two generations of leaders that a client remembers. */
 const GENERATION_MAX = 50_000;
 /** Paths that take `idempotencyKey` in the body. */

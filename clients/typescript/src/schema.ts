@@ -493,6 +493,40 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/api/v1/change-sets/{id}/changes": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List a change set's changes */
+        get: operations["getChangeSetsIdChanges"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/change-sets/{id}/effects": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List a change set's effects */
+        get: operations["getChangeSetsIdEffects"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/api/v1/change-sets/{id}/publish": {
         parameters: {
             query?: never;
@@ -3335,6 +3369,8 @@ export interface components {
             percent?: number;
         };
         Change: {
+            codes: string | null;
+            config: unknown;
             create: boolean;
             delete: boolean;
             force: boolean;
@@ -3342,10 +3378,15 @@ export interface components {
             kind: string;
             publish: boolean;
             revision: number | null;
+            row: string | null;
             set: unknown;
             version: number | null;
         };
         ChangeInput: {
+            /** @default null */
+            codes?: string | null;
+            /** @default null */
+            config?: unknown;
             /** @default false */
             create?: boolean | null;
             /** @default false */
@@ -3360,9 +3401,21 @@ export interface components {
             /** @default null */
             revision?: number | null;
             /** @default null */
+            row?: string | null;
+            /** @default null */
             set?: unknown;
             /** @default null */
             version?: number | null;
+        };
+        ChangePage: {
+            items: components["schemas"]["Change"][];
+            nextCursor: string | null;
+        };
+        ChangeSetCounts: {
+            created: number;
+            deleted: number;
+            kind: string;
+            updated: number;
         };
         ChangeSetEdit: {
             /** @default null */
@@ -3381,6 +3434,12 @@ export interface components {
         ChangeSetEvent: {
             at: string;
             by: string;
+        };
+        ChangeSetLink: {
+            hash: string;
+            id: string;
+            status: string;
+            url: string;
         };
         ChangeSetPage: {
             items: components["schemas"]["StoredChangeSet"][];
@@ -4196,10 +4255,17 @@ export interface components {
         Done: {
             message: string;
         };
+        DraftedDeletion: {
+            changeSet: components["schemas"]["ChangeSetLink"];
+        };
         Earlier: {
             counts: components["schemas"]["Count"][];
             othersAtMost: number;
             until: string;
+        };
+        EffectPage: {
+            items: components["schemas"]["ChangeSetEffect"][];
+            nextCursor: string | null;
         };
         Eligibility: {
             modelReference: string | null;
@@ -4948,17 +5014,22 @@ export interface components {
             revenueValue?: number | null;
         };
         Imported: {
+            changeSet?: components["schemas"]["ChangeSetLink"] | null;
             changes?: components["schemas"]["ImportedChange"][];
             created: number;
+            /** @default 0 */
+            deleted: number;
             dryRun: boolean;
             kind: string;
             lines: number;
             needsApproval?: boolean;
+            notWritten?: number | null;
             unchanged: number;
             updated: number;
             warnings?: string[];
         };
         ImportedCatalog: {
+            changeSet?: components["schemas"]["ChangeSetLink"] | null;
             dryRun: boolean;
             kinds: components["schemas"]["Imported"][];
         };
@@ -4967,9 +5038,12 @@ export interface components {
             before: unknown;
             id: string;
             line: number;
+            /** @default  */
+            name: string;
         };
         ImportedCodes: {
             added: number;
+            changeSet?: components["schemas"]["ChangeSetLink"] | null;
             total: number;
         };
         Inventory: {
@@ -5487,6 +5561,7 @@ export interface components {
             eligibility: components["schemas"]["Eligibility"];
             emergencyExcluded: boolean;
             fatigue: components["schemas"]["FatigueOverride"];
+            formerNames: string[];
             frequencyCaps: components["schemas"]["FrequencyCaps"];
             id: string;
             /** @enum {string} */
@@ -5682,6 +5757,8 @@ export interface components {
              *     }
              */
             fatigue?: components["schemas"]["FatigueOverrideInput"] | null;
+            /** @default [] */
+            formerNames?: string[] | null;
             /**
              * @default {
              *       "perCustomer": {
@@ -5759,6 +5836,7 @@ export interface components {
             eligibility?: components["schemas"]["EligibilityInput"] | null;
             emergencyExcluded?: boolean | null;
             fatigue?: components["schemas"]["FatigueOverrideInput"] | null;
+            formerNames?: string[] | null;
             frequencyCaps?: components["schemas"]["FrequencyCapsInput"] | null;
             id?: string;
             kind?: ("general" | "fallback") | null;
@@ -6706,6 +6784,7 @@ export interface components {
             timeWindow?: components["schemas"]["TimeWindowInput"] | null;
         };
         Schema: {
+            approvalExempt: boolean;
             createdAt: string;
             description: string;
             displayName: string;
@@ -6737,6 +6816,8 @@ export interface components {
             name: string;
         };
         SchemaInput: {
+            /** @default false */
+            approvalExempt?: boolean | null;
             /** @default  */
             description?: string | null;
             /** @default  */
@@ -6749,6 +6830,7 @@ export interface components {
             status?: ("draft" | "active" | "paused" | "archived") | null;
         };
         SchemaUpdate: {
+            approvalExempt?: boolean | null;
             description?: string | null;
             displayName?: string | null;
             entityType?: ("customer" | "reference") | null;
@@ -7304,6 +7386,7 @@ export interface components {
             slotsToMove: number;
         };
         Stored: {
+            changeSet?: components["schemas"]["ChangeSetLink"] | null;
             dryRun: boolean;
             rows: number;
         };
@@ -7311,9 +7394,11 @@ export interface components {
             after: string | null;
             approved: components["schemas"]["ChangeSetEvent"] | null;
             authors: string[];
+            changeCount: number;
             changes: components["schemas"]["Change"][] | null;
             comment: string | null;
             createdAt: string;
+            effectCount: number;
             effects: components["schemas"]["ChangeSetEffect"][] | null;
             hash: string;
             id: string;
@@ -7330,6 +7415,7 @@ export interface components {
             revision: number;
             /** @enum {string} */
             status: "draft" | "inReview" | "approved" | "scheduled" | "suspended" | "published" | "reverted";
+            summary: components["schemas"]["ChangeSetCounts"][];
             suspension: string | null;
             updatedAt: string;
             warnings: string[] | null;
@@ -7750,6 +7836,7 @@ export interface components {
     parameters: never;
     requestBodies: never;
     headers: {
+        failingChangeSets: string;
         leader: string;
         node: string;
     };
@@ -7866,6 +7953,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -7942,6 +8030,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -8085,6 +8174,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -8161,6 +8251,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -8329,6 +8420,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -8355,6 +8447,7 @@ export interface operations {
         responses: {
             200: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content: {
@@ -8615,6 +8708,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -8691,6 +8785,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -8828,6 +8923,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -8904,6 +9000,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -9023,6 +9120,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -9102,6 +9200,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -9265,6 +9364,57 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["StoredChangeSet"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getChangeSetsIdChanges: {
+        parameters: {
+            query?: {
+                limit?: number;
+                cursor?: string;
+            };
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ChangePage"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    getChangeSetsIdEffects: {
+        parameters: {
+            query?: {
+                kind?: string;
+                limit?: number;
+                cursor?: string;
+            };
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["EffectPage"];
                 };
             };
             default: components["responses"]["problem"];
@@ -9522,6 +9672,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -9598,6 +9749,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -9713,6 +9865,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -9789,6 +9942,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -9814,6 +9968,14 @@ export interface operations {
         };
         responses: {
             200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ImportedCodes"];
+                };
+            };
+            202: {
                 headers: {
                     [name: string]: unknown;
                 };
@@ -9932,6 +10094,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -10008,6 +10171,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -10144,6 +10308,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -10220,6 +10385,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -10360,6 +10526,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -10436,6 +10603,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -10551,6 +10719,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -10653,6 +10822,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -11051,6 +11221,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -11127,6 +11298,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -11140,6 +11312,7 @@ export interface operations {
                 dryRun?: boolean;
                 replace?: boolean;
                 publish?: boolean;
+                prune?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -11155,6 +11328,14 @@ export interface operations {
         };
         responses: {
             200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ImportedCatalog"];
+                };
+            };
+            202: {
                 headers: {
                     [name: string]: unknown;
                 };
@@ -11185,6 +11366,14 @@ export interface operations {
         };
         responses: {
             200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Imported"];
+                };
+            };
+            202: {
                 headers: {
                     [name: string]: unknown;
                 };
@@ -11391,6 +11580,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -11475,6 +11665,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -11725,6 +11916,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -11801,6 +11993,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -12246,6 +12439,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -12322,6 +12516,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -12724,6 +12919,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -12800,6 +12996,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -12857,6 +13054,14 @@ export interface operations {
                     "application/json": components["schemas"]["Stored"];
                 };
             };
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Stored"];
+                };
+            };
             default: components["responses"]["problem"];
         };
     };
@@ -12873,6 +13078,14 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DraftedDeletion"];
+                };
+            };
             204: {
                 headers: {
                     [name: string]: unknown;
@@ -12921,6 +13134,14 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["DraftedDeletion"];
+                };
+            };
             204: {
                 headers: {
                     [name: string]: unknown;
@@ -13117,6 +13338,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -13193,6 +13415,7 @@ export interface operations {
         responses: {
             204: {
                 headers: {
+                    "X-Failing-Change-Sets": components["headers"]["failingChangeSets"];
                     [name: string]: unknown;
                 };
                 content?: never;

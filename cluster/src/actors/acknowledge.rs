@@ -27,36 +27,36 @@ use crate::types::limits::{
 /// [`Fences`](super::fences::Fences). Exclusions do not depend on that: every node enforces them, and checks its
 /// answers again before sending them. A caller that stops waiting gets no guarantee.
 pub(super) async fn acknowledge(context: Context, ready: Acknowledgment) {
-    let Acknowledgment { answers, mut reply, duties, generations, fenced, .. } = ready;
-    let answers = tokio::select! {
+    let Acknowledgment { result, mut reply, duties, generations, fenced, .. } = ready;
+    let result = tokio::select! {
         biased;
-        answers = see_to(&context, answers, (duties, generations), fenced) => answers,
+        result = see_to(&context, result, (duties, generations), fenced) => result,
         () = reply.closed() => None,
     };
-    if let Some(answers) = answers {
-        reply.send(Ok(MetaAnswer::Changed(answers)));
+    if let Some(result) = result {
+        reply.send(Ok(MetaAnswer::Changed(Box::new(result))));
     }
 }
 
 /// Completes a committed catalog change: sends the changed budgets to the shards, and waits until any emergency
-/// exclusion in the change is in force on all nodes. Then returns `answers`, the results of the change. Returns `None`
+/// exclusion in the change is in force on all nodes. Then returns the `result` of the change. Returns `None`
 /// if the task that grants leases stopped before it confirmed the exclusion.
 async fn see_to(
     context: &Context,
-    mut answers: Vec<Result<Changed, Error>>,
+    mut result: Result<Changed, Error>,
     (duties, generations): (Duties, BTreeMap<ShardId, u64>),
     fenced: Option<oneshot::Receiver<()>>,
-) -> Option<Vec<Result<Changed, Error>>> {
+) -> Option<Result<Changed, Error>> {
     let sent = tell(context, duties.notices, &generations);
     // The ledger's rounds go on with whom this leaves out.
     let _ = tokio::time::timeout(Duration::from_millis(SHARD_NOTICE_WAIT_MS), sent).await;
     let over_by = give_back(context, duties.over).await;
-    for changed in answers.iter_mut().flatten() {
+    if let Ok(changed) = &mut result {
         changed.over_by = over_by;
     }
     match fenced.filter(|_| !is(InjectedFault::ExclusionNotAwaited)) {
-        Some(fenced) => fenced.await.ok().map(|()| answers),
-        None => Some(answers),
+        Some(fenced) => fenced.await.ok().map(|()| result),
+        None => Some(result),
     }
 }
 
@@ -178,9 +178,9 @@ mod tests {
         let account = AccountId { tenant: 0, cap: CapKey(1), ordinal: 0 };
         let mut duties = Duties::default();
         duties.notices.push((ShardId(0), message(account)));
-        let answers = Vec::new();
+        let result = Err(Error::Unknown);
         let generations = BTreeMap::new();
-        (Acknowledgment { answers, reply, duties, generations, fence: Some(Revision(7)), fenced }, answer)
+        (Acknowledgment { result, reply, duties, generations, fence: Some(Revision(7)), fenced }, answer)
     }
 
     #[tokio::test(start_paused = true)]

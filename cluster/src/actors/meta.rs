@@ -16,7 +16,7 @@ use crate::actors::check_level;
 use crate::actors::fences::Fences;
 use crate::actors::log_adapter::{LogAdapter, LogMsg};
 use crate::actors::timer::Alarm;
-use crate::catalog::command::MetaOutcome;
+use crate::catalog::command::{MetaOp, MetaOutcome};
 use crate::catalog::compile::Compiled;
 use crate::catalog::state::MetaState;
 use crate::meta::leader::{Context, MetaLeader};
@@ -24,6 +24,7 @@ use crate::ports::fatal::Fatal;
 use crate::ports::offload::{self, Lost, Offload, Pool};
 use crate::ports::propose::{Proposed, ReplayTime};
 use crate::raft::groups::{Groups, ProposeMeta};
+use crate::types::limits::ESCROW_MESSAGES_MAX;
 use crate::types::task;
 
 /// Messages of the meta group's actor.
@@ -138,7 +139,8 @@ impl Actor for MetaActor {
         match message {
             MetaMsg::Work => body.is_work_queued = false,
             MetaMsg::Log(LogMsg::Apply { position, commands, reply }) => {
-                let is_long = commands.iter().any(|command| command.is_change());
+                let opens_many = |op: &MetaOp| matches!(op, MetaOp::Open(open) if open.len() >= ESCROW_MESSAGES_MAX);
+                let is_long = commands.iter().any(|command| command.is_change() || opens_many(&command.op));
                 let apply = move |leader: &mut MetaLeader| {
                     let started = Instant::now();
                     (leader.apply(position, &commands), started.elapsed())

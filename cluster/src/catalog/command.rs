@@ -13,7 +13,6 @@ use proffer_engine::keys::ShardId;
 use proffer_engine::level::Level;
 use proffer_engine::profile::command::Leader;
 use proffer_engine::time::Timestamp;
-use proffer_engine::value::Value;
 
 use crate::catalog::roster::{Configured, NodeInfo, NodeStanding, Recover};
 use crate::types::founding::Founding;
@@ -171,18 +170,15 @@ pub(crate) fn is_exclusion(command: &catalog::Command) -> bool {
         | Op::RollbackFlow { .. }
         | Op::PutRows { .. }
         | Op::PutModelFile { .. }
+        | Op::PutRow { .. }
+        | Op::AddCodes { .. }
         | Op::PutCodes { .. }
         | Op::DeleteRows { .. }
         | Op::UpdateSettings { .. }
         | Op::UpdateQuotas { .. }
-        | Op::ChangeSet { .. } => false,
+        | Op::ChangeSet { .. }
+        | Op::Transaction { .. } => false,
     }
-}
-
-/// Returns the patch of a command that sets an offer's emergency exclusion; `None` for any other command.
-pub(crate) fn exclusion_patch(command: &catalog::Command) -> Option<&Value> {
-    let Op::Update { patch, .. } = &command.op else { return None };
-    is_exclusion(command).then_some(patch)
 }
 
 /// A meta command, shared between the leader, its log and its state machine.

@@ -61,6 +61,12 @@ impl PeriodOpenings {
         }
     }
 
+    /// Returns a tenant's offers that are on the schedule.
+    pub(crate) fn offers_of(&self, tenant: &TenantId) -> impl Iterator<Item = OfferKey> {
+        let all = (tenant.clone(), OfferKey(0))..=(tenant.clone(), OfferKey(u32::MAX));
+        self.by_offer.range(all).map(|((_, offer), _)| *offer)
+    }
+
     /// Returns the next time when a budget account must be opened.
     pub(crate) fn next(&self) -> Option<Timestamp> {
         self.due.first().map(|(at, ..)| *at)

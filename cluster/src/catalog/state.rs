@@ -48,14 +48,25 @@ pub(crate) fn global_caps(catalog: &TenantCatalog, offer: OfferKey) -> impl Iter
     catalog.caps(offer).iter().filter(move |cap| alive && cap.scope == CapScope::Global)
 }
 
-/// Returns the offers whose caps a change may have added or removed.
-pub(crate) fn touched_offers(catalog: &TenantCatalog, effect: &[Touched]) -> Vec<OfferKey> {
+/// Returns the offers whose caps a change may have added or removed. `capped` has the offers that had global
+/// caps before, which the change may have deleted.
+pub(crate) fn touched_offers(
+    catalog: &TenantCatalog,
+    effect: &[Touched],
+    capped: impl Iterator<Item = OfferKey>,
+) -> Vec<OfferKey> {
     let mut offers = Vec::new();
     for touched in effect {
         match touched {
             Touched::Overlay(offer) | Touched::Offer(offer) => offers.push(*offer),
             Touched::Shared | Touched::Rows => {}
-            Touched::Everything => return catalog.offers().iter().map(|offer| offer.key).collect(),
+            Touched::Everything => {
+                let all = catalog.offers().iter().map(|offer| offer.key);
+                offers.extend(all.filter(|offer| global_caps(catalog, *offer).next().is_some()).chain(capped));
+                offers.sort_unstable();
+                offers.dedup();
+                break;
+            }
         }
     }
     offers
@@ -319,8 +330,10 @@ impl MetaState {
 
         let mut notices = Vec::new();
         let mut over = Vec::new();
-        for offer in self.catalog.tenant(tenant).map_or(Vec::new(), |catalog| touched_offers(catalog, &changed.effect))
-        {
+        let capped =
+            self.global.range((number, OfferKey(0))..=(number, OfferKey(u32::MAX))).map(|((_, offer), _)| *offer);
+        let offers = self.catalog.tenant(tenant).map(|catalog| touched_offers(catalog, &changed.effect, capped));
+        for offer in offers.unwrap_or_default() {
             self.follow_caps(tenant, number, offer, &mut notices, &mut over);
         }
         MetaOutcome::Changed(Box::new(Change { changed, notices, over }))

@@ -1,7 +1,7 @@
 //! The catalog as deciding threads see it: one immutable view per tenant, replaced as a whole.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use bincode::{Decode, Encode};
@@ -10,11 +10,13 @@ use proffer_engine::expr::Spender;
 use proffer_engine::keys::{Revision, TenantId};
 use proffer_engine::snapshot::Snapshot;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::catalog::keyring::{Identity, Keyring};
 use crate::types::error::Error;
 use crate::types::group::Group;
 use crate::types::invariants::{Invariant, Violation};
+use crate::types::limits::REPLACED_VIEW_KEPT;
 
 /// One tenant's catalog and its compiled snapshot, both of the same revision.
 #[derive(Debug)]
@@ -46,6 +48,11 @@ pub struct CatalogAt {
 }
 
 impl CatalogAt {
+    /// Returns the catalog of `view` at `revision`; `None` if that revision cannot be reconstructed.
+    pub(crate) fn of(view: Arc<TenantView>, revision: Revision) -> Option<Self> {
+        view.catalog.knows(revision).then_some(CatalogAt { view, revision })
+    }
+
     /// Returns the authored catalog and its compiled form for deciding. O(catalog) for a past revision; `None` if that cannot be rebuilt.
     pub fn open(&self) -> Option<(Arc<TenantCatalog>, Arc<Snapshot>)> {
         let TenantView { tenant, revision, catalog, snapshot, .. } = &*self.view;
@@ -132,6 +139,8 @@ pub(crate) struct Views {
     expected: watch::Sender<Option<Revision>>,
     // Waiters for a revision need a wake-up, which an atomic pointer does not give.
     revision: watch::Sender<Revision>,
+    /// The views that large change sets have replaced, and the times. The catalog's history is too short to rebuild them.
+    replaced: Mutex<BTreeMap<TenantId, (Arc<TenantView>, Instant)>>,
 }
 
 impl Views {
@@ -223,6 +232,14 @@ impl Views {
             let details = format!("revision {revision} was compiled after revision {before}");
             return Err(Violation { invariant: Invariant::Revision, group: Group::Meta, details });
         }
+
+        for (tenant, old) in &self.load().tenants {
+            if next.tenants.get(tenant).is_some_and(|new| new.catalog.stepped_revision() > old.revision) {
+                let kept = (Arc::clone(old), Instant::now());
+                self.replaced.lock().expect("no holder panics").insert(tenant.clone(), kept);
+            }
+        }
+
         self.in_force.store(Arc::new(next));
         self.revision.send_replace(revision);
         Ok(())
@@ -230,8 +247,17 @@ impl Views {
 
     /// Returns a tenant's catalog at `revision`; `None` if that revision cannot be reconstructed.
     pub(crate) fn at(&self, tenant: &TenantId, revision: Revision) -> Option<CatalogAt> {
-        let view = self.tenant(tenant).filter(|view| view.catalog.knows(revision))?;
-        Some(CatalogAt { view, revision })
+        CatalogAt::of(self.tenant(tenant)?, revision)
+    }
+
+    /// Returns the view that a tenant's large change set has just replaced.
+    pub(crate) fn replaced(&self, tenant: &TenantId) -> Option<Arc<TenantView>> {
+        self.replaced.lock().expect("no holder panics").get(tenant).map(|(view, _)| Arc::clone(view))
+    }
+
+    /// Frees the replaced views that no call can still need.
+    pub(crate) fn forget_replaced(&self) {
+        self.replaced.lock().expect("no holder panics").retain(|_, (_, at)| at.elapsed() < REPLACED_VIEW_KEPT);
     }
 
     pub(crate) fn load(&self) -> Arc<InForce> {

@@ -1,15 +1,14 @@
 //! Bulk writes of profiles. A write is split by shard, and each shard's share goes through that shard's inbox chunk by chunk, waiting its turn.
-//! Shared rows go through the catalog, a part of an entry at a time. This module also lists customers.
+//! This module also lists customers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
 use std::ops::Range;
 
 use bincode::Encode;
-use proffer_engine::catalog::{Command, Op, ReferenceRow};
 use proffer_engine::codec;
 use proffer_engine::collections::SortDyn;
-use proffer_engine::keys::{CustomerId, Revision, ShardId, TenantId};
+use proffer_engine::keys::{CustomerId, ShardId, TenantId};
 use proffer_engine::profile::command::past::PastRecords;
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::{PutRow, ShardOp};
@@ -18,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
-use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest, TrafficClass};
+use crate::inbox::shard_request::{Lookup, Scan, ShardAnswer, ShardRequest, TrafficClass};
 use crate::requests::Listing;
 use crate::routing::pause_before_rerouting;
 use crate::types::error::Error;
@@ -26,8 +25,10 @@ use crate::types::limits::{ENTRY_BYTES_MAX, PART_TIMEOUT, THROTTLED_PART_BYTES};
 use crate::types::task;
 use crate::types::throttle::Work;
 
-/// The maximum size of one command or shard batch of a bulk write, in bytes.
+/// The maximum size of one shard batch of a bulk write, in bytes.
 const PART_BYTES: usize = ENTRY_BYTES_MAX / 4;
+/// The number of ids in one search for merged ids.
+const IDS_PER_LOOKUP: usize = 256;
 
 impl Handle {
     /// Patches many profiles of one tenant, and returns the number applied. A customer's patches apply in order.
@@ -69,44 +70,32 @@ impl Handle {
         self.write_bulk(tenant, ops.collect(), deadline).await
     }
 
-    /// Upserts validated rows of a reference schema. Returns the revision at which all of them are in force on this
-    /// node. `command` wraps an operation in a catalog command.
+    /// Returns the `customers` who may have been merged into another. [`Handle::find_profile`] tells for certain.
     ///
     /// # Errors
-    /// [`Error::Partial`] says how many were applied and which were refused.
-    pub async fn put_reference_rows(
+    /// A shard did not answer.
+    pub async fn possibly_merged(
         &self,
-        command: impl Fn(Op) -> Command,
-        schema: &str,
-        columns: &[String],
-        rows: Vec<ReferenceRow>,
+        tenant: &TenantId,
+        customers: Vec<CustomerId>,
         deadline: Instant,
-    ) -> Result<Revision, Error> {
-        let asked = rows.len();
-        let mut counts = Vec::new();
-        let mut commands = Vec::new();
-        let mut rows = rows.into_iter().peekable();
-        while rows.peek().is_some() {
-            let rows = next_part(&mut rows, PART_BYTES);
-            counts.push(rows.len());
-            commands.push(command(Op::PutRows { schema: schema.to_owned(), columns: columns.to_vec(), rows }));
+    ) -> Result<BTreeSet<CustomerId>, Error> {
+        let local = self.local();
+        let mut by_shard = BTreeMap::<ShardId, Vec<CustomerId>>::new();
+        for customer in customers {
+            by_shard.entry(local.owner(local.slot(tenant, &customer))).or_default().push(customer);
         }
 
-        let mut written = Written::default();
-        let mut next = 0;
-        let mut revision = Revision(0);
-        for (count, changed) in counts.into_iter().zip(self.change_many(commands, deadline).await?) {
-            match changed {
-                Ok(changed) => {
-                    written.applied += count;
-                    revision = revision.max(changed.revision);
-                }
-                Err(error) => written.refuse(next..next + count, &error),
+        let mut found = BTreeSet::new();
+        for (shard, customers) in by_shard {
+            for chunk in customers.chunks(IDS_PER_LOOKUP) {
+                let request = ShardRequest::Lookup(tenant.clone(), Lookup::Merged(chunk.to_vec()));
+                let answer = self.inner.leader_client.call(shard, &request, deadline).await?;
+                let ShardAnswer::Customers(merged, _) = answer else { return Err(Error::Unknown) };
+                found.extend(merged);
             }
-            next += count;
         }
-
-        written.into_result(asked).map(|_| revision)
+        Ok(found)
     }
 
     /// Returns a page of a tenant's customers, optionally of one segment, and the rest of the listing.
@@ -262,7 +251,7 @@ impl Written {
 }
 
 /// Takes the next items whose encodings fit into `bytes_max` together. Always takes at least one item.
-pub(crate) fn next_part<T: Encode>(items: &mut Peekable<impl Iterator<Item = T>>, bytes_max: usize) -> Vec<T> {
+fn next_part<T: Encode>(items: &mut Peekable<impl Iterator<Item = T>>, bytes_max: usize) -> Vec<T> {
     let mut bytes = 0;
     let next = || {
         items.next_if(|item| {

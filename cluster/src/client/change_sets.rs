@@ -1,20 +1,32 @@
 //! The steps of change sets that need the shards or the clock (docs/adr/0065).
 
-use std::sync::{Arc, Weak};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Weak;
 use std::time::Duration;
 
-use proffer_engine::catalog::change_sets::{ChangeSet, SetAction, Subject, When};
-use proffer_engine::catalog::{Actor, Command, EntityKind, Op};
+use futures_util::FutureExt;
+use proffer_engine::catalog::change_sets::{ChangeSet, Piece, SetAction, Subject, When, Write};
+use proffer_engine::catalog::{Actor, Command, EntityKind, Op, TenantCatalog};
+use proffer_engine::keys::TenantId;
 use proffer_engine::profile::command::OptOut;
+use tokio::task::{AbortHandle, JoinSet, yield_now};
 use tokio::time::{Instant, sleep};
 
 use crate::catalog::view::TenantView;
 use crate::client::handle::{Handle, Inner};
+use crate::inbox::shard_request::{Scan, ShardAnswer};
 use crate::routing::soon;
 use crate::types::error::Error;
+use crate::types::limits::{HISTORIES_LISTED_MAX, PART_TIMEOUT};
 
 /// The interval between searches for change sets that are due.
 const SCHEDULE_INTERVAL: Duration = Duration::from_secs(1);
+/// The time that the publication of a due set may take, including its wait for another transaction.
+const PUBLICATION_TIMEOUT: Duration = Duration::from_secs(600);
+/// The interval between the searches of a [`DeletionWatch`].
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+/// The number of entities that a search looks up before other tasks get a turn.
+const LOOKUPS_PER_TURN: usize = 1_024;
 
 impl Handle {
     /// Returns true if profiles hold a history that should stop an entity's deletion: an opt-out or, without `force`,
@@ -29,16 +41,54 @@ impl Handle {
         force: bool,
         deadline: Instant,
     ) -> Result<bool, Error> {
-        let scope = match subject {
-            Subject::Entity(EntityKind::Offer, id) => view.catalog.offers().key_of(id).map(OptOut::Offer),
-            Subject::Entity(EntityKind::Category, id) => view.catalog.categories().key_of(id).map(OptOut::Category),
-            Subject::Entity(EntityKind::Channel, id) => view.catalog.channels().key_of(id).map(OptOut::Channel),
-            Subject::Entity(..) | Subject::Settings => None,
-        };
-        match scope {
-            Some(scope) => self.has_history(&view.tenant, scope, !force, deadline).await,
-            None => Ok(false),
+        Ok(!self.with_history(view, &[(subject.clone(), force)], deadline).await?.is_empty())
+    }
+
+    /// Returns the `deleted` subjects, each given with its `force`, for which [`Handle::has_history_of`] holds. Scans
+    /// each shard once. Lists at most [`HISTORIES_LISTED_MAX`], and those without `force` first: any of them stops a set.
+    ///
+    /// # Errors
+    /// A shard did not answer.
+    pub async fn with_history(
+        &self,
+        view: &TenantView,
+        deleted: &[(Subject, bool)],
+        deadline: Instant,
+    ) -> Result<Vec<Subject>, Error> {
+        let mut subjects = Vec::new();
+        let mut scopes = Vec::new();
+        for is_forced in [false, true] {
+            for (subject, force) in deleted {
+                if *force == is_forced
+                    && let Some(scope) = scope_of(&view.catalog, subject)
+                {
+                    subjects.push(subject);
+                    scopes.push((scope, !is_forced));
+                    if scopes.len().is_multiple_of(LOOKUPS_PER_TURN) {
+                        yield_now().await;
+                    }
+                }
+            }
         }
+        if scopes.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        self.open()?;
+        let mut places = BTreeSet::<u32>::new();
+        let mut failure = None;
+        for (_, answer) in self.scan_all(Scan::History { tenant: view.tenant.clone(), scopes }, deadline).await {
+            match answer {
+                Ok(ShardAnswer::History(found)) => places.extend(found),
+                other => failure = Some(other.err().unwrap_or(Error::Unknown)),
+            }
+        }
+        if let Some(error) = failure.filter(|_| places.len() < subjects.len()) {
+            return Err(error);
+        }
+
+        let found = places.into_iter().filter_map(|place| subjects.get(place as usize).copied());
+        Ok(found.take(HISTORIES_LISTED_MAX).cloned().collect())
     }
 
     /// Returns the action that publishes `set` as it is now.
@@ -52,14 +102,7 @@ impl Handle {
         when: When,
         deadline: Instant,
     ) -> Result<SetAction, Error> {
-        let mut with_history = Vec::new();
-        for change in set.changes.iter().filter(|change| change.delete) {
-            let Some((kind, id)) = EntityKind::parse(&change.kind).zip(change.id.clone()) else { continue };
-            let subject = Subject::Entity(kind, id);
-            if self.has_history_of(view, &subject, change.force, deadline).await? {
-                with_history.push(subject);
-            }
-        }
+        let with_history = self.with_history(view, &deletions(set), deadline).await?;
         Ok(SetAction::Publish { hash: set.hash.clone(), when, with_history })
     }
 
@@ -67,35 +110,46 @@ impl Handle {
     /// shards do not deny it within half of the time left. The revert then pauses the entities, which is always safe.
     pub async fn reversal(&self, view: &TenantView, set: &ChangeSet, id: String, deadline: Instant) -> SetAction {
         let patience = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
-        for write in set.writes.iter().filter(|write| write.before.is_null()) {
-            if self.has_history_of(view, &write.subject, false, patience).await != Ok(false) {
-                return SetAction::Revert { id, has_history: true };
-            }
-        }
-        SetAction::Revert { id, has_history: false }
+        let is_unused = self.with_history(view, &creations(set), patience).await.is_ok_and(|found| found.is_empty());
+        let collects_data = is_unused && set.content.writes().any(Write::collects_data);
+        let may_have_data = collects_data && self.may_have_profiles(&view.tenant, patience).await;
+        SetAction::Revert { id, has_history: !is_unused, may_have_data }
+    }
+
+    /// Returns false if every shard answers that it has no profile of the tenant.
+    async fn may_have_profiles(&self, tenant: &TenantId, deadline: Instant) -> bool {
+        let scan = Scan::Customers { tenant: tenant.clone(), segment: None, include_visitors: true };
+        let answers = self.scan_all(scan, deadline).await;
+        !answers.iter().all(|(_, answer)| matches!(answer, Ok(ShardAnswer::Customers(page, None)) if page.is_empty()))
     }
 
     /// Publishes a tenant's due change sets, earliest first. After a failure, the next search tries that set again.
-    async fn publish_due(&self, view: &TenantView) {
+    async fn publish_due(self, tenant: TenantId, only_revocations: bool) {
         let Ok(now) = self.time() else { return };
-        for scheduled in view.catalog.scheduled_sets() {
+        let sets = self.tenant(&tenant).map(|view| view.catalog.scheduled_sets()).unwrap_or_default();
+        for scheduled in sets {
             if scheduled.publish_at() > Some(now) {
                 return;
             }
+            if only_revocations && !scheduled.only_revokes() {
+                continue;
+            }
+
             // The shards must be asked about the catalog that the earlier sets have left.
-            let Some(view) = self.tenant(&view.tenant) else { return };
+            let Some(view) = self.tenant(&tenant) else { return };
             let Some(set) = view.catalog.change_set(&scheduled.id).filter(|set| view.catalog.is_due(set, now)) else {
                 continue;
             };
 
             let publish = async {
+                let scanned_by = if set.is_large() { Instant::now() + PART_TIMEOUT } else { soon() };
                 let op = Op::ChangeSet {
                     id: set.id.clone(),
-                    action: self.publication(&view, set, When::Due, soon()).await?,
+                    action: self.publication(&view, set, When::Due, scanned_by).await?,
                 };
                 // The changes get the rights of the set's authors, not those of this actor.
                 let command = Command { tenant: view.tenant.clone(), actor: Actor::system("schedule"), at: now, op };
-                self.change(command, soon()).await
+                self.change(command, Instant::now() + PUBLICATION_TIMEOUT).await
             };
             if let Err(error) = publish.await {
                 tracing::warn!(
@@ -110,17 +164,110 @@ impl Handle {
     }
 }
 
+/// Returns the scope by which customers can opt out of an entity.
+fn scope_of(catalog: &TenantCatalog, subject: &Subject) -> Option<OptOut> {
+    match subject {
+        Subject::Entity(EntityKind::Offer, id) => catalog.offers().key_of(id).map(OptOut::Offer),
+        Subject::Entity(EntityKind::Category, id) => catalog.categories().key_of(id).map(OptOut::Category),
+        Subject::Entity(EntityKind::Channel, id) => catalog.channels().key_of(id).map(OptOut::Channel),
+        _ => None,
+    }
+}
+
+/// Returns the subjects that the changes of a set delete, each with its `force`.
+fn deletions(set: &ChangeSet) -> Vec<(Subject, bool)> {
+    let mut deleted = Vec::new();
+    for write in set.content.writes().filter(|write| write.is_deletion()) {
+        let deletion = write.changes.iter().filter_map(|place| set.content.change(*place)).find(|change| change.delete);
+        deleted.extend(deletion.map(|change| (write.subject.clone(), change.force)));
+    }
+    deleted
+}
+
+/// Returns the subjects that a set has created, as the deletions of its revert.
+fn creations(set: &ChangeSet) -> Vec<(Subject, bool)> {
+    set.content.writes().filter(|write| write.is_creation()).map(|write| (write.subject.clone(), false)).collect()
+}
+
+/// Repeats the search for histories while a publication takes long, because customers can opt out meanwhile.
+pub(super) struct DeletionWatch {
+    next: Instant,
+    /// The deletions that a new history would stop; `None` before the first search.
+    deleted: Option<Vec<(Subject, bool)>>,
+}
+
+impl DeletionWatch {
+    pub(super) fn new() -> Self {
+        DeletionWatch { next: Instant::now() + WATCH_INTERVAL, deleted: None }
+    }
+
+    /// Fails if a search is due, and finds a history that the `first` command does not list. Unanswered, the earlier
+    /// search stands.
+    pub(super) async fn check(
+        &mut self,
+        handle: &Handle,
+        first: &Command,
+        pieces: &[Piece],
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let Some(view) = handle.tenant(&first.tenant).filter(|_| Instant::now() >= self.next) else { return Ok(()) };
+        let deleted = self.deleted.get_or_insert_with(|| watched(&view.catalog, first, pieces));
+        let found = handle.with_history(&view, deleted, deadline.min(soon())).await.unwrap_or_default();
+        self.next = Instant::now() + WATCH_INTERVAL;
+
+        let Some(Subject::Entity(_, id)) = found.first() else { return Ok(()) };
+        Err(Error::unavailable(format!(
+            "nothing was changed, because a customer saw or opted out of {id:?} while it was being deleted; \
+             repeat the call, or archive it instead"
+        )))
+    }
+}
+
+/// Returns the deletions of a publication that a new history would stop.
+fn watched(catalog: &TenantCatalog, first: &Command, pieces: &[Piece]) -> Vec<(Subject, bool)> {
+    let Op::ChangeSet { id, action } = &first.op else { return Vec::new() };
+    let (mut deleted, known): (Vec<(Subject, bool)>, _) = match action {
+        SetAction::Apply { changes, with_history, .. } => {
+            (pieces.iter().chain([changes]).flat_map(Piece::deletions).collect(), with_history)
+        }
+        SetAction::Publish { with_history, .. } => {
+            (catalog.change_set(id).map(|set| deletions(set)).unwrap_or_default(), with_history)
+        }
+        SetAction::Revert { has_history: false, .. } if !catalog.settings().require_approval => {
+            return catalog.change_set(id).map(|set| creations(set)).unwrap_or_default();
+        }
+        _ => return Vec::new(),
+    };
+
+    // With a known history, the set either fails anyway, or has the right to force all its deletions.
+    let may_force = first.actor.admin || !known.is_empty();
+    deleted.retain(|(_, force)| !(*force && may_force));
+    if deleted.iter().any(|(subject, _)| known.first() == Some(subject)) { Vec::new() } else { deleted }
+}
+
 /// Publishes scheduled change sets while this node leads the catalog, until the node is gone.
+/// On every node, also frees the views that large sets have replaced.
 pub(crate) async fn keep_schedules(node: Weak<Inner>) {
+    let mut tasks = JoinSet::new();
+    let mut running = BTreeMap::<(TenantId, bool), AbortHandle>::new();
     loop {
         sleep(SCHEDULE_INTERVAL).await;
         let Some(handle) = node.upgrade().map(|inner| Handle { inner }) else { return };
+        handle.local().views.forget_replaced();
         if !handle.local().meta.is_up() {
             continue;
         }
-        let views: Vec<Arc<TenantView>> = handle.local().views.load().tenants.values().cloned().collect();
-        for view in views {
-            handle.publish_due(&view).await;
+
+        while tasks.try_join_next().is_some() {}
+        running.retain(|_, task| !task.is_finished());
+
+        let views = handle.local().views.load();
+        for (tenant, _) in views.tenants.iter().filter(|(_, view)| view.catalog.has_schedule()) {
+            // While a tenant's earlier task is still busy, a second task publishes its exclusions and revocations.
+            let only_revocations = running.contains_key(&(tenant.clone(), false));
+            running
+                .entry((tenant.clone(), only_revocations))
+                .or_insert_with(|| tasks.spawn(handle.clone().publish_due(tenant.clone(), only_revocations).boxed()));
         }
     }
 }

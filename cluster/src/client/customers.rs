@@ -15,7 +15,7 @@ use proffer_engine::profile::state::merges::MergeId;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
 
-use crate::catalog::view::TenantView;
+use crate::catalog::view::{CatalogAt, TenantView};
 use crate::client::handle::Handle;
 use crate::inbox::shard_request::{
     CustomerEvent, DecideRequest, RecordRequest, ShardAnswer, ShardRequest, TrafficClass,
@@ -116,6 +116,7 @@ impl Handle {
     }
 
     /// Returns a catalog view that can render another node's decision. `before` is the view at the start of the call.
+    /// Fails with [`Error::Unknown`] if the decision's catalog is gone.
     pub(crate) async fn view_of(
         &self,
         decided: &Decided<Revision>,
@@ -124,13 +125,17 @@ impl Handle {
     ) -> Result<Arc<TenantView>, Error> {
         let tenant = &before.tenant;
         let revision = decided.view;
-        let view = self.view_since(before, revision, deadline).await?;
+        let mut view = self.view_since(before, revision, deadline).await?;
+        if view.catalog.stepped_revision() > revision {
+            view = self.local().views.replaced(tenant).filter(|old| old.revision >= revision).unwrap_or(view);
+        }
         if view.revision == revision
             || view.revision > revision && is_unchanged(&decided.decision, &view.catalog, revision)
         {
             return Ok(view);
         }
-        let past = self.catalog_at(tenant, revision).ok_or(Error::Unknown)?;
+
+        let past = CatalogAt::of(Arc::clone(&view), revision).ok_or(Error::Unknown)?;
         let (catalog, snapshot) =
             self.local().background.run(tenant, move || past.open()).await?.ok_or(Error::Unknown)?;
         Ok(Arc::new(TenantView { tenant: tenant.clone(), number: view.number, revision, catalog, snapshot }))

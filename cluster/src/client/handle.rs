@@ -3,39 +3,33 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
-use proffer_engine::catalog::{Command, Op, TenantCatalog};
+use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::keys::{CustomerId, OfferKey, Revision, ShardId, TenantId};
 use proffer_engine::learn::Learned;
-use proffer_engine::profile::command::OptOut;
 use proffer_engine::time::{Span, Timestamp};
-use proffer_engine::value::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use crate::catalog::command::{exclusion_patch, is_exclusion};
 use crate::catalog::keyring::Identity;
 use crate::catalog::view::{CatalogAt, SiteName, TenantSet, TenantView};
 use crate::client::Checkouts;
 use crate::client::accounts::Sides;
-use crate::client::bulk::next_part;
 use crate::client::change_sets::keep_schedules;
 use crate::client::readiness::Startup;
 use crate::inbox::meta_request::{MetaAnswer, MetaRequest};
-use crate::inbox::shard_request::{Lookup, Scan, ShardAnswer, ShardRequest};
+use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest};
 use crate::learning::Learning;
 use crate::membership::step_down::StepDown;
 use crate::ports::spans::SpanPropagator;
-use crate::requests::{BudgetReport, Changed, Examined, LeaderLocation};
+use crate::requests::{BudgetReport, Examined, LeaderLocation};
 use crate::routing::{LeaderClient, Local, pause_before_rerouting};
 use crate::types::error::Error;
 use crate::types::founding::Founding;
 use crate::types::group::Group;
-use crate::types::limits::{BUDGET_READS_MAX, CHANGE_BYTES_MAX, CHANGED_HERE_MS, PART_TIMEOUT, THROTTLED_PART_BYTES};
+use crate::types::limits::BUDGET_READS_MAX;
 use crate::types::task::{self, join_all};
-use crate::types::throttle::{Throttle, Work};
 
 /// A shared handle to a running node. The node runs until [`Handle::shutdown`] is called.
 #[derive(Clone)]
@@ -126,7 +120,7 @@ impl Handle {
         self.local().lease_holder.held(deadline).await
     }
 
-    /// As [`Handle::leased`], and also waits briefly until the tenant's view includes all emergency exclusions.
+    /// As [`Handle::leased`], and also waits until the tenant's view includes all emergency exclusions.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if the wait is too long.
@@ -213,76 +207,6 @@ impl Handle {
         let _ = self.local().spans.set(spans);
     }
 
-    /// Changes the catalog, and returns once this node's decisions use the change. For an emergency exclusion, also
-    /// waits until no shard can reserve budget under an older catalog.
-    ///
-    /// # Errors
-    /// [`Error::Refused`] with the reason, if the catalog refuses the change.
-    pub async fn change(&self, command: Command, deadline: Instant) -> Result<Changed, Error> {
-        let mut answers = self.change_many(vec![command], deadline).await?;
-        answers.pop().expect("one answer for one command")
-    }
-
-    /// Applies many catalog commands in order, each atomically. A refused command does not stop the later ones. The
-    /// outer error means that no command's result is known.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn change_many(
-        &self,
-        commands: Vec<Command>,
-        deadline: Instant,
-    ) -> Result<Vec<Result<Changed, Error>>, Error> {
-        self.open()?;
-        let mut answers = Vec::with_capacity(commands.len());
-        let tenants: BTreeSet<_> = commands.iter().map(|command| command.tenant.clone()).collect();
-        let mut commands = commands.into_iter().peekable();
-        let is_exempt = commands.len() == 1 && commands.peek().is_some_and(is_never_throttled);
-
-        while let Some(Command { tenant, .. }) = commands.peek() {
-            let throttle = self.throttle_in_force(tenant).filter(|_| !is_exempt);
-            let part =
-                next_part(&mut commands, if throttle.is_some() { THROTTLED_PART_BYTES } else { CHANGE_BYTES_MAX });
-            let count = part.len();
-            match self.change_part(part, throttle, deadline).await {
-                Ok(changed) => answers.extend(changed),
-                Err(error) if answers.is_empty() => return Err(error),
-                // Later commands may depend on this part, so they are not sent.
-                Err(error) => {
-                    answers.extend((0..count).map(|_| Err(error.clone())));
-                    answers.extend(commands.by_ref().map(|_| Err(Error::Expired)));
-                }
-            }
-        }
-
-        let newest = answers.iter().flatten().map(|changed: &Changed| changed.revision).max();
-        if let Some(newest) = newest {
-            // It is in force where the catalog is led. Whoever reads here next finds it here too, unless this node is far behind.
-            let patience = Instant::now() + Duration::from_millis(CHANGED_HERE_MS);
-            for tenant in &tenants {
-                let _ = self.wait_for_revision(tenant, newest, deadline.min(patience)).await;
-            }
-        }
-        Ok(answers)
-    }
-
-    /// Sends commands to the catalog's leader. Their duration, including the compile, counts against `throttle`.
-    async fn change_part(
-        &self,
-        commands: Vec<Command>,
-        throttle: Option<Arc<Throttle>>,
-        deadline: Instant,
-    ) -> Result<Vec<Result<Changed, Error>>, Error> {
-        let _permit = match throttle {
-            Some(throttle) => Some(throttle.acquire_within(Work::Edit, deadline).await?),
-            None => None,
-        };
-        let deadline = deadline.min(Instant::now() + PART_TIMEOUT);
-        let answer = self.inner.leader_client.call(Group::Meta, &MetaRequest::Change(commands), deadline).await?;
-        let MetaAnswer::Changed(changed) = answer else { return Err(Error::Unknown) };
-        Ok(changed)
-    }
-
     /// Waits until a tenant's view on this node includes all changes up to `revision`.
     ///
     /// # Errors
@@ -325,26 +249,6 @@ impl Handle {
             ))),
             Err(error) => Err(error),
         }
-    }
-
-    /// Returns true if any customer has opted out of `scope` or, with `counts_outcomes`, has seen the scope's offer.
-    /// Scans a copy of every shard's state. O(profiles).
-    ///
-    /// # Errors
-    /// See [`Error`]: if any shard cannot answer.
-    pub async fn has_history(
-        &self,
-        tenant: &TenantId,
-        scope: OptOut,
-        counts_outcomes: bool,
-        deadline: Instant,
-    ) -> Result<bool, Error> {
-        self.known(tenant)?;
-        let answers = self.scan_all(Scan::History { tenant: tenant.clone(), scope, counts_outcomes }, deadline).await;
-        if answers.iter().any(|(_, answer)| *answer == Ok(ShardAnswer::Seen(true))) {
-            return Ok(true);
-        }
-        answers.into_iter().try_for_each(|(_, answer)| answer.map(drop)).map(|()| false)
     }
 
     /// Returns the state of an offer's global caps, from the ledger and all shard leaders. A shard whose totals are
@@ -478,13 +382,5 @@ impl Handle {
     pub(crate) fn known(&self, tenant: &TenantId) -> Result<Arc<TenantView>, Error> {
         self.open()?;
         self.tenant(tenant).ok_or_else(|| Error::UnknownTenant(tenant.to_string()))
-    }
-}
-
-/// Returns true for an urgent change that skips throttling: an emergency exclusion, or a change of API keys or quotas.
-fn is_never_throttled(command: &Command) -> bool {
-    match exclusion_patch(command).and_then(Value::as_map) {
-        Some(members) => members.len() == 1,
-        None => is_exclusion(command) || matches!(command.op, Op::UpdateQuotas { .. }),
     }
 }

@@ -17,6 +17,7 @@ pub mod opt_outs;
 mod readiness;
 mod redemptions;
 mod scanning;
+mod transactions;
 pub mod usage;
 
 pub(crate) use redemptions::Checkouts;

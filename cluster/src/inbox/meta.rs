@@ -406,7 +406,7 @@ mod tests {
             let actor = Actor::system("test");
             let command = Command { tenant: TenantId::new("acme"), actor, at: Timestamp(0), op };
             let deadline = Instant::now() + Duration::from_secs(1);
-            inbox.send(MetaRequest::Change(vec![command]), deadline)
+            inbox.send(MetaRequest::Change(Box::new(command)), deadline)
         };
         let most = META_OPEN_BYTES_MAX / 1024 / 1024;
         assert!(send_mebibytes(most * 2 / 3).is_ok());

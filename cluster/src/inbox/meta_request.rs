@@ -28,8 +28,8 @@ use crate::types::sharding::MapStep;
 pub(crate) enum MetaRequest {
     /// Records a shard's budget totals in the ledger. The request is safe to lose.
     Report { shard: ShardId, generation: u64, reports: Vec<EscrowReport> },
-    /// Changes the catalog. The commands apply in order, each wholly or not at all.
-    Change(Vec<Command>),
+    /// Changes the catalog, wholly or not at all.
+    Change(Box<Command>),
     /// Reads the ledger's records of an offer's global caps.
     Budget { tenant: TenantId, offer: OfferKey },
     /// Admits a new node to the cluster, or records the restart of a known node.
@@ -67,8 +67,8 @@ pub(crate) enum MetaRequest {
 pub(crate) enum MetaAnswer {
     /// An acknowledgment without data: the request was received, or the awaited condition holds.
     Noted,
-    /// The result of each catalog command, in order.
-    Changed(Vec<Result<Changed, Error>>),
+    /// The result of a catalog command.
+    Changed(Box<Result<Changed, Error>>),
     /// The ledger's records of the requested budget accounts.
     Rows(Vec<LedgerRow>),
     /// The node's id, and the id of its replica of the meta group.
@@ -92,8 +92,8 @@ pub(crate) enum MetaAnswer {
 impl MetaRequest {
     /// Estimates the bytes of memory that the request holds while it waits. O(size of the request).
     pub(crate) fn bytes(&self) -> usize {
-        if let MetaRequest::Change(commands) = self {
-            return commands.iter().map(|command| codec::encoded_len(command) + ENTRY_OVERHEAD_BYTES).sum();
+        if let MetaRequest::Change(command) = self {
+            return codec::encoded_len(&**command) + ENTRY_OVERHEAD_BYTES;
         }
         // The other requests are small, and must get in beside a large change.
         if let MetaRequest::Configured(report) = self { codec::encoded_len(report) } else { 0 }

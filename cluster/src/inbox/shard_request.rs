@@ -114,7 +114,10 @@ impl ShardRequest {
             ) => holds(tenant, customer),
             ShardRequest::Scan(_, portion) => share.slots.covers(&portion.slots),
             ShardRequest::Lookup(_, Lookup::Held(_, expected)) => *expected == share.slots,
-            ShardRequest::Lookup(_, Lookup::KnownNames(_) | Lookup::Usage | Lookup::Evidence(_))
+            ShardRequest::Lookup(
+                _,
+                Lookup::KnownNames(_) | Lookup::Usage | Lookup::Evidence(_) | Lookup::Merged(_),
+            )
             | ShardRequest::Write { .. }
             | ShardRequest::Notice(_)
             | ShardRequest::Handover(_)
@@ -261,6 +264,8 @@ pub(crate) enum Lookup {
     Evidence(Option<OfferKey>),
     /// Finds whether the customer was erased after the time `at`.
     Erasure { customer: CustomerId, at: Timestamp, trust: Trust },
+    /// Finds which of these ids are merged, or being merged, into another. Also lists the ids that the shard does not hold.
+    Merged(Vec<CustomerId>),
 }
 
 /// The part of a shard that a scan reads.
@@ -285,8 +290,8 @@ pub(crate) struct HandoverProgress {
 /// A long read of a shard's state, which runs on a background thread.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum Scan {
-    /// Checks whether any customer has opted out of `scope` or, with `counts_outcomes`, has seen the scope's offer.
-    History { tenant: TenantId, scope: OptOut, counts_outcomes: bool },
+    /// Finds the scopes that a customer has opted out of. For a scope with `true`, having seen its offer counts too.
+    History { tenant: TenantId, scopes: Vec<(OptOut, bool)> },
     /// Lists a page of the tenant's customers.
     Customers { tenant: TenantId, segment: Option<String>, include_visitors: bool },
     /// Sums the results of an experiment, or of a slice of it. `contest` compares a challenger model with the rest.
@@ -328,7 +333,7 @@ pub(crate) enum ShardAnswer {
     Names(Vec<String>),
     /// A tenant's use of its quotas on this shard, and the number of slots that the shard holds.
     Usage(Usage, u16),
-    /// True if a profile has the opt-out or history that [`Scan::History`] asked for, or the answer to [`Lookup::Erasure`].
+    /// The answer to [`Lookup::Erasure`].
     Seen(bool),
     /// A page of customers, and the slot where the next page starts.
     Customers(Vec<CustomerId>, Option<Slot>),
@@ -358,6 +363,8 @@ pub(crate) enum ShardAnswer {
     Code(Box<Verdict>),
     /// The code is valid, but the shard lacks a unit for it.
     Short(Box<Shortage>),
+    /// The places of the first scopes that [`Scan::History`] has found.
+    History(Vec<u32>),
 }
 
 /// The facts that a reader of the decision log needs from a shard's leader.

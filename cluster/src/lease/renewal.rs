@@ -12,7 +12,10 @@ use super::{ClusterClock, Grantor, Lease, Renew, Report};
 use crate::catalog::view::Views;
 use crate::ports::clock::Clock;
 use crate::types::error::{Error, REMOVED};
-use crate::types::limits::{LEASE_ANSWER_MS, LEASE_ASK_AGAIN_MS, LEASE_RENEW_MS, LEASE_WAIT_MS, RETRY_AFTER_BUSY_MS};
+use crate::types::limits::{
+    COMPILE_WAIT, LEADER_POLL_MS, LEASE_ANSWER_MS, LEASE_ASK_AGAIN_MS, LEASE_RENEW_MS, LEASE_WAIT_MS,
+    RETRY_AFTER_BUSY_MS,
+};
 
 /// Holds this node's catalog lease and keeps it renewed.
 pub(crate) struct LeaseHolder {
@@ -84,7 +87,7 @@ impl LeaseHolder {
         Ok(())
     }
 
-    /// Waits briefly until the lease is held and the tenant's compiled catalog includes all emergency exclusions.
+    /// Waits briefly for the lease, and then until the tenant's compiled catalog includes all emergency exclusions.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if the lease or the exclusion does not arrive in time.
@@ -92,13 +95,20 @@ impl LeaseHolder {
         if self.views.read(|views| self.lease.is_held(views.revision) && !views.is_held(tenant)) {
             return Ok(());
         }
-        // The lease comes first: the views read afterward have its fence.
-        self.held(deadline).await?;
-        let until = deadline.min(Instant::now() + Duration::from_millis(LEASE_WAIT_MS));
-        Box::pin(timeout_at(until, self.views.wait_until(|views| !views.is_held(tenant)))).await.map_err(|_late| {
-            let reason = "the tenant's latest catalog is still being compiled; retry shortly".to_owned();
-            Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_BUSY_MS }
-        })
+
+        // The wait ends a little early, so that the caller still learns that nothing was begun.
+        let until = (deadline - Duration::from_millis(LEADER_POLL_MS)).min(Instant::now() + COMPILE_WAIT);
+        loop {
+            // The lease comes first: the views read afterward have its fence.
+            self.held(deadline).await?;
+            if !self.views.read(|views| views.is_held(tenant)) {
+                return Ok(());
+            }
+            if Box::pin(timeout_at(until, self.views.wait_until(|views| !views.is_held(tenant)))).await.is_err() {
+                let reason = "the tenant's latest catalog is still being compiled; retry shortly".to_owned();
+                return Err(Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_BUSY_MS });
+            }
+        }
     }
 
     /// Records that this node was removed from the cluster. Returns true the first time.

@@ -1,6 +1,6 @@
 //! The work in progress of the catalog's leader: calls that change the catalog, and the space left in an entry.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proffer_engine::budget::escrow::EscrowReport;
@@ -22,24 +22,23 @@ pub(super) struct Space {
     pub(super) commands: usize,
     /// The processor time left for checking changes.
     pub(super) time: Duration,
-    /// The entities and settings that this log entry updates, each with the number of the job (catalog call) that
-    /// updates it.
-    written: BTreeMap<(TenantId, String), u64>,
-    /// The tenants that have a command in this log entry, each with true if that command acts on a change set.
+    /// The entities and settings that this log entry updates.
+    written: BTreeSet<(TenantId, String)>,
+    /// The tenants that have a command in this log entry, each with true if that command acts on a change set or transaction.
     tenants: BTreeMap<TenantId, bool>,
 }
 
 impl Space {
     pub(super) fn new(bytes: usize, commands: usize) -> Self {
-        Space { bytes, commands, time: ENTRY_CHECK_TIME, written: BTreeMap::new(), tenants: BTreeMap::new() }
+        Space { bytes, commands, time: ENTRY_CHECK_TIME, written: BTreeSet::new(), tenants: BTreeMap::new() }
     }
 
-    /// Returns true if the job may add this command to the entry. An entry is one revision, so two jobs must not write
+    /// Returns true if a job may add this command to the entry. An entry is one revision, so two jobs must not write
     /// the same entity in it: the first caller could not detect the second write. A change set, which may read and write
     /// any entity, shares its entry with no other command of its tenant.
-    pub(super) fn admits(&mut self, job: u64, command: &catalog::Command) -> bool {
+    pub(super) fn admits(&mut self, command: &catalog::Command) -> bool {
         let catalog::Command { tenant, op, .. } = command;
-        let is_change_set = matches!(op, Op::ChangeSet { .. });
+        let is_change_set = matches!(op, Op::ChangeSet { .. } | Op::Transaction { .. });
         if self.tenants.get(tenant).is_some_and(|has_change_set| *has_change_set || is_change_set) {
             return false;
         }
@@ -56,16 +55,19 @@ impl Space {
             | Op::RollbackFlow { .. }
             | Op::PutRows { .. }
             | Op::PutModelFile { .. }
+            | Op::PutRow { .. }
+            | Op::AddCodes { .. }
             | Op::PutCodes { .. }
             | Op::DeleteRows { .. }
             | Op::CreateApiKey(_)
             | Op::RotateApiKey { .. }
             | Op::RevokeApiKey { .. }
             | Op::RevokeAdminKeys
-            | Op::ChangeSet { .. } => return true,
+            | Op::ChangeSet { .. }
+            | Op::Transaction { .. } => return true,
         };
 
-        *self.written.entry((tenant.clone(), written)).or_insert(job) == job
+        self.written.insert((tenant.clone(), written))
     }
 
     pub(super) fn is_left(&self) -> bool {
@@ -83,7 +85,6 @@ impl Space {
 pub(super) enum CommandOrigin {
     Change {
         job: u64,
-        index: usize,
     },
     Open {
         job: Option<u64>,
@@ -98,8 +99,9 @@ pub(super) enum CommandOrigin {
 
 /// One call that changes the catalog.
 pub(super) struct Job {
-    pub(super) todo: VecDeque<(usize, catalog::Command)>,
-    pub(super) answers: Vec<Option<Result<Changed, Error>>>,
+    /// The command, while it waits to be proposed.
+    pub(super) todo: Option<catalog::Command>,
+    pub(super) result: Option<Result<Changed, Error>>,
     pub(super) reply: MetaReply,
     pub(super) tries: u8,
     pub(super) duties: Duties,
@@ -109,10 +111,10 @@ pub(super) struct Job {
 /// The work that must be done before a call is acknowledged.
 #[derive(Default)]
 pub(crate) struct Duties {
-    /// The newest revision among the call's changes.
+    /// The revision of the call's change.
     pub(crate) revision: Revision,
-    /// The tenants whose catalogs are changed.
-    pub(super) tenants: BTreeSet<TenantId>,
+    /// The tenant whose catalog must be compiled.
+    pub(super) tenant: Option<TenantId>,
     /// The escrow totals that shards must receive before the call is acknowledged.
     pub(crate) notices: Vec<(ShardId, EscrowMessage)>,
     /// True if every shard must first refuse decisions made under an older revision.
@@ -123,7 +125,7 @@ pub(crate) struct Duties {
 
 /// A call whose changes are in force, and the remaining work before it is acknowledged.
 pub(crate) struct Acknowledgment {
-    pub(crate) answers: Vec<Result<Changed, Error>>,
+    pub(crate) result: Result<Changed, Error>,
     pub(crate) reply: MetaReply,
     pub(crate) duties: Duties,
     /// The generation of each shard that must be notified.

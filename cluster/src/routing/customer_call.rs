@@ -332,6 +332,7 @@ pub(crate) fn is_unchanged(decision: &Decision, catalog: &TenantCatalog, revisio
 
     let is_flow_unchanged = |flow| catalog.flows().get(flow).is_some_and(|flow| flow.revision <= revision);
     decision.explanation.is_none()
+        && catalog.stepped_revision() <= revision
         && decision.flow.key.is_none_or(is_flow_unchanged)
         && decision.propositions.iter().all(|chosen| last_change(chosen).is_some_and(|last| last <= revision))
 }

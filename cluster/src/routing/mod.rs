@@ -177,7 +177,7 @@ fn way_of(message: &Message) -> (Lane, Class) {
             _,
             ShardRequest::Write { class: TrafficClass::Bulk(_), .. }
             | ShardRequest::Lookup(_, Lookup::Transfer { .. })
-            | ShardRequest::Scan(Scan::Report { .. }, _)
+            | ShardRequest::Scan(Scan::Report { .. } | Scan::History { .. }, _)
             | ShardRequest::Handover(_),
         )
         | Message::Meta(

@@ -1,6 +1,6 @@
 //! Reads of the committed state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proffer_engine::budget::message::AccountId;
@@ -26,7 +26,9 @@ use crate::requests::ProfileView;
 use crate::shard::leader::{ShardLeader, Step, refused};
 use crate::shard::recording::was_erased_after;
 use crate::types::error::Error;
-use crate::types::limits::{ATTRIBUTES_PAGE, CUSTOMERS_PAGE, ERASURES_PAGE, LOG_HEAD_ERASURES, OPT_OUTS_PAGE};
+use crate::types::limits::{
+    ATTRIBUTES_PAGE, CUSTOMERS_PAGE, ERASURES_PAGE, HISTORIES_LISTED_MAX, LOG_HEAD_ERASURES, OPT_OUTS_PAGE,
+};
 
 impl ShardLeader {
     /// Reads a profile, once its uncommitted changes have committed.
@@ -178,6 +180,14 @@ pub(super) fn look_up(
             let digest = state.share().key.digest(tenant, &customer.0);
             ShardAnswer::Seen(was_erased_after((state, state), tenant, digest, *at, *trust))
         }
+        Lookup::Merged(customers) => {
+            let share = state.share();
+            let may_be_merged = |customer: &&CustomerId| {
+                !share.slots.contains(share.key.slot(tenant, &customer.0))
+                    || state.profile(&id(customer)).is_some_and(|profile| profile.check_active(now).is_err())
+            };
+            ShardAnswer::Customers(customers.iter().filter(may_be_merged).cloned().collect(), None)
+        }
         Lookup::Usage => ShardAnswer::Usage(state.usage(tenant), state.share().quota_slots()),
     })
 }
@@ -186,13 +196,7 @@ pub(super) fn look_up(
 /// evaluates rules stops once `is_wanted` returns false.
 pub(crate) fn run_scan(state: &ShardState, scan: Scan, views: &InForce, is_wanted: &dyn Fn() -> bool) -> ShardAnswer {
     match scan {
-        Scan::History { tenant, scope, counts_outcomes } => {
-            let is_seen =
-                |offer| counts_outcomes && state.profiles_of(&tenant).any(|(_, profile)| has_seen(profile, offer));
-            ShardAnswer::Seen(
-                matches!(scope, OptOut::Offer(offer) if is_seen(offer)) || state.has_opt_out(&tenant, scope),
-            )
-        }
+        Scan::History { tenant, scopes } => ShardAnswer::History(find_histories(state, &tenant, &scopes)),
         Scan::Report { tenant, days, first } => {
             ShardAnswer::Report(state.report(&tenant).map(|report| report.page(days, first)).unwrap_or_default())
         }
@@ -224,10 +228,36 @@ pub(crate) fn run_scan(state: &ShardState, scan: Scan, views: &InForce, is_wante
     }
 }
 
-/// Returns true if a profile has an impression or outcome of the offer, including old ones kept only as a count.
-fn has_seen(profile: &Profile, offer: OfferKey) -> bool {
+/// Answers [`Scan::History`]. O((profiles + scopes) · log scopes).
+fn find_histories(state: &ShardState, tenant: &TenantId, scopes: &[(OptOut, bool)]) -> Vec<u32> {
+    let mut unseen = BTreeSet::new();
+    for scope in scopes {
+        if let (OptOut::Offer(offer), true) = *scope {
+            unseen.insert(offer);
+        }
+    }
+    for (_, profile) in state.profiles_of(tenant) {
+        if unseen.is_empty() {
+            break;
+        }
+        for offer in seen_offers(profile) {
+            unseen.remove(&offer);
+        }
+    }
+
+    let opted_out = state.opt_out_scopes(tenant);
+    let has_history = |&(scope, counts_outcomes): &(OptOut, bool)| {
+        opted_out.contains(&scope)
+            || matches!(scope, OptOut::Offer(offer) if counts_outcomes && !unseen.contains(&offer))
+    };
+    let found = scopes.iter().zip(0..).filter(|&(scope, _)| has_history(scope));
+    found.map(|(_, place)| place).take(HISTORIES_LISTED_MAX).collect()
+}
+
+/// Returns the offer of each impression and outcome of a profile, including old ones kept only as a count.
+fn seen_offers(profile: &Profile) -> impl Iterator<Item = OfferKey> {
     let older = profile.interactions.iter().flat_map(|interactions| &interactions.older);
-    profile.exposures.iter().any(|seen| seen.offer == offer)
-        || profile.outcomes().iter().any(|outcome| outcome.offer == offer)
-        || older.into_iter().any(|(counted, _)| *counted == Counted::Offer(offer))
+    let older = older.filter_map(|(counted, _)| if let Counted::Offer(offer) = counted { Some(*offer) } else { None });
+    let outcomes = profile.outcomes().iter().map(|outcome| outcome.offer);
+    profile.exposures.iter().map(|seen| seen.offer).chain(outcomes).chain(older)
 }

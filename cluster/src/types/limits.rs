@@ -424,8 +424,14 @@ pub const CHANGED_HERE_MS: u64 = 500;
 pub const STEP_DOWN_MS_MAX: u64 = 2_000;
 /// Maximum number of entries that a replica may lag when a leadership transfer to it starts.
 pub const HAND_OVER_ENTRIES_MAX: u64 = 256;
-/// Maximum bytes of a bulk catalog change that are sent to the leader at a time. Throttling applies between parts.
-pub const CHANGE_BYTES_MAX: usize = 128 * 1024;
+/// Pause before a catalog command is sent again, after it has met another transaction or a change of leader.
+pub const CHANGE_RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Maximum time that a call waits for the compile that puts its tenant's emergency exclusion in force.
+pub const COMPILE_WAIT: Duration = Duration::from_secs(5);
+/// Time for which a node keeps the view that a large change set has replaced, to render decisions that are under way.
+pub const REPLACED_VIEW_KEPT: Duration = Duration::from_secs(5);
+/// Maximum number of entities that one search for histories lists.
+pub const HISTORIES_LISTED_MAX: usize = 1_000;
 /// Interval at which a node checks that it hosts the replicas it should, unless it is notified of a change, in milliseconds.
 pub const HOSTING_ROUND_MS: u64 = 60_000;
 /// Delay before a node retries a failed check of its hosted replicas, in milliseconds.

@@ -15,7 +15,7 @@ use crate::routing::{CallResult, PeerAnswer};
 use crate::types::error::Error;
 
 /// Starts three nodes with one offer. `far` leads the customer's shard, `leader` the catalog, and `between` neither.
-async fn open(name: &'static str) -> (Cluster, Parts) {
+pub(super) async fn open(name: &'static str) -> (Cluster, Parts) {
     let cluster = Cluster::of(name, 3).await;
     change(cluster.node(1), command(Op::CreateTenant)).await;
     change(cluster.node(1), offer("one", 50, vec![profile_cap(9)])).await;
@@ -24,14 +24,14 @@ async fn open(name: &'static str) -> (Cluster, Parts) {
 }
 
 /// Returns the ids and priorities of the offers that a decision shows, as its view has them.
-fn shown(decided: &Decided) -> Vec<(&str, u8)> {
+pub(super) fn shown(decided: &Decided) -> Vec<(&str, u8)> {
     let ranked = decided.decision.propositions.iter().zip(1..);
     let shown = ranked.filter(|(_, rank)| !decided.excluded.contains_key(rank));
     let offers = shown.map(|(chosen, _)| decided.view.catalog.offers().get(chosen.offer).expect("the view has it"));
     offers.map(|offer| (offer.id.as_str(), offer.body.priority.0)).collect()
 }
 
-fn priority(priority: f64) -> Value {
+pub(super) fn priority(priority: f64) -> Value {
     object([("priority", Value::Number(priority))])
 }
 

@@ -29,7 +29,7 @@ use crate::ports::testing::InlineOffload;
 use crate::requests::Changed;
 use crate::types::error::Error;
 use crate::types::founding::Founding;
-use crate::types::limits::{ENTRY_COMMANDS_MAX, OWN_RETRY_MS};
+use crate::types::limits::OWN_RETRY_MS;
 
 const LED: Leader = Leader { term: 1, replica: 1 };
 
@@ -40,10 +40,10 @@ struct Bench {
     index: u64,
 }
 
-/// Returns the result of each change in an answer.
-fn results(answer: Result<MetaAnswer, Error>) -> Vec<Result<Changed, Error>> {
-    let Ok(MetaAnswer::Changed(results)) = answer else { panic!("{answer:?}") };
-    results
+/// Returns the result of the change in an answer.
+fn result(answer: Result<MetaAnswer, Error>) -> Result<Changed, Error> {
+    let Ok(MetaAnswer::Changed(result)) = answer else { panic!("{answer:?}") };
+    *result
 }
 
 impl Bench {
@@ -54,7 +54,7 @@ impl Bench {
         let op = MetaOp::Found(founding);
         state.apply(founded, &MetaCommand { now: Timestamp(NOON), leader: LED, op });
         let mut bench = Bench::leading(founding, state, founded);
-        let _kept = bench.change([command(Op::CreateTenant)].into_iter().chain(commands).collect());
+        let _kept = bench.change_each([command(Op::CreateTenant)].into_iter().chain(commands).collect());
         while let Some(entry) = bench.run_batch() {
             bench.commit(&entry);
         }
@@ -85,8 +85,12 @@ impl Bench {
         Bench { leader, inbox, shard, index: applied.index }
     }
 
-    fn change(&self, commands: Vec<catalog::Command>) -> Awaited {
-        self.inbox.send(MetaRequest::Change(commands), soon()).unwrap()
+    fn change(&self, command: catalog::Command) -> Awaited {
+        self.inbox.send(MetaRequest::Change(Box::new(command)), soon()).unwrap()
+    }
+
+    fn change_each(&self, commands: Vec<catalog::Command>) -> Vec<Awaited> {
+        commands.into_iter().map(|command| self.change(command)).collect()
     }
 
     fn run_batch(&mut self) -> Option<Vec<Command>> {
@@ -118,46 +122,40 @@ fn exclusion(id: &str) -> catalog::Command {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_exclusion_overtakes_imports_and_a_small_change_waits_for_an_entry_of_each() {
+async fn an_exclusion_overtakes_waiting_edits_which_keep_their_order() {
     let mut bench = Bench::new(vec![offer("bad", 50, vec![]), offer("other", 50, vec![])]).await;
-    let import = |name: &str| (0..2_000).map(|number| bulky_offer(&format!("{name}-{number}"))).collect();
-    let _imports = [bench.change(import("a")), bench.change(import("b"))];
+    let _edits = bench.change_each((0..300).map(|number| bulky_offer(&format!("a-{number}"))).collect());
     let first = bench.run_batch().unwrap();
     assert!(first.len() > 100 && offer_of(&first[0]).starts_with("a-"));
     // Both come while that entry is under way.
-    let _small = bench.change(vec![update("other", object([("priority", Value::Number(60.0))]))]);
-    let _urgent = bench.change(vec![exclusion("bad")]);
+    let _small = bench.change(update("other", object([("priority", Value::Number(60.0))])));
+    let _urgent = bench.change(exclusion("bad"));
     let results = bench.commit(&first);
     assert!(results.iter().all(|outcome| matches!(outcome, MetaOutcome::Changed(_))));
     let second = bench.run_batch().unwrap();
     assert_eq!(offer_of(&second[0]), "bad", "nothing goes before an exclusion");
-    assert!(offer_of(&second[1]).starts_with("b-"), "nor does one import keep the other waiting");
+    assert_eq!(offer_of(&second[1]), format!("a-{}", first.len()));
+    assert_eq!(offer_of(second.last().unwrap()), "other");
     assert!(bench.commit(&second).iter().all(|outcome| matches!(outcome, MetaOutcome::Changed(_))));
-    // One entry for each import that came before it, and not the whole of them.
-    let third = bench.run_batch().unwrap();
-    assert!(offer_of(&third[0]).starts_with("a-"));
-    bench.commit(&third);
-    assert_eq!(offer_of(&bench.run_batch().unwrap()[0]), "other");
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_exclusion_that_comes_while_others_wait_in_the_door_is_first() {
     let mut bench = Bench::new(vec![offer("bad", 50, vec![])]).await;
-    let _import = bench.change((0..600).map(|number| bulky_offer(&format!("a-{number}"))).collect());
-    let _urgent = bench.change(vec![exclusion("bad")]);
+    let _import = bench.change_each((0..600).map(|number| bulky_offer(&format!("a-{number}"))).collect());
+    let _urgent = bench.change(exclusion("bad"));
     assert_eq!(offer_of(&bench.run_batch().unwrap()[0]), "bad");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_of_nothing_but_mistakes_does_not_hold_a_turn() {
+async fn refused_calls_do_not_hold_a_turn() {
     let mut bench = Bench::new(vec![offer("bad", 50, vec![])]).await;
-    let count = 3 * ENTRY_COMMANDS_MAX;
-    let wrong = bench.change((0..count).map(|_| update("nothing", object([]))).collect());
+    let wrong = bench.change_each((0..100).map(|number| update(&format!("no-{number}"), object([]))).collect());
     for _ in 0..3 {
         assert!(bench.run_batch().is_none());
         assert!(bench.leader.wants_a_batch() || bench.leader.is_idle() || bench.run_batch().is_none());
     }
-    let _urgent = bench.change(vec![exclusion("bad")]);
+    let _urgent = bench.change(exclusion("bad"));
     let entry = bench.run_batch().unwrap();
     assert_eq!(offer_of(&entry[0]), "bad");
     bench.commit(&entry);
@@ -165,11 +163,11 @@ async fn a_call_of_nothing_but_mistakes_does_not_hold_a_turn() {
         assert!(bench.run_batch().is_none());
     }
     for ready in bench.leader.acknowledgments() {
-        ready.reply.send(Ok(MetaAnswer::Changed(ready.answers)));
+        ready.reply.send(Ok(MetaAnswer::Changed(Box::new(ready.result))));
     }
-    let answers = results(wrong.await.unwrap());
-    assert_eq!(answers.len(), count);
-    assert!(answers.iter().all(Result::is_err));
+    for answer in wrong {
+        assert!(result(answer.await.unwrap()).is_err());
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -179,7 +177,7 @@ async fn what_the_cluster_itself_wants_waits_a_second_when_the_log_takes_nothing
         let mut bench = Bench::new(vec![]).await;
         let body = object([("name", Value::text("one")), ("caps", Value::list([global_cap(10)]))]);
         let create = Op::Create { kind: proffer_engine::catalog::EntityKind::Offer, id: "one".to_owned(), body };
-        let _made = bench.change(vec![command(create)]);
+        let _made = bench.change(command(create));
         let entry = bench.run_batch().unwrap();
         // The offer without its account: as if an older release had written it.
         bench.commit(&entry[..1]);
@@ -198,32 +196,32 @@ async fn what_the_cluster_itself_wants_waits_a_second_when_the_log_takes_nothing
 #[tokio::test(start_paused = true)]
 async fn a_change_that_cannot_be_compiled_is_not_said_to_be_in_force() {
     let mut bench = Bench::new(vec![]).await;
-    let changed = bench.change(vec![offer("one", 50, vec![])]);
+    let changed = bench.change(offer("one", 50, vec![]));
     let entry = bench.run_batch().unwrap();
     bench.commit(&entry);
     let compile = bench.leader.next_compiles().remove(0);
     bench.leader.compiled(compile.run_with(|_| panic!("a fault of the test's making")));
     assert!(bench.leader.next_compiles().is_empty());
     for ready in bench.leader.acknowledgments() {
-        ready.reply.send(Ok(MetaAnswer::Changed(ready.answers)));
+        ready.reply.send(Ok(MetaAnswer::Changed(Box::new(ready.result))));
     }
-    assert_eq!(results(changed.await.unwrap())[0].as_ref().unwrap_err(), &Error::Unknown);
+    assert_eq!(result(changed.await.unwrap()).unwrap_err(), Error::Unknown);
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_is_refused_after_the_leadership_was_lost_is_handed_back() {
     let mut bench = Bench::new(vec![]).await;
-    let [mut begun, mut queued] = ["one", "two"].map(|id| bench.change(vec![offer(id, 50, vec![])]));
+    let [mut begun, mut queued] = ["one", "two"].map(|id| bench.change(offer(id, 50, vec![])));
     assert!(bench.run_batch().is_some());
     // The leadership is lost first, then the log says that it took nothing.
     bench.leader.set_leadership(None);
     bench.leader.proposed(Proposed::Refused(None));
     for ready in bench.leader.acknowledgments() {
-        ready.reply.send(Ok(MetaAnswer::Changed(ready.answers)));
+        ready.reply.send(Ok(MetaAnswer::Changed(Box::new(ready.result))));
     }
     for answer in [&mut begun, &mut queued] {
-        let answers = results(answer.try_recv().expect("it is answered now"));
-        assert!(matches!(answers[0], Err(Error::NotLed { .. })), "{answers:?}");
+        let result = result(answer.try_recv().expect("it is answered now"));
+        assert!(matches!(result, Err(Error::NotLed { .. })), "{result:?}");
     }
     assert!(!bench.leader.has_work(), "nothing of it is begun again");
 }
@@ -231,7 +229,7 @@ async fn what_is_refused_after_the_leadership_was_lost_is_handed_back() {
 #[tokio::test(start_paused = true)]
 async fn what_waits_in_the_door_when_the_leadership_is_lost_is_turned_away() {
     let bench = Bench::new(vec![]).await;
-    let mut late = bench.change(vec![offer("one", 50, vec![])]);
+    let mut late = bench.change(offer("one", 50, vec![]));
     bench.inbox.close();
     bench.leader.turn_away();
     assert!(matches!(late.try_recv(), Ok(Err(Error::NotLed { .. }))));
@@ -241,7 +239,7 @@ async fn what_waits_in_the_door_when_the_leadership_is_lost_is_turned_away() {
 async fn a_call_that_comes_during_a_batch_gets_another_batch() {
     let mut bench = Bench::new(vec![offer("one", 50, vec![])]).await;
     bench.leader.admit_calls();
-    let _late = bench.change(vec![exclusion("one")]);
+    let _late = bench.change(exclusion("one"));
     assert!(bench.leader.next_entry().is_none() && bench.leader.wants_a_batch());
     assert_eq!(offer_of(&bench.run_batch().unwrap()[0]), "one");
 }
@@ -279,7 +277,7 @@ async fn a_shard_hears_of_a_grant_only_after_its_commit() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_whose_founding_entry_was_refused_waits_for_its_timer_instead_of_spinning() {
     let mut bench = Bench::leading(Founding::new([1; 16], 1), MetaState::new(), Position::default());
-    let _waiting = bench.change(vec![command(Op::CreateTenant)]);
+    let _waiting = bench.change(command(Op::CreateTenant));
     assert!(bench.run_batch().is_some());
     bench.leader.proposed(Proposed::Refused(Some(LED)));
     assert!(bench.run_batch().is_none());

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use proffer_engine::catalog::{Command, Op};
-use proffer_engine::codec::encode;
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::TenantId;
 use proffer_engine::time::Timestamp;
@@ -23,7 +22,8 @@ use crate::ports::testing::InlineOffload;
 use crate::requests::{Call, Changed};
 use crate::types::config::Config;
 use crate::types::error::Error;
-use crate::types::limits::{ENTRY_CHECK_TIME, THROTTLED_PART_BYTES};
+use crate::types::limits::{EDIT_PAUSE_MAX, ENTRY_CHECK_TIME};
+use crate::types::task::join_all;
 
 const SLOW: Duration = Duration::from_secs(20);
 
@@ -177,8 +177,8 @@ async fn costly_changes_get_an_entry_each_so_others_pass_between() {
     let (node, machine) = two_tenants("costly-checks").await;
     for (step, entries) in [(Duration::ZERO, 1), (ENTRY_CHECK_TIME, 5)] {
         machine.step_ms.store(step.as_millis() as u64, Ordering::SeqCst);
-        let offers = (0..5).map(|number| offer(&format!("o{entries}_{number}"), 1, vec![])).collect();
-        let changed = node.change_many(offers, soon()).await.unwrap();
+        let offers = (0..5).map(|number| offer(&format!("o{entries}_{number}"), 1, vec![]));
+        let changed = join_all(offers.map(|offer| node.send_change(offer, soon()))).await;
         let mut revisions: Vec<_> = changed.into_iter().map(|changed| changed.unwrap().revision).collect();
         revisions.dedup();
         assert_eq!(revisions.len(), entries);
@@ -213,23 +213,35 @@ async fn a_costly_edit_pauses_the_next_edit_but_no_exclusion() {
 
 #[tokio::test(start_paused = true)]
 async fn an_import_that_began_alone_is_throttled_once_another_tenant_calls() {
-    const OFFERS: usize = 600;
     let (node, machine) = two_tenants("began-alone").await;
-    let offers = (0..OFFERS).map(|number| bulky_offer(&format!("o{number}"))).collect();
-    // The neighbor begins to call during the first compile.
-    machine.is_next_slow.store(true, Ordering::SeqCst);
-    let busy = node.clone();
     let number = node.tenant(&neighbor()).unwrap().number;
+    // The load is measured over the last second, but the neighbor counts as active only after the first step.
+    (0..100_000).for_each(|_| node.throttle(&neighbor()).count_call());
+    sleep(Duration::from_secs(1)).await;
+    let busy = node.clone();
+    let before = node.revision();
     tokio::spawn(async move {
-        for _ in 0..100 {
-            sleep(Duration::from_secs(1)).await;
+        busy.revision_passes(before).await;
+        for _ in 0..1_000 {
             busy.activity().note(number);
+            sleep(Duration::from_millis(100)).await;
         }
     });
-    let changed = node.change_many(offers, Instant::now() + 5 * SLOW).await.unwrap();
-    let revisions: Vec<_> = changed.into_iter().map(|changed| changed.unwrap().revision).collect();
-    let entries = revisions.chunk_by(|one, next| one == next).map(<[_]>::len);
-    let throttled_max = THROTTLED_PART_BYTES / encode(&bulky_offer("o0")).len();
-    let unthrottled: usize = entries.filter(|offers| *offers > throttled_max).sum();
-    assert!((1..OFFERS / 2).contains(&unthrottled), "{unthrottled}");
+
+    // The first step alone earns a pause in which the transaction would expire.
+    machine.step_ms.store(1_000, Ordering::SeqCst);
+    let started = Instant::now();
+    let changed = node.change(import(drafts(600, 950)), started + 5 * SLOW).await.unwrap();
+    let steps = u32::try_from(changed.revision.0 - before.0).unwrap();
+    assert!((2 * EDIT_PAUSE_MAX..steps * EDIT_PAUSE_MAX).contains(&started.elapsed()), "{:?}", started.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_decision_waits_for_the_compile_that_an_exclusion_is_behind() {
+    let (node, machine) = two_tenants("held").await;
+    machine.is_next_slow.store(true, Ordering::SeqCst);
+    let _slow = begin(&node, offer("three", 1, vec![])).await;
+    sleep(SLOW - Duration::from_secs(1)).await;
+    let _exclusion = begin(&node, exclude("one")).await;
+    assert_eq!(best(&node, tenant()).await.unwrap(), "two");
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+use proffer_engine::catalog::change_sets::{Change, SetAction, Subject};
 use proffer_engine::catalog::{Actor, Command, EntityKind, NewApiKey, Op, Role};
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, OfferKey, TenantId};
@@ -149,6 +150,23 @@ pub(super) fn offer(id: &str, priority: u8, caps: Vec<Value>) -> Command {
 pub(super) fn bulky_offer(id: &str) -> Command {
     let body = object([("name", Value::text(id)), ("description", Value::text("x".repeat(950).as_str()))]);
     command(Op::Create { kind: EntityKind::Offer, id: id.to_owned(), body })
+}
+
+/// Returns the changes that create `count` draft offers, each with a description of `bytes`.
+pub(super) fn drafts(count: usize, bytes: usize) -> Vec<Change> {
+    let draft = |number| {
+        let id = format!("draft-{number}");
+        let description = Value::text("x".repeat(bytes.max(1)));
+        let set = object([("name", Value::text(&id)), ("status", Value::text("draft")), ("description", description)]);
+        Change { create: true, set, ..Change::of(&Subject::Entity(EntityKind::Offer, id)) }
+    };
+    (0..count).map(draft).collect()
+}
+
+/// Returns the command that publishes `changes` as one set.
+pub(super) fn import(changes: Vec<Change>) -> Command {
+    let action = SetAction::Apply { name: "Import".to_owned(), changes: changes.into(), with_history: Vec::new() };
+    command(Op::ChangeSet { id: "import".to_owned(), action })
 }
 
 pub(super) fn update(id: &str, patch: Value) -> Command {

@@ -32,3 +32,4 @@ mod shard_effects;
 mod shard_leader;
 mod soft;
 mod timing;
+mod transactions;

@@ -64,7 +64,12 @@ async fn with_cities(name: &'static str) -> Cluster {
 
 async fn put(node: &Handle, rows: Vec<ReferenceRow>) -> Result<Revision, Error> {
     let columns = ["city", "open", "note"].map(str::to_owned);
-    node.put_reference_rows(command, "cities", &columns, rows, Instant::now() + Duration::from_secs(60)).await
+    let mut revision = Revision(0);
+    for rows in rows.chunks(20) {
+        let op = Op::PutRows { schema: "cities".to_owned(), columns: columns.to_vec(), rows: rows.to_vec() };
+        revision = node.change(command(op), Instant::now() + Duration::from_secs(60)).await?.revision;
+    }
+    Ok(revision)
 }
 
 fn row(city: &str, is_open: bool, note: &str) -> ReferenceRow {

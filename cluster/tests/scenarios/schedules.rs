@@ -20,7 +20,7 @@ async fn a_due_set_that_waits_for_a_shard_does_not_hold_up_later_sets() {
     for (id, member, after_ms) in [("deletion", ("delete", Value::Bool(true)), 10_000), ("edit", edit, 11_000)] {
         change(&node, offer(id, 50, Vec::new())).await;
         let document = object([("kind", Value::text("offers")), ("id", Value::text(id)), member]);
-        let changes = vec![Change::read(&document, &mut Default::default()).unwrap()];
+        let changes = vec![Change::read(&document, &mut Default::default()).unwrap()].into();
         let act = |action| change(&node, command(Op::ChangeSet { id: id.to_owned(), action }));
         act(SetAction::Create { name: id.to_owned(), changes, after: None }).await;
         let when = When::At(Timestamp(NOON).plus_ms(after_ms));

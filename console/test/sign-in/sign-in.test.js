@@ -116,7 +116,7 @@ for (const [name, audience] of [
     await maria.reload();
     await click(maria, "button", "Publish now");
     await sees(maria, "Published on");
-    const [{ approved }] = (await api(node.url, "/api/v1/change-sets")).items;
+    const { approved } = (await api(node.url, "/api/v1/change-sets")).items.find(({ name }) => name === "Edit Tea");
     assert.deepEqual([approved.by, (await api(node.url, "/api/v1/offers/tea")).priority], ["ben@example.com, jwt:ben", 70]);
   });
 }

@@ -17,6 +17,7 @@ before(async () => (browser = await startBrowser()));
 after(() => browser?.close());
 
 const call = (path, body, method) => api(node.url, `/api/v1/${path}`, body, method);
+const setCount = async () => (await call("change-sets")).items.length;
 const rules = async () => (await call("qualification-rules")).items;
 
 beforeEach(async () => {
@@ -53,6 +54,7 @@ async function publish(page, review = "Review changes") {
 }
 
 test("a launch takes at most 25 clicks and fields; it is counted, approved, measured and undone", async () => {
+  const imports = await setCount();
   await call("settings", { requireApproval: true }, "PUT");
   const [page, approver] = [await open("", await keyOf("Maria", "editor", "customer-reader")), await open("", await keyOf("Ben", "approver"))];
   const monday = new Date(Date.now() + (7 - ((new Date().getUTCDay() + 6) % 7)) * 86_400_000).toISOString().slice(0, 10);
@@ -128,10 +130,45 @@ test("a launch takes at most 25 clicks and fields; it is counted, approved, meas
     (await call("simulate", { customerId, channel: "web", at })).decisions.some(({ offerName }) => offerName === "Gold bonus");
   assert.deepEqual([await gets("c0"), await gets("c0", monday), await gets("c1", monday), await gets("c2", monday)], [false, true, false, false]);
   const { frequencyCaps, budget } = (await call("offers?text=gold")).items[0];
-  assert.deepEqual([frequencyCaps.perCustomer.weekly, budget.maxImpressions, (await call("change-sets")).items.length], [2, 5000, 1]);
+  assert.deepEqual([frequencyCaps.perCustomer.weekly, budget.maxImpressions, await setCount()], [2, 5000, imports + 1]);
   await click(page, "button", "Undo");
   await confirm(page, "Undo this change");
   await sees(page, "the undo needs an approval too");
+});
+
+test("an import of 150 offers is reviewed page by page, and approved as a whole", async () => {
+  await call("settings", { requireApproval: true }, "PUT");
+  const offers = Array.from({ length: 150 }, (_, number) => ({ name: `Bulk ${number}` }));
+  const { changeSet } = await call("import", { offers, channels: [{ name: "app" }] });
+  const page = await open(`changes?id=${changeSet.id}`, await keyOf("Ben", "approver", "editor", "customer-reader"));
+  const turn = (name) => page.getByRole("button", { name, exact: true }).first().click();
+  const headings = async (range) => {
+    await sees(page, `Showing ${range}`);
+    return page.locator(".effect h3").allTextContents();
+  };
+
+  await page.getByRole("row", { name: "Offer 150 0 0" }).waitFor();
+  await sees(page, "There is no prediction for more than 100 items.");
+  const first = await headings("1 to 100 of 151");
+  await turn("Next");
+  assert.equal(new Set([...first, ...(await headings("101 to 151 of 151"))]).size, 151);
+  await turn("Previous");
+  assert.deepEqual(await headings("1 to 100 of 151"), first);
+  await choose(page, "Kind", "Channel");
+  assert.deepEqual(await headings("1 to 1 of 1 of this kind"), ["New Channel: app"]);
+  await inspect(page, "paged-review");
+
+  await click(page, "button", "Approve");
+  await sees(page, "You approve all 151 items");
+  await confirm(page, "Approve all");
+  await sees(page, "Approved, but not live yet.");
+  assert.equal((await call("offers")).items.length, 1);
+  await click(page, "button", "Publish now");
+  await sees(page, "Published on");
+  assert.equal((await call("offers?limit=1000")).items.length, 151);
+
+  await click(page, "button", "Undo");
+  await page.getByRole("dialog").getByRole("row", { name: "Offer 0 0 150" }).waitFor();
 });
 
 test("a report shows an offer's results, and is downloaded as CSV", async () => {
@@ -209,6 +246,7 @@ test("the history undoes an edit of the Studio and one of the API", async () => 
 
 test("two people who edit one offer get a conflict, and neither loses input", async () => {
   await call("import", { "qualification-rules": [rule("Adults"), rule("Gold", { config: { attribute: "tier", operator: "eq", value: "gold" } })] });
+  const imports = await setCount();
   const [ann, bob] = [await open("offers?id=tea"), await open("offers?id=tea")];
   await ann.getByRole("button", { name: "Remove condition" }).first().click();
   await fill(ann, "Priority", "70");
@@ -218,7 +256,7 @@ test("two people who edit one offer get a conflict, and neither loses input", as
   await click(bob, "button", "Review changes");
   await sees(bob, "Somebody else has changed this offer. Nothing was saved.");
   await inspect(bob, "conflict");
-  assert.equal((await call("change-sets")).items.length, 1);
+  assert.equal(await setCount(), imports + 1);
   await click(bob, "button", "Apply my changes on top");
   await sees(bob, "No rule restricts the audience.");
   await publish(bob);

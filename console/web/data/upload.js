@@ -5,7 +5,7 @@ import { firstPage } from "../lib/catalog.js";
 import { suggestions } from "../lib/controls.js";
 import { bullets, button, card, field, h, hint, named, notice, p, row, select, show, table } from "../lib/dom.js";
 import { count, number } from "../lib/format.js";
-import { failure, output, perform, region } from "../lib/widgets.js";
+import { draftNotice, failure, output, perform, region } from "../lib/widgets.js";
 import { COLUMN_TYPES } from "../studio/audience.js";
 import { TYPES, decode, guessType, parse } from "./csv.js";
 
@@ -117,7 +117,10 @@ function mapping(target, { header, rows }) {
   /** @type {(lines: string, dryRun: boolean) => Promise<Child>} */
   const post = (lines, dryRun) =>
     send("post", target.path, { query: { dryRun }, lines, timeoutMs: SLOW_TIMEOUT_MS }).then(
-      () => null,
+      (text) => {
+        const { changeSet } = JSON.parse(text);
+        return changeSet?.status === "draft" ? draftNotice(changeSet) : null;
+      },
       (error) => {
         const bad = error instanceof Problem ? error.document.lines : null;
         if (!bad?.length) throw error;

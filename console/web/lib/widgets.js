@@ -18,13 +18,26 @@ const pointerLabel = (pointer) =>
 export function failure(error) {
   if (!(error instanceof Problem)) return notice("bad", p(error instanceof Error ? error.message : String(error)));
   const { detail, errors = [] } = error.document;
-  const faults = errors.map((fault) => [/^\/(?!lines\/)/.test(fault.pointer) && `${pointerLabel(fault.pointer)}: `, fault.detail]);
+  const places = errors.map(({ pointer }) => Number(/^\/changes\/(\d+)/.exec(pointer)?.[1]) + 1);
+  const isNumbered = places.some((place) => place > 1);
+  const faults = errors.map((fault, index) => [
+    isNumbered && places[index] > 0 && `Item ${places[index]} › `,
+    /^\/(?!lines\/)/.test(fault.pointer) && `${pointerLabel(fault.pointer)}: `,
+    fault.detail,
+  ]);
+  // The detail of a conflict already describes one fault.
+  const isConflict = hasStatus(error, 409);
   return notice(
     "bad",
-    faults.length && !hasStatus(error, 409) ? bullets(faults) : p(capitalized(detail)),
+    (isConflict || !faults.length) && p(capitalized(detail)),
+    faults.length > (isConflict ? 1 : 0) && bullets(faults),
     hasStatus(error, 401) && p("Sign in again."),
   );
 }
+
+/** Says that an upload has left a draft. @param {{id: string}} changeSet */
+export const draftNotice = ({ id }) =>
+  notice("warn", p("Nothing is imported yet: a draft awaits approval. ", link("Open the draft", "changes", { id }), " to ask for it."));
 
 /** Returns the sentence that names the roles which the key lacks for `what`, or null. @type {(what: string, needs: string[][]) => string | null} */
 export function missingRoles(what, needs) {

@@ -1,15 +1,16 @@
 // Change sets: the inbox of approvers, and the page on which a change is reviewed and published.
 
-import { ALL_CUSTOMERS, APPROVE, DRAFT, READ, WRITE, call, isCaller, may, send } from "../lib/api.js";
+import { ALL_CUSTOMERS, APPROVE, DRAFT, READ, SLOW_TIMEOUT_MS, WRITE, call, isCaller, may, send } from "../lib/api.js";
 import { PAGE_MAX, kinds } from "../lib/catalog.js";
 import { ask, badge, bullets, button, card, empty, facts, field, go, h, hint, link, linkButton, named, notice, p, row } from "../lib/dom.js";
-import { all, capitalized, person, time, timeZone } from "../lib/format.js";
+import { all, capitalized, count, person, time, timeZone } from "../lib/format.js";
 import { filteredList, sortableTable } from "../lib/list.js";
 import { flash, output, perform, region } from "../lib/widgets.js";
 import { EVERYWHERE } from "./editor.js";
-import { describeEffects } from "./effects.js";
+import { addedCodes, describeEffects } from "./effects.js";
 import { impactCards, spentLimits } from "./impact.js";
 import { audienceAfter } from "./offer-form.js";
+import { isPaged, pagedEffects, summaryTable } from "./review.js";
 import { unusedFlows } from "./routing.js";
 
 /** @typedef {Api["StoredChangeSet"]} ChangeSet */
@@ -47,13 +48,17 @@ export const changeTable = (caption, sets) =>
     sets,
   );
 
+/** Returns true for a draft that the node has made of an import, rows or codes. Nobody submits those. @param {ChangeSet} set */
+const isImported = ({ name, rejected }) => !rejected && /^(Import$|Rows of |Add codes to )/.test(name);
+
 /**
  * Returns the sets that wait for somebody: for an approver, or for an editor to publish them.
  * @type {(signal: AbortSignal) => Promise<ChangeSet[]>}
  */
 export async function waitingChanges(signal) {
-  const pages = await Promise.all(["inReview", "approved"].map((status) => call("get", "/api/v1/change-sets", { query: { status }, signal })));
-  return pages.flatMap(({ items }) => items);
+  const list = (/** @type {string} */ status) => call("get", "/api/v1/change-sets", { query: { status, limit: PAGE_MAX }, signal });
+  const pages = await Promise.all(["inReview", "draft", "approved"].map(list));
+  return pages.flatMap(({ items }) => items).filter((set) => set.status !== "draft" || isImported(set));
 }
 
 /** Names the newest sets that are not live yet, because their new offers are in no list. @param {View} view */
@@ -111,13 +116,14 @@ export async function undo(view, set) {
   if (set.revertedBy) return notice("", p("This change was already undone. ", link("View the undo", "changes", { id: set.revertedBy })));
   const { requireApproval } = await call("get", "/api/v1/settings");
   const inverted = (set.effects ?? []).map((effect) => ({ ...effect, before: effect.after, after: effect.before }));
+  const summary = set.summary.map((sums) => ({ ...sums, created: sums.deleted, deleted: sums.created }));
   const question = [
     p("This reverses all of ", h("b", {}, named(set.name)), requireApproval ? ", once somebody has approved the undo." : "."),
-    inverted.some(({ after }) => !after) && hint("What the change has created is deleted. If it may be in use, it is paused instead."),
-    describeEffects(view, inverted),
+    summary.some(({ deleted }) => deleted) && hint("What the change has created is deleted. If it may be in use, it is paused instead."),
+    isPaged(set) ? summaryTable(summary) : describeEffects(view, inverted),
   ];
   if (!(await ask("Undo this change", question))) return false;
-  const inverse = await call("post", "/api/v1/change-sets/{id}/revert", { id: set.id, query: EVERYWHERE });
+  const inverse = await call("post", "/api/v1/change-sets/{id}/revert", { id: set.id, query: EVERYWHERE, timeoutMs: SLOW_TIMEOUT_MS });
   flash(inverse.published ? notice("good", p("The change is undone.")) : notice("warn", p("Nothing is undone yet: the undo needs an approval too.")));
   go("changes", { id: inverse.id });
   return null;
@@ -145,6 +151,7 @@ function buttons(view, set, needsApproval, out) {
         id,
         query: EVERYWHERE,
         body: Object.keys(body).length ? body : undefined,
+        timeoutMs: SLOW_TIMEOUT_MS,
       });
       go("changes", verb ? { id } : {});
       return null;
@@ -156,13 +163,19 @@ function buttons(view, set, needsApproval, out) {
   const isAuthor = set.authors.some(isCaller);
   const [mayEdit, mayPublish] = [may(WRITE) || (may(DRAFT) && isAuthor), may(WRITE) && !problem && (!needsApproval || approved !== null)];
   const mayJudge = may(APPROVE) && !isAuthor && !approved;
-  const main = set.changes?.find(({ kind, delete: isDeletion, version }) => kinds.has(kind) && !isDeletion && !version);
+  const main =
+    !set.effects?.some(addedCodes) && set.changes?.find(({ kind, delete: isDeletion, version }) => kinds.has(kind) && !isDeletion && !version);
   const schedule = async () => {
     const answer = await ask(
       "Schedule",
       field("Publish on", h("input", { name: "at", type: "datetime-local", required: true }), `In ${timeZone()}.`),
     );
     return answer && { hash, at: `${answer.at}:00` };
+  };
+  const approve = async () => {
+    if (!isPaged(set)) return { hash };
+    const scope = p(`You approve all ${count(set.effectCount, "item")}, including those on pages that you have not opened.`);
+    return (await ask("Approve all", scope, summaryTable(set.summary))) && { hash };
   };
   return [
     mayEdit &&
@@ -176,12 +189,12 @@ function buttons(view, set, needsApproval, out) {
       linkButton("Add a follow-up change", main.kind, { id: main.id, after: id }),
     may(APPROVE) &&
       !isAuthor &&
-      status !== "draft" &&
+      (status !== "draft" || isImported(set)) &&
       act("Reject", "/reject", () => ask("Reject", field("Comment for the author", h("textarea", { name: "comment", rows: 3 })))),
     mayEdit && !problem && !approved && ["draft", "suspended"].includes(status) && act("Ask for approval", "/submit", () => ({}), !mayPublish),
     hasSchedule && may(WRITE) && act("Cancel the schedule", "/unschedule", () => ({})),
     mayPublish && status !== "scheduled" && act("Schedule", "/publish", schedule),
-    mayJudge && !problem && status !== "scheduled" && act("Approve", "/approve", () => ({ hash }), status === "inReview" || !mayPublish),
+    mayJudge && !problem && status !== "scheduled" && act("Approve", "/approve", approve, status === "inReview" || !mayPublish),
     mayPublish && act("Publish now", "/publish", () => ({ hash }), !(mayJudge && status === "inReview")),
   ];
 }
@@ -234,36 +247,53 @@ function timeline({ authors, createdAt, approved, published, reverts, after }) {
   ];
 }
 
+/** Describes a set that lists all its effects. @type {(view: View, effects: Api["ChangeSetEffect"][], isPending: boolean) => Child} */
+function listedEffects(view, effects, isPending) {
+  const described = describeEffects(view, effects, isPending);
+  const stored = effects.filter(
+    ({ after, before, kind }) => after && (before || !isPending) && (kind === "offers" || (effects.length === 1 && kinds.has(kind))),
+  );
+  return [
+    described.some(Boolean) ? described : hint("No value changes."),
+    row(stored.map(({ kind, id, name }) => link(["Open ", named(name || kind)], kind, { id }))),
+  ];
+}
+
 /** @type {(view: View, id: string) => Promise<Child>} */
 async function changePage(view, id) {
   const { signal } = view;
   const [set, { requireApproval }] = await Promise.all([
-    call("get", "/api/v1/change-sets/{id}", { id, signal }),
+    call("get", "/api/v1/change-sets/{id}", { id, signal, timeoutMs: SLOW_TIMEOUT_MS }),
     call("get", "/api/v1/settings", { signal }),
   ]);
-  const [effects, out] = [set.effects ?? [], output()];
-  const described = describeEffects(view, effects, !set.published);
-  const stored = effects.filter(({ after, before, kind }) => after && (before || set.published) && (kind === "offers" || effects.length === 1));
+  const effects = set.effects ?? [];
+  const isListed = !isPaged(set);
+  const out = output();
   view.name(set.name, statusBadge(set));
   view.actions(buttons(view, set, requireApproval, out));
   return [
     out,
     standing(set, requireApproval),
-    !conflictOf(set) && region(view, () => unusedFlows(view, set)),
+    isListed && !conflictOf(set) && region(view, () => unusedFlows(view, set)),
     !set.published &&
       requireApproval &&
       effects.some(({ kind, after }) => kind === "offers" && Object(after).status === "paused") &&
       hint("To stop an offer without waiting for approval, use Emergency Exclude on its page."),
-    !set.published && [watch(view, set), region(view, () => spentLimits(view, set))],
+    !set.published && [
+      watch(view, set),
+      isListed ? region(view, () => spentLimits(view, set)) : hint("A change of this size is not checked for used-up limits or unused flows."),
+    ],
     !set.published && set.warnings?.length
       ? notice("warn", h("p", { class: "lead" }, "Check before publishing"), bullets(set.warnings.map(withoutIds)))
       : null,
     card(
       "What changes",
-      described.some(Boolean) ? described : hint("No value changes."),
-      row(stored.map(({ kind, id: own, name }) => link(["Open ", named(name || kind)], kind, { id: own }))),
+      set.effectCount > 1 && summaryTable(set.summary),
+      isListed ? listedEffects(view, effects, !set.published) : pagedEffects(view, set),
     ),
-    !set.published && !conflictOf(set) && [may(ALL_CUSTOMERS) && region(view, () => audienceAfter(view, set)), impactCards(view, set)],
+    !set.published &&
+      !conflictOf(set) &&
+      !effects.some(addedCodes) && [isListed && may(ALL_CUSTOMERS) && region(view, () => audienceAfter(view, set)), impactCards(view, set)],
     card("Activity", timeline(set)),
   ];
 }

@@ -4,7 +4,7 @@ import { SLOW_TIMEOUT_MS, WRITE, call } from "../lib/api.js";
 import { choice, entityChoice, labeled, redrawable, textInput, watched } from "../lib/controls.js";
 import { card, field, figures, h, hint, link, notice, p, row } from "../lib/dom.js";
 import { CODES, count, number, time } from "../lib/format.js";
-import { action, output, region } from "../lib/widgets.js";
+import { action, draftNotice, output, region } from "../lib/widgets.js";
 
 export const POOLS = "code-pools";
 
@@ -62,7 +62,14 @@ function importForm(id, reload) {
     if (lines === undefined) throw new Error("Choose a file.");
     // A corrected file must be chosen again.
     input.value = "";
-    const { added } = await call("post", "/api/v1/code-pools/{id}/codes", { id, lines, query: { wait: "all" }, timeoutMs: SLOW_TIMEOUT_MS });
+    const { added, changeSet } = await call("post", "/api/v1/code-pools/{id}/codes", {
+      id,
+      lines,
+      query: { wait: "all" },
+      timeoutMs: SLOW_TIMEOUT_MS,
+    });
+    if (changeSet?.status === "draft") return draftNotice(changeSet);
+
     await reload();
     return notice("good", p(`Imported ${count(added, "code")}.`));
   };

@@ -114,6 +114,8 @@ export class Part {
   isRemoved = false;
   /** The stored change's fields. They are sent even if they equal the base, which a scheduled set may change. @type {Record<string, Json>} */
   claimed = {};
+  /** The config that the stored change of a flow publishes. Only publishing the draft replaces it. @type {Json} */
+  config = null;
   /** Returns members that follow from the others, such as the name of a rule. @type {() => object} */
   derived = () => ({});
 
@@ -214,8 +216,9 @@ export class Draft extends EventTarget {
     for (const change of changes) {
       const part = this.parts.find(({ kind, id }) => kind === change.kind && id === (change.id ?? undefined));
       const isOnly = changes.filter(({ kind, id }) => kind === change.kind && id === change.id).length === 1;
+      if (part && change.config && (isOnly || change.create)) part.config = change.config;
       if (change.create && part) continue;
-      if (change.create && isOnly && isShown(change)) this.create(change.kind, membersOf(set, change), change.id ?? undefined);
+      if (change.create && isOnly && !change.config && isShown(change)) this.create(change.kind, membersOf(set, change), change.id ?? undefined);
       else if (part && isOnly && !change.version && !change.force) {
         this.isRebased ||= (change.revision ?? undefined) !== part.base?.revision;
         part.claimed = membersOf(set, change);
@@ -231,10 +234,11 @@ export class Draft extends EventTarget {
    * @returns {[Api["ChangeInput"], Part | null][]}
    */
   changes({ set, ...flags } = {}) {
+    const kept = this.main.config && !flags.publish ? { config: this.main.config } : {};
     /** @type {[Api["ChangeInput"], Part | null][]} */
     const own = this.parts
       .filter((part) => part === this.main || part.isEdited)
-      .map((part) => [part === this.main ? { ...part.change(set), ...flags } : part.change(), part]);
+      .map((part) => [part === this.main ? { ...part.change(set), ...flags, ...kept } : part.change(), part]);
     const place = (/** @type {Api["Change"]} */ change) => this.stored?.changes?.indexOf(change) ?? 0;
     const mainPlace = this.stored?.changes?.findIndex(({ id }) => id === this.main.id) ?? 0;
     /** @type {(isBefore: boolean) => [Api["ChangeInput"], null][]} */

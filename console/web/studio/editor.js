@@ -7,7 +7,8 @@ import { ask, button, go, h, hint, link, named, notice, p, row, show } from "../
 import { capitalized, count } from "../lib/format.js";
 import { failure, flash, output, perform, roleHint } from "../lib/widgets.js";
 import { Draft, membersOf } from "./draft.js";
-import { describeEffects } from "./effects.js";
+import { addedCodes, describeEffects } from "./effects.js";
+import { withAllEffects } from "./review.js";
 
 /** @typedef {import("./draft.js").Loaded} Loaded */
 
@@ -117,7 +118,7 @@ export async function earlierSet({ signal }, id) {
  * @type {(view: View, source: Source, id: string | null, earlier: Api["StoredChangeSet"] | null) => Promise<Loaded[]>}
  */
 async function loadEntities(view, { kind, loadParts }, id, earlier) {
-  const effects = earlier?.effects ?? [];
+  const effects = (earlier && (await withAllEffects(view, earlier)).effects) ?? [];
   /** @type {Loaded[]} */
   const created = effects.filter(({ before }) => !before).map((effect) => [effect.kind, { ...Object(effect.after), id: effect.id }]);
   const main = created.find(([own, entity]) => own === kind && entity.id === id)?.[1] ?? (await getEntity(view, kind, id ?? ""));
@@ -140,6 +141,11 @@ async function loadEntities(view, { kind, loadParts }, id, earlier) {
 export async function openDraft(view, source, id, set) {
   const [draft, { kind, blank, owns }] = [new Draft(), source];
   if (set?.published) throw new Error("This change is already published.");
+
+  // Saving replaces all changes of the set, so the form must hold them all.
+  set &&= await withAllEffects(view, set);
+  if (set?.effects?.some(addedCodes)) throw new Error("A form cannot edit a change that imports codes. Discard the change, and import them again.");
+
   draft.earlier = await earlierSet(view, set ? set.after : view.params.get("after"));
   const creation = set?.changes?.find((change) => change.create && change.kind === kind && change.id === id);
   if (set && creation) draft.create(kind, membersOf(set, creation), id ?? undefined);

@@ -1,8 +1,8 @@
 // The effects of a change in words. An approver relies on them, so no value is left out, and a name that an author chose gets no meaning.
 
-import { entityLink, findEntity, isObject, kindOf, kinds, referenceOf, tagOf, variantFor, variantsOf } from "../lib/catalog.js";
+import { entityLink, findEntity, isObject, kinds, referenceOf, tagOf, variantFor, variantsOf } from "../lib/catalog.js";
 import { badge, code, facts, h, hint, named, p, show, table } from "../lib/dom.js";
-import { WEEKDAYS, capitalized, label, momentText } from "../lib/format.js";
+import { WEEKDAYS, capitalized, count, label, momentText, number } from "../lib/format.js";
 import { isUsual, titleOf, wordLabel } from "../lib/schema-form.js";
 import { CARD } from "./content.js";
 import { SYSTEM_MEMBERS, isSame } from "./draft.js";
@@ -159,8 +159,47 @@ function sentencesOf(view, kind, entity) {
   ];
 }
 
+/** @param {string} kind */
+export const kindTitle = (kind) => (kind === "rows" ? "Row" : capitalized(kinds.get(kind)?.noun ?? kind));
+
+/** Returns the number of codes that an effect adds to a pool. It is negative if codes are removed. @param {Effect} effect */
+export const addedCodes = ({ kind, before, after }) =>
+  kind === "code-pools" && after ? (after.importedCodes ?? 0) - (before?.importedCodes ?? 0) : 0;
+
+/** Returns an effect's heading, its sentences, and its values before and after. @type {(effect: Effect, sentences: Child, rows: Child[][]) => Child} */
+const effectSection = ({ kind, name, before, after }, sentences, rows) =>
+  h(
+    "div",
+    { class: "effect" },
+    h(
+      "h3",
+      {},
+      before ? badge(after ? "info" : "bad", after ? "Edit" : "Delete") : badge("good", "New"),
+      ` ${kindTitle(kind)}${name && ": "}`,
+      named(name),
+    ),
+    sentences,
+    before && after
+      ? rows.length > 0 && table(`Changes of ${name || kind}`, [kind === "rows" ? "Field" : "Setting", "Before", "After"], rows)
+      : facts(rows.map(([member, old, now]) => [member, before ? old : now])),
+  );
+
+/** Describes a reference row. An author names its fields, so even `id` and `category` are shown. @type {(view: View, effect: Effect) => Child} */
+function describeRow(view, effect) {
+  const { id, before, after } = effect;
+  const rows = Object.keys({ ...before, ...after }).flatMap((name) => {
+    const values = [before, after].map((side) => memberOf(side, name) ?? null);
+    if (JSON.stringify(values[0]) === JSON.stringify(values[1])) return [];
+    return [[named(name), ...values.map((value) => (value === null ? "None" : verbatim(value)))]];
+  });
+  return effectSection(effect, hint("Row of the schema ", entityLink(view, "schemas", id ?? "")), rows);
+}
+
 /** @type {(view: View, effect: Effect, isPending: boolean) => Child} */
-function describeEffect(view, { kind, id, name, before, after }, isPending) {
+function describeEffect(view, effect, isPending) {
+  const { kind, id, before, after } = effect;
+  if (kind === "rows") return describeRow(view, effect);
+
   const isWhole = !before || !after;
   const [variants, members] = [variantsOf(kinds.get(kind)?.schema ?? {}), { ...before, ...after }];
   // An effect has only the members that change, so a union's type may be missing.
@@ -173,7 +212,8 @@ function describeEffect(view, { kind, id, name, before, after }, isPending) {
     (isWhole && kind === "qualification-rules" && SAID.includes(own)) ||
     (path[0] === TITLES.draftConfig && after?.publishedConfig && isSame(after.draftConfig, after.publishedConfig));
   const all = differences({ path: [], name: "", schema: known, siblings: {} }, before, after, isPending && !isWhole && Object.keys(after).length > 0);
-  if (!all.length) return null;
+  const added = addedCodes(effect);
+  if (!all.length && !added) return null;
   const found = all.filter((difference) => !isSaid(difference));
   const title = (/** @type {Difference} */ { path }) => path.filter(Boolean).join(" › ");
   const rows = found.map((difference) => [
@@ -194,22 +234,9 @@ function describeEffect(view, { kind, id, name, before, after }, isPending) {
         ),
       () => {},
     );
-  const noun = kinds.has(kind) ? kindOf(kind).noun : kind;
-  return h(
-    "div",
-    { class: "effect" },
-    h(
-      "h3",
-      {},
-      before ? badge(after ? "info" : "bad", after ? "Edit" : "Delete") : badge("good", "New"),
-      ` ${capitalized(noun)}${name && ": "}`,
-      named(name),
-    ),
-    sentences,
-    isWhole
-      ? facts(rows.map(([member, old, now]) => [member, before ? old : now]))
-      : table(`Changes of ${name || noun}`, ["Setting", "Before", "After"], rows),
-  );
+  const codes =
+    added !== 0 && p(`${added > 0 ? "Adds" : "Removes"} ${count(Math.abs(added), "code")}. The pool then has ${number(after.importedCodes ?? 0)}.`);
+  return effectSection(effect, [sentences, codes], rows);
 }
 
 /**

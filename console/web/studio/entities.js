@@ -1,6 +1,6 @@
 // The list and the form of any kind of entity. Both come from the kind's schema.
 
-import { DRAFT, READ, may } from "../lib/api.js";
+import { ADMIN, DRAFT, READ, may } from "../lib/api.js";
 import { PAGE_MAX, entityLink, kindOf, listPage, referenceOf, tagOf, variantsOf } from "../lib/catalog.js";
 
 import { empty, h, hint, link, linkButton, named, show } from "../lib/dom.js";
@@ -138,11 +138,8 @@ function entityPage(view, kind) {
           ? poolControls(view, main)
           : {};
     if (kind === POOLS && main.base?.revision && !above.firstChild) show(above, poolUse(view, main.base));
-    return h(
-      "div",
-      { class: "card" },
-      objectFields({ view, custom, titles: TITLES[kind] }, schema, cursor, { without: isCreative ? ["contentType"] : ["generation"] }),
-    );
+    const without = [isCreative ? "contentType" : "generation", ...(may(ADMIN) ? [] : ["approvalExempt"])];
+    return h("div", { class: "card" }, objectFields({ view, custom, titles: TITLES[kind] }, schema, cursor, { without }));
   };
   const preset = () => (isCreative ? { status: "active", ...blankContent() } : kind === MODELS && view.params.has("import") && blankTrees());
   const blank = () => /** @type {[Json]} */ ([{ ...blankOf(schema), ...preset() }]);

@@ -8,12 +8,15 @@ import { badge, card, field, form, h, hint, named, notice, p, row, select, table
 import { count, day, localMoment, momentText, number, percent, plusDays, stageName, time, today } from "../lib/format.js";
 import { output, perform, region, roleHint } from "../lib/widgets.js";
 import { earlierSet } from "./editor.js";
+import { isPaged } from "./review.js";
 import { loadRouting } from "./routing.js";
 import { scopesOf } from "./words.js";
 
 const SAMPLE_CUSTOMERS = 1_000;
 const FORECAST_DAYS = 7;
 const MOVES_LISTED = 10;
+/** The API predicts the effect of no more changes. */
+const CHANGES_MAX = 100;
 
 /**
  * @typedef {object} Trial The conditions under which a change is tried.
@@ -149,8 +152,12 @@ async function requestChoices(view, effects, concerned) {
 }
 
 /** @type {(view: View, set: Api["StoredChangeSet"]) => Promise<Child>} */
-async function cards(view, { changes, effects, after }) {
-  const earlier = await earlierSet(view, after);
+async function cards(view, set) {
+  const { changes, effects } = set;
+  const earlier = await earlierSet(view, set.after);
+  if (isPaged(set) || set.changeCount + (earlier?.changeCount ?? 0) > CHANGES_MAX)
+    return card("Forecast", hint(`There is no prediction for more than ${CHANGES_MAX} items`, earlier && ", including the earlier change", "."));
+
   const written = (/** @type {string} */ kind) => (effects ?? []).filter((effect) => effect.kind === kind && effect.after);
   const current = async (/** @type {Api["ChangeSetEffect"]} */ { kind, id, before, after }) => ({
     ...(before ? await findEntity(view, kind, id ?? "") : {}),

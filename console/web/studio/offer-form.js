@@ -21,7 +21,7 @@ import { fields, isUsual, memberField, objectFields } from "../lib/schema-form.j
 import { audienceCard, audienceSentences, countAudience, loadAudienceData, noCount, skipsRules } from "./audience.js";
 import { contentCard, loadPlaces } from "./content.js";
 import { membersOf } from "./draft.js";
-import { editor, openDraft } from "./editor.js";
+import { earlierSet, editor, openDraft } from "./editor.js";
 import { capSentence, limitSentences, scheduleSentence } from "./words.js";
 
 /** @typedef {import("../lib/controls.js").Cursor} Cursor */
@@ -36,7 +36,7 @@ const PRIORITY_BANDS = [
 ];
 /** The members that have a place of their own on the page. All others are under "Advanced". */
 const PLACED =
-  "name description status category categoryId subCategoryId customFields priority businessValue revenueValue eligibility schedule frequencyCaps budget caps emergencyExcluded".split(
+  "name description status category categoryId subCategoryId customFields priority businessValue revenueValue eligibility schedule frequencyCaps budget caps emergencyExcluded formerNames".split(
     " ",
   );
 
@@ -230,7 +230,7 @@ export async function audienceAfter(view, set) {
   const rule =
     first?.kind === "qualification-rules" && first.id && (first.create ? membersOf(set, first) : await findEntity(view, first.kind, first.id));
   const id = set.changes?.find(({ kind }) => kind === "offers")?.id ?? (rule?.scope === "offer" && rule.scopeId);
-  if (!id) return null;
+  if (!id || (await earlierSet(view, set.after))?.changes === null) return null;
   const [draft, data] = await Promise.all([openDraft(view, offerSource(view), id, set), loadAudienceData(view)]);
   if (draft.others.length || draft.main.isRemoved) return null;
   const size = skipsRules(draft.main.value) ? p("Every customer qualifies.") : await countAudience(view, data, draft, view.signal).catch(noCount);

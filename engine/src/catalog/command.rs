@@ -2,7 +2,7 @@
 
 use bincode::{Decode, Encode};
 
-use crate::catalog::change_sets::SetAction;
+use crate::catalog::change_sets::{SetAction, Step};
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::tables::reference::ReferenceRow;
 use crate::catalog::write::codes::CodePiece;
@@ -182,21 +182,58 @@ pub enum Op {
         /// The piece.
         piece: FilePiece,
     },
-    /// Stores one piece of an import of promotion codes. The last piece adds all of them to their pool.
+    /// Stores one piece of a list of promotion codes. No customer gets them before [`Op::AddCodes`].
     PutCodes {
         /// The id of the code pool.
         pool: String,
         /// The piece.
         piece: CodePiece,
     },
-    /// Publishes the draft of an exported flow. The flow may be archived, and may read fields that no longer exist.
+    /// Publishes a config. The flow keeps its draft, and stays paused or archived.
     RestoreFlow {
         /// Id or key of the flow.
         id: String,
+        /// The config of the new version.
+        config: Value,
+        /// True if the flow comes from an export. For its first version, it may be archived, and may read fields that no longer exist.
+        is_exported: bool,
+    },
+    /// Continues or cancels an open transaction of the same actor. No other command of the tenant may have the same revision.
+    Transaction {
+        /// The transaction's id, from the result of its first command.
+        id: Revision,
+        /// The step.
+        step: Step,
+    },
+    /// Inserts or replaces one row of a reference schema, whose values are given by column name.
+    PutRow {
+        /// Id of the schema.
+        schema: String,
+        /// The value of the row's unique field.
+        name: String,
+        /// The whole row, as an object.
+        row: Value,
+    },
+    /// Adds a staged list of promotion codes to its pool.
+    AddCodes {
+        /// The id of the code pool.
+        pool: String,
+        /// The list's hash, from [`CodePiece::with_hash`].
+        hash: String,
     },
 }
 
 impl Op {
+    /// Returns true for an operation that gives a flow a new version.
+    pub(crate) fn publishes_flow(&self) -> bool {
+        matches!(self, Op::PublishFlow { .. } | Op::RestoreFlow { .. } | Op::RollbackFlow { .. })
+    }
+
+    /// Returns true for an operation that writes or deletes reference rows.
+    pub(crate) fn writes_rows(&self) -> bool {
+        matches!(self, Op::PutRow { .. } | Op::PutRows { .. } | Op::DeleteRows { .. })
+    }
+
     /// Returns true for an update that sets an offer's emergency exclusion.
     pub fn excludes_offer(&self) -> bool {
         matches!(self, Op::Update { kind: EntityKind::Offer, patch: Value::Map(members), .. }
@@ -252,9 +289,19 @@ pub(crate) struct Stamp<'a> {
     pub(crate) actor: &'a Actor,
     pub(crate) at: Timestamp,
     pub(crate) revision: Revision,
+    /// True if an entity is stored despite conflicts that a later change of its set may resolve.
+    pub(crate) is_lenient: bool,
+    /// True in a revert, which may use a deleted entity's id, take back a one-way edit, and restore a stale definition.
+    pub(crate) is_revert: bool,
+    /// The catalog before the transaction that the operation is part of.
+    pub(crate) base: Option<&'a super::TenantCatalog>,
 }
 
-impl Stamp<'_> {
+impl<'a> Stamp<'a> {
+    pub(crate) fn new(actor: &'a Actor, at: Timestamp, revision: Revision) -> Self {
+        Stamp { actor, at, revision, is_lenient: false, is_revert: false, base: None }
+    }
+
     /// Returns the entity `row` with a new body, and with the time and revision of this change.
     pub(crate) fn revise<K: Copy, T>(&self, row: &Entity<K, T>, body: T) -> Entity<K, T> {
         let Entity { key, created_at, .. } = *row;

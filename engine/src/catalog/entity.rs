@@ -110,9 +110,10 @@ pub(crate) struct Context<'a, T: Authored> {
     pub(crate) actor: &'a Actor,
     /// The stored row, for updates.
     pub(crate) before: Option<&'a Entity<T::Key, T>>,
-    /// True if a new entity comes with an id and every field, as in an export. It may be in a state that only later
-    /// writes lead to, such as archived.
+    /// True if the entity comes from an export. It may be in a state that only several writes lead to.
     pub(crate) is_exported: bool,
+    /// True if the entity returns to an earlier state, so that the rules for one-way edits do not apply.
+    pub(crate) is_revert: bool,
 }
 
 impl<T: Authored> Context<'_, T> {
@@ -129,6 +130,8 @@ pub(crate) struct Findings {
     pub(crate) faults: Faults,
     /// Conflicts with stored entities (409).
     pub(crate) conflicts: Faults,
+    /// Conflicts with other entities that a later change of the same change set may resolve (409).
+    pub(crate) dependent: Faults,
     /// The reason why the actor may not do this (403).
     pub(crate) forbidden: Option<String>,
     /// A new category to create together with the offer that names it.

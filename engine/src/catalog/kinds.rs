@@ -6,9 +6,10 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use crate::catalog::tables::table::TableKey;
-use crate::fields::record::choice;
+use crate::fields::record::{Field, choice};
 use crate::keys;
 use crate::model::{self, Entity};
+use crate::value::Value;
 
 /// Declares the entity kinds. A row has this form:
 ///
@@ -38,7 +39,7 @@ macro_rules! entity_kinds {
         }
 
         /// An entity of any kind, as snapshots and the history store it.
-        #[derive(Clone, Debug, Encode, Decode)]
+        #[derive(Clone, Debug, PartialEq, Encode, Decode)]
         pub(crate) enum AnyEntity {
             $($variant(Arc<Entity<keys::$key, model::$module::$body>>),)+
         }
@@ -46,6 +47,26 @@ macro_rules! entity_kinds {
         impl AnyEntity {
             pub(crate) fn kind(&self) -> EntityKind {
                 match self { $(AnyEntity::$variant(_) => EntityKind::$variant,)+ }
+            }
+
+            pub(crate) fn name(&self) -> &str {
+                match self { $(AnyEntity::$variant(row) => &row.body.name,)+ }
+            }
+
+            pub(crate) fn revision(&self) -> keys::Revision {
+                match self { $(AnyEntity::$variant(row) => row.revision,)+ }
+            }
+
+            /// Returns the authored fields as an object.
+            pub(crate) fn fields(&self) -> Value {
+                match self { $(AnyEntity::$variant(row) => row.body.write(),)+ }
+            }
+
+            pub(crate) fn has_same_body(&self, other: &AnyEntity) -> bool {
+                match (self, other) {
+                    $((AnyEntity::$variant(one), AnyEntity::$variant(other)) => one.body == other.body,)+
+                    _ => false,
+                }
             }
         }
 

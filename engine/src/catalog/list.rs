@@ -125,6 +125,11 @@ impl TenantCatalog {
         for_kind!(kind, Body => Body::table(self).key_of(id).is_some())
     }
 
+    /// Returns true if an entity of the kind has or ever had this id.
+    pub fn is_id_used(&self, kind: EntityKind, id: &str) -> bool {
+        for_kind!(kind, Body => Body::table(self).is_id_used(id))
+    }
+
     /// Returns true if any entity of the kind has this name.
     pub fn has_name(&self, kind: EntityKind, name: &str) -> bool {
         for_kind!(kind, Body => Body::table(self).is_name_taken(name, None))
@@ -153,6 +158,13 @@ impl TenantCatalog {
     pub fn users_of_offer(&self, id: &str) -> impl Iterator<Item = (EntityKind, String)> {
         let offer = self.offers.key_of(id).map(|key| EntityRef::new(EntityKind::Offer, key));
         offer.into_iter().flat_map(|offer| self.index.users(offer)).map(|user| (user.kind, id_of(self, user)))
+    }
+
+    /// Returns the ids of all entities of a kind, oldest first.
+    pub fn ids(&self, kind: EntityKind) -> Vec<&str> {
+        let first = self.summary_after(kind, None);
+        let rows = std::iter::successors(first, |row| self.summary_after(kind, Some(row.entity.index)));
+        rows.map(|row| row.id).collect()
     }
 
     /// Returns the number of entities of a kind.

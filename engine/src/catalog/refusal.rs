@@ -39,6 +39,9 @@ pub enum Refusal {
         /// The stored revision.
         actual: Revision,
     },
+    /// The write must wait until another transaction of the tenant has ended (503).
+    #[error("another large change to the catalog is in progress, so nothing was changed; retry shortly")]
+    Busy,
 }
 
 fn sentence(faults: &[Fault]) -> String {
@@ -56,8 +59,13 @@ impl Refusal {
         match self {
             Refusal::Forbidden(reason) | Refusal::Conflict { message: reason, .. } => reason.clone(),
             Refusal::Invalid(faults) => sentence(faults),
-            Refusal::NotFound(_) | Refusal::RevisionMismatch { .. } => self.to_string(),
+            Refusal::NotFound(_) | Refusal::RevisionMismatch { .. } | Refusal::Busy => self.to_string(),
         }
+    }
+
+    /// Returns the faults of invalid or conflicting input. Other refusals have none.
+    pub(crate) fn faults(&self) -> &[Fault] {
+        if let Refusal::Invalid(faults) | Refusal::Conflict { faults, .. } = self { faults } else { &[] }
     }
 
     /// Returns a conflict that concerns no particular field of the body.
@@ -76,7 +84,11 @@ impl Refusal {
         if !faults.is_empty() {
             return Err(Refusal::Invalid(faults.into_vec()));
         }
-        let faults = conflicts.into_vec();
+        Self::from_conflicts(conflicts.into_vec())
+    }
+
+    /// Returns `Conflict` if there are any `faults`, otherwise `Ok`.
+    pub(crate) fn from_conflicts(faults: Vec<Fault>) -> Result<(), Self> {
         match faults.first() {
             None => Ok(()),
             Some(first) => Err(Refusal::Conflict { message: first.message.clone(), faults }),
@@ -99,12 +111,22 @@ pub struct Changed {
     pub effect: Vec<Touched>,
     /// True if a change set has put an emergency exclusion in force.
     pub excludes: bool,
+    /// The id of the transaction that the command has left open. The write then needs further steps to take effect.
+    pub open: Option<Revision>,
 }
 
 impl Changed {
     /// Returns a result that has only an id and an effect, as for a write to settings or API keys.
     pub(crate) fn plain(id: &str, effect: Vec<Touched>) -> Self {
-        Changed { id: id.to_owned(), kind: None, also: Vec::new(), new_caps: Vec::new(), effect, excludes: false }
+        Changed {
+            id: id.to_owned(),
+            kind: None,
+            also: Vec::new(),
+            new_caps: Vec::new(),
+            effect,
+            excludes: false,
+            open: None,
+        }
     }
 }
 

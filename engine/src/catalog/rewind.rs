@@ -18,6 +18,11 @@ impl TenantCatalog {
         Before { revision, content_revision, next_cap, next: next.collect() }
     }
 
+    /// Returns the start of the history's step for `revision`; `None` if an earlier command has begun that step.
+    pub(crate) fn start_of_step(&self, revision: Revision) -> Option<Before> {
+        (self.state.content_revision != revision).then(|| self.counters())
+    }
+
     /// Adds an entity to the history before it is replaced or removed.
     pub(crate) fn remember<T: Stored>(&mut self, row: &Arc<Entity<T::Key, T>>) {
         self.history.replace(Replaced::Entity(T::to_any(row)));
@@ -82,6 +87,7 @@ impl TenantCatalog {
         match value {
             Replaced::Entity(entity) => for_kind!(entity.kind(), Body => {
                 if let Some(row) = Body::from_any(entity) {
+                    self.final_ids.remove_cow(&(row.id.clone(), Body::KIND as u32));
                     Body::table_mut(self).put_back(row, Body::name);
                 }
             }),

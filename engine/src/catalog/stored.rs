@@ -8,7 +8,7 @@ use bincode::{Decode, Encode};
 
 use crate::catalog::Catalog;
 use crate::catalog::caps::CapDefinition;
-use crate::catalog::change_sets::ChangeSet;
+use crate::catalog::change_sets::{ChangeSet, Content, EncodedChange, Run, Transaction, Write};
 use crate::catalog::derived::derive;
 use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
 use crate::catalog::tables::history::{Before, Replaced};
@@ -16,7 +16,7 @@ use crate::catalog::tables::reference::{ReferenceRow, ReferenceTable};
 use crate::catalog::tables::table::Table;
 use crate::catalog::tables::trail::{Trail, TrailEntry};
 use crate::catalog::tenant::{Stored, TenantCatalog, TenantState};
-use crate::catalog::write::codes::CodeRun;
+use crate::catalog::write::codes::{CodeRun, StagedCodes};
 use crate::catalog::write::model_files::{FilePiece, restore};
 use crate::codec::{self, DecodeError};
 use crate::keys::{FlowKey, OfferKey, PoolKey, SchemaKey, TenantId};
@@ -41,11 +41,12 @@ enum Record {
     Version(FlowKey, Arc<FlowVersion>),
     /// A batch of rows of a reference schema, sorted by key.
     Rows(SchemaKey, Vec<ReferenceRow>),
+    /// A change set, after its changes and writes.
     ChangeSet(Arc<ChangeSet>),
     /// A piece of a model file, after the file's hash and the time of its last use.
     ModelFile(String, Timestamp, FilePiece),
-    /// A run of a pool's imported codes. A run of an unfinished import comes with the import's hash.
-    Codes(PoolKey, Option<u64>, CodeRun),
+    /// A run of a pool's imported codes.
+    Codes(PoolKey, CodeRun),
     /// The number of audit entries ever written, and the hash of the last one.
     Trail(u64, [u8; 32]),
     /// A retained audit entry. Entries come oldest first.
@@ -54,6 +55,20 @@ enum Record {
     Step(Before),
     /// A value that the preceding step replaced.
     Replaced(Replaced),
+    /// The id and kind number of a deleted entity that cannot return.
+    FinalId(String, u32),
+    /// A change of the next change set or run.
+    Change(EncodedChange),
+    /// A write of the next change set or run.
+    Write(Arc<Write>),
+    /// Marks the preceding tenant as a copy that belongs to the next run.
+    Copy,
+    /// A run of the next transaction, after its two copies, its changes and its writes.
+    Run(Box<Run>),
+    /// An open transaction, after its tenant and its runs.
+    Transaction(TenantId, Arc<Transaction>),
+    /// A run of staged codes, after the hash and the state of their list. These records follow `Codes`.
+    StagedCodes(String, StagedCodes, CodeRun),
 }
 
 impl Catalog {
@@ -61,7 +76,7 @@ impl Catalog {
     pub fn records(&self) -> impl Iterator<Item = Vec<u8>> {
         self.tenants
             .iter()
-            .flat_map(|(id, tenant)| records_of(id, tenant))
+            .flat_map(|(id, tenant)| records_of(id, tenant).chain(transaction_records(id, tenant)))
             .map(|record| codec::encode_stored("catalog record", &record))
     }
 
@@ -93,7 +108,7 @@ fn broken(reason: String) -> DecodeError {
     DecodeError::new("catalog", reason)
 }
 
-fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> impl Iterator<Item = Record> + 'a {
+fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> Records<'a> {
     // Slugs accumulate without bound, so they are stored in batches and not in the tenant's record.
     let mut state = tenant.state.clone();
     let slugs: Vec<(String, u32)> = std::mem::take(&mut state.category_slugs).into_iter().collect();
@@ -110,23 +125,51 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> impl Iterator<Ite
         .iter()
         .flat_map(|(hash, file)| file.pieces().map(move |piece| Record::ModelFile(hash.clone(), file.used_at, piece)));
     let lists = tenant.code_lists.iter();
-    let codes = lists.flat_map(|(pool, list)| list.stored().map(|(import, run)| Record::Codes(*pool, import, run)));
+    let codes = lists.flat_map(|(pool, list)| list.runs().map(|run| Record::Codes(*pool, run.clone())));
+    let staged = tenant.staged_codes.iter().flat_map(|(hash, staged)| {
+        staged.list.runs().map(move |run| Record::StagedCodes(hash.clone(), staged.clone(), run.clone()))
+    });
     let history = tenant.history.steps().flat_map(|step| {
         once(Record::Step(step.before.clone())).chain(step.replaced.iter().cloned().map(Record::Replaced))
     });
 
-    once(Record::Tenant(id.clone(), Box::new(state)))
+    let records = once(Record::Tenant(id.clone(), Box::new(state)))
         .chain(slugs)
         .chain(EntityKind::ALL.iter().flat_map(|kind| table_records(tenant, *kind)))
+        .chain(tenant.final_ids.into_iter().map(|(id, kind)| Record::FinalId(id.clone(), *kind)))
         .chain(caps)
         .chain(versions)
         .chain(tenant.reference.iter().flat_map(|(schema, table)| rows_of(*schema, table)))
-        .chain(tenant.change_sets().cloned().map(Record::ChangeSet))
+        .chain(tenant.change_sets().flat_map(|set| content_records(&set.content, Record::ChangeSet(Arc::clone(set)))))
         .chain(files)
         .chain(codes)
+        .chain(staged)
         .chain(once(Record::Trail(tenant.trail.count, tenant.trail.head)))
         .chain(tenant.trail.after(0).map(Record::TrailEntry))
-        .chain(history)
+        .chain(history);
+    Box::new(records)
+}
+
+/// Returns the records of a set's or a run's content, followed by its `owner`.
+fn content_records(content: &Content, owner: Record) -> Records<'_> {
+    let changes = content.changes.values().cloned().map(Record::Change);
+    let writes = content.writes.values().cloned().map(Record::Write);
+    Box::new(changes.chain(writes).chain(once(owner)))
+}
+
+fn transaction_records<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> Records<'a> {
+    let mut parts: Vec<Records<'a>> = Vec::new();
+    for transaction in &tenant.transactions {
+        for run in transaction.runs.iter() {
+            for copy in [&**run.base, &*run.copy] {
+                parts.push(records_of(id, copy));
+                parts.push(Box::new(once(Record::Copy)));
+            }
+            parts.push(content_records(&run.content, Record::Run(Box::new(run.clone()))));
+        }
+        parts.push(Box::new(once(Record::Transaction(id.clone(), Arc::clone(transaction)))));
+    }
+    Box::new(parts.into_iter().flatten())
 }
 
 /// A stream of records whose type is the same for all entity kinds.
@@ -181,12 +224,17 @@ struct PendingTable {
 struct Builder {
     catalog: Catalog,
     current: Option<(TenantId, Pending)>,
+    /// The parts whose owner's record is still to come.
+    content: Content,
+    copies: Vec<TenantCatalog>,
+    runs: Vec<Run>,
 }
 
 impl Builder {
     fn add(&mut self, record: Record) -> Result<(), String> {
         let is_in_history = self.tenant().is_ok_and(|tenant| tenant.history.steps().next().is_some());
-        if is_in_history && !matches!(record, Record::Tenant(..) | Record::Step(_) | Record::Replaced(_)) {
+        if is_in_history && !matches!(record, Record::Tenant(..) | Record::Copy | Record::Step(_) | Record::Replaced(_))
+        {
             return Err("a record comes after its tenant's history".to_owned());
         }
 
@@ -207,10 +255,35 @@ impl Builder {
             Record::Caps(offer, caps) => drop(self.tenant()?.caps.insert(offer, caps)),
             Record::Version(flow, version) => self.tenant()?.flow_versions.entry(flow).or_default().push(version),
             Record::Rows(schema, rows) => self.pending()?.reference.entry(schema).or_default().extend(rows),
-            Record::ChangeSet(set) => self.tenant()?.insert_change_set(set),
+            Record::FinalId(id, kind) => _ = self.tenant()?.final_ids.insert_cow((id, kind)),
+            Record::Change(change) => self.content.push_change(change),
+            Record::Write(write) => self.content.put_write(write),
+            Record::ChangeSet(mut set) => {
+                *Arc::make_mut(&mut set).content = std::mem::take(&mut self.content);
+                self.tenant()?.insert_change_set(set);
+            }
+            Record::Copy => {
+                let (_, pending) = self.current.take().ok_or("a copy has no tenant")?;
+                self.copies.push(pending.build()?);
+            }
+            Record::Run(mut run) => {
+                let (copy, base) = self.copies.pop().zip(self.copies.pop()).ok_or("a run lacks its copies")?;
+                *run.base = Arc::new(base);
+                *run.copy = copy;
+                *run.content = std::mem::take(&mut self.content);
+                self.runs.push(*run);
+            }
+            Record::Transaction(id, mut transaction) => {
+                let tenant = self.catalog.tenants.get_mut(&id).filter(|_| !self.runs.is_empty());
+                *Arc::make_mut(&mut transaction).runs = std::mem::take(&mut self.runs);
+                tenant.ok_or("a transaction lacks its tenant or its run")?.transactions.push(transaction);
+            }
             Record::ModelFile(hash, at, piece) => restore(&mut self.tenant()?.model_files, &hash, &piece, at)?,
-            Record::Codes(pool, import, run) => {
-                Arc::make_mut(self.tenant()?.code_lists.entry(pool).or_default()).push(import, run);
+            Record::Codes(pool, run) => {
+                Arc::make_mut(self.tenant()?.code_lists.entry(pool).or_default()).push(run);
+            }
+            Record::StagedCodes(hash, staged, run) => {
+                Arc::make_mut(&mut self.tenant()?.staged_codes.entry(hash).or_insert(staged).list.0).push(run);
             }
             Record::Trail(count, head) => self.tenant()?.trail = Trail::resumed(count, head),
             Record::TrailEntry(entry) => self.tenant()?.trail.restore(entry),
@@ -246,6 +319,9 @@ impl Builder {
 
     fn finish(mut self) -> Result<Catalog, String> {
         self.close()?;
+        if !self.copies.is_empty() || !self.runs.is_empty() || self.content != Content::default() {
+            return Err("the last change set or transaction is incomplete".to_owned());
+        }
         Ok(self.catalog)
     }
 }

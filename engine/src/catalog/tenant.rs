@@ -8,16 +8,16 @@ use immutable_chunkmap::map::Map;
 
 use crate::catalog::api_key::{ApiKey, ApiKeys};
 use crate::catalog::caps::CapDefinition;
-use crate::catalog::change_sets::ChangeSet;
+use crate::catalog::change_sets::{ChangeSet, Transaction};
 use crate::catalog::kinds::{AnyEntity, EntityKind, with_tables};
 use crate::catalog::outcomes::Outcomes;
 use crate::catalog::tables::by_key::ByKey;
 use crate::catalog::tables::history::History;
 use crate::catalog::tables::index::Index;
 use crate::catalog::tables::reference::ReferenceTable;
-use crate::catalog::tables::table::{Table, TableKey};
+use crate::catalog::tables::table::{SharedSet, Table, TableKey};
 use crate::catalog::tables::trail::Trail;
-use crate::catalog::write::codes::CodeList;
+use crate::catalog::write::codes::{CodeList, StagedCodes};
 use crate::catalog::write::model_files::ModelFiles;
 use crate::keys::{
     ActivityKey, ChannelKey, CreativeKey, FlowKey, ModelKey, OfferKey, PlacementKey, PolicyKey, PoolKey, Revision,
@@ -88,6 +88,8 @@ macro_rules! tenant_catalog {
             pub(crate) reference: BTreeMap<SchemaKey, ReferenceTable>,
             pub(crate) model_files: ModelFiles,
             pub(crate) code_lists: BTreeMap<PoolKey, Arc<CodeList>>,
+            /// The uploaded lists of codes that are not in their pools yet, by hash.
+            pub(crate) staged_codes: BTreeMap<String, StagedCodes>,
             pub(crate) state: TenantState,
             pub(crate) index: Index,
             pub(crate) history: History,
@@ -95,6 +97,11 @@ macro_rules! tenant_catalog {
             pub(crate) change_sets: Map<String, Arc<ChangeSet>, 32>,
             /// The time and id of each scheduled change set. Derived from `change_sets`.
             pub(crate) schedule: BTreeSet<(Timestamp, String)>,
+            /// The id and kind number of each entity whose deletion has discarded counts, consent or an exclusion.
+            /// An older export cannot bring it back.
+            pub(crate) final_ids: SharedSet<(String, u32)>,
+            /// The open transactions: at most one that publishes, and one that does not.
+            pub(crate) transactions: Vec<Arc<Transaction>>,
         }
 
         impl TenantCatalog {$(
@@ -143,7 +150,11 @@ pub(crate) struct TenantState {
     pub(crate) revision: Revision,
     /// The revision of the last change that did more than upload a model file, or draft, approve or schedule a change set.
     pub(crate) content_revision: Revision,
+    /// The revision of the last publication that took several commands.
+    pub(crate) stepped_revision: Revision,
     pub(crate) next_cap: u32,
+    /// A counter that rises whenever codes are drafted or added to a pool. An older check for duplicates is then void.
+    pub(crate) code_generation: u64,
     pub(crate) settings: Settings,
     pub(crate) quotas: Quotas,
     pub(crate) settings_revision: Revision,
@@ -158,6 +169,12 @@ impl TenantCatalog {
     /// Returns the revision of the tenant's last change.
     pub fn revision(&self) -> Revision {
         self.state.revision
+    }
+
+    /// Returns the revision of the last publication that took several commands. Its entities have lower revisions, so
+    /// an entity's revision does not show whether an older catalog has that version.
+    pub fn stepped_revision(&self) -> Revision {
+        self.state.stepped_revision
     }
 
     /// Returns the time when the tenant was created.
@@ -223,7 +240,7 @@ impl TenantCatalog {
 
     /// Returns the activity whose authored `key`, id or name is `reference`.
     pub fn activity(&self, reference: &str) -> Option<&Arc<Entity<ActivityKey, Activity>>> {
-        let key = self.index.activity_keys.get(reference).copied().or_else(|| self.activities.key_of(reference));
+        let key = self.index.activity_keys.get(reference).or_else(|| self.activities.key_of(reference));
         key.map_or_else(|| self.activities.by_name(reference), |key| self.activities.get(key))
     }
 
@@ -234,8 +251,8 @@ impl TenantCatalog {
 
     /// Returns the placement in `channel` whose authored `key`, id or name is `reference`.
     pub fn placement(&self, channel: ChannelKey, reference: &str) -> Option<&Arc<Entity<PlacementKey, Placement>>> {
-        if let Some(key) = self.index.placement_keys.get(&(channel, reference.to_owned())) {
-            return self.placements.get(*key);
+        if let Some(key) = self.index.placement_keys.get(&(channel.index(), reference.to_owned())) {
+            return self.placements.get(key);
         }
         let found = self.placements.by_id(reference).or_else(|| self.placements.by_name(reference))?;
         (self.channels.key_of(&found.body.channel_id.0) == Some(channel)).then_some(found)

@@ -73,6 +73,9 @@ record! {
         pub metadata: BTreeMap<String, Value> => "metadata" = BTreeMap::new(),
         /// Immediately withholds the offer from all decisions.
         pub emergency_excluded: bool => "emergencyExcluded" = false,
+        /// The names that the offer had during its emergency exclusion. No other offer can take them.
+        /// A write can add names, but only lifting the exclusion clears them.
+        pub former_names: Vec<String> => "formerNames" = Vec::new(),
     }
 }
 

@@ -18,6 +18,8 @@ record! {
         pub fields: Vec<SchemaField> => "fields",
         /// The kind of entity that the rows describe.
         pub entity_type: SchemaEntity => "entityType" = SchemaEntity::Customer,
+        /// Lets editors write the reference rows directly while your tenant requires approval. Only an admin may change it.
+        pub approval_exempt: bool => "approvalExempt" = false,
     }
 }
 

@@ -10,7 +10,7 @@ use anyhow::Context;
 use proffer_engine::collections::CollectByInsert;
 use serde_json::{Value, json};
 
-use super::{create, publish, retrying};
+use super::{create, retrying};
 use crate::client::Client;
 
 /// Adds the shop to the catalog of [`super::coffee::load`]. The shop's site allows the node's local origins.
@@ -19,8 +19,7 @@ use crate::client::Client;
 /// When the node refuses a request.
 pub async fn load(client: &Client) -> anyhow::Result<()> {
     let catalog: Value = serde_json::from_str(include_str!("shop.json"))?;
-    retrying(async || client.post("/import", &catalog).await).await?;
-    publish(client, "shop").await?;
+    retrying(async || client.post("/import?publish=true", &catalog).await).await?;
 
     let url = &client.target().url;
     let (_, port) = url.rsplit_once(':').context("the demo node's URL has no port; report this bug")?;

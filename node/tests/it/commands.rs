@@ -389,9 +389,11 @@ async fn an_older_catalog_file_undoes_no_revocation() {
     assert_eq!(client.get("/sites/Shop").await.expect("the site")["tokenVersion"], 1);
 
     let opt_out = json!({"customerId": "ann", "scope": "channel", "id": "sms"});
-    client.post("/import", &json!({"channels": [{"name": "sms"}], "opt-outs": [opt_out]})).await.expect("imported");
+    client.post("/import", &json!({"channels": [{"name": "sms"}]})).await.expect("imported");
+    client.post("/import", &json!({"opt-outs": [opt_out]})).await.expect("imported");
     for command in ["diff", "apply"] {
         let (is_done, diff, error) = catalog(&[command, &file, "--prune"]);
-        assert!(!is_done && diff.is_empty() && error.contains("channels \"sms\": the channel has opt-outs"), "{error}");
+        assert!(!is_done && diff.is_empty() && error.contains("nothing was written"), "{error}");
+        assert!(error.contains("\"sms\"") && error.contains("has opt-outs"), "{error}");
     }
 }

@@ -124,9 +124,8 @@ async fn a_refused_rule_keeps_all_files_out() {
     assert!(list(&shop, "offers").await.is_empty() && shop.profile("ann").await.is_null());
     shop.import(command, &rules("in")).unwrap();
     assert!(shop.offers_to("ann").await && !shop.offers_to("bob").await && !shop.offers_to("stranger").await);
-    let trail = list(&shop, "audit").await;
-    let last = trail.last().unwrap();
-    assert_eq!((&last["kind"], &last["after"]["status"]), (&json!("offers"), &json!("active")), "{last}");
+    let sets = list(&shop, "change-sets").await;
+    assert!(sets.len() == 1 && sets[0]["effectCount"] == 3, "the offer goes live with its rule: {sets:?}");
 }
 
 #[tokio::test]

@@ -93,6 +93,13 @@ async fn a_paused_flow_stays_paused_unless_its_line_says_active() {
     let shop = shop(true).await;
     export(&shop, &shop);
     put(&shop, json!({"status": "paused"})).await;
+    shop.run(APPLY).unwrap();
+    assert_eq!(state(&shop).await, json!(["active", 1, ["A"]]), "an export says active");
+
+    let mut catalog: Value = serde_json::from_str(&shop.read("catalog.json")).unwrap();
+    catalog["decision-flows"][0].as_object_mut().unwrap().remove("status");
+    shop.write("catalog.json", &catalog.to_string());
+    put(&shop, json!({"status": "paused"})).await;
     for (member, value, expected) in [
         ("description", json!("new"), json!(["paused", 1, []])),
         ("draftConfig", only("B"), json!(["paused", 2, []])),

@@ -3,6 +3,7 @@
 mod backup;
 #[cfg(feature = "dev-benches")]
 mod bench;
+mod change_sets;
 mod chaos;
 mod cluster;
 mod command_lines;

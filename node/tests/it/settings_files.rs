@@ -112,7 +112,7 @@ async fn only_an_admin_changes_settings_and_no_file_turns_approval_off() {
         "catalog.json",
         r#"{"settings": {"requireApproval": true}, "offers": [{"name": "C", "status": "active"}]}"#,
     );
-    shop.run(APPLY).expect("approval is turned on last");
+    shop.run(APPLY).expect("the set that turns approval on needs none");
     let approved = export(&shop);
     assert_eq!(
         (&approved["settings"]["requireApproval"], &approved["offers"][2]["status"]),
@@ -121,6 +121,6 @@ async fn only_an_admin_changes_settings_and_no_file_turns_approval_off() {
     shop.write("catalog.json", r#"{"settings": {"requireApproval": false}}"#);
     assert!(shop.run(APPLY).unwrap().contains("requireApproval was not changed"));
     shop.write("catalog.json", r#"{"settings": {"requireApproval": false, "timeZone": "UTC"}}"#);
-    assert!(shop.run(APPLY).is_err());
+    assert!(shop.run(APPLY).unwrap().contains("Nothing in it is live yet"));
     assert_eq!(export(&shop), approved);
 }

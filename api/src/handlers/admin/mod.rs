@@ -69,12 +69,14 @@ pub(crate) fn tenant_routes(routes: Routes) -> Routes {
         )
         .on(
             write("DELETE", "/api/v1/api-keys/{id}", ADMIN)
+                .naming_failing_sets()
                 .summary("Revoke an API key")
                 .description("Revokes the key for good. Once the call returns, no node accepts the key."),
             api_keys::revoke,
         )
         .on(
             write("POST", "/api/v1/api-keys/{id}/rotate", ADMIN)
+                .naming_failing_sets()
                 .summary("Rotate an API key")
                 .description(
                     "Gives the key a new secret, which only this response contains. Earlier secrets stay valid for at \

@@ -3,41 +3,58 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_cluster::TenantView;
+use proffer_cluster::requests::Changed;
+use proffer_cluster::{Outcome, TenantView};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::change_sets::{
-    Change, ChangeSet, ChangeSetStatus, SetAction, Signature, Subject, When, Write,
+    Change, ChangeSet, ChangeSetStatus, Piece, SetAction, Signature, Subject, When, Write, WriteCounts,
 };
 use proffer_engine::catalog::write::probes::CustomerReads;
 use proffer_engine::catalog::{Catalog, Op, TenantCatalog};
 use proffer_engine::fields::moment::Moment;
 use proffer_engine::fields::record::{Field, Record};
 use proffer_engine::keys::Revision;
-use proffer_engine::record;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
+use proffer_engine::{codec, record};
 
-use crate::auth::access::{APPROVE, Content, DRAFT, READ, Route, Takes, WRITE, allows, route, write};
+use crate::auth::access::{APPROVE, Content, DRAFT, READ, Route, Takes, WRITE, allows, bulk, route, write};
 use crate::auth::tags;
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::gate::Routes;
 use crate::handlers::catalog::entities::{describe_changed, entity_response, if_match, new_id};
 use crate::handlers::pages::limit;
-use crate::handlers::pausing::offloaded;
+use crate::handlers::pausing::{run_if_in_time, run_while_wanted, run_with_pauses};
 use crate::handlers::{schedules, warnings};
 use crate::ids::entity_id;
+use crate::limits::{
+    LAST_WORD, LISTED_BYTES_MAX, LOST_RETRY_AFTER_MS, PAGE_DEFAULT, SET_CHANGES_LISTED, SMALL_BODY_BYTES,
+};
 use crate::problem::Problem;
 use crate::response::{at_revision, json_ok, no_content};
 use crate::wire::value::Json;
 
 const ID_PREFIX: &str = "chg_";
 
+/// The change set that a call has stored.
+#[derive(Clone, Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
+pub struct ChangeSetLink {
+    /// Id of the change set.
+    pub id: String,
+    /// `published`, or `draft` if the set needs an approval.
+    pub status: String,
+    /// Identifies the set's content. An approval needs it.
+    pub hash: String,
+    /// The path of the set's page in the Studio.
+    pub url: String,
+}
+
 record! {
     /// A new change set.
     pub struct NewChangeSet {
         /// Display name.
         pub name: String => "name",
-        /// Up to 100 changes. They are applied in order, so a change may name an entity that an earlier one creates.
+        /// The changes, in any order. A change may name an entity that another one creates.
         pub changes: Vec<Change> => "changes",
         /// Id of an unpublished set to build on. The new set is validated on top of it, and cannot be published before it.
         pub after: Option<String> => "after" = None,
@@ -93,7 +110,7 @@ record! {
 record! {
     /// The effect of a change set on one entity, or on the settings.
     pub struct ChangeSetEffect {
-        /// The entity's kind as it appears in paths, or `settings`.
+        /// The entity's kind as it appears in paths, `settings` or `rows`.
         pub kind: String => "kind",
         /// Id of the entity.
         pub id: Option<String> => "id" = None,
@@ -110,6 +127,20 @@ record! {
 }
 
 record! {
+    /// The number of a change set's effects of one kind.
+    pub struct ChangeSetCounts {
+        /// The `kind` of the effects.
+        pub kind: String => "kind",
+        /// Number of new entities.
+        pub created: u32 => "created",
+        /// Number of updated entities.
+        pub updated: u32 => "updated",
+        /// Number of deleted entities.
+        pub deleted: u32 => "deleted",
+    }
+}
+
+record! {
     /// A list of changes that is published as a whole.
     pub struct StoredChangeSet {
         /// Id of the change set.
@@ -122,9 +153,16 @@ record! {
         pub hash: String => "hash",
         /// Id of the set that this set builds on.
         pub after: Option<String> => "after" = None,
-        /// The changes, with the ids of new entities and the revisions of existing ones. Lists leave them out.
+        /// The number of effects of each kind.
+        pub summary: Vec<ChangeSetCounts> => "summary",
+        /// Number of all changes.
+        pub change_count: u32 => "changeCount",
+        /// Number of all effects.
+        pub effect_count: u32 => "effectCount",
+        /// The changes, with the ids of new entities and the revisions of existing ones.
+        /// Null in lists, and if the set has more than 1,000 changes or 4 MiB of them.
         pub changes: Option<Vec<Change>> => "changes" = None,
-        /// Every entity that the set writes, including the dependents of a deletion. Lists leave them out.
+        /// Up to 100 of the entities that the set writes, including the dependents of a deletion. Lists leave them out.
         pub effects: Option<Vec<ChangeSetEffect>> => "effects" = None,
         /// Likely mistakes, and consequences that a reviewer should know. Lists leave them out.
         pub warnings: Option<Vec<String>> => "warnings" = None,
@@ -173,15 +211,101 @@ record! {
     }
 }
 
+record! {
+    /// A page of a change set's effects.
+    pub struct EffectPage {
+        /// The effects of this page.
+        pub items: Vec<ChangeSetEffect> => "items",
+        /// Cursor of the next page; null on the last page.
+        pub next_cursor: Option<String> => "nextCursor" = None,
+    }
+}
+
+record! {
+    /// A page of a change set's changes.
+    pub struct ChangePage {
+        /// The changes of this page.
+        pub items: Vec<Change> => "items",
+        /// Cursor of the next page; null on the last page.
+        pub next_cursor: Option<String> => "nextCursor" = None,
+    }
+}
+
+impl EffectPage {
+    fn of(set: &ChangeSet, start: u32, limit: usize, kind: Option<&str>) -> Self {
+        let effect = |write: &Write| {
+            let [before, after] = set.reviewed(write);
+            let (kind, id) = write.subject.kind_and_id();
+            let kind = kind.to_owned();
+            let id = id.map(str::to_owned);
+            ChangeSetEffect { kind, id, name: write.name().to_owned(), before, after, new_caps: write.new_caps.clone() }
+        };
+
+        let writes = (0_u32..).zip(set.content.writes()).skip(start as usize);
+        let wanted = writes.filter(|(_, write)| kind.is_none_or(|kind| write.subject.kind_and_id().0 == kind));
+        let (items, next_cursor) = page(set, wanted.map(|(place, write)| (place, effect(write))), limit);
+        EffectPage { items, next_cursor }
+    }
+}
+
+impl ChangePage {
+    fn of(set: &ChangeSet, start: u32, limit: usize) -> Self {
+        let changes = (start..set.content.change_count()).filter_map(|place| Some((place, set.content.change(place)?)));
+        let (items, next_cursor) = page(set, changes, limit);
+        ChangePage { items, next_cursor }
+    }
+}
+
+/// Returns the items that fit on one page, and the cursor of the next page. Each item comes with its place in `set`.
+fn page<T: Field>(set: &ChangeSet, all: impl Iterator<Item = (u32, T)>, limit: usize) -> (Vec<T>, Option<String>) {
+    let mut items = Vec::new();
+    let mut bytes = 0;
+    for (place, item) in all {
+        if items.len() == limit || bytes >= LISTED_BYTES_MAX {
+            return (items, Some(format!("{}-{place}", content_tag(set))));
+        }
+        bytes += codec::encoded_len(&item.write());
+        items.push(item);
+    }
+    (items, None)
+}
+
+/// Returns the part of a cursor that changes with the set's content. A publication replaces the effects, but not the hash.
+fn content_tag(set: &ChangeSet) -> String {
+    format!("{}{}", set.hash, u8::from(set.publication.is_some()))
+}
+
+/// Returns the place in `set` at which the requested page starts.
+fn page_start(ctx: &RequestContext, set: &ChangeSet) -> Result<u32, Problem> {
+    let Some(cursor) = ctx.query.get("cursor") else { return Ok(0) };
+    let parts = cursor.split_once('-').and_then(|(tag, place)| Some((tag, place.parse::<u32>().ok()?)));
+    let (tag, place) =
+        parts.ok_or_else(|| Problem::invalid("/query/cursor", "must be the nextCursor of the previous page"))?;
+
+    if tag != content_tag(set) {
+        let message = "the change set was edited or published after the previous page; start again without a cursor";
+        return Err(Problem::Conflict { message: message.to_owned(), faults: Vec::new() });
+    }
+    Ok(place)
+}
+
 impl StoredChangeSet {
-    fn summary(set: &ChangeSet) -> Self {
+    fn listed(set: &ChangeSet) -> Self {
         let event = |Signature { actor, at }: &Signature| ChangeSetEvent { by: actor.name.clone(), at: iso(*at) };
+        let counts = |(kind, counts): (&String, &WriteCounts)| {
+            let WriteCounts { created, updated, deleted } = *counts;
+            ChangeSetCounts { kind: kind.clone(), created, updated, deleted }
+        };
+
         StoredChangeSet {
             id: set.id.clone(),
             name: set.name.clone(),
             status: set.status(),
             hash: set.hash.clone(),
             after: set.after.clone(),
+            summary: set.summary.iter().map(counts).collect(),
+            change_count: set.content.change_count(),
+            effect_count: set.content.write_count(),
             changes: None,
             effects: None,
             warnings: None,
@@ -207,18 +331,24 @@ impl StoredChangeSet {
     /// Describes a set in full. An unpublished one is tried against the catalog of `view`, and against the stored profiles.
     /// With `checks_schedule`, the description also covers the scheduled sets that will fail.
     async fn whole(ctx: &RequestContext, view: &Arc<TenantView>, set: &Arc<ChangeSet>, checks_schedule: bool) -> Value {
-        let mut summary = Self::summary(set);
+        let mut listed = Self::listed(set);
         let mut found = set.warnings.clone();
         if set.publication.is_none() {
-            found.extend(view.catalog.overlap_warnings(set));
             let view = Arc::clone(view);
             let set = Arc::clone(set);
             let now = ctx.now();
-            // The action may have been applied already, so a busy node leaves this check out instead of failing.
-            match offloaded(&ctx.app, move || reads_of(&view, &set, now)).await {
-                Ok(Ok(reads)) => found.extend(warnings::of_reads(ctx, &reads).await),
-                Ok(Err(conflict)) => summary.problem = Some(conflict),
-                Err(_busy) => {}
+            let checks = run_if_in_time(ctx, move |_, is_wanted| {
+                (view.catalog.overlap_warnings(&set), reads_of(&view, &set, now, is_wanted))
+            });
+
+            // The action may have been applied already, so a busy node leaves these checks out instead of failing.
+            let unchecked = "the change set could not be compared with the catalog in time; read the set again";
+            let (overlaps, reads) =
+                checks.await.unwrap_or_else(|| (vec![unchecked.to_owned()], Ok(CustomerReads::default())));
+            found.extend(overlaps);
+            match reads {
+                Ok(reads) => found.extend(warnings::of_reads(ctx, &reads).await),
+                Err(conflict) => listed.problem = Some(conflict),
             }
         }
 
@@ -227,32 +357,31 @@ impl StoredChangeSet {
             // A scheduled set is judged by the catalog at its time, not by today's.
             if set.schedule.is_some() {
                 let own = failing.iter().flatten().find(|failing| failing.set.id == set.id);
-                summary.problem = own.map(|own| own.problem.clone());
+                listed.problem = own.map(|own| own.problem.clone());
             }
             found.extend(schedules::warnings(failing));
         }
 
-        let effect = |write: &Write| {
-            let [before, after] = write.reviewed();
-            let (kind, id) = write.subject.kind_and_id();
-            let kind = kind.to_owned();
-            let id = id.map(str::to_owned);
-            ChangeSetEffect { kind, id, name: write.name.clone(), before, after, new_caps: write.new_caps.clone() }
-        };
-
-        let changes = Some(set.changes.clone());
-        let effects = Some(set.writes.iter().map(effect).collect());
-        StoredChangeSet { changes, effects, warnings: Some(found), ..summary }.write()
+        let is_short = listed.change_count as usize <= SET_CHANGES_LISTED;
+        let first_page = is_short.then(|| ChangePage::of(set, 0, SET_CHANGES_LISTED));
+        let changes = first_page.filter(|page| page.next_cursor.is_none()).map(|page| page.items);
+        let effects = Some(EffectPage::of(set, 0, PAGE_DEFAULT, None).items);
+        StoredChangeSet { changes, effects, warnings: Some(found), ..listed }.write()
     }
 }
 
 /// Returns the customer data that a set's entities read, or the reason why the set conflicts with the catalog.
-fn reads_of(view: &TenantView, set: &ChangeSet, now: Timestamp) -> Result<CustomerReads, String> {
-    let after = view.catalog.preview(&view.tenant, set, now)?;
+fn reads_of(
+    view: &TenantView,
+    set: &ChangeSet,
+    now: Timestamp,
+    is_wanted: &dyn Fn() -> bool,
+) -> Result<CustomerReads, String> {
     let mut reads = CustomerReads::default();
-    for write in &set.writes {
+    let Some(after) = view.catalog.preview(&view.tenant, set, now, is_wanted)? else { return Ok(reads) };
+    for write in set.content.writes() {
         if let Subject::Entity(kind, id) = &write.subject {
-            reads.add(&after, *kind, id, &write.after);
+            reads.add(&after, *kind, id, &write.difference().1);
         }
     }
     Ok(reads)
@@ -276,7 +405,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             list,
         )
         .on(
-            write("POST", all, DRAFT)
+            bulk("POST", all, DRAFT)
+                .running_change_set()
                 .summary("Create a change set")
                 .description("Validates a list of changes, and stores it as a draft. Customers see none of it yet.")
                 .query(&["dryRun"])
@@ -288,13 +418,30 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             route("GET", one, READ)
                 .summary("Get a change set")
                 .description(
-                    "Returns a change set with its changes and their effects. The `ETag` header holds its revision.",
+                    "Returns a change set with its summary and first effects. The `ETag` header holds its revision.",
                 )
                 .answers(&[200], set),
             get,
         )
         .on(
-            Route { conditional: true, ..write("PUT", one, DRAFT) }
+            route("GET", "/api/v1/change-sets/{id}/effects", READ)
+                .summary("List a change set's effects")
+                .description("Returns a page of the entities that the set writes, with their old and new values.")
+                .query(&["kind", "limit", "cursor"])
+                .answers(&[200], Content::Read(EffectPage::shape)),
+            list_effects,
+        )
+        .on(
+            route("GET", "/api/v1/change-sets/{id}/changes", READ)
+                .summary("List a change set's changes")
+                .description("Returns a page of the set's changes, in the order in which they were sent.")
+                .query(&["limit", "cursor"])
+                .answers(&[200], Content::Read(ChangePage::shape)),
+            list_changes,
+        )
+        .on(
+            Route { conditional: true, ..bulk("PUT", one, DRAFT) }
+                .running_change_set()
                 .summary("Edit a change set")
                 .description(
                     "Replaces the name or the changes, and makes you an author. An edit voids the approval, and \
@@ -318,6 +465,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         )
         .on(
             action("/api/v1/change-sets/{id}/approve", APPROVE)
+                .running_change_set()
                 .summary("Approve a change set")
                 .description("Approves the content that has the given hash. An author of the set cannot approve it.")
                 .request(Takes::Whole(Approval::shape)),
@@ -335,6 +483,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         )
         .on(
             action("/api/v1/change-sets/{id}/publish", WRITE)
+                .running_change_set()
                 .summary("Publish a change set")
                 .description(
                     "Applies all changes as one revision, now or at the time `at`. Returns 409 and applies none if one \
@@ -353,6 +502,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         )
         .on(
             action("/api/v1/change-sets/{id}/revert", WRITE)
+                .running_change_set()
                 .summary("Revert a change set")
                 .description(
                     "Returns a new change set with the inverse changes. It is already published, unless your tenant \
@@ -377,7 +527,7 @@ async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let mut sets = ctx.view.catalog.change_sets().rev().filter(|set| {
         before.is_none_or(|before| *set.id < *before) && status.is_none_or(|status| set.status() == status)
     });
-    let items: Vec<_> = sets.by_ref().take(limit).map(|set| StoredChangeSet::summary(set)).collect();
+    let items: Vec<_> = sets.by_ref().take(limit).map(|set| StoredChangeSet::listed(set)).collect();
     let next_cursor = sets.next().and(items.last()).map(|last| last.id.clone());
 
     Ok(json_ok(&Json(&ChangeSetPage { items, next_cursor }.write())))
@@ -387,9 +537,36 @@ async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(entity_response(StatusCode::OK, &StoredChangeSet::whole(&ctx, &ctx.view, find(&ctx)?, false).await))
 }
 
-async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
+async fn list_effects(ctx: Arc<RequestContext>) -> HandlerResult {
+    let set = find(&ctx)?;
+    let page = EffectPage::of(set, page_start(&ctx, set)?, limit(&ctx)?, ctx.query.get("kind"));
+    Ok(json_ok(&Json(&page.write())))
+}
+
+async fn list_changes(ctx: Arc<RequestContext>) -> HandlerResult {
+    let set = find(&ctx)?;
+    let page = ChangePage::of(set, page_start(&ctx, set)?, limit(&ctx)?);
+    Ok(json_ok(&Json(&page.write())))
+}
+
+/// Parses the request's action. A small body does not wait for a background thread, because it may be an exclusion.
+async fn parse(
+    ctx: &Arc<RequestContext>,
+    read: fn(&RequestContext) -> Result<SetAction, Problem>,
+) -> Result<SetAction, Problem> {
+    if ctx.body.len() <= SMALL_BODY_BYTES {
+        return read(ctx);
+    }
+    run_with_pauses(ctx, move |ctx, _| read(ctx)).await
+}
+
+fn read_creation(ctx: &RequestContext) -> Result<SetAction, Problem> {
     let NewChangeSet { name, changes, after } = typed(&ctx.json()?)?;
-    let action = SetAction::Create { name, changes: with_ids(&ctx, changes), after };
+    Ok(SetAction::Create { name, changes: with_ids(ctx, changes), after })
+}
+
+async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
+    let action = parse(&ctx, read_creation).await?;
     if ctx.query.flag("dryRun")? {
         return rehearse(&ctx, action).await;
     }
@@ -397,19 +574,24 @@ async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
 }
 
 /// Responds with the set that `action` would create, and stores nothing.
-async fn rehearse(ctx: &RequestContext, action: SetAction) -> HandlerResult {
+async fn rehearse(ctx: &Arc<RequestContext>, action: SetAction) -> HandlerResult {
     let view = Arc::clone(&ctx.view);
     let command = ctx.command(Op::ChangeSet { id: new_set_id(ctx), action });
-    let set = offloaded(&ctx.app, move || {
+    let set = run_while_wanted(ctx, move |_, is_wanted| {
         let mut copy = Catalog::of_tenant(view.tenant.clone(), TenantCatalog::clone(&view.catalog));
-        let id = copy.rehearse(Revision(view.revision.0 + 1), &command)?.id;
+        let id = copy.rehearse_while(Revision(view.revision.0 + 1), &command, is_wanted)?.id;
         copy.tenant(&view.tenant).and_then(|tenant| tenant.change_set(&id).cloned()).ok_or(Problem::Internal)
     });
-    Ok(json_ok(&Json(&StoredChangeSet::whole(ctx, &ctx.view, &set.await??, false).await)))
+    Ok(json_ok(&Json(&StoredChangeSet::whole(ctx, &ctx.view, &set.await?, false).await)))
 }
 
 async fn edit(ctx: Arc<RequestContext>) -> HandlerResult {
     check_is_own(&ctx)?;
+    let action = parse(&ctx, read_edit).await?;
+    act(&ctx, action).await
+}
+
+fn read_edit(ctx: &RequestContext) -> Result<SetAction, Problem> {
     // A client may send back what it has read.
     let read_only = StoredChangeSet::MEMBERS.iter().filter(|name| !ChangeSetEdit::MEMBERS.contains(name));
     let mut body = ctx.json()?;
@@ -418,8 +600,8 @@ async fn edit(ctx: Arc<RequestContext>) -> HandlerResult {
     }
 
     let ChangeSetEdit { name, changes } = typed(&body)?;
-    let changes = changes.map(|changes| with_ids(&ctx, changes));
-    act(&ctx, SetAction::Edit { name, changes, expected: if_match(&ctx.headers)? }).await
+    let changes = changes.map(|changes| with_ids(ctx, changes));
+    Ok(SetAction::Edit { name, changes, expected: if_match(&ctx.headers)? })
 }
 
 async fn discard(ctx: Arc<RequestContext>) -> HandlerResult {
@@ -496,9 +678,39 @@ fn new_set_id(ctx: &RequestContext) -> String {
     entity_id(ID_PREFIX, ctx.now(), &*ctx.app.config.entropy)
 }
 
-fn with_ids(ctx: &RequestContext, mut changes: Vec<Change>) -> Vec<Change> {
+fn with_ids(ctx: &RequestContext, mut changes: Vec<Change>) -> Piece {
     changes.iter_mut().for_each(|change| change.name_new_entity(|kind| new_id(ctx, kind)));
-    changes
+    changes.into()
+}
+
+/// Stores a new set by [`SetAction::Create`] or [`SetAction::Apply`]. As for a direct write, no schedule refuses it.
+pub(crate) async fn store(ctx: &RequestContext, action: SetAction) -> Result<(ChangeSetLink, Changed), Problem> {
+    let id = new_set_id(ctx);
+    let changed = ctx.handle().change(ctx.command(Op::ChangeSet { id: id.clone(), action }), ctx.deadline).await?;
+
+    // This node may still be compiling a large set.
+    let _ = ctx.handle().wait_for_revision(ctx.tenant(), changed.revision, ctx.deadline - LAST_WORD).await;
+    let Some(set) = ctx.handle().tenant(ctx.tenant()).and_then(|view| view.catalog.change_set(&id).cloned()) else {
+        return Err(Problem::Unavailable {
+            message: format!("the change set {id} is saved, but this node cannot read it; do not send it again"),
+            retry_after_ms: LOST_RETRY_AFTER_MS,
+            outcome: Outcome::Applied,
+        });
+    };
+
+    let url = format!("/console#/changes?id={id}");
+    Ok((ChangeSetLink { id, status: set.status().as_str().to_owned(), hash: set.hash.clone(), url }, changed))
+}
+
+/// Tries [`store`] on a copy of the catalog, so that a dry run also finds a full quota.
+pub(crate) fn try_storing(ctx: &RequestContext, action: SetAction, pace: &dyn Fn()) -> Result<(), Problem> {
+    let mut copy = Catalog::of_tenant(ctx.tenant().clone(), TenantCatalog::clone(&ctx.view.catalog));
+    let command = ctx.command(Op::ChangeSet { id: new_set_id(ctx), action });
+    let is_wanted = || {
+        pace();
+        true
+    };
+    copy.rehearse_while(Revision(ctx.view.revision.0 + 1), &command, &is_wanted).map(drop).map_err(Problem::from)
 }
 
 /// Applies an action to the set in the path.
@@ -509,16 +721,24 @@ async fn act(ctx: &RequestContext, action: SetAction) -> HandlerResult {
 /// Applies an action, and responds with the set that it has written.
 async fn act_on(ctx: &RequestContext, id: String, action: SetAction, status: StatusCode) -> HandlerResult {
     let checks_schedule = !matches!(action, SetAction::Create { .. } | SetAction::Submit | SetAction::Approve(_));
+    let before = ctx.view.catalog.change_set(&id);
     let command = ctx.command(Op::ChangeSet { id, action });
     schedules::check(ctx, &command).await?;
     let changed = ctx.handle().change(command, ctx.deadline).await?;
+
+    if ctx.body.len() > SMALL_BODY_BYTES || before.is_some_and(|set| set.is_long()) {
+        // This node may still be applying or compiling the set.
+        let _ = ctx.handle().wait_for_revision(ctx.tenant(), changed.revision, ctx.deadline - LAST_WORD).await;
+    }
 
     let in_force = ctx.handle().revision_of(ctx.tenant());
     let mut set = None;
     if let Some(view) = ctx.handle().tenant(ctx.tenant())
         && let Some(stored) = view.catalog.change_set(&changed.id)
     {
-        set = Some(StoredChangeSet::whole(ctx, &view, stored, checks_schedule).await);
+        let hurried =
+            (changed.change.excludes || before.unwrap_or(stored).only_revokes()).then(|| warnings::hurried(ctx));
+        set = Some(StoredChangeSet::whole(hurried.as_ref().unwrap_or(ctx), &view, stored, checks_schedule).await);
     }
     Ok(describe_changed(&changed, in_force, set, status))
 }

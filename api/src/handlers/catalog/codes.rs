@@ -4,18 +4,22 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
+use axum::http::StatusCode;
+use proffer_engine::catalog::change_sets::{Change, SetAction, Subject};
 use proffer_engine::catalog::{CodePiece, EntityKind, Op, TenantCatalog};
-use proffer_engine::fields::fault::Faults;
+use proffer_engine::fields::fault::{Faults, abbreviate};
 use proffer_engine::limits::IMPORTED_CODES_MAX;
 use proffer_engine::model::code_pool::{PoolKind, check_code};
 
-use crate::auth::access::{Route, Takes, WRITE, bulk};
+use crate::auth::access::{Content, Route, Takes, WRITE, bulk};
 use crate::auth::tags;
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::gate::Routes;
+use crate::handlers::catalog::change_sets::{self, ChangeSetLink};
 use crate::handlers::pausing::run_with_pauses;
+use crate::ids::random_bits;
 use crate::problem::Problem;
-use crate::response::{at_revision, json_ok};
+use crate::response::{at_revision, json, json_ok, schema_of};
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes.tag(tags::entities(EntityKind::CodePool)).on(
@@ -23,21 +27,26 @@ pub(super) fn routes(routes: Routes) -> Routes {
             .summary("Import codes")
             .description(
                 "Adds codes to a pool of the kind `imported`, one for each line. If a code is invalid or is a duplicate, the \
-                 error names its line, and nothing is stored. You cannot read the codes back.",
+                 error names its line, and nothing is stored. You cannot read the codes back.\n\nIf your tenant requires \
+                 approval, the call returns 202 with a draft.",
             )
             .request(Takes::Text)
-            .response::<ImportedCodes>(),
+            .answers(&[200, 202], Content::Json(schema_of::<ImportedCodes>)),
         import,
     )
 }
 
 /// The result of an import of codes.
 #[derive(schemars::JsonSchema, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
 struct ImportedCodes {
-    /// The number of codes that this call has added.
+    /// The number of codes that this call has added. It is 0 if the codes wait in a draft.
     added: usize,
     /// The number of codes that the pool now has, including those that customers were given.
     total: u64,
+    /// Only in a 202 response: the draft that adds the codes once it is approved and published.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    change_set: Option<ChangeSetLink>,
 }
 
 async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
@@ -54,22 +63,31 @@ async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
     }
 
     let stored = ctx.view.catalog.imported_count(pool.key);
-    let (added, pieces) = run_with_pauses(&ctx, move |ctx, pause| {
+    let salt = random_bits(&*ctx.app.config.entropy).to_le_bytes();
+    let (added, (hash, pieces)) = run_with_pauses(&ctx, move |ctx, pause| {
         let text =
             std::str::from_utf8(&ctx.body).map_err(|_| Problem::invalid("", "the list of codes must be UTF-8 text"))?;
         let codes = read(text, IMPORTED_CODES_MAX - stored, &ctx.view.catalog, pause)?;
-        Ok((codes.len(), CodePiece::all_of(&codes, &ctx.view.catalog)))
+        Ok((codes.len(), CodePiece::with_hash(&codes, salt, &ctx.view.catalog)))
     })
     .await?;
 
-    let mut revision = ctx.view.revision;
     // One piece at a time, so that an emergency exclusion waits for at most one.
     for piece in pieces {
-        revision =
-            ctx.handle().change(ctx.command(Op::PutCodes { pool: id.clone(), piece }), ctx.deadline).await?.revision;
+        ctx.handle().change(ctx.command(Op::PutCodes { pool: id.clone(), piece }), ctx.deadline).await?;
     }
 
-    Ok(at_revision(json_ok(&ImportedCodes { added, total: stored + added as u64 }), revision))
+    if !ctx.view.catalog.settings().require_approval {
+        let changed = ctx.handle().change(ctx.command(Op::AddCodes { pool: id, hash }), ctx.deadline).await?;
+        let imported = ImportedCodes { added, total: stored + added as u64, change_set: None };
+        return Ok(at_revision(json_ok(&imported), changed.revision));
+    }
+
+    let name = format!("Add codes to {}", abbreviate(&pool.body.name, 80));
+    let changes = vec![Change { codes: Some(hash), ..Change::of(&Subject::Entity(EntityKind::CodePool, id)) }].into();
+    let (link, changed) = change_sets::store(&ctx, SetAction::Create { name, changes, after: None }).await?;
+    let drafted = ImportedCodes { added: 0, total: stored, change_set: Some(link) };
+    Ok(at_revision(json(StatusCode::ACCEPTED, &drafted), changed.revision))
 }
 
 /// Returns at most `room` codes from the lines of `text`. Skips blank lines, and usual headers such as `code`.
@@ -118,11 +136,13 @@ fn read<'t>(text: &'t str, room: u64, catalog: &TenantCatalog, pause: &dyn Fn())
     }
 
     let shared = catalog.code_pools().iter().filter_map(|pool| Some((pool.key, pool.body.code.as_deref()?)));
-    for (pool, code) in shared.chain(catalog.imported_codes()) {
+    let live = shared.chain(catalog.imported_codes()).map(|found| (found, "the pool"));
+    let drafted = catalog.drafted_codes().map(|found| (found, "an unpublished change set for the pool"));
+    for ((pool, code), place) in live.chain(drafted) {
         pause();
         if let Some((line, pool)) = line_of.get(&code.to_ascii_uppercase()).zip(catalog.code_pools().get(pool)) {
             fault(*line, &|| {
-                format!("the code on line {line} is already in the pool {:?}; remove the line", pool.body.name)
+                format!("the code on line {line} is already in {place} {:?}; remove the line", pool.body.name)
             });
         }
     }

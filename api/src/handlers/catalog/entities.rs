@@ -98,6 +98,7 @@ pub const fn deleted(route: Route) -> Route {
              policies that are scoped to it.",
         )
         .query(&["force", "dryRun"])
+        .naming_failing_sets()
 }
 
 async fn create(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
@@ -151,13 +152,14 @@ pub async fn delete_one(ctx: &RequestContext, kind: EntityKind, id: String) -> H
     let has_history =
         !is_forced_by_admin && ctx.handle().has_history_of(&ctx.view, &subject, force, ctx.deadline).await?;
     let op = Op::Delete { kind, id, force, has_history };
+    let depth = schedules::depth_for_deletion(kind);
 
     if dry_run {
         let mut copy = Catalog::of_tenant(ctx.tenant().clone(), TenantCatalog::clone(catalog));
         copy.rehearse(Revision(ctx.view.revision.0 + 1), &ctx.command(op))?;
         let mut response = at_revision(no_content(), ctx.view.revision);
         if let Some(after) = copy.tenant(ctx.tenant()).filter(|after| after.has_schedule()) {
-            let failing = schedules::failing_in(ctx, &Arc::new(after.clone())).await;
+            let failing = schedules::failing_at_depth(ctx, &Arc::new(after.clone()), depth).await;
             response = schedules::with_header(response, failing);
         }
         return Ok(response);
@@ -165,7 +167,7 @@ pub async fn delete_one(ctx: &RequestContext, kind: EntityKind, id: String) -> H
 
     let command = ctx.command(op);
     let changed = ctx.handle().change(command, ctx.deadline).await?;
-    let failing = schedules::failing_after(ctx, changed.revision).await;
+    let failing = schedules::failing_after_at_depth(ctx, changed.revision, depth).await;
     Ok(schedules::with_header(at_revision(no_content(), changed.revision), failing))
 }
 
@@ -177,7 +179,11 @@ async fn list(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
 pub async fn change(ctx: &RequestContext, kind: EntityKind, status: StatusCode, op: Op) -> HandlerResult {
     let sent =
         if let Op::Create { body, .. } | Op::Update { patch: body, .. } = &op { body.clone() } else { Value::Null };
+    let is_urgent = op.revoked().is_some();
     let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
+    let hurried = is_urgent.then(|| warnings::hurried(ctx));
+    let ctx = hurried.as_ref().unwrap_or(ctx);
+
     let in_force = ctx.handle().revision_of(ctx.tenant());
     let view = ctx.handle().tenant(ctx.tenant());
 
@@ -276,6 +282,7 @@ mod tests {
             new_caps: Vec::new(),
             effect: Vec::new(),
             excludes: false,
+            open: None,
         };
         Changed { revision: Revision(7), id: "chn_1".to_owned(), change, over_by: 0 }
     }

@@ -1,6 +1,5 @@
 //! Reads and writes of the catalog: entities, flows, rows, settings and imports.
 
-mod activation;
 pub(crate) mod change_sets;
 mod codes;
 mod entities;
@@ -9,9 +8,7 @@ mod flows;
 mod history;
 pub(crate) mod import;
 mod lists;
-mod matching;
 pub(crate) mod models;
-mod patch;
 mod rows;
 mod settings;
 mod sub_categories;
@@ -21,10 +18,11 @@ use proffer_engine::catalog::EntityKind;
 use proffer_engine::fields::record::Field;
 use proffer_engine::model::settings::Settings;
 
-use crate::auth::access::{ADMIN, Content, KINDS, LOAD, READ, Route, Takes, WRITE, bulk, route, update, write};
+use crate::auth::access::{ADMIN, Content, IMPORT, KINDS, LOAD, READ, Route, Takes, WRITE, bulk, route, update, write};
 use crate::auth::tags;
 use crate::gate::Routes;
 use crate::handlers::catalog::entities::{created, deleted, found, id_in_body, id_in_query, listed, updated};
+use crate::response::schema_of;
 use crate::wire::field::NamedValues;
 
 /// Adds the routes that list, read and write entities.
@@ -54,11 +52,11 @@ pub(crate) fn content_routes(routes: Routes) -> Routes {
                 .summary("Write rows")
                 .description(
                     "Adds or changes rows of a schema, one for each line of NDJSON. If a line is invalid, nothing is \
-                     written.",
+                     written. If reference rows need approval, the call returns 202 with a draft.",
                 )
                 .query(&["dryRun", "replace"])
                 .request(Takes::Lines)
-                .response::<rows::Stored>(),
+                .answers(&[200, 202], Content::Json(schema_of::<rows::Stored>)),
             rows::put,
         )
         .on(
@@ -72,7 +70,8 @@ pub(crate) fn content_routes(routes: Routes) -> Routes {
         .on(
             write("DELETE", "/api/v1/schemas/{id}/rows", WRITE)
                 .summary("Delete all reference rows")
-                .description("Deletes every row of a reference schema, and keeps the schema."),
+                .description("Deletes every row of a reference schema, and keeps the schema.")
+                .answers(&[202, 204], Content::Json(schema_of::<rows::DraftedDeletion>)),
             rows::delete_all,
         )
         .on(
@@ -85,7 +84,8 @@ pub(crate) fn content_routes(routes: Routes) -> Routes {
         .on(
             write("DELETE", "/api/v1/schemas/{id}/rows/{name}", WRITE)
                 .summary("Delete a reference row")
-                .description("Deletes the row whose unique field has the value `name`."),
+                .description("Deletes the row whose unique field has the value `name`.")
+                .answers(&[202, 204], Content::Json(schema_of::<rows::DraftedDeletion>)),
             rows::delete,
         )
         .tag(tags::entities(flow))
@@ -170,28 +170,30 @@ pub(crate) fn import_routes(routes: Routes) -> Routes {
     routes
         .tag(tags::IMPORTS)
         .on(
-            Route { writes_catalog: true, ..bulk("POST", "/api/v1/import", LOAD) }
+            Route { writes_catalog: true, ..bulk("POST", "/api/v1/import", IMPORT) }
                 .summary("Import a catalog")
                 .description(
                     "Creates or updates entities, profiles and rows from one object of lists by kind, which may refer \
-                     to each other. The field `settings` is an object. All lines are validated before the first \
-                     write.",
+                     to each other; the field `settings` is an object. All lines are validated first, and the \
+                     entities, settings and reference rows are published as one change set. If the tenant requires \
+                     approval, the set is saved as a draft, and the status is 202.",
                 )
-                .query(&["dryRun", "replace", "publish"])
+                .query(&["dryRun", "replace", "publish", "prune"])
                 .request(Takes::Catalog)
-                .response::<import::ImportedCatalog>(),
+                .answers(&[200, 202], Content::Json(schema_of::<import::ImportedCatalog>)),
             import::import_catalog,
         )
         .on(
-            Route { writes_catalog: true, ..bulk("POST", "/api/v1/import/{kind}", LOAD) }
+            Route { writes_catalog: true, ..bulk("POST", "/api/v1/import/{kind}", IMPORT) }
                 .summary("Import one kind of data")
                 .description(
                     "Creates or updates entities of one kind, profiles or opt-outs from NDJSON, or adds history. All \
-                     lines are validated before the first write.",
+                     lines are validated before the first write. Entities and reference rows are one change set, \
+                     which is a draft with the status 202 if the tenant requires approval.",
                 )
                 .query(&["dryRun", "replace"])
                 .request(Takes::Lines)
-                .response::<import::Imported>(),
+                .answers(&[200, 202], Content::Json(schema_of::<import::Imported>)),
             import::import,
         )
 }

@@ -1,43 +1,20 @@
-//! Writes the batches of an import that passed its dry run.
-
-use proffer_engine::catalog::Command;
-use proffer_engine::keys::Revision;
+//! Bulk writes of opt-outs and rows that have passed validation.
 
 use crate::context::request::RequestContext;
-use crate::handlers::catalog::import::plan_opt_outs;
 use crate::handlers::catalog::rows;
+use crate::handlers::customers::preferences;
 use crate::problem::Problem;
 use crate::wire::lines::{BadLines, Line};
 use crate::wire::opt_outs::parse_time;
 
-/// Writes the planned entities, and returns their number. A failed line does not stop the lines after it.
-pub(super) async fn write_entities(
-    ctx: &RequestContext,
-    commands: Vec<Command>,
-    kind: Option<&str>,
-    lines: &[Line],
-    revision: &mut Revision,
-) -> Result<usize, Problem> {
-    let asked = commands.len();
-    let mut refused = Vec::new();
-    for (index, change) in ctx.handle().change_many(commands, ctx.deadline).await?.into_iter().enumerate() {
-        match change {
-            Ok(changed) => *revision = (*revision).max(changed.revision),
-            Err(error) => refused.push((index, error)),
-        }
-    }
-
-    let applied = asked - refused.len();
-    // The cause tells the caller to retry if a retry can help any line.
-    let cause = refused.iter().find(|(_, error)| error.retryable()).or(refused.first());
-    let Some(cause) = cause.map(|(_, error)| Box::new(error.clone())) else { return Ok(applied) };
-    Err(part_written(proffer_cluster::Error::Partial { applied, asked, refused, cause }, kind, lines))
-}
-
 /// Writes opt-outs. Returns the number of lines that were skipped because their customer was erased after the export.
 pub(super) async fn write_opt_outs(ctx: &RequestContext, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
     let mut bad = BadLines::default();
-    let mut patches = plan_opt_outs(&ctx.renewed()?.view.catalog, lines, &mut bad, &|| ());
+    let view = ctx.renewed()?.view;
+    let mut patches: Vec<_> = lines
+        .iter()
+        .filter_map(|line| bad.check(line.number, |faults| preferences::read_line(&view.catalog, &line.value, faults)))
+        .collect();
     bad.into_result()?;
 
     let mut skipped = 0;

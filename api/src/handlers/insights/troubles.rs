@@ -85,7 +85,7 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     );
     let accounts = accounts?;
 
-    let projected = schedules::failing_in(&ctx, &ctx.view.catalog).await;
+    let projected = schedules::all_failing(&ctx).await;
     let cluster_time = ctx.cluster_time();
     let scheduled = ctx.view.catalog.scheduled_sets();
     let failing = scheduled.iter().filter_map(|set| {

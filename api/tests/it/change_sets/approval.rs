@@ -66,7 +66,7 @@ async fn no_writing_route_changes_the_catalog_without_approval() {
         let (query, body) = match (route.method, path.as_str()) {
             ("DELETE", _) if route.contract.needs == ["id"] => ("?id=x&force=true", Value::Null),
             ("DELETE", _) => ("", Value::Null),
-            (_, "import") => ("", json!({"offers": [{"name": "New"}], "profiles": [{"customerId": "ann"}]})),
+            (_, "import") => ("", json!({"offers": [{"name": "New"}]})),
             (_, "settings") => ("", json!({"maxSlots": 3, "requireApproval": false})),
             (_, "decision-flows/publish") => ("", json!({"id": "x"})),
             (_, "decision-flows/x/rollback") => ("", json!({"version": 1})),
@@ -77,11 +77,13 @@ async fn no_writing_route_changes_the_catalog_without_approval() {
             "import/offers" => shop.node.call("POST", "/api/v1/import/offers", &body.to_string()).await,
             _ => shop.by(Role::Admin, route.method, &format!("{path}{query}"), body).await,
         };
-        if reply.status != 403 || !reply.json().to_string().contains("requires approval") {
+        if path.starts_with("import") {
+            assert_eq!((reply.status.as_u16(), &reply.json()["changeSet"]["status"]), (202, &json!("draft")));
+        } else if reply.status != 403 || !reply.json().to_string().contains("requires approval") {
             others.push(format!("{} {path}: {}", route.method, reply.status));
         }
     }
-    // A model file changes no decision until a model names it. Imported codes are data, like rows.
+    // A model file changes no decision until a model names it. Rows and codes leave drafts: see `data`.
     others.retain(|other| {
         !["change-sets", "api-keys", "model-files", "schemas/x/rows", "code-pools/x/codes"]
             .iter()
@@ -89,7 +91,6 @@ async fn no_writing_route_changes_the_catalog_without_approval() {
     });
     assert_eq!(others, [""; 0]);
     assert_eq!(shop.authored().await, before);
-    assert_eq!(shop.by(Role::Admin, "GET", "profiles/ann", Value::Null).await.status, 404);
     // Dry runs still work.
     shop.post("what-if", json!({"changes": launch()})).await;
     shop.post("import?dryRun", json!({"offers": [{"name": "New"}]})).await;
@@ -230,13 +231,32 @@ async fn an_approver_is_told_of_a_misspelled_attribute_and_of_a_conflict() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_import_that_needs_approval_writes_none_of_its_profiles_and_its_dry_run_says_so() {
+async fn an_import_that_needs_approval_leaves_a_draft_and_counts_the_customer_data_that_must_wait() {
     let shop = Shop::open().await;
     shop.require_approval().await;
-    let body = json!({"profiles": [{"customerId": "new", "attributes": {"a": 1}}], "offers": [{"name": "C"}]});
+    let body = json!({"profiles": [{"customerId": "new", "attributes": {"a": 1}}], "offers": [{"name": "C"}],
+        "opt-outs": [{"customerId": "new", "scope": "offer", "id": "C"}]});
     let tried = shop.by(Role::Admin, "POST", "import?dryRun=true", body.clone()).await.json();
     let refused = tried["kinds"].as_array().unwrap().iter().filter(|kind| kind["needsApproval"] == true);
     assert_eq!(refused.map(|kind| &kind["kind"]).collect::<Vec<_>>(), ["offers"]);
-    assert_refused(&shop.by(Role::Admin, "POST", "import", body).await, 403, "requires approval");
-    assert_eq!(shop.by(Role::Admin, "GET", "profiles/new", Value::Null).await.status, 404);
+    assert_refused(&shop.by(Role::Drafter, "POST", "import", body.clone()).await, 403, "customer data");
+
+    let reply = shop.by(Role::Admin, "POST", "import", body).await;
+    assert_eq!((reply.status.as_u16(), &reply.json()["kinds"][1]["notWritten"]), (202, &json!(1)));
+    assert_eq!(shop.by(Role::Admin, "GET", "profiles/new", Value::Null).await.status, 200);
+    assert_eq!(shop.by(Role::Admin, "GET", "offers/C", Value::Null).await.status, 404);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_editors_import_that_only_excludes_needs_no_approval() {
+    let shop = Shop::open().await;
+    shop.require_approval().await;
+    for (role, name, is_applied) in
+        [(Role::Drafter, "A", false), (Role::Editor, "New", false), (Role::Editor, "A", true)]
+    {
+        let body = json!({"offers": [{"id": "a", "name": name, "emergencyExcluded": true}]});
+        let answer = shop.by(role, "POST", "import", body).await.json().to_string();
+        assert_eq!(answer.contains("NOT IN FORCE"), !is_applied, "{answer}");
+        assert_eq!(shop.get("offers/a").await["emergencyExcluded"], is_applied);
+    }
 }

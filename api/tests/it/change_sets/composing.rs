@@ -1,5 +1,7 @@
 //! Scheduled sets compose, and none fails silently (docs/adr/0077).
 
+use std::collections::BTreeMap;
+
 use proffer_engine::catalog::Role;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -288,7 +290,8 @@ async fn imports_settings_deletions_and_revocations_name_the_sets_that_they_brea
         if method == "DELETE" {
             assert_eq!(reply.header("x-failing-change-sets"), id_of(&set), "{url}");
         } else {
-            assert!(reply.status == 200 && reply.json().to_string().contains(id_of(&set)), "{url}");
+            let warning = format!("({}) will fail", id_of(&set));
+            assert!(reply.status == 200 && reply.json().to_string().contains(&warning), "{url}");
         }
         assert_eq!(failing_ids(&shop).await.is_empty(), url.ends_with("dryRun"), "{url}");
     }
@@ -351,9 +354,20 @@ async fn check_no_silent_failure(steps: Vec<(u8, usize, usize)>) {
 async fn check_composition(contents: Vec<Vec<(usize, u64)>>, days: Vec<usize>, missed: usize) {
     let shop = open_sale().await;
     let mut sets = Vec::new();
+    let mut has_end = false;
     for (content, day) in contents.into_iter().zip(days) {
         let changes = content.iter().map(|(field, tens)| assignment(*field, tens * 10)).collect();
-        sets.push((day, content, schedule(&shop, changes, day).await));
+        let set = shop.draft(Role::Drafter, changes).await;
+        let reply = try_schedule(&shop, &set, day).await;
+        has_end |= BTreeMap::from_iter(content.iter().copied()).values().all(|tens| *tens == 2);
+
+        if reply.status == 200 {
+            sets.push((day, content, set));
+        } else {
+            // Only a set that restores the initial values can come too early.
+            assert!(has_end, "{}", reply.json());
+            assert_refused(&reply, 409, "changes nothing yet");
+        }
     }
     sets.sort_by_key(|(day, ..)| *day);
 
@@ -430,6 +444,16 @@ async fn a_follow_up_is_published_only_on_top_of_the_content_that_it_was_reviewe
         let saved = shop.put(&path(&later), json!({"name": "Next"})).await;
         assert_ne!(saved["hash"], later["hash"]);
         shop.act(Role::Admin, &saved, "publish", Value::Null).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_end_of_a_discount_cannot_be_scheduled_before_its_start() {
+    for [(first_day, first), (second_day, second)] in [[(MONDAY, 40), (FRIDAY, 20)], [(FRIDAY, 20), (MONDAY, 40)]] {
+        let shop = open_sale().await;
+        schedule(&shop, discount(first), first_day).await;
+        let set = shop.draft(Role::Editor, discount(second)).await;
+        assert_refused(&try_schedule(&shop, &set, second_day).await, 409, "changes nothing yet");
     }
 }
 

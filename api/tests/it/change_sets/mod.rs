@@ -1,7 +1,13 @@
 //! Change sets: drafting, publishing and scheduling.
 
 mod approval;
+mod catalogs;
 mod composing;
+mod data;
+mod end_state;
+mod importing;
+mod large;
+mod laws;
 mod reverting;
 mod studio;
 
@@ -132,6 +138,7 @@ async fn a_set_creates_every_entity_of_the_fixture_at_a_later_time() {
 async fn an_invalid_change_is_refused_at_its_member_and_nothing_is_stored() {
     let shop = Shop::open().await;
     shop.put("offers/a", json!({"emergencyExcluded": true})).await;
+    let sets = shop.get("change-sets").await;
     for (change, pointer) in [
         (json!({"kind": "offers", "id": "A", "set": {"priority": 101}}), "set/priority"),
         (
@@ -150,7 +157,7 @@ async fn an_invalid_change_is_refused_at_its_member_and_nothing_is_stored() {
             [format!("/changes/1/{pointer}")]
         );
     }
-    assert_eq!(shop.get("change-sets").await["items"], json!([]));
+    assert_eq!(shop.get("change-sets").await, sets);
 }
 
 #[tokio::test(start_paused = true)]
@@ -266,10 +273,9 @@ async fn a_drafter_can_neither_fill_the_quota_nor_push_out_history() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_work_of_one_set_is_bounded() {
+async fn a_set_may_need_the_work_of_several_steps() {
     let shop = Shop::open().await;
     shop.flow(json!([]), json!({})).await;
     let changes = vec![json!({"kind": "decision-flows", "id": "main", "publish": true}); 9];
-    let reply = shop.by(Role::Drafter, "POST", "change-sets", json!({"name": "Heavy", "changes": changes})).await;
-    assert_refused(&reply, 409, "split the set");
+    assert_eq!(shop.publish(changes.into()).await["status"], "published");
 }

@@ -4,9 +4,51 @@ use proffer_engine::catalog::Role;
 use serde_json::{Value, json};
 
 use super::{assert_refused, launch, path, update_a};
+use crate::node::Node;
 use crate::real_cases::Shop;
 
+fn deletion(kind: &str, id: &str) -> Value {
+    json!({"kind": kind, "id": id, "delete": true})
+}
+
+fn creation(kind: &str, id: &str, mut body: Value) -> Value {
+    body["name"] = json!(id);
+    json!({"kind": kind, "id": id, "create": true, "set": body})
+}
+
+/// Returns changes whose entities and settings need each other. The first two create nothing.
+fn linked_catalog() -> Vec<Value> {
+    let inventory = json!({"id": "i", "type": "inventory", "phase": 1, "position": 0});
+    let cap = json!({"scope": "profile", "limit": 3, "countOn": "liked"});
+    vec![
+        json!({"kind": "settings", "set": {"outcomes": [{"key": "liked", "sentiment": "positive"}], "defaultFlowKey": "main"}}),
+        json!({"kind": "decision-flows", "id": "main", "publish": true}),
+        creation("decision-flows", "main", json!({"key": "main", "draftConfig": {"version": 2, "nodes": [inventory]}})),
+        creation("channels", "mail", json!({})),
+        creation("placements", "top", json!({"channelId": "mail"})),
+        creation("offers", "capped", json!({"status": "active", "caps": [cap]})),
+        creation("offers", "hello", json!({"status": "active", "kind": "fallback"})),
+        creation(
+            "creatives",
+            "tile",
+            json!({"status": "active", "offerId": "hello", "channelId": "mail", "content": "Hi"}),
+        ),
+        creation("collections", "all", json!({})),
+        creation(
+            "activities",
+            "home",
+            json!({"placementId": "top", "collectionId": "all", "fallbackOfferId": "hello"}),
+        ),
+        creation("sites", "shop", json!({"kind": "proffer", "siteKey": "shop", "tokenVersion": 2})),
+    ]
+}
+
 impl Shop {
+    async fn revert_with_approval(&self, set: &Value) {
+        let approved = self.approve(&self.revert(set).await).await;
+        self.act(Role::Admin, &approved, "publish", Value::Null).await;
+    }
+
     async fn revert(&self, set: &Value) -> Value {
         self.act(Role::Admin, set, "revert", Value::Null).await
     }
@@ -14,9 +56,9 @@ impl Shop {
     /// Returns an entity or the settings without the members that every write changes.
     async fn body(&self, path: &str) -> Value {
         let mut body = self.get(path).await;
-        body.as_object_mut()
-            .unwrap()
-            .retain(|name, _| !["id", "numericId", "revision", "createdAt", "updatedAt"].contains(&&**name));
+        body.as_object_mut().unwrap().retain(|name, _| {
+            !["lastNumericIds", "numericId", "revision", "createdAt", "updatedAt", "publishedAt"].contains(&&**name)
+        });
         body
     }
 }
@@ -91,11 +133,19 @@ async fn a_revert_lifts_no_exclusion() {
 async fn a_set_says_beforehand_if_a_revert_would_restart_a_count() {
     let shop = Shop::with_cap(json!({"scope": "global", "limit": 5000})).await;
     shop.post("behavioral-metrics", json!({"name": "visits", "events": ["visit"]})).await;
+    for name in ["Ended", "Spent"] {
+        shop.post("offers", json!({"name": name, "status": "paused", "budget": {"maxImpressions": 9}})).await;
+    }
+    shop.post("code-pools", json!({"name": "Codes", "offerId": "A", "kind": "generated"})).await;
+
     for (changes, reason) in [
         (update_a(json!({"caps": []})), "restart its count"),
         (json!([{"kind": "behavioral-metrics", "id": "visits", "set": {"events": ["login"]}}]), "counts are gone"),
-        (update_a(json!({"status": "archived"})), "archived"),
-        (json!([{"kind": "offers", "id": "A", "delete": true}]), "deletion cannot be undone"),
+        (json!([deletion("behavioral-metrics", "visits")]), "counts are gone"),
+        (json!([{"kind": "offers", "id": "Ended", "set": {"status": "archived"}}]), "archived"),
+        (json!([deletion("offers", "Spent")]), "would restart at 0"),
+        (json!([{"kind": "code-pools", "id": "Codes", "delete": true, "force": true}]), "codes are gone"),
+        (json!([{"kind": "offers", "id": "A", "delete": true, "force": true}]), "opt-outs"),
     ] {
         let set = shop.publish(changes).await;
         assert!(set["revertible"] == false && set["warnings"].to_string().contains(reason), "{set}");
@@ -201,4 +251,202 @@ async fn a_rule_that_came_back_and_was_renamed_is_a_conflict_for_the_revert() {
     shop.revert(&shop.publish(json!([{"kind": "guardrails", "id": "G", "delete": true}])).await).await;
     shop.publish(json!([{"kind": "guardrails", "id": "G", "set": {"name": "H"}}])).await;
     assert_refused(&shop.try_action(Role::Admin, &set, "revert", Value::Null).await, 409, "was changed or deleted");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_excluded_offer_keeps_its_former_names_until_the_exclusion_is_lifted() {
+    let shop = Shop::open().await;
+    shop.post("offers", json!({"name": "Other"})).await;
+    let similar = shop.post("offers", json!({"name": "a"})).await;
+    shop.put("offers/a", json!({"name": "Stopped", "emergencyExcluded": true})).await;
+    assert_eq!(shop.put("offers/a", json!({"formerNames": []})).await["formerNames"], json!(["A"]));
+    shop.put("offers", json!({"id": similar["id"], "priority": 1})).await;
+
+    for (method, path, body) in [
+        ("POST", "offers", json!({"name": " a"})),
+        ("PUT", "offers/Other", json!({"name": "A"})),
+        ("POST", "import", json!({"offers": [{"name": "A", "status": "active"}]})),
+        ("POST", "change-sets", json!({"name": "Copy", "changes": [{"kind": "offers", "set": {"name": "A"}}]})),
+    ] {
+        let reply = shop.by(Role::Admin, method, path, body).await;
+        assert!(reply.status.is_client_error() && reply.json().to_string().contains("former name"), "{path}");
+    }
+
+    let other_cluster = Node::start().await;
+    other_cluster.ok("POST", "/api/v1/import", &json!({"offers": [shop.get("offers/a").await]}).to_string()).await;
+    assert_refused(&other_cluster.call("POST", "/api/v1/offers", r#"{"name": "A"}"#).await, 409, "former name");
+
+    assert_eq!(shop.put("offers/a", json!({"emergencyExcluded": false})).await["formerNames"], json!([]));
+    shop.put("offers/Other", json!({"name": "A"})).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_list_of_former_names_stops_a_rename_but_no_revert() {
+    let shop = Shop::open().await;
+    let names: Vec<_> = (0..15).map(|number| format!("Old {number}")).collect();
+    shop.put("offers/a", json!({"emergencyExcluded": true, "formerNames": names})).await;
+    let renaming = shop.publish(update_a(json!({"name": "B"}))).await;
+    assert_refused(&shop.by(Role::Admin, "PUT", "offers/a", json!({"name": "C"})).await, 409, "16 former names");
+
+    shop.revert(&renaming).await;
+    let offer = shop.put("offers/a", json!({"emergencyExcluded": true, "formerNames": ["One more"]})).await;
+    assert_eq!([&offer["name"], &offer["formerNames"][0]], ["A", "B"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_catalog_returns_under_its_ids_and_a_new_one_is_paused() {
+    let shop = Shop::open().await;
+    let changes = linked_catalog();
+    let created = shop.publish(json!(changes)).await;
+
+    let mut pruning = vec![json!({"kind": "settings", "set": {"outcomes": [], "defaultFlowKey": null}})];
+    let mut bodies = vec![("settings".to_owned(), shop.body("settings").await)];
+    for change in &changes[2..] {
+        let [kind, id] = ["kind", "id"].map(|name| change[name].as_str().unwrap());
+        let path = format!("{kind}/{id}");
+        bodies.push((path.clone(), shop.body(&path).await));
+        pruning.push(deletion(kind, id));
+    }
+
+    shop.revert(&shop.publish(pruning.into()).await).await;
+    for (path, body) in bodies {
+        assert_eq!(shop.body(&path).await, body);
+    }
+
+    shop.require_approval().await;
+    shop.revert_with_approval(&created).await;
+    for path in ["offers/capped", "activities/home", "decision-flows/main", "sites/shop"] {
+        assert_eq!(shop.get(path).await["status"], "paused", "{path}");
+    }
+    assert!(shop.get("settings").await["defaultFlowKey"].is_null());
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_unedited_revert_uses_a_deleted_id_and_only_once() {
+    let shop = Shop::open().await;
+    let successor = json!({"kind": "offers", "id": "new", "create": true, "set": {"name": "A", "status": "active"}});
+    let set = shop.publish(json!([deletion("offers", "a"), successor])).await;
+    shop.require_approval().await;
+
+    let spare = shop.approve(&shop.revert(&set).await).await;
+    let edit = shop.by(Role::Admin, "PUT", &path(&spare), json!({"name": "Edited"})).await;
+    assert_refused(&edit, 409, "belonged to a deleted entity");
+
+    shop.revert_with_approval(&set).await;
+    assert_eq!([&shop.get("offers/a").await["name"], &shop.get("offers/new").await["name"]], ["A", "A (new)"]);
+
+    shop.put("settings", json!({"requireApproval": false})).await;
+    shop.publish(json!([deletion("offers", "a")])).await;
+    let late = shop.try_action(Role::Admin, &spare, "publish", Value::Null).await;
+    assert_refused(&late, 409, "belonged to a deleted entity");
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_way_edits_are_reverted() {
+    let shop = Shop::open().await;
+    let policy = json!({"ruleType": "frequency_cap", "config": {"maxPerDay": 3}});
+    shop.publish(json!([creation("collections", "all", json!({})), creation("contact-policies", "daily", policy)]))
+        .await;
+
+    for (kind, id, set) in [
+        ("offers", "a", json!({"status": "archived"})),
+        ("collections", "all", json!({"anyOf": ["sale"]})),
+        ("contact-policies", "daily", json!({"scopes": [{"scope": "offer", "scopeId": "a"}]})),
+        ("contact-policies", "daily", json!({"ruleType": "allow_override", "config": {"requiredSegments": ["vip"]}})),
+    ] {
+        let path = format!("{kind}/{id}");
+        let before = shop.body(&path).await;
+        shop.revert(&shop.publish(json!([{"kind": kind, "id": id, "set": set}])).await).await;
+        assert_eq!(shop.body(&path).await, before);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn swapped_names_return_and_later_exclusions_stay() {
+    for excluded in ["offers/a", "offers/other", "offers/new"] {
+        let shop = Shop::open().await;
+        shop.publish(json!([creation("offers", "other", json!({}))])).await;
+        let changes = json!([
+            {"kind": "offers", "id": "a", "set": {"name": "other"}},
+            {"kind": "offers", "id": "other", "set": {"name": "A"}},
+            creation("offers", "new", json!({"status": "active"})),
+        ]);
+        let set = shop.publish(changes).await;
+        shop.put(excluded, json!({"emergencyExcluded": true})).await;
+
+        shop.revert(&set).await;
+        assert_eq!(shop.get(excluded).await["emergencyExcluded"], true);
+        for (path, name) in [("offers/a", "A"), ("offers/other", "other")] {
+            assert_eq!(shop.put(path, json!({"priority": 1})).await["name"], name);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revert_under_approval_deletes_what_no_customer_can_see() {
+    let shop = Shop::open().await;
+    let set = shop.publish(json!([creation("offers", "draft", json!({}))])).await;
+    shop.require_approval().await;
+    shop.revert_with_approval(&set).await;
+    assert_eq!(shop.by(Role::Viewer, "GET", "offers/draft", Value::Null).await.status, 404);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revert_keeps_the_entities_that_may_have_data_of_customers() {
+    let shop = Shop::open().await;
+    let fields = json!([{"name": "code", "dataType": "text", "isUnique": true}]);
+    let changes = json!([
+        creation("schemas", "crm", json!({"fields": fields})),
+        creation("behavioral-metrics", "visits", json!({"events": ["visit"]})),
+        creation("offers", "unseen", json!({})),
+    ]);
+    let set = shop.publish(changes).await;
+    shop.put("profiles/ann", json!({"attributes": {"age": 41}})).await;
+
+    shop.revert(&set).await;
+    assert_eq!(shop.get("schemas/crm").await["status"], "paused");
+    assert_eq!(shop.get("behavioral-metrics/visits").await["status"], "active");
+    assert_eq!(shop.by(Role::Viewer, "GET", "offers/unseen", Value::Null).await.status, 404);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revert_deletes_a_reference_schema_only_with_its_own_rows() {
+    let shop = Shop::open().await;
+    let schema = json!({"entityType": "reference", "fields": [{"name": "code", "dataType": "text", "isUnique": true}]});
+    let row = |id: &str, code: &str| json!({"kind": "rows", "id": id, "row": code, "set": {"code": code}});
+    let unused = shop.publish(json!([creation("schemas", "unused", schema.clone()), row("unused", "own")])).await;
+    shop.revert(&unused).await;
+    assert_eq!(shop.by(Role::Viewer, "GET", "schemas/unused", Value::Null).await.status, 404);
+
+    let used = shop.publish(json!([creation("schemas", "used", schema), row("used", "own")])).await;
+    shop.publish(json!([row("used", "later")])).await;
+    shop.revert(&used).await;
+    shop.get("schemas/used/rows/later").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_export_restarts_no_budget_that_a_revert_has_deleted() {
+    let shop = Shop::open().await;
+    let set = shop.publish(launch()).await;
+    let file = json!({"offers": [shop.get("offers/B").await]});
+    shop.revert(&set).await;
+
+    assert_refused(&shop.by(Role::Admin, "POST", "import", file).await, 400, "belonged to a deleted entity");
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleted_creatives_return_in_their_order_or_with_a_warning() {
+    let shop = Shop::open().await;
+    shop.creative("first", "1").await;
+    shop.creative("second", "2").await;
+    let warns = |set: Value| set["warnings"].to_string().contains("returns after a newer creative");
+    let number = async |id: &str| shop.get(&format!("creatives/{id}")).await["numericId"].as_u64().unwrap();
+
+    let file = json!({"channels": [{"name": "web"}], "offers": [{"name": "A"}]});
+    let pruned = shop.post("import?prune=true", file).await;
+    assert!(!warns(shop.revert(&pruned["changeSet"]).await));
+    assert!(number("first").await < number("second").await);
+
+    let set = shop.publish(json!([deletion("creatives", "first")])).await;
+    assert!(warns(shop.revert(&set).await));
 }

@@ -15,6 +15,7 @@ async fn listed(shop: &Shop, path: &str, member: &str) -> Value {
 #[tokio::test(start_paused = true)]
 async fn a_dry_run_gives_effects_and_faults_and_stores_nothing() {
     let shop = Shop::open().await;
+    let ids = listed(&shop, "change-sets", "id").await;
     let rehearse = async |changes| {
         shop.by(Role::Drafter, "POST", "change-sets?dryRun=true", json!({"name": "Try", "changes": changes})).await
     };
@@ -22,7 +23,7 @@ async fn a_dry_run_gives_effects_and_faults_and_stores_nothing() {
     let field = json!({"name": "rate", "type": "computed", "outputType": "number", "formula": "1 +"});
     let invalid = rehearse(json!([{"kind": "categories", "set": {"name": "Loans", "customFields": [field]}}])).await;
     assert_refused(&invalid, 400, "/changes/0/set/customFields/0/formula");
-    assert_eq!(listed(&shop, "change-sets", "id").await, json!([]));
+    assert_eq!(listed(&shop, "change-sets", "id").await, ids);
 }
 
 #[tokio::test(start_paused = true)]

@@ -13,77 +13,52 @@ async fn writes_of(shop: &Shop, kinds: Value) -> Value {
     let head = shop.get("audit/head").await["number"].clone();
     shop.import(kinds).await;
     let trail = shop.get(&format!("audit?cursor={head}")).await;
-    trail["items"].as_array().unwrap().iter().map(|entry| json!([entry["kind"], entry["after"]["status"]])).collect()
+    let (set, writes) = trail["items"].as_array().unwrap().split_last().unwrap();
+    assert!(writes.iter().all(|entry| entry["revision"] == set["revision"]), "{trail}");
+    writes.iter().map(|entry| json!([entry["kind"], entry["after"]["status"]])).collect()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_offer_becomes_active_after_its_rule_is_written() {
+async fn an_offer_and_its_rule_are_written_once_and_in_one_revision() {
     let shop = Shop::open().await;
-    let kinds = json!({"offers": [{"name": "B", "status": "active"}], "qualification-rules": rule_for("offer", "B")});
-    let expected = json!([["offers", "draft"], ["qualification-rules", "active"], ["offers", "active"]]);
-    assert_eq!(writes_of(&shop, kinds.clone()).await, expected);
-    assert_eq!(writes_of(&shop, kinds).await, json!([]));
-    assert_eq!(
-        writes_of(&shop, json!({"offers": [{"name": "C", "status": "active"}]})).await,
-        json!([["offers", "active"]])
-    );
-}
-
-#[tokio::test(start_paused = true)]
-async fn every_other_way_of_going_live_waits_for_the_rule_too() {
-    let creative = json!({"name": "B", "offerId": "A", "channelId": "web", "status": "active"});
-    for (kind, before, line, interim) in [
-        ("offers", json!([{"name": "A", "status": "paused"}]), json!({"name": "A", "status": "active"}), Value::Null),
-        (
-            "categories",
-            json!([{"name": "C", "status": "paused"}]),
-            json!({"name": "C", "status": "active"}),
-            Value::Null,
-        ),
-        ("creatives", json!([]), creative, json!("draft")),
-        (
-            "offers",
-            json!([{"name": "A", "schedule": {"startDate": "2999-01-01"}}]),
-            json!({"name": "A", "schedule": {"startDate": null}}),
-            json!("paused"),
-        ),
-    ] {
-        let shop = Shop::open().await;
-        shop.import(json!({kind: before})).await;
-        let writes = writes_of(&shop, json!({kind: [line], "qualification-rules": rule_for("segment", "new")})).await;
-        assert_eq!(writes, json!([[kind, interim], ["qualification-rules", "active"], [kind, "active"]]), "{line}");
+    for (name, status) in [("B", json!("active")), ("A", Value::Null)] {
+        let offer = json!({"name": name, "status": "active", "priority": 7});
+        let kinds = json!({"offers": [offer], "qualification-rules": rule_for("offer", name)});
+        assert_eq!(writes_of(&shop, kinds.clone()).await, json!([["offers", status], ["qualification-rules", status]]));
+        assert_eq!(shop.import(kinds).await["changeSet"], Value::Null);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_live_offer_pauses_only_while_it_changes_together_with_its_rule() {
-    let paused = json!([["offers", "paused"], ["qualification-rules", "active"], ["offers", "active"]]);
-    for (line, rule, expected) in [
-        (json!({"name": "A", "shortDesc": "Half price"}), rule_for("offer", "A"), paused.clone()),
-        (json!({"name": "A", "categoryId": "Wine"}), rule_for("category", "Wine"), paused),
-        (
-            json!({"name": "A", "priority": 1}),
-            rule_for("category", "Wine"),
-            json!([["offers", null], ["qualification-rules", "active"]]),
-        ),
-    ] {
-        let shop = Shop::open().await;
-        shop.import(json!({"categories": [{"name": "Wine"}]})).await;
-        assert_eq!(writes_of(&shop, json!({"offers": [line], "qualification-rules": rule})).await, expected, "{line}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_import_that_fails_halfway_leaves_its_offer_inactive() {
+async fn a_merged_id_fails_the_dry_run_and_the_import_and_nothing_changes() {
     let shop = Shop::open().await;
-    shop.import(
-        json!({"profiles": [{"customerId": "ann", "segments": ["a"]}, {"customerId": "old", "segments": ["a"]}]}),
-    )
-    .await;
     shop.post("profiles/ann/merge", json!({"from": "old"})).await;
-    let kinds = json!({"offers": [{"name": "B", "status": "active"}], "profiles": [{"customerId": "old", "segments": ["minor"]}]});
-    assert_ne!(shop.node.call("POST", "/api/v1/import", &kinds.to_string()).await.status, 200);
-    assert_eq!(shop.get("offers/B").await["status"], "draft");
+    let before = shop.get("offers/A").await;
+
+    let profiles = ["new", "old"].map(|id| json!({"customerId": id, "segments": ["minor"]}));
+    let kinds = json!({"offers": [{"name": "A", "priority": 7}], "qualification-rules": rule_for("offer", "A"),
+        "profiles": profiles});
+    for path in ["import?dryRun", "import"] {
+        assert!(shop.refused("POST", path, kinds.clone()).await.contains(r#""line":2"#));
+    }
+    assert_eq!(shop.get("offers/A").await, before);
+    assert_eq!(shop.node.call("GET", "/api/v1/profiles/new", "").await.status, 404);
+}
+
+#[tokio::test(start_paused = true)]
+async fn pruning_deletes_a_namesake_and_keeps_a_category_that_a_line_names() {
+    let shop = Shop::open().await;
+    shop.import(json!({"offers": [{"id": "b", "name": "B", "category": "Wine"}]})).await;
+    shop.post("import?prune", json!({"offers": [{"id": "b", "name": "A", "category": "Wine"}]})).await;
+
+    let offers = shop.get("offers").await["items"].take();
+    assert_eq!(json!([offers[0]["id"], offers[0]["categoryId"], offers[1]]), json!(["b", "cat_wine", null]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_import_marks_settings_as_exported() {
+    let problem = Shop::open().await.refused("PUT", "settings", json!({"$fromExport": true})).await;
+    assert!(problem.contains("reserved for imports"), "{problem}");
 }
 
 #[tokio::test(start_paused = true)]

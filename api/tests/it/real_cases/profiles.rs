@@ -70,7 +70,8 @@ async fn imports_of_rows_and_offers_keep_what_they_do_not_name() {
 async fn opt_outs_come_in_bulk_and_are_lifted_one_by_one() {
     let shop = Shop::open().await;
     let lines = json!([{"customerId": "ann"}, {"customerId": "ann", "scope": "channel", "id": "sms"}]);
-    shop.import(json!({"channels": [{"id": "c", "name": "sms"}], "opt-outs": lines})).await;
+    shop.import(json!({"channels": [{"id": "c", "name": "sms", "status": "paused"}], "opt-outs": lines})).await;
+    shop.put("channels/c", json!({"status": "active"})).await;
     assert_eq!(names(&shop.recommend("ann").await), NOTHING);
 
     let path = "profiles/ann/preferences";

@@ -78,6 +78,15 @@ async fn a_bulk_body_is_refused_before_its_values_fill_memory() {
     shop.node.ok("POST", "/api/v1/import/profiles?dryRun", &text.repeat(600)).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn lines_of_entities_need_to_fit_in_memory_only_one_at_a_time() {
+    let shop = Shop::open().await;
+    let path = "/api/v1/import/offers?dryRun";
+    let line = format!("{}\n", "{".repeat(100_000));
+    assert_refused(&shop.node.call("POST", path, &line.repeat(3)).await, 400, "3 invalid lines");
+    assert_refused(&shop.node.call("POST", path, &"{".repeat(300_000)).await, 400, "in parts");
+}
+
 /// Returns the time that `work` takes while the tenant of `key` calls every 5 ms.
 async fn time_beside(shop: &Shop, key: &str, work: impl Future) -> Duration {
     let call = async || {
@@ -150,14 +159,14 @@ async fn refused_uploads_are_read_slowly_while_customers_are_served() {
     assert!(second >= Duration::from_millis(340), "they share one rate: {second:?}");
 }
 
-/// Returns a body with 60 offers of 4 KB, which a throttled import writes in about 15 parts.
+/// Returns a body with 300 offers of 4 KB, which an import sends in about ten pieces.
 fn many_offers(priority: u8) -> Value {
     let offer = |number| {
         let id = format!("o{number}");
         let description = "x".repeat(4_000);
         json!({"id": id, "name": id, "description": description, "priority": priority, "emergencyExcluded": false})
     };
-    json!({"offers": (0..60).map(offer).collect::<Vec<_>>()})
+    json!({"offers": (0..300).map(offer).collect::<Vec<_>>()})
 }
 
 #[tokio::test(start_paused = true)]
@@ -165,7 +174,8 @@ async fn a_throttled_import_lifts_no_later_exclusion_and_ends_with_its_key() {
     let shop = Shop::open().await;
     shop.import(many_offers(1)).await;
     let other = shop.neighbor().await;
-    for (priority, method, path, status) in [(2, "PUT", "offers/o59", 200), (3, "DELETE", "api-keys/key_editor", 503)] {
+    for (priority, method, path, status) in [(2, "PUT", "offers/o299", 200), (3, "DELETE", "api-keys/key_editor", 503)]
+    {
         let before = shop.node.handle.revision();
         let import = shop.attempt("editor-key", "POST", "import", many_offers(priority));
         let stop = async {
@@ -174,7 +184,8 @@ async fn a_throttled_import_lifts_no_later_exclusion_and_ends_with_its_key() {
             shop.call(method, path, body).await;
         };
         time_beside(&shop, &other, async { assert_eq!(tokio::join!(import, stop).0.status, status) }).await;
-        let last = shop.get("offers/o59").await;
+        let last = shop.get("offers/o299").await;
         assert_eq!((&last["priority"], &last["emergencyExcluded"]), (&json!(2), &json!(true)));
+        assert_eq!(shop.get("offers/o0").await["priority"], 2);
     }
 }

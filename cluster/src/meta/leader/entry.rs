@@ -84,9 +84,7 @@ impl MetaLeader {
         while space.is_left()
             && let Some(job) = self.urgent.pop_front()
         {
-            if self.enqueue_job(job, now, leader, &mut space) {
-                self.urgent.push_back(job);
-            }
+            self.enqueue_job(job, now, leader, &mut space);
         }
         let urgent = std::mem::take(&mut self.behind);
 
@@ -97,13 +95,11 @@ impl MetaLeader {
         while space.is_left()
             && let Some(job) = self.open.pop_front()
         {
-            if self.enqueue_job(job, now, leader, &mut space) {
-                self.open.push_back(job);
-            }
+            self.enqueue_job(job, now, leader, &mut space);
         }
 
         self.urgent.extend(urgent);
-        // They go first in the next entry, or a long import would keep a change set waiting until its end.
+        // They go first in the next entry, or a stream of edits would keep a change set waiting.
         self.behind.drain(..).rev().for_each(|job| self.open.push_front(job));
     }
 

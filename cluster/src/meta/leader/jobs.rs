@@ -1,4 +1,4 @@
-//! Handles callers' jobs. Each of their commands is tried and proposed. The caller is answered when everything it requested is in force.
+//! Handles callers' jobs. The command of each is tried and proposed. The caller is answered when everything it requested is in force.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -36,8 +36,8 @@ impl MetaLeader {
     pub(super) fn hand_back(&mut self) {
         let error = Error::no_leader("the catalog");
         for job in self.jobs.values_mut() {
-            for (index, _) in std::mem::take(&mut job.todo) {
-                job.answers[index] = Some(Err(error.clone()));
+            if job.todo.take().is_some() {
+                job.result = Some(Err(error.clone()));
             }
         }
         self.coordinator.hand_back(&error);
@@ -50,10 +50,9 @@ impl MetaLeader {
         let in_force = self.context.views.load();
         let done = |job: &Job| {
             let is_compiled = |tenant| job.duties.revision <= in_force.revision_of(tenant);
-            job.todo.is_empty()
+            job.result.is_some()
                 && job.duties.revision <= in_force.revision
-                && job.duties.tenants.iter().all(is_compiled)
-                && job.answers.iter().all(Option::is_some)
+                && job.duties.tenant.iter().all(is_compiled)
         };
         let ids: Vec<u64> = self.jobs.iter().filter(|(_, job)| done(job)).map(|(id, _)| *id).collect();
 
@@ -61,12 +60,11 @@ impl MetaLeader {
         ids.into_iter()
             .filter_map(|id| self.jobs.remove(&id))
             .map(|job| {
-                let Job { answers, reply, duties, .. } = job;
+                let Job { result, reply, duties, .. } = job;
                 // Stored, but what decides is an older catalog: nobody is told that the change is in force.
-                let stuck = duties.tenants.iter().any(|tenant| broken.contains_key(tenant));
-                let known =
-                    |answer: Result<Changed, Error>| if stuck { answer.and(Err(Error::Unknown)) } else { answer };
-                let answers = answers.into_iter().flatten().map(known).collect();
+                let stuck = duties.tenant.iter().any(|tenant| broken.contains_key(tenant));
+                let result = result.expect("the job is done");
+                let result = if stuck { result.and(Err(Error::Unknown)) } else { result };
 
                 // Its exclusions are applied: the newest fence is theirs, or a later one.
                 let fence = duties.fence.then(|| self.state.fence());
@@ -74,69 +72,69 @@ impl MetaLeader {
                 let shards = duties.notices.iter().map(|(shard, _)| *shard);
                 let generations = shards.map(|shard| (shard, self.state.roster().generation(Group::Shard(shard))));
                 let generations = generations.collect_by_insert();
-                Acknowledgment { answers, reply, duties, generations, fence, fenced }
+                Acknowledgment { result, reply, duties, generations, fence, fenced }
             })
             .collect()
     }
 
-    /// Validates a job's commands and adds the accepted ones to the entry while it has space. Returns true if more
-    /// remain.
-    pub(super) fn enqueue_job(&mut self, id: u64, now: Timestamp, leader: Leader, space: &mut Space) -> bool {
+    /// Validates a job's command and, if it is accepted, adds it to the entry.
+    pub(super) fn enqueue_job(&mut self, id: u64, now: Timestamp, leader: Leader, space: &mut Space) {
         let revision = Revision(self.applied.index + 1);
-        while space.is_left() {
-            let Some(job) = self.jobs.get_mut(&id) else { return false };
-            if job.todo.len() == job.answers.len() && job.reply.is_closed() {
-                // Its caller is gone before any of it was begun.
-                self.jobs.remove(&id);
-                return false;
+        let Some(job) = self.jobs.get_mut(&id) else { return };
+        let Some(command) = job.todo.take() else { return };
+        if job.reply.is_closed() {
+            self.jobs.remove(&id);
+            return;
+        }
+        if !space.admits(&command) {
+            // The next entry is near; until then the entry takes what others want.
+            job.todo = Some(command);
+            self.behind.push(id);
+            return;
+        }
+
+        let tried = &mut self.tried;
+        let started = self.context.clock.thread_time();
+        let result = catch_unwind(AssertUnwindSafe(|| tried.apply(revision, &command)));
+        space.time = space.time.saturating_sub(self.charge(&command, started));
+
+        let job = self.jobs.get_mut(&id).expect("it was found above");
+        match result {
+            Err(_) => {
+                tracing::error!("changing the catalog panicked, so the change is refused; report this as a bug");
+                job.result = Some(Err(Error::Poisonous));
+                self.try_again_from_committed(revision);
+                space.take(0);
             }
-            if job.todo.front().is_some_and(|(_, command)| !space.admits(id, command)) {
-                // The next entry is near; until then the entry takes what others want.
-                self.behind.push(id);
-                return false;
+            Ok(Err(refusal)) => {
+                job.result = Some(Err(Error::Refused(refusal)));
+                space.take(0);
             }
-
-            let Some((index, command)) = job.todo.pop_front() else { return false };
-            let tried = &mut self.tried;
-            let started = self.context.clock.thread_time();
-            let result = catch_unwind(AssertUnwindSafe(|| tried.apply(revision, &command)));
-            space.time = space.time.saturating_sub(self.charge(&command, started));
-
-            let job = self.jobs.get_mut(&id).expect("it was found above");
-            match result {
-                Err(_) => {
-                    tracing::error!("changing the catalog panicked, so the change is refused; report this as a bug");
-                    job.answers[index] = Some(Err(Error::Poisonous));
-                    self.try_again_from_committed(revision);
-                    space.take(0);
+            Ok(Ok(changed)) if changed.open.is_some() => {
+                // Nothing is in force yet, so the answer waits for no compile, fence or shard.
+                self.enqueue(MetaOp::Change(command), CommandOrigin::Change { job: id }, now, leader, space);
+            }
+            Ok(Ok(changed)) => {
+                let catalog::Command { tenant, op, .. } = &command;
+                job.duties.fence |= is_exclusion(&command) || changed.excludes;
+                // A revocation holds without a compile, and must not wait for the culprit's.
+                if !matches!(op, Op::RevokeApiKey { .. } | Op::RevokeAdminKeys) {
+                    job.duties.tenant = Some(tenant.clone());
                 }
-                Ok(Err(refusal)) => {
-                    job.answers[index] = Some(Err(Error::Refused(refusal)));
-                    space.take(0);
-                }
-                Ok(Ok(changed)) => {
-                    let catalog::Command { tenant, op, .. } = &command;
-                    job.duties.fence |= is_exclusion(&command) || changed.excludes;
-                    // A revocation holds without a compile, and must not wait for the culprit's.
-                    if !matches!(op, Op::RevokeApiKey { .. } | Op::RevokeAdminKeys) {
-                        job.duties.tenants.insert(tenant.clone());
-                    }
 
-                    let open = self.accounts_of(&command, &changed.effect, now);
-                    self.enqueue(MetaOp::Change(command), CommandOrigin::Change { job: id, index }, now, leader, space);
-                    for open in open.chunks(ESCROW_MESSAGES_MAX) {
-                        self.enqueue(
-                            MetaOp::Open(open.to_vec()),
-                            CommandOrigin::Open { job: Some(id) },
-                            now,
-                            leader,
-                            space,
-                        );
-                    }
+                let open = self.accounts_of(&command, &changed.effect, now);
+                self.enqueue(MetaOp::Change(command), CommandOrigin::Change { job: id }, now, leader, space);
+                for open in open.chunks(ESCROW_MESSAGES_MAX) {
+                    self.enqueue(
+                        MetaOp::Open(open.to_vec()),
+                        CommandOrigin::Open { job: Some(id) },
+                        now,
+                        leader,
+                        space,
+                    );
                 }
             }
         }
-        self.jobs.get(&id).is_some_and(|job| !job.todo.is_empty())
     }
 
     /// Returns the accounts that must be opened together with a validated change.
@@ -147,9 +145,9 @@ impl MetaLeader {
             return Vec::new();
         };
 
-        let mut offers = touched_offers(catalog, effect);
+        let mut offers = touched_offers(catalog, effect, std::iter::empty());
         let may_write_settings = match op {
-            Op::ChangeSet { .. } => effect.contains(&Touched::Shared),
+            Op::ChangeSet { .. } | Op::Transaction { .. } => effect.contains(&Touched::Shared),
             _ => matches!(op, Op::UpdateSettings { .. }),
         };
         if may_write_settings {
@@ -165,7 +163,14 @@ impl MetaLeader {
 
         let calendar = Calendar::of(catalog.settings());
         let ledger = self.state.ledger();
-        offers.into_iter().flat_map(|offer| to_open(catalog, &calendar, number, offer, ledger, now)).collect()
+        let mut open = Vec::new();
+        for offer in offers {
+            // New accounts beyond the limit fall due at once, so the next entries open them. A new timetable cannot wait.
+            let has_room = open.len() < ESCROW_MESSAGES_MAX;
+            let accounts = to_open(catalog, &calendar, number, offer, ledger, now);
+            open.extend(accounts.into_iter().filter(|(id, ..)| has_room || ledger.account(*id).is_some()));
+        }
+        open
     }
 
     /// Rebuilds the tentative catalog from the committed one, because a panic may have left it half changed.
@@ -183,14 +188,13 @@ impl MetaLeader {
     pub(super) fn begin(&mut self, admitted: Admitted) {
         let Admitted { request, deadline, reply } = admitted;
         match request {
-            MetaRequest::Change(commands) => {
+            MetaRequest::Change(command) => {
                 if deadline <= Instant::now() {
                     return reply.send(Err(Error::Expired));
                 }
-                let answers = commands.iter().map(|_| None).collect();
-                let urgent = commands.iter().all(is_exclusion);
-                let todo = commands.into_iter().enumerate().collect();
-                let job = Job { todo, answers, reply, tries: 0, duties: Duties::default(), urgent };
+                let urgent = is_exclusion(&command) || command.op.revoked().is_some();
+                let job =
+                    Job { todo: Some(*command), result: None, reply, tries: 0, duties: Duties::default(), urgent };
                 self.jobs.insert(self.next_job, job);
                 let queue = if urgent { &mut self.urgent } else { &mut self.open };
                 queue.push_back(self.next_job);
@@ -292,14 +296,14 @@ impl MetaLeader {
 
     pub(super) fn handle_outcome(&mut self, part: CommandOrigin, outcome: MetaOutcome, revision: Revision) {
         match (part, outcome) {
-            (CommandOrigin::Change { job, index }, MetaOutcome::Changed(change)) => {
+            (CommandOrigin::Change { job }, MetaOutcome::Changed(change)) => {
                 let Some(job) = self.jobs.get_mut(&job) else { return };
-                job.duties.revision = job.duties.revision.max(revision);
+                job.duties.revision = revision;
                 job.duties.notices.extend(change.notices);
                 job.duties.over.extend(change.over);
                 let id = change.changed.id.clone();
                 let change = change.changed;
-                job.answers[index] = Some(Ok(Changed { revision, id, change, over_by: 0 }));
+                job.result = Some(Ok(Changed { revision, id, change, over_by: 0 }));
             }
             (part @ CommandOrigin::Change { .. }, MetaOutcome::Refused(refusal)) => {
                 self.fail(part, &Error::Refused(refusal))
@@ -328,8 +332,8 @@ impl MetaLeader {
     /// Requeues a command that the log did not accept.
     pub(super) fn retry(&mut self, command: &MetaCommand, part: CommandOrigin) {
         let op = &command.op;
-        let (command, id, index) = match (op, part) {
-            (MetaOp::Change(command), CommandOrigin::Change { job, index }) => (command, job, index),
+        let (command, id) = match (op, part) {
+            (MetaOp::Change(command), CommandOrigin::Change { job }) => (command, job),
             (_, CommandOrigin::Roster(change)) => {
                 change.fail(&Error::no_leader("the catalog"));
                 return;
@@ -347,15 +351,15 @@ impl MetaLeader {
 
         let Some(job) = self.jobs.get_mut(&id) else { return };
         job.tries = job.tries.saturating_add(1);
-        if usize::from(job.tries) > usize::from(PROPOSE_TRIES) * job.answers.len() {
+        if job.tries > PROPOSE_TRIES {
             let reason = "the catalog's leader keeps changing; \
                           retry, and check the nodes' load and network if this persists"
                 .to_owned();
-            job.answers[index] = Some(Err(Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_START_MS }));
+            job.result = Some(Err(Error::Unavailable { reason, retry_after_ms: RETRY_AFTER_START_MS }));
             return;
         }
 
-        job.todo.push_front((index, command.clone()));
+        job.todo = Some(command.clone());
         let queue = if job.urgent { &mut self.urgent } else { &mut self.open };
         if !queue.contains(&id) {
             queue.push_front(id);
@@ -369,9 +373,9 @@ impl MetaLeader {
     /// Gives `error` to the caller that waits for a command, if there is such a caller.
     fn fail(&mut self, part: CommandOrigin, error: &Error) {
         match part {
-            CommandOrigin::Change { job, index } => {
+            CommandOrigin::Change { job } => {
                 if let Some(job) = self.jobs.get_mut(&job) {
-                    job.answers[index] = Some(Err(error.clone()));
+                    job.result = Some(Err(error.clone()));
                 }
             }
             CommandOrigin::Roster(change) => change.fail(error),

@@ -20,7 +20,7 @@ use proffer_engine::profile::command::{Leader, Position};
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;
 
-use crate::catalog::command::{Command, MetaCommand, MetaOp, MetaOutcome, exclusion_patch};
+use crate::catalog::command::{Command, MetaCommand, MetaOp, MetaOutcome};
 use crate::catalog::compile::{Compile, Compiled, Compiler};
 use crate::catalog::period_opening::PeriodOpenings;
 use crate::catalog::roster::Roster;
@@ -75,9 +75,9 @@ pub(crate) struct MetaLeader {
     leader: Option<Leader>,
     in_flight: Vec<(Command, CommandOrigin)>,
     jobs: BTreeMap<u64, Job>,
-    /// The jobs with unproposed commands that consist only of emergency exclusions. They go first.
+    /// The jobs with an unproposed exclusion or revocation. They go first.
     urgent: VecDeque<u64>,
-    /// The non-urgent jobs with unproposed commands. A job that fills an entry moves to the back.
+    /// The other jobs with an unproposed command.
     open: VecDeque<u64>,
     /// Jobs that conflict with another job in the entry being built. They go into the next entry. Empty between entries.
     behind: Vec<u64>,
@@ -311,13 +311,18 @@ impl MetaLeader {
             (MetaOp::Change(edit), MetaOutcome::Changed(change)) => {
                 let tenant = &edit.tenant;
                 self.charge(edit, started);
+                if change.changed.open.is_some() {
+                    // Only the transaction's copy has changed, so nothing needs compiling.
+                    return;
+                }
+
                 self.spending.remove(tenant);
-                let exclusion =
-                    (exclusion_patch(edit).is_some() || change.changed.excludes).then(|| self.state.revision());
+                let exclusion = (edit.op.excludes_offer() || change.changed.excludes).then(|| self.state.revision());
                 self.compiler.note(tenant, &change.changed.effect, exclusion);
                 let Some(number) = self.state.number(tenant) else { return };
                 let Some(catalog) = self.state.catalog().tenant(tenant) else { return };
-                for offer in touched_offers(catalog, &change.changed.effect) {
+                let offers = touched_offers(catalog, &change.changed.effect, self.period_openings.offers_of(tenant));
+                for offer in offers {
                     self.period_openings.follow(tenant, number, catalog, offer, self.state.ledger());
                 }
             }

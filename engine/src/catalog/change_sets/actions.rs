@@ -1,70 +1,78 @@
 //! The transitions of a stored change set.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::run::{Failure, Run, Runner, digest};
-use super::undo::Removal;
-use super::{Change, ChangeSet, SetAction, Signature, Subject, When};
+use sha2::{Digest as _, Sha256};
+
+use super::run::{Run, Runner, Source};
+use super::undo::{Removal, nothing_to_revert};
+use super::{ChangeSet, Piece, SetAction, Signature, Subject, When};
 use crate::catalog::Catalog;
 use crate::catalog::command::{Actor, Op, Stamp};
 use crate::catalog::refusal::{Changed, Refusal, shown, start_of};
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
-use crate::codec::decoded_size;
-use crate::collections::SortDyn;
+use crate::codec;
+use crate::collections::{CollectByInsert, SortDyn};
 use crate::fields::fault::Faults;
-use crate::keys::TenantId;
-use crate::limits::{CHANGE_SET_BYTES_MAX, CHANGE_SET_BYTES_MIN, CHANGES_MAX, COMMENT_CHARS_MAX};
+use crate::limits::{
+    CHANGE_SET_BYTES_MIN, CHANGE_SET_CHANGES_MAX, COMMENT_CHARS_MAX, STEP_WORK_BYTES, WRITE_WORK_BYTES,
+};
 use crate::value::Value;
 
 /// The start of the warning about a set that cannot be reverted.
 const NOT_REVERTIBLE: &str = "the change set cannot be reverted";
 
+/// The work that the trial of a revert may take.
+const TRIAL_WORK_BYTES: usize = 2 * STEP_WORK_BYTES;
+
+/// The most writes whose trial can finish. Each is inverted, applied and reviewed.
+const TRIAL_WRITES_MAX: usize = TRIAL_WORK_BYTES / (3 * WRITE_WORK_BYTES);
+
+/// The factor by which published sets may exceed their room while unpublished sets rely on them.
+const NEEDED_ROOM_FACTOR: u64 = 4;
+
 /// The result of an action, before it is stored.
-struct Outcome {
-    set: ChangeSet,
-    /// The run of the set's changes, if the action has published them.
-    published: Option<Run>,
+pub(super) enum Outcome {
+    /// The set, and its run if the action publishes it.
+    Set(Box<ChangeSet>, Option<Box<Run>>),
+    /// The runs of a transaction. The action is then applied again, with their result.
+    Needs(Vec<Run>),
 }
+
+/// The result of an action's transaction; `None` before it has begun.
+type Ran = Option<Result<Run, Refusal>>;
 
 impl From<ChangeSet> for Outcome {
     fn from(set: ChangeSet) -> Self {
-        Outcome { set, published: None }
+        Outcome::Set(Box::new(set), None)
     }
 }
 
 impl Catalog {
     /// Suspends all scheduled sets in a restored catalog, because somebody may have canceled them after the backup.
+    /// Drops the open transactions, whose callers are gone.
     pub fn suspend_schedules(&mut self) {
         for tenant in self.tenants.values_mut() {
+            tenant.transactions.clear();
             for set in tenant.scheduled_sets() {
                 let set = ChangeSet::clone(&set).interrupted("the cluster was restored from a backup");
                 tenant.insert_change_set(Arc::new(set));
             }
         }
     }
+}
 
-    /// Applies an action to the change set `id`. `op` is the whole operation, for the audit trail.
-    pub(crate) fn act_on_change_set(
-        &mut self,
-        tenant_id: &TenantId,
-        (op, id, action): (&Op, &str, &SetAction),
-        stamp: &Stamp<'_>,
-    ) -> Result<Changed, Refusal> {
-        let stored = self.tenant_mut(tenant_id)?.change_set(id).cloned();
-        let runner = Runner { catalog: self, tenant: tenant_id, stamp: *stamp, with_history: &[] };
-        let Outcome { set, published } = runner.act(id, stored.as_deref(), action)?;
-
-        let tenant = self.tenant_mut(tenant_id)?;
-        let mut changed = Changed::plain(&set.id, Vec::new());
-        if let Some(run) = published {
-            (*tenant, changed) =
-                (run.after, Changed { effect: run.changed.effect, excludes: run.changed.excludes, ..changed });
-            if let Some(at) = stored.as_ref().and_then(|stored| stored.publish_at()) {
-                tenant.hand_on(at, &set.writes);
-            }
+impl TenantCatalog {
+    /// Stores the `set` that an action on the set `id` has produced, and writes the audit entry.
+    pub(super) fn store_action(&mut self, id: &str, action: &SetAction, set: ChangeSet, stamp: &Stamp<'_>) -> Changed {
+        let stored = self.change_set(id).cloned();
+        let changed = Changed::plain(&set.id, Vec::new());
+        if let Some(at) = stored.as_ref().and_then(|stored| stored.publish_at()).filter(|_| set.publication.is_some()) {
+            self.hand_on(at, &set);
         }
-        tenant.state.revision = stamp.revision;
+        self.state.revision = stamp.revision;
 
         // Drafting leaves no audit entries, so that a drafter cannot push other entries out of the trail.
         let is_drafting = matches!(
@@ -75,40 +83,54 @@ impl Catalog {
             !is_drafting || stored.is_some_and(|stored| stored.approval.is_some() || stored.schedule.is_some());
 
         let before = if *action == SetAction::Discard {
-            tenant.change_sets.remove_cow(&set.id);
+            self.change_sets.remove_cow(&set.id);
             set.audited()
         } else {
-            tenant.store_change_set(set, stamp);
+            self.store_change_set(set, stamp);
             Value::Null
         };
 
         if is_audited {
-            tenant.note(op, before, &changed, stamp);
+            self.note(&Op::ChangeSet { id: id.to_owned(), action: action.clone() }, before, &changed, stamp);
         }
-        Ok(changed)
+        changed
     }
-}
 
-impl TenantCatalog {
     /// Stores a set. A published one marks the set that it reverts, and pushes out the oldest published sets.
     fn store_change_set(&mut self, set: ChangeSet, stamp: &Stamp<'_>) {
-        let is_published = |set: &ChangeSet| set.publication.is_some();
-        if is_published(&set) {
+        if set.publication.is_some() {
             let reverted = set.reverts.as_ref().and_then(|id| self.change_set(id));
             let reverted = reverted.map(|old| ChangeSet { reverted_by: Some(set.id.clone()), ..ChangeSet::clone(old) });
             reverted.into_iter().for_each(|old| self.put_change_set(old, stamp));
-            let mut older: Vec<_> = self.change_sets().filter(|set| is_published(set)).cloned().collect();
-            older.sort_dyn_by_key(|set| set.publication.as_ref().map(|(_, revision)| *revision));
-            let mut bytes = self.change_set_bytes(is_published) + set.bytes;
-            for oldest in older {
-                if bytes <= self.quotas().change_set_bytes / 2 {
-                    break;
-                }
-                bytes -= oldest.bytes;
-                self.change_sets.remove_cow(&oldest.id);
-            }
+            self.make_room_for(&set);
         }
         self.put_change_set(set, stamp);
+    }
+
+    /// Removes the oldest published sets of the same size class. Those that an unpublished set relies on go last.
+    /// The sets of feeds go first, and push out only each other.
+    fn make_room_for(&mut self, published: &ChangeSet) {
+        let quotas = self.quotas();
+        let room = if published.is_large() { quotas.catalog_bytes / 8 } else { quotas.change_set_bytes / 2 };
+        let competes = |set: &ChangeSet| set.publication.is_some() && set.is_large() == published.is_large();
+        let mut bytes = self.change_set_bytes(competes) + published.bytes;
+
+        let unpublished = self.change_sets().filter(|set| set.publication.is_none());
+        let needed = unpublished.flat_map(|set| set.inherits.iter().chain(&set.after).chain(&set.reverts));
+        let needed: BTreeSet<String> = needed.cloned().collect_by_insert();
+        let mut older: Vec<_> = self.change_sets().filter(|set| competes(set)).cloned().collect();
+        older.retain(|set| set.is_feed || !published.is_feed);
+        older.sort_dyn_by_key(|set| {
+            (needed.contains(&set.id), !set.is_feed, set.publication.as_ref().map(|(_, revision)| *revision))
+        });
+
+        for oldest in older {
+            if bytes <= room || needed.contains(&oldest.id) && bytes / NEEDED_ROOM_FACTOR <= room {
+                break;
+            }
+            bytes -= oldest.bytes;
+            self.change_sets.remove_cow(&oldest.id);
+        }
     }
 
     fn put_change_set(&mut self, set: ChangeSet, stamp: &Stamp<'_>) {
@@ -119,27 +141,30 @@ impl TenantCatalog {
     /// Refuses an unpublished set that the quota has no room for. The last quarter of the room is for admins, and no
     /// other author gets more than a quarter.
     fn check_room_for(&self, set: &ChangeSet, author: &Actor) -> Result<(), Refusal> {
-        let room = self.quotas().change_set_bytes / 2;
-        let is_other = |other: &ChangeSet| other.publication.is_none() && other.id != set.id;
+        let (room, quota) = if set.is_large() {
+            (self.quotas().catalog_bytes, "catalogBytes for large change sets")
+        } else {
+            (self.quotas().change_set_bytes / 2, "changeSetBytes")
+        };
+        let is_other =
+            |other: &ChangeSet| other.publication.is_none() && other.id != set.id && other.is_large() == set.is_large();
         let all = set.bytes + self.change_set_bytes(is_other);
         let own = set.bytes + self.change_set_bytes(|other| is_other(other) && other.has_author(author));
         if author.admin && all <= room || all <= room / 4 * 3 && own <= room / 4 {
             return Ok(());
         }
-        Err(Refusal::conflict("your share of the quota changeSetBytes is used up; publish or discard change sets"))
+        Err(Refusal::conflict(format!("your share of the quota {quota} is used up; publish or discard change sets")))
     }
 }
 
 impl Runner<'_> {
-    fn current(&self) -> &TenantCatalog {
-        &self.catalog.tenants[self.tenant]
-    }
-
     fn signature(&self) -> Signature {
         Signature { actor: self.stamp.actor.clone(), at: self.stamp.at }
     }
 
-    fn act(&self, id: &str, stored: Option<&ChangeSet>, action: &SetAction) -> Result<Outcome, Refusal> {
+    /// Applies an action to the set `id`. An action with a transaction is checked before it, and again after it.
+    pub(super) fn act(&self, id: &str, action: &SetAction, ran: Ran) -> Result<Outcome, Refusal> {
+        let stored = self.live.change_set(id).map(|set| &**set);
         let found = || stored.ok_or_else(|| Refusal::NotFound(format!("change set {:?}", shown(id))));
         let open = || match found()? {
             ChangeSet { publication: Some(_), .. } => {
@@ -150,20 +175,35 @@ impl Runner<'_> {
 
         let set = match action {
             SetAction::Create { name, changes, after } => {
-                let set = ChangeSet { after: after.clone(), ..self.new_set(id)? };
-                if after.is_some() && self.current().predecessor(&set).is_none() {
+                let set = ChangeSet { after: after.clone(), ..self.new_set(id, name)? };
+                if after.is_some() && self.live.predecessor(&set).is_none() {
                     return Err(Refusal::invalid("/after", "must be the id of an unpublished change set"));
                 }
-                self.save(set, name, changes)?
+                check_request(name, Some(changes))?;
+                return self.save(set, &|actor| self.run_of(changes, actor, false), ran);
+            }
+            SetAction::Apply { name, changes, with_history } => {
+                check_request(name, Some(changes))?;
+                let start = |actor| self.run_of(changes, actor, true).with_history(with_history);
+                let is_feed = self.live.is_feed(changes, ran.as_ref().and_then(|ran| ran.as_ref().ok()));
+                return self.publish(ChangeSet { is_feed, ..self.new_set(id, name)? }, &self.signature(), &start, ran);
             }
             SetAction::Edit { name, changes, expected } => {
                 let old = open()?.interrupted("was then edited");
                 if let Some(expected) = expected.filter(|expected| *expected != old.revision) {
                     return Err(Refusal::RevisionMismatch { expected, actual: old.revision });
                 }
-                let ChangeSet { id, after, authors, rejection, suspension, created_at, .. } = old;
-                let kept = ChangeSet { id, after, authors, rejection, suspension, created_at, ..ChangeSet::default() };
-                self.save(kept, name.as_ref().unwrap_or(&old.name), changes.as_ref().unwrap_or(&old.changes))?
+                let name = name.as_ref().unwrap_or(&old.name).clone();
+                check_request(&name, changes.as_ref())?;
+
+                let start = |actor| match changes {
+                    Some(changes) => self.run_of(changes, actor, false),
+                    None => Run::new(self.live, Source::Sent, actor, false).with_changes_of(&old),
+                };
+                let ChangeSet { id, after, authors, rejection, suspension, created_at, .. } = old.clone();
+                let kept =
+                    ChangeSet { id, name, after, authors, rejection, suspension, created_at, ..ChangeSet::default() };
+                return self.save(kept, &start, ran);
             }
             SetAction::Discard => {
                 let set = open()?;
@@ -191,7 +231,9 @@ impl Runner<'_> {
                     ));
                 }
                 check_hash(&set, hash)?;
-                self.current().preview(self.tenant, &set, self.stamp.at).map_err(Refusal::conflict)?;
+                if ran.transpose()?.is_none() {
+                    return self.on_predecessor(&set, self.rerun(&set)).map(Outcome::Needs);
+                }
                 ChangeSet { approval: Some(self.signature()), rejection: None, ..set }
             }
             SetAction::Reject(comment) => {
@@ -205,98 +247,119 @@ impl Runner<'_> {
             SetAction::Publish { hash, when, with_history } => {
                 let set = open()?;
                 check_hash(&set, hash)?;
-                return Runner { with_history, ..*self }.publish_when(set, *when);
+                return self.publish_when(set, *when, with_history, ran);
             }
-            SetAction::Revert { id, has_history } => return self.revert(found()?, id, *has_history),
+            SetAction::Revert { id, has_history, may_have_data } => {
+                return self.revert(found()?, id, *has_history, *may_have_data, ran);
+            }
         };
         Ok(set.into())
     }
 
-    fn new_set(&self, id: &str) -> Result<ChangeSet, Refusal> {
+    fn new_set(&self, id: &str, name: &str) -> Result<ChangeSet, Refusal> {
         text::check_id(id)?;
-        if self.current().change_set(id).is_some() {
+        if self.live.change_set(id).is_some() {
             return Err(Refusal::conflict(format!(
                 "the randomly generated change set id {id:?} already exists; repeat the request to get a new id"
             )));
         }
-        Ok(ChangeSet { id: id.to_owned(), created_at: self.stamp.at, ..ChangeSet::default() })
+        let authors = vec![self.stamp.actor.clone()];
+        Ok(ChangeSet {
+            id: id.to_owned(),
+            name: name.to_owned(),
+            authors,
+            created_at: self.stamp.at,
+            ..ChangeSet::default()
+        })
     }
 
-    /// Gives `set` new content, and makes the actor one of its authors.
-    fn save(&self, set: ChangeSet, name: &str, changes: &[Change]) -> Result<ChangeSet, Refusal> {
-        let set = self.with_content(set, name, changes)?;
-        self.current().check_room_for(&set, self.stamp.actor).map(|()| set)
+    fn run_of(&self, changes: &Piece, actor: Actor, publishes: bool) -> Run {
+        let mut run = Run::new(self.live, Source::Sent, actor, publishes);
+        run.receive(changes);
+        run
     }
 
-    fn with_content(&self, mut set: ChangeSet, name: &str, changes: &[Change]) -> Result<ChangeSet, Refusal> {
-        let mut faults = Faults::new();
-        text::check_name("name", name, &mut faults);
-        text::check_not_empty("changes", changes, &mut faults);
-        text::check_count("changes", changes, CHANGES_MAX, &mut faults);
-        Refusal::from_findings(faults, Faults::new())?;
+    fn admin(&self) -> Actor {
+        Actor { admin: true, ..self.stamp.actor.clone() }
+    }
 
+    /// Returns the run that checks a saved set for conflicts.
+    pub(super) fn rerun(&self, set: &ChangeSet) -> Run {
+        Run::new(self.live, Source::Saved(set.id.clone()), self.admin(), false).with_changes_of(set)
+    }
+
+    /// Returns the runs of a transaction in which `run` builds on the unpublished set that `set` names in `after`.
+    pub(super) fn on_predecessor(&self, set: &ChangeSet, run: Run) -> Result<Vec<Run>, Refusal> {
+        self.live.check_predecessor(set)?;
+        let mut runs = vec![run];
+        runs.extend(self.live.predecessor(set).map(|earlier| self.rerun(earlier)));
+        Ok(runs)
+    }
+
+    /// Gives `set` the content of the run that `start` returns, and makes the actor one of its authors.
+    fn save(&self, mut set: ChangeSet, start: &dyn Fn(Actor) -> Run, ran: Ran) -> Result<Outcome, Refusal> {
         let actor = self.stamp.actor;
         match set.authors.iter_mut().find(|author| author.is_same_person(actor)) {
             Some(author) => author.admin &= actor.admin,
             None => set.authors.push(actor.clone()),
         }
+        set.after_hash = self.live.predecessor(&set).map(|earlier| earlier.hash.clone());
 
-        // Publishing checks the authors' rights. Until then, lacking ones are only a warning.
-        let [own, admin] = [set.has_only_admins(), true].map(|admin| Actor { admin, ..actor.clone() });
-        let live = self.current();
-        set.after_hash = live.predecessor(&set).map(|earlier| earlier.hash.clone());
-        let start = self.as_actor(&admin).starting_point(live, &set)?;
-        let run = match self.as_actor(&own).run(&start, changes, Some(live)) {
-            Err(failure @ Failure { refusal: Refusal::Forbidden(_), .. }) => {
-                set.warnings.push(format!(
-                    "the authors of the change set lack permission to publish it: {}",
-                    failure.in_request().reason()
-                ));
-                self.as_actor(&admin).run(&start, changes, Some(live))
-            }
-            ran => ran,
+        let Some(run) = ran.transpose()? else {
+            let run = start(Actor { admin: set.has_only_admins(), ..actor.clone() });
+            return self.on_predecessor(&set, run).map(Outcome::Needs);
         };
-        let Run { after, changes, mut writes, .. } = run.map_err(Failure::in_request)?;
+        self.take_content(&mut set, &run);
+        self.live.check_room_for(&set, actor).map(|()| set.into())
+    }
 
-        for write in &writes {
-            let Subject::Entity(kind, id) = &write.subject else { continue };
-            let mut found = after.warnings(*kind, id, &write.after, self.stamp.at);
-            found.extend(write.new_caps.iter().map(|cap| format!("its cap {cap} starts counting at 0")));
-            set.warnings.extend(found.into_iter().map(|warning| format!("{}: {warning}", write.describe())));
+    /// Gives `set` the writes of a complete run. A saved set keeps its hash and its warnings.
+    fn take_content(&self, set: &mut ChangeSet, run: &Run) {
+        let review = &run.review;
+        if !matches!(run.source, Source::Saved(_)) {
+            let hash = Sha256::digest(codec::encode(&(&set.id, &set.name, &set.after_hash, review.digest)));
+            set.hash = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+            set.warnings = review.warnings.clone();
+        }
+        set.content = run.content.clone();
+        set.summary = review.summary.clone();
+        set.has_change = review.has_change;
+        set.has_edit = review.has_edit;
+
+        // The end of a discount changes nothing until the discount has started.
+        let is_too_early = !run.publishes && !review.has_change;
+        let obstacle = if is_too_early { None } else { review.obstacle.clone().or_else(|| self.try_revert(set, run)) };
+        set.is_revertible = obstacle.is_none();
+        set.warnings.retain(|warning| !warning.starts_with(NOT_REVERTIBLE));
+        set.warnings.extend(obstacle.map(|refusal| format!("{NOT_REVERTIBLE}: {}", refusal.reason())));
+        set.bytes = (review.bytes + codec::encoded_len(set) as u64).max(CHANGE_SET_BYTES_MIN as u64);
+    }
+
+    /// Returns the refusal of the set's revert after `run`, if a few steps of work find one.
+    fn try_revert(&self, set: &ChangeSet, run: &Run) -> Option<Refusal> {
+        if set.content.writes.len() > TRIAL_WRITES_MAX {
+            return (!set.has_change || !set.has_edit).then(|| nothing_to_revert(set));
         }
 
-        let hash = digest(&(&set.id, name, &set.after_hash, &changes, &writes));
-        set.hash = hash.iter().map(|byte| format!("{byte:02x}")).collect();
-        writes.iter_mut().for_each(|write| write.record_expectations(&start, &after));
-
-        let mut set = ChangeSet { name: name.to_owned(), changes, writes, ..set };
-        self.try_revert(&mut set, &after);
-        set.measured()
+        let after = Runner { live: &run.copy, ..*self };
+        let mut inverse = Run::inverse(&run.copy, set, Removal::Delete, self.admin(), false);
+        inverse.advance(&after, Some(set), TRIAL_WORK_BYTES).err().map(|failures| failures.into_refusal(false))
     }
 
-    /// Records whether `set` can be reverted in the catalog `after` it.
-    fn try_revert(&self, set: &mut ChangeSet, after: &TenantCatalog) {
-        let admin = Actor { admin: true, ..self.stamp.actor.clone() };
-        let undone = self.as_actor(&admin).undo(after, &set.writes, Removal::Delete);
-        set.is_revertible = undone.is_ok();
-        set.warnings.retain(|warning| !warning.starts_with(NOT_REVERTIBLE));
-        set.warnings.extend(undone.err().map(|refusal| format!("{NOT_REVERTIBLE}: {}", refusal.reason())));
-    }
-
-    fn as_actor<'b>(&'b self, actor: &'b Actor) -> Runner<'b> {
-        Runner { stamp: Stamp { actor, ..self.stamp }, ..*self }
-    }
-
-    fn publish_when(&self, set: ChangeSet, when: When) -> Result<Outcome, Refusal> {
+    fn publish_when(&self, set: ChangeSet, when: When, with_history: &[Subject], ran: Ran) -> Result<Outcome, Refusal> {
+        let start = |actor| {
+            let run = Run::new(self.live, Source::Saved(set.id.clone()), actor, true);
+            run.with_changes_of(&set).with_history(with_history)
+        };
         match (when, set.schedule.clone()) {
-            (When::Now, _) => self.publish(set, &self.signature()),
+            (When::Now, _) => self.publish(set.clone(), &self.signature(), &start, ran),
             (When::At(at), _) if at <= self.stamp.at => Err(Refusal::invalid("/at", "must be in the future")),
             (When::At(at), _) => {
                 self.authorize(&set, &self.signature())?;
                 Ok(ChangeSet { schedule: Some((at, self.signature())), suspension: None, ..set }.into())
             }
-            (When::Due, Some((_, scheduler))) if self.current().is_due(&set, self.stamp.at) => {
-                let published = self.publish(set.clone(), &scheduler);
+            (When::Due, Some((_, scheduler))) if self.live.is_due(&set, self.stamp.at) => {
+                let published = self.publish(set.clone(), &scheduler, &start, ran);
                 Ok(published.unwrap_or_else(|refusal| set.suspended(refusal.reason()).into()))
             }
             (When::Due, _) => Err(Refusal::conflict(
@@ -305,38 +368,41 @@ impl Runner<'_> {
         }
     }
 
-    /// Runs a set's changes for `publisher`, if the set may be published and has no conflict.
-    fn publish(&self, mut set: ChangeSet, publisher: &Signature) -> Result<Outcome, Refusal> {
+    /// Publishes the run that `start` returns for `publisher`, if the set may be published and has no conflict.
+    fn publish(
+        &self,
+        mut set: ChangeSet,
+        publisher: &Signature,
+        start: &dyn Fn(Actor) -> Run,
+        ran: Ran,
+    ) -> Result<Outcome, Refusal> {
         let actor = self.authorize(&set, publisher)?;
-        if let Some(earlier) = self.current().predecessor(&set) {
+        if let Some(earlier) = self.live.predecessor(&set) {
             return Err(Refusal::conflict(format!(
                 "this set builds on {}; publish that set first, or schedule it for an earlier time",
                 earlier.describe()
             )));
         }
-        self.current().check_predecessor(&set)?;
-        let mut run = self.as_actor(&actor).run_saved(self.current(), &set)?;
-        if run.writes.iter().all(|write| write.before == write.after) && !set.only_revokes() {
-            self.current().check_not_too_early(&set, self.stamp.at)?;
+        self.live.check_predecessor(&set)?;
+
+        let Some(run) = ran.transpose()?.filter(|run| run.publishes && run.actor == actor) else {
+            return Ok(Outcome::Needs(vec![start(actor)]));
+        };
+        if !run.review.has_change && set.has_edit {
+            self.live.check_not_too_early(&set, self.stamp.at)?;
         }
 
         // A revert restores the values that were really replaced.
-        let is_as_saved = set.writes.iter().zip(&run.writes).all(|(saved, actual)| saved.before == actual.before);
-        set.writes = std::mem::take(&mut run.writes);
-        set.writes.iter_mut().for_each(|write| write.claims.clear());
-        if !is_as_saved {
-            self.try_revert(&mut set, &run.after);
-        }
-
+        self.take_content(&mut set, &run);
         let publication = Some((Signature { actor: publisher.actor.clone(), at: self.stamp.at }, self.stamp.revision));
-        let set = ChangeSet { publication, schedule: None, suspension: None, ..set.measured()? };
-        Ok(Outcome { set, published: Some(run) })
+        let set = ChangeSet { publication, schedule: None, suspension: None, ..set };
+        Ok(Outcome::Set(Box::new(set), Some(Box::new(run))))
     }
 
     /// Checks a set's approval and keys, and returns `publisher` with the rights that its changes get.
     fn authorize(&self, set: &ChangeSet, publisher: &Signature) -> Result<Actor, Refusal> {
         let is_approved = set.approval.as_ref().is_some_and(|approval| self.is_still_valid(approval));
-        if self.current().settings().require_approval && !is_approved {
+        if self.live.settings().require_approval && !is_approved && !set.is_feed {
             let reason = if set.approval.is_some() {
                 ", because its approver's key was revoked, rotated or has expired"
             } else {
@@ -369,7 +435,14 @@ impl Runner<'_> {
         })
     }
 
-    fn revert(&self, set: &ChangeSet, id: &str, has_history: bool) -> Result<Outcome, Refusal> {
+    fn revert(
+        &self,
+        set: &ChangeSet,
+        id: &str,
+        has_history: bool,
+        may_have_data: bool,
+        ran: Ran,
+    ) -> Result<Outcome, Refusal> {
         if set.publication.is_none() || set.reverted_by.is_some() {
             return Err(Refusal::conflict(
                 "only a change set with the status published can be reverted; \
@@ -377,36 +450,50 @@ impl Runner<'_> {
             ));
         }
 
-        let tenant = self.current();
-        let admin = Actor { admin: true, ..self.stamp.actor.clone() };
-        let needs_approval = tenant.settings().require_approval;
-        // While a revert waits for approval, customers can still come to see a new offer. Its deletion would then fail.
-        let removal = if has_history || needs_approval { Removal::Pause } else { Removal::Delete };
-        let changes = self.as_actor(&admin).undo(tenant, &set.writes, removal)?;
+        if !set.is_revertible {
+            let reason = set.warnings.iter().find(|warning| warning.starts_with(NOT_REVERTIBLE));
+            return Err(Refusal::conflict(reason.map_or(NOT_REVERTIBLE, String::as_str)));
+        }
+
+        let needs_approval = self.live.settings().require_approval;
+        let start = |actor| {
+            // While a revert waits for approval, customers can still come to see a new offer. Its deletion would then fail.
+            let must_pause = has_history || needs_approval && set.may_gain_history();
+            let removal = if must_pause {
+                Removal::Pause
+            } else if may_have_data || needs_approval {
+                Removal::KeepData
+            } else {
+                Removal::Delete
+            };
+            Run::inverse(self.live, set, removal, actor, !needs_approval)
+        };
 
         let name = format!("Revert {}", start_of(&set.name).trim_end());
-        let inverse = ChangeSet { reverts: Some(set.id.clone()), is_submitted: needs_approval, ..self.new_set(id)? };
+        let inverse =
+            ChangeSet { reverts: Some(set.id.clone()), is_submitted: needs_approval, ..self.new_set(id, &name)? };
         if needs_approval {
-            self.save(inverse, &name, &changes).map(Outcome::from)
+            self.save(inverse, &start, ran)
         } else {
-            self.publish(self.with_content(inverse, &name, &changes)?, &self.signature())
+            self.publish(inverse, &self.signature(), &start, ran)
         }
     }
 }
 
 impl ChangeSet {
-    /// Returns the set with its `bytes`, unless it is too large.
-    fn measured(self) -> Result<ChangeSet, Refusal> {
-        let bytes = decoded_size(&self);
-        if bytes > CHANGE_SET_BYTES_MAX {
-            return Err(Refusal::invalid("/changes", "are too large for one change set; split the set"));
-        }
-        Ok(ChangeSet { bytes: bytes.max(CHANGE_SET_BYTES_MIN) as u64, ..self })
-    }
-
     fn has_only_admins(&self) -> bool {
         self.authors.iter().all(|author| author.admin)
     }
+}
+
+/// Checks a set's name, and the number of its new `changes`.
+fn check_request(name: &str, changes: Option<&Piece>) -> Result<(), Refusal> {
+    let mut faults = Faults::new();
+    text::check_name("name", name, &mut faults);
+    if changes.is_some_and(|piece| piece.offset > 0 || !(1..=CHANGE_SET_CHANGES_MAX).contains(&piece.total)) {
+        faults.add_at("changes", format!("must have 1 to {CHANGE_SET_CHANGES_MAX} items"));
+    }
+    Refusal::from_findings(faults, Faults::new())
 }
 
 fn check_hash(set: &ChangeSet, hash: &str) -> Result<(), Refusal> {

@@ -2,11 +2,13 @@
 
 use std::borrow::Cow;
 
+use super::Subject;
 use crate::catalog::command::Op;
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::refusal::Refusal;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::write::apply::READ_ONLY;
+use crate::model::schema::SchemaEntity;
 use crate::value::Value;
 
 const NEEDS_APPROVAL: &str = "this tenant requires approval; put the change into a change set (POST \
@@ -14,6 +16,12 @@ const NEEDS_APPROVAL: &str = "this tenant requires approval; put the change into
                               requireApproval itself can be written directly, if the write changes nothing else";
 
 impl TenantCatalog {
+    /// Returns true if the schema `id` has reference rows that only an approved change set may write.
+    pub fn rows_need_approval(&self, id: &str) -> bool {
+        let schema = self.schemas.by_id(id).filter(|_| self.settings().require_approval);
+        schema.is_some_and(|row| row.body.entity_type == SchemaEntity::Reference && !row.body.approval_exempt)
+    }
+
     /// Checks that a direct write needs no approval.
     ///
     /// # Errors
@@ -41,12 +49,19 @@ impl TenantCatalog {
                 let patch = exempt_part(patch, &self.settings_value(), |member, _| member == "requireApproval");
                 patch.map(|patch| Op::UpdateSettings { patch, expected })
             }
+            Op::PutRow { schema, .. } | Op::PutRows { schema, .. } | Op::DeleteRows { schema, .. }
+                if self.rows_need_approval(schema) =>
+            {
+                None
+            }
             Op::Create { .. }
+            | Op::AddCodes { .. }
             | Op::Delete { .. }
             | Op::PublishFlow { .. }
             | Op::RestoreFlow { .. }
             | Op::RollbackFlow { .. } => None,
             Op::ChangeSet { .. }
+            | Op::Transaction { .. }
             | Op::CreateTenant
             | Op::CreateApiKey(_)
             | Op::RotateApiKey { .. }
@@ -55,6 +70,7 @@ impl TenantCatalog {
             | Op::UpdateQuotas { .. }
             | Op::PutModelFile { .. }
             | Op::PutCodes { .. }
+            | Op::PutRow { .. }
             | Op::PutRows { .. }
             | Op::DeleteRows { .. } => return Ok(Cow::Borrowed(op)),
         };
@@ -62,8 +78,30 @@ impl TenantCatalog {
     }
 }
 
+impl Op {
+    /// Returns true for a direct write of something that a transaction's copy of the catalog would replace.
+    pub(crate) fn writes_content(&self) -> bool {
+        !matches!(
+            self,
+            Op::ChangeSet { .. }
+                | Op::Transaction { .. }
+                | Op::CreateApiKey(_)
+                | Op::RotateApiKey { .. }
+                | Op::RevokeApiKey { .. }
+                | Op::RevokeAdminKeys
+                | Op::UpdateQuotas { .. }
+        )
+    }
+
+    /// Returns the offer that an update excludes, or the site whose tokens or trust it revokes.
+    pub fn revoked(&self) -> Option<Subject> {
+        let Op::Update { kind, id, patch: Value::Map(patch), .. } = self else { return None };
+        patch.iter().any(|(name, value)| revokes(Some(*kind), name, value)).then(|| Subject::Entity(*kind, id.clone()))
+    }
+}
+
 /// Returns true if writing `value` to a field excludes an offer, or revokes a site's tokens or trust.
-pub(super) fn revokes(kind: Option<EntityKind>, name: &str, value: &Value) -> bool {
+pub fn revokes(kind: Option<EntityKind>, name: &str, value: &Value) -> bool {
     match name {
         "emergencyExcluded" => kind == Some(EntityKind::Offer) && *value == Value::Bool(true),
         "trustClaimedIds" => kind == Some(EntityKind::Site) && *value == Value::Bool(false),

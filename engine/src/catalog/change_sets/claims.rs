@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::approval::revokes;
-use super::run::{FLOW_VERSION, State, UNCOMPARED, digest};
-use super::{Change, Subject, Write};
-use crate::catalog::kinds::EntityKind;
+use super::content::{FLOW_VERSION, Version};
+use super::run::Run;
+use super::{Change, ChangeSet, Content, Subject, Write};
+use crate::catalog::kinds::{AnyEntity, EntityKind};
+use crate::catalog::refusal::Refusal;
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
 use crate::collections::CollectByInsert;
@@ -15,6 +17,10 @@ use crate::value::{Members, Value};
 
 /// The fields that decide what an entity's other fields mean. They are claimed together with any other field.
 const GUARDS: [&str; 3] = ["ruleType", "modelType", "offerId"];
+
+/// The fields that may change after a publication without being a conflict for its revert.
+pub(super) const UNCOMPARED: [&str; 6] =
+    ["formerNames", "emergencyExcluded", "trustClaimedIds", "tokenVersion", "requireApproval", FLOW_VERSION[0]];
 
 /// Returns a field of an object; null if there is none.
 pub(super) fn field(object: &Value, name: &str) -> Value {
@@ -34,16 +40,21 @@ fn may_lift(name: &str, value: &Value) -> bool {
     )
 }
 
-/// Returns the target of each field of `subject` that `changes` name or change.
-pub(super) fn claims_of(subject: &Subject, changes: &[Change], old: &Value, new: &Value) -> Members {
-    let (kind, id) = subject.kind_and_id();
-    let own: Vec<_> = changes.iter().filter(|change| change.kind == kind && change.id.as_deref() == id).collect();
+/// Returns the target of each field that the changes of `write` name or change. `old` and `new` are its subject's fields.
+fn claims_of(content: &Content, write: &Write, old: &Value, new: &Value) -> Members {
+    // A row is written whole, and its columns may have any name.
+    if write.subject.row().is_some() {
+        return field_names(old, new).into_iter().map(|name| (Arc::clone(name), field(new, name))).collect_by_insert();
+    }
+
+    let own: Vec<_> = write.changes.iter().filter_map(|place| content.change(*place)).collect();
     let is_claimed = |name: &str| {
         if new.is_null() {
             return !UNCOMPARED.contains(&name);
         }
         let is_named = own.iter().any(|change| change.names(name));
-        name != FLOW_VERSION[0] && (old.is_null() || is_named || field(old, name) != field(new, name))
+        ![FLOW_VERSION[0], "formerNames"].contains(&name)
+            && (old.is_null() || is_named || field(old, name) != field(new, name))
     };
 
     let mut names = field_names(old, new);
@@ -53,7 +64,7 @@ pub(super) fn claims_of(subject: &Subject, changes: &[Change], old: &Value, new:
 }
 
 /// Returns the ids of an offer's active rules. Other subjects have none.
-fn active_rules(tenant: &TenantCatalog, subject: &Subject) -> BTreeSet<String> {
+pub(super) fn active_rules(tenant: &TenantCatalog, subject: &Subject) -> BTreeSet<String> {
     let Subject::Entity(EntityKind::Offer, id) = subject else { return BTreeSet::new() };
     let Some(offer) = tenant.offers.key_of(id) else { return BTreeSet::new() };
     let users = tenant.index.users_of_kind(EntityRef::new(EntityKind::Offer, offer), EntityKind::Rule);
@@ -65,19 +76,22 @@ impl Change {
     /// Returns true if the change assigns the field `name`.
     fn names(&self, name: &str) -> bool {
         let is_sent = |name: &str| self.set.as_map().is_some_and(|patch| patch.contains_key(name));
-        let publishes = self.publish || self.version.is_some();
+        let publishes = self.publishes_flow();
         // An offer stores its `category` as `categoryId`.
         name != "category" && is_sent(name)
             || name == "categoryId" && is_sent("category")
             || publishes && [FLOW_VERSION[1], "status"].contains(&name)
     }
 
-    /// Removes the safety switches that an update only repeats from `stored`, as a copy of a whole entity does.
+    /// Removes the safety switches that an update only repeats from `tenant`, as a copy of a whole entity does.
     /// After a later exclusion, they would be an attempt to lift it.
-    pub(super) fn drop_repeated_switches(&mut self, stored: &Value) {
+    pub(super) fn drop_repeated_switches(&mut self, tenant: &TenantCatalog, subject: &Subject) {
         if let Value::Map(patch) = &mut self.set
+            && subject.row().is_none()
             && patch.keys().filter(|name| &***name != "id").count() > 1
+            && patch.keys().any(|name| UNCOMPARED.contains(&&**name))
         {
+            let stored = &Version::of(tenant, subject).fields();
             Arc::make_mut(patch).retain(|name, sent| {
                 let current = field(stored, name);
                 let is_repeated = *sent == current || sent.is_null() && current == Value::Bool(false);
@@ -87,68 +101,149 @@ impl Change {
     }
 }
 
-impl Write {
-    /// Returns `before` and `after` for a review. Both also have the claimed fields that do not change today.
-    pub fn reviewed(&self) -> [Value; 2] {
-        let mut unchanged = self.claims.clone();
-        unchanged.retain(|name, _| field(&self.before, name) == field(&self.after, name) && !GUARDS.contains(&&**name));
+impl Content {
+    /// Returns the target of each field that the changes of `write` name or change.
+    pub(super) fn claims(&self, write: &Write) -> Members {
+        claims_of(self, write, &write.old.fields(), &write.new.fields())
+    }
 
-        [&self.before, &self.after].map(|side| match side.as_map() {
+    /// Returns the fields that this set's `write` and the write of an `other` set both assign.
+    pub(super) fn shared_fields(&self, write: &Write, other: &Content) -> Vec<Arc<str>> {
+        let theirs = other.write(&write.subject).map(|theirs| other.claims(theirs)).unwrap_or_default();
+        let names = self.claims(write).into_keys();
+        names.filter(|name| theirs.contains_key(name) && !GUARDS.contains(&&**name)).collect()
+    }
+}
+
+impl ChangeSet {
+    /// Returns the old and new values of a write for a review. Until the set is published, both also have the claimed
+    /// fields that do not change today.
+    pub fn reviewed(&self, write: &Write) -> [Value; 2] {
+        let (before, after) = write.difference();
+        let mut unchanged = if self.publication.is_none() { self.content.claims(write) } else { Members::new() };
+        unchanged.retain(|name, _| field(&before, name) == field(&after, name) && !GUARDS.contains(&&**name));
+
+        [before, after].map(|side| match side.as_map() {
             Some(members) => Value::map(members.clone().into_iter().chain(unchanged.clone())),
             None => Value::Null,
         })
     }
 
-    /// Returns the fields that both writes assign.
-    pub(super) fn shared_fields(&self, other: &Write) -> Vec<&str> {
-        let names = self.claims.keys().map(|name| &**name);
-        names.filter(|name| other.claims.contains_key(*name) && !GUARDS.contains(name)).collect()
-    }
-
-    /// Returns true if the write claims an exclusion or a revocation, and nothing else.
-    pub(super) fn only_revokes(&self) -> bool {
-        !self.claims.is_empty() && self.claims.iter().all(|(name, target)| revokes(self.subject.kind(), name, target))
-    }
-
-    /// Records the values and rules that the write relies on, from the catalogs `before` and `after` its set.
-    pub(super) fn record_expectations(&mut self, before: &TenantCatalog, after: &TenantCatalog) {
-        if self.only_revokes() {
-            return;
+    /// Returns a claimed field of a saved write that conflicts with `live`, and that none of the `pending` sets claims.
+    pub(super) fn overtaken_field(
+        &self,
+        live: &TenantCatalog,
+        saved: &Write,
+        pending: &[Arc<ChangeSet>],
+    ) -> Option<Arc<str>> {
+        let old = saved.old.fields();
+        let current = Version::of(live, &saved.subject).fields();
+        let mut claims = claims_of(&self.content, saved, &old, &saved.new.fields());
+        if saved.only_revokes(&claims) {
+            return None;
         }
-        self.rules = active_rules(after, &self.subject);
-        if self.base.is_some() {
-            let old = State::of(before, &self.subject).members;
-            let digests = self.claims.keys().map(|name| (Arc::clone(name), digest(&field(&old, name))));
-            self.expected = digests.collect_by_insert();
+
+        if saved.deletes_later_exclusion(&Version::of(live, &saved.subject)) {
+            return Some("emergencyExcluded".into());
+        }
+        for earlier in pending {
+            let theirs = earlier.content.write(&saved.subject).map(|write| earlier.content.claims(write));
+            claims.retain(|name, _| theirs.as_ref().is_none_or(|theirs| !theirs.contains_key(name)));
+        }
+
+        claims.iter().zip(self.expected(live, saved, &old, &claims)).find_map(|((name, target), expected)| {
+            let value = field(&current, name);
+            (value != *target && value != expected || may_lift(name, target)).then(|| Arc::clone(name))
+        })
+    }
+
+    /// Returns the value that each claimed field of a saved write must have, unless it has its target. That is its value
+    /// in `old`, or the value with which an earlier scheduled set has replaced an accepted one.
+    fn expected(&self, live: &TenantCatalog, saved: &Write, old: &Value, claims: &Members) -> Vec<Value> {
+        let mut expected: Vec<_> = claims.keys().map(|name| field(old, name)).collect();
+        for earlier in self.inherits.iter().filter_map(|id| live.change_set(id)?.content.write(&saved.subject)) {
+            let (before, after) = earlier.difference();
+            for ((name, target), expected) in claims.iter().zip(&mut expected) {
+                let [replaced, new] = [&before, &after].map(|side| field(side, name));
+                if replaced != new && (replaced == *expected || replaced == *target) {
+                    *expected = new;
+                }
+            }
+        }
+        expected
+    }
+}
+
+impl Write {
+    /// Returns true if the write's `claims` are an exclusion or a revocation, and nothing else.
+    pub(super) fn only_revokes(&self, claims: &Members) -> bool {
+        !claims.is_empty() && claims.iter().all(|(name, target)| revokes(self.subject.kind(), name, target))
+    }
+
+    /// Returns true if the write deletes an offer whose `current` version is excluded, and was written after the save.
+    /// That write may have repeated the exclusion.
+    fn deletes_later_exclusion(&self, current: &Version) -> bool {
+        let is_excluded = matches!(current, Version::Entity(AnyEntity::Offer(row), _) if row.body.emergency_excluded);
+        self.is_deletion() && is_excluded && current.revision() != self.old.revision()
+    }
+
+    pub(super) fn conflicting(&self, reason: &str) -> Refusal {
+        Refusal::conflict(format!(
+            "{}: {reason}; save the set again or, to build on a scheduled set, create a follow-up set with `after`",
+            self.describe()
+        ))
+    }
+}
+
+impl Run {
+    /// Returns a conflict if the run of a saved `set` has left out one of its writes.
+    pub(super) fn missing_write(&self, set: &ChangeSet) -> Option<Refusal> {
+        if self.content.write_count() >= set.content.write_count() {
+            return None;
+        }
+        let missing = set.content.writes().find(|saved| self.content.write(&saved.subject).is_none())?;
+        Some(missing.conflicting("the change set would no longer write this entity"))
+    }
+
+    /// Returns a conflict if the `actual` write of this run is not the one that `set` was saved with.
+    pub(super) fn conflict(&self, live: &TenantCatalog, set: &ChangeSet, actual: &Write) -> Option<Refusal> {
+        match set.content.write(&actual.subject) {
+            Some(saved) => self.deviation(live, set, saved, actual).map(|reason| saved.conflicting(&reason)),
+            None => Some(actual.conflicting("the change set would now also write this entity")),
         }
     }
 
-    /// Returns the reason why `actual`, from a run between the catalogs `before` and `after`, is not this saved write.
-    pub(super) fn conflict(&self, actual: &Write, before: &TenantCatalog, after: &TenantCatalog) -> Option<String> {
-        let old = State::of(before, &self.subject).members;
-        let new = State::of(after, &self.subject).members;
+    fn deviation(&self, live: &TenantCatalog, set: &ChangeSet, saved: &Write, actual: &Write) -> Option<String> {
+        let [saved_old, saved_new, old, new] = [&saved.old, &saved.new, &actual.old, &actual.new].map(Version::fields);
+        if saved.deletes_later_exclusion(&actual.old) {
+            return Some("an emergency exclusion comes first, and the deletion would discard it".to_owned());
+        }
 
-        for (name, target) in &self.claims {
+        let claims = claims_of(&set.content, saved, &saved_old, &saved_new);
+        let is_edit = !saved.only_revokes(&claims);
+
+        for ((name, target), expected) in claims.iter().zip(set.expected(live, saved, &saved_old, &claims)) {
             let current = field(&old, name);
-            if current != *target && self.expected.get(name).is_some_and(|expected| *expected != digest(&current)) {
+            if is_edit && (saved.old.exists() || actual.old.exists()) && current != *target && current != expected {
                 return Some(format!("another write changes its field {name} first"));
             }
             if field(&new, name) != *target {
                 return Some(format!("its field {name} would not get the value that the change set was saved with"));
             }
-            if may_lift(name, target) && self.base != actual.base {
+            if may_lift(name, target) && saved.old.revision() != actual.old.revision() {
                 return Some(format!("another write comes first, and setting {name} could undo that write"));
             }
         }
 
-        if let Some(name) = actual.claims.keys().find(|name| !self.claims.contains_key(*name)) {
+        let actual_claims = claims_of(&self.content, actual, &old, &new);
+        if let Some(name) = actual_claims.keys().find(|name| !claims.contains_key(*name)) {
             return Some(format!("the change set would now also change its field {name}"));
         }
-        let rules = active_rules(after, &self.subject);
-        if let Some(rule) = self.rules.difference(&rules).next() {
+        let rules = active_rules(&self.copy, &saved.subject);
+        if let Some(rule) = saved.rules.difference(&rules).next().filter(|_| is_edit) {
             return Some(format!("its rule {rule} would no longer apply"));
         }
-        (self.new_caps != actual.new_caps || self.drops_count != actual.drops_count)
+        (saved.new_caps != actual.new_caps || saved.drops_count != actual.drops_count)
             .then(|| "the change set would now restart or drop different cap counts".to_owned())
     }
 }

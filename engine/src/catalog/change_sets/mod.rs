@@ -1,34 +1,53 @@
 //! Change sets: lists of changes that are drafted, approved, published and reverted as a whole (docs/adr/0065).
 //!
-//! `change` defines one change, and `run` applies a list of them to a copy of the catalog. `actions` has the transitions
-//! of a stored set, `undo` derives the inverse of a published one, and `approval` keeps direct writes out.
-//! `claims` decides whether a saved set conflicts with the catalog, and `schedule` makes scheduled sets compose.
+//! | Modules | Purpose |
+//! |---|---|
+//! | `change`, `content` | One change, and a set's changes and writes |
+//! | `data` | Changes of reference rows and of imported codes |
+//! | `run`, `review`, `failure` | Applying changes to a copy of the catalog, and checking its end state |
+//! | `transaction` | Carrying a run over several commands, and publishing its copy (docs/adr/0078) |
+//! | `actions`, `approval` | The transitions of a stored set, and the direct writes that need no approval |
+//! | `claims`, `screening`, `schedule` | The conflicts of a saved set, and the order of scheduled sets (docs/adr/0077) |
+//! | `undo`, `obstacles` | The inverse of a published set, and the writes that have none |
 
 mod actions;
 mod approval;
 mod change;
 mod claims;
+mod content;
+mod data;
+mod failure;
+mod obstacles;
+mod review;
 mod run;
 mod schedule;
+mod screening;
+mod transaction;
 mod undo;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
+pub use self::approval::revokes;
 pub use self::change::{Change, SETTINGS_KIND, Subject};
-pub use self::schedule::FailingSet;
+pub(crate) use self::content::Version;
+pub use self::content::{Content, EncodedChange, Piece, Separate, Write};
+pub use self::failure::{Failure, Failures};
+pub(crate) use self::obstacles::loss_of_deletion;
+pub(crate) use self::run::Run;
+pub use self::schedule::{Depth, FailingSet};
+pub(crate) use self::transaction::Transaction;
+pub use self::transaction::{Step, Trial};
 use crate::calendar::iso;
 use crate::catalog::command::Actor;
 use crate::catalog::tenant::TenantCatalog;
 use crate::fields::record::choice;
 use crate::keys::Revision;
+use crate::limits::LARGE_CHANGE_SET_BYTES;
 use crate::time::Timestamp;
-use crate::value::{Members, Value};
-
-/// A SHA-256 hash.
-type Digest = [u8; 32];
+use crate::value::Value;
 
 /// A stored change set.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
@@ -37,14 +56,22 @@ pub struct ChangeSet {
     pub id: String,
     /// Display name.
     pub name: String,
-    /// The changes, each with the id of its entity. A change of an existing entity has that entity's revision.
-    pub changes: Vec<Change>,
+    /// The changes, and their writes when they were saved or, for a published set, when they were published.
+    pub content: Separate<Content>,
+    /// The number of writes by the `kind` of their subjects.
+    pub summary: BTreeMap<String, WriteCounts>,
     /// The id of the set that this set builds on, and cannot be published before.
     pub after: Option<String>,
     /// The hash that the set named by `after` had when this set was saved, if it was still unpublished then.
     after_hash: Option<String>,
-    /// The effect of the changes when they were saved or, for a published set, when they were published.
-    pub writes: Vec<Write>,
+    /// The ids of the earlier scheduled sets that were published since, and whose values this set therefore expects.
+    inherits: Vec<String>,
+    /// True if a write changes a field.
+    has_change: bool,
+    /// True if a write does more than exclude or revoke.
+    has_edit: bool,
+    /// True if the set was applied at once, and has only reference rows that need no approval.
+    is_feed: bool,
     /// The SHA-256 of the id, name, `after_hash`, changes and saved writes, in hexadecimal.
     pub hash: String,
     /// Likely mistakes, and consequences that a reviewer should know.
@@ -75,36 +102,19 @@ pub struct ChangeSet {
     pub updated_at: Timestamp,
     /// The catalog revision of the last action.
     pub revision: Revision,
-    /// The bytes that the set counts against the quota `changeSetBytes`.
+    /// The stored size of the set, as it counts against its room.
     bytes: u64,
 }
 
-/// The effect of a change set on one entity, or on the settings.
-#[derive(Clone, Debug, PartialEq, Encode, Decode)]
-pub struct Write {
-    /// The written entity, or the settings.
-    pub subject: Subject,
-    /// The entity's name; after the change, unless it is deleted.
-    pub name: String,
-    /// The old values of the fields that change; null for a new entity.
-    pub before: Value,
-    /// The new values of the fields that change; null for a deleted entity.
-    pub after: Value,
-    /// For an existing offer, the keys of the caps that start counting at 0.
-    pub new_caps: Vec<String>,
-    /// True if an offer loses a cap whose count cannot be rebuilt from the customers' histories.
-    drops_count: bool,
-    /// The revision before the change; `None` for a new entity.
-    base: Option<Revision>,
-    /// Until publication, the target of each field that the set names or changes.
-    pub(crate) claims: Members,
-    /// Until publication, a hash of the value that each claimed field must have, unless it has its target.
-    /// Earlier scheduled sets update these, so the set's hash leaves them out.
-    expected: BTreeMap<Arc<str>, Digest>,
-    /// Until publication, the ids of the active rules that a changed offer must end up with.
-    rules: BTreeSet<String>,
-    /// A hash of the entity after the change, without the fields that a revert leaves alone.
-    result: Digest,
+/// The writes of a change set to subjects of one kind.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct WriteCounts {
+    /// The number of new subjects.
+    pub created: u32,
+    /// The number of subjects that exist before and after the set.
+    pub updated: u32,
+    /// The number of deleted subjects.
+    pub deleted: u32,
 }
 
 /// An action's actor and time.
@@ -123,8 +133,8 @@ pub enum SetAction {
     Create {
         /// Display name.
         name: String,
-        /// The changes, in order.
-        changes: Vec<Change>,
+        /// The changes, or their first piece.
+        changes: Piece,
         /// The id of an unpublished set to build on.
         after: Option<String>,
     },
@@ -133,7 +143,7 @@ pub enum SetAction {
         /// The new name; `None` keeps the name.
         name: Option<String>,
         /// The new changes; `None` keeps the changes.
-        changes: Option<Vec<Change>>,
+        changes: Option<Piece>,
         /// If set, the action is refused unless the set has this revision.
         expected: Option<Revision>,
     },
@@ -162,7 +172,30 @@ pub enum SetAction {
         id: String,
         /// True if a profile has a history with an entity that the set has created.
         has_history: bool,
+        /// True if customers may have added to an entity that [collects data](Write::collects_data).
+        may_have_data: bool,
     },
+    /// Creates the set and publishes it at once, as an import does. If the tenant requires approval, it is refused
+    /// unless it has only rows of exempt schemas.
+    Apply {
+        /// Display name.
+        name: String,
+        /// The changes, or their first piece.
+        changes: Piece,
+        /// As in [`SetAction::Publish`].
+        with_history: Vec<Subject>,
+    },
+}
+
+impl SetAction {
+    /// Returns the changes that the action carries.
+    pub fn piece_mut(&mut self) -> Option<&mut Piece> {
+        match self {
+            SetAction::Create { changes, .. } | SetAction::Apply { changes, .. } => Some(changes),
+            SetAction::Edit { changes, .. } => changes.as_mut(),
+            _ => None,
+        }
+    }
 }
 
 /// The time at which a change set is published.
@@ -210,6 +243,11 @@ impl ChangeSet {
         }
     }
 
+    /// Returns true if the set is too large to count against the quota `changeSetBytes`.
+    pub fn is_large(&self) -> bool {
+        self.bytes > LARGE_CHANGE_SET_BYTES
+    }
+
     /// Returns true if `actor` has saved the set.
     pub fn has_author(&self, actor: &Actor) -> bool {
         self.authors.iter().any(|author| author.is_same_person(actor))
@@ -218,7 +256,12 @@ impl ChangeSet {
     /// Returns the facts about the set that the audit trail keeps.
     pub(crate) fn audited(&self) -> Value {
         let text = |text: Option<&String>| text.map_or(Value::Null, Value::text);
+        let counts = |&WriteCounts { created, updated, deleted }| {
+            let named = [("created", created), ("updated", updated), ("deleted", deleted)];
+            Value::map(named.map(|(name, count)| (name, Value::Number(count.into()))))
+        };
         Value::map([
+            ("summary", Value::map(self.summary.iter().map(|(kind, written)| (kind, counts(written))))),
             ("name", Value::text(&self.name)),
             ("hash", Value::text(&self.hash)),
             ("status", Value::text(self.status().as_str())),
@@ -242,7 +285,7 @@ impl TenantCatalog {
         self.change_sets.into_iter().map(|(_, set)| set)
     }
 
-    /// Returns the bytes that some change sets count against the quota `changeSetBytes`. O(sets).
+    /// Returns the stored size of some change sets, in bytes. O(sets).
     pub(crate) fn change_set_bytes(&self, counts: impl Fn(&ChangeSet) -> bool) -> u64 {
         self.change_sets().filter(|set| counts(set)).map(|set| set.bytes).sum()
     }

@@ -1,20 +1,21 @@
 //! The order of scheduled change sets, and the projection that finds those that will fail (docs/adr/0077).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::claims::{field, field_names};
-use super::run::digest;
-use super::{ChangeSet, SetAction, Subject, When, Write};
+use super::actions::Outcome;
+use super::run::Runner;
+use super::{ChangeSet, SetAction, Subject, When};
 use crate::calendar::iso;
 use crate::catalog::Catalog;
-use crate::catalog::command::{Actor, Command, Op};
+use crate::catalog::command::{Actor, Command, Op, Stamp};
 use crate::catalog::refusal::{Refusal, shown};
 use crate::catalog::tenant::TenantCatalog;
-use crate::collections::CollectByInsert;
 use crate::keys::{Revision, TenantId};
 use crate::limits::CHANGE_SET_OVERDUE_MS;
 use crate::time::Timestamp;
+
+/// Maximum number of the entities that two sets share which a warning names, or whose fields a check compares.
+const OVERLAP_READ_MAX: usize = 20;
 
 /// A scheduled set that cannot be published at its time.
 #[derive(Clone, Debug)]
@@ -23,6 +24,15 @@ pub struct FailingSet {
     pub set: Arc<ChangeSet>,
     /// The reason why its publication will be refused.
     pub problem: String,
+}
+
+/// The effort that a projection spends on [long](ChangeSet::is_long) sets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Depth {
+    /// Runs every set.
+    Full,
+    /// Only screens long sets, and the sets that depend on them.
+    Quick,
 }
 
 impl ChangeSet {
@@ -43,7 +53,11 @@ impl ChangeSet {
 
     /// Returns true for an unpublished set that only excludes offers, or revokes the tokens or trust of sites.
     pub fn only_revokes(&self) -> bool {
-        self.writes.iter().all(Write::only_revokes)
+        !self.has_edit && self.publication.is_none()
+    }
+
+    fn overlaps(&self, other: &ChangeSet) -> bool {
+        self.content.overlap(&other.content).next().is_some()
     }
 
     /// Returns the set with a suspension in place of its schedule, if it has one.
@@ -60,8 +74,21 @@ impl ChangeSet {
     }
 }
 
-pub(super) fn by_subject(writes: &[Write]) -> BTreeMap<&Subject, &Write> {
-    writes.iter().map(|write| (&write.subject, write)).collect_by_insert()
+impl Runner<'_> {
+    /// Returns a due set as published or suspended, without running its changes. `pending` is as in [`TenantCatalog::screen`].
+    fn screened(&self, set: &ChangeSet, publish: &SetAction, pending: &[Arc<ChangeSet>]) -> ChangeSet {
+        let problem = match self.act(&set.id, publish, None) {
+            Ok(Outcome::Needs(_)) => self.live.screen(set, pending),
+            Ok(Outcome::Set(refused, _)) => refused.suspension,
+            Err(refusal) => Some(refusal.reason()),
+        };
+        if let Some(problem) = problem {
+            return set.clone().suspended(problem);
+        }
+
+        let publication = set.schedule.clone().map(|(_, scheduler)| (scheduler, self.stamp.revision));
+        ChangeSet { publication, schedule: None, ..set.clone() }
+    }
 }
 
 impl TenantCatalog {
@@ -106,14 +133,20 @@ impl TenantCatalog {
     /// Refuses a set that changes nothing, if it would overtake a set that writes the same fields.
     /// The end of a discount would otherwise be used up before the discount starts.
     pub(super) fn check_not_too_early(&self, set: &ChangeSet, now: Timestamp) -> Result<(), Refusal> {
-        let is_on_time = set.publish_at().is_some_and(|at| at <= now);
-        let own = by_subject(&set.writes);
-        let overlaps =
-            |write: &Write| own.get(&write.subject).is_some_and(|ours| !write.shared_fields(ours).is_empty());
+        let shares_fields = |other: &ChangeSet| {
+            let mut shared = set.content.overlap(&other.content).enumerate();
+            shared.any(|(count, (ours, _))| {
+                count == OVERLAP_READ_MAX || !set.content.shared_fields(ours, &other.content).is_empty()
+            })
+        };
+
+        let mut earlier = set.inherits.iter().filter_map(|id| self.change_set(id)).map(|start| &**start);
+        let has_followed_start = set.has_change || earlier.any(shares_fields);
+        let is_on_time = has_followed_start && set.publish_at().is_some_and(|at| at <= now);
 
         for other in self.change_sets().filter(|other| other.id != set.id) {
             let is_overtaken = other.suspension.is_some() || other.schedule.is_some() && !is_on_time;
-            if is_overtaken && other.writes.iter().any(overlaps) {
+            if is_overtaken && shares_fields(other) {
                 return Err(Refusal::conflict(format!(
                     "this set changes nothing yet, because {} sets the same fields and is not published; \
                      publish or unschedule that set first",
@@ -126,10 +159,8 @@ impl TenantCatalog {
 
     /// Returns true if a scheduled set's time has come, and it waits for no earlier set.
     pub fn is_due(&self, set: &ChangeSet, now: Timestamp) -> bool {
-        let own = if set.only_revokes() { BTreeMap::new() } else { by_subject(&set.writes) };
         let is_awaited = |earlier: &Arc<ChangeSet>| {
-            set.after.as_ref() == Some(&earlier.id)
-                || earlier.writes.iter().any(|write| own.contains_key(&write.subject))
+            set.after.as_ref() == Some(&earlier.id) || !set.only_revokes() && set.overlaps(earlier)
         };
         let ids = self.schedule.iter().map(|(_, id)| id).take_while(|id| **id != set.id);
         set.publish_at().is_some_and(|at| at <= now) && !ids.filter_map(|id| self.change_set(id)).any(is_awaited)
@@ -137,36 +168,17 @@ impl TenantCatalog {
 
     /// Makes the sets that are scheduled later than `at` expect the new values of `published`, where they accepted the
     /// old ones. O(size of the scheduled sets).
-    pub(super) fn hand_on(&mut self, at: Timestamp, published: &[Write]) {
-        let mut replaced = BTreeMap::<&Subject, Vec<_>>::new();
-        for write in published {
-            for name in field_names(&write.before, &write.after) {
-                let old = field(&write.before, name);
-                let digests = [digest(&old), digest(&field(&write.after, name))];
-                replaced.entry(&write.subject).or_default().push((Arc::clone(name), old, digests));
-            }
-        }
-
+    pub(super) fn hand_on(&mut self, at: Timestamp, published: &ChangeSet) {
         for mut set in self.scheduled_sets() {
-            if set.publish_at() <= Some(at) || !set.writes.iter().any(|write| replaced.contains_key(&write.subject)) {
-                continue;
+            if set.publish_at() > Some(at) && set.overlaps(published) {
+                Arc::make_mut(&mut set).inherits.push(published.id.clone());
+                self.insert_change_set(set);
             }
-            for write in &mut Arc::make_mut(&mut set).writes {
-                for (name, old, [old_digest, new_digest]) in replaced.get(&write.subject).into_iter().flatten() {
-                    if let Some(expected) = write.expected.get_mut(name)
-                        && (*expected == *old_digest || write.claims.get(name) == Some(old))
-                    {
-                        *expected = *new_digest;
-                    }
-                }
-            }
-            self.insert_change_set(set);
         }
     }
 
     /// Returns a warning for each other approved or scheduled set that writes an entity of `set`.
     pub fn overlap_warnings(&self, set: &ChangeSet) -> Vec<String> {
-        let own = by_subject(&set.writes);
         let mut warnings = Vec::new();
         for other in self.change_sets().filter(|other| other.id != set.id && other.publication.is_none()) {
             let stage = match other.publish_at() {
@@ -176,12 +188,13 @@ impl TenantCatalog {
             };
 
             let mut shared = Vec::new();
-            for write in &other.writes {
-                let Some(ours) = own.get(&write.subject) else { continue };
-                let fields = write.shared_fields(ours).join(", ");
+            let mut overlap = set.content.overlap(&other.content);
+            for (ours, write) in overlap.by_ref().take(OVERLAP_READ_MAX) {
+                let fields = set.content.shared_fields(ours, &other.content).join(", ");
                 let entity = write.describe();
                 shared.push(if fields.is_empty() { entity } else { format!("{entity}, where both set {fields}") });
             }
+            shared.extend(overlap.next().map(|_| "further entities".to_owned()));
             if !shared.is_empty() {
                 warnings.push(format!(
                     "{} is {stage}, and also writes {}; check that the two sets fit together",
@@ -200,21 +213,39 @@ impl TenantCatalog {
         tenant: &TenantId,
         now: Timestamp,
         with_history: &[Subject],
+        depth: Depth,
         is_wanted: &dyn Fn() -> bool,
     ) -> Option<Vec<FailingSet>> {
         let mut copy = Catalog::of_tenant(tenant.clone(), self.clone());
         let mut failing = Vec::new();
+        let mut screened: Vec<Arc<ChangeSet>> = Vec::new();
         for (set, revision) in self.scheduled_sets().into_iter().zip(self.revision().0 + 1..) {
             if !is_wanted() {
                 return None;
             }
             let action =
                 SetAction::Publish { hash: set.hash.clone(), when: When::Due, with_history: with_history.to_vec() };
-            let op = Op::ChangeSet { id: set.id.clone(), action };
             let at = set.publish_at().map_or(now, |at| at.max(now));
-            let command = Command { tenant: tenant.clone(), actor: Actor::system("schedule"), at, op };
+            let actor = Actor::system("schedule");
 
-            let problem = match copy.rehearse(Revision(revision), &command) {
+            let is_awaited =
+                |earlier: &Arc<ChangeSet>| set.after.as_ref() == Some(&earlier.id) || set.overlaps(earlier);
+            if depth == Depth::Quick && (set.is_long() || screened.iter().any(is_awaited)) {
+                let stamp = Stamp::new(&actor, at, Revision(revision));
+                let runner = Runner { catalog: &copy, tenant, live: &copy.tenants[tenant], stamp };
+                let tried = runner.screened(runner.live.change_set(&set.id)?, &action, &screened);
+                match tried.suspension.clone() {
+                    Some(problem) => failing.push(FailingSet { set, problem }),
+                    None => screened.push(set),
+                }
+                copy.tenant_mut(tenant).ok()?.insert_change_set(Arc::new(tried));
+                continue;
+            }
+
+            let op = Op::ChangeSet { id: set.id.clone(), action };
+            let command = Command { tenant: tenant.clone(), actor, at, op };
+            let problem = match copy.rehearse_while(Revision(revision), &command, is_wanted) {
+                Err(Refusal::Busy) => return None,
                 Ok(_) => copy.tenants[tenant].change_set(&set.id).and_then(|tried| tried.suspension.clone()),
                 Err(refusal) => Some(refusal.reason()),
             };
@@ -225,10 +256,15 @@ impl TenantCatalog {
 
     /// Returns the sets that fail only because of `command`, an action on a set. That set counts even if it failed before.
     /// Returns `None` if the command is refused, or once `is_wanted` is false.
-    pub fn sets_broken_by(&self, command: &Command, is_wanted: &dyn Fn() -> bool) -> Option<Vec<FailingSet>> {
+    pub fn sets_broken_by(
+        &self,
+        command: &Command,
+        depth: Depth,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Option<Vec<FailingSet>> {
         let Command { tenant, at, op, .. } = command;
         let mut copy = Catalog::of_tenant(tenant.clone(), self.clone());
-        let own_id = copy.rehearse(Revision(self.revision().0 + 1), command).ok()?.id;
+        let own_id = copy.rehearse_while(Revision(self.revision().0 + 1), command, is_wanted).ok()?.id;
 
         let with_history: &[Subject] =
             if let Op::ChangeSet { action: SetAction::Publish { with_history, .. }, .. } = op {
@@ -236,9 +272,9 @@ impl TenantCatalog {
             } else {
                 &[]
             };
-        let mut failing = copy.tenants[tenant].failing_sets(tenant, *at, with_history, is_wanted)?;
+        let mut failing = copy.tenants[tenant].failing_sets(tenant, *at, with_history, depth, is_wanted)?;
         if !failing.is_empty() {
-            let known = self.failing_sets(tenant, *at, &[], is_wanted)?;
+            let known = self.failing_sets(tenant, *at, &[], depth, is_wanted)?;
             failing.retain(|new| new.set.id == own_id || known.iter().all(|old| old.set.id != new.set.id));
         }
         Some(failing)

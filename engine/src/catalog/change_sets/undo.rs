@@ -1,127 +1,224 @@
 //! Derives the changes that revert a change set.
 
-use super::run::{FLOW_VERSION, Runner, State};
-use super::{Change, Subject, Write};
-use crate::catalog::kinds::{EntityKind, for_kind};
-use crate::catalog::refusal::Refusal;
+use bincode::{Decode, Encode};
+
+use super::claims::{UNCOMPARED, field, field_names};
+use super::content::{FLOW_VERSION, Version};
+use super::run::{Run, Source};
+use super::{Change, ChangeSet, Content, Subject, Write};
+use crate::catalog::command::Actor;
+use crate::catalog::entity::Authored;
+use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
+use crate::catalog::refusal::{Refusal, start_of};
 use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::catalog::validate::common::scope;
+use crate::catalog::validate::offer::fallback;
 use crate::catalog::write::delete::id_of;
-use crate::keys::Revision;
 use crate::model::Status;
 use crate::model::rule::Scope;
 use crate::value::{Members, Value};
 
-/// The kinds whose deleted entities a revert creates again. No count, budget or opt-out is tied to their ids.
-const RECREATED_KINDS: [EntityKind; 6] = [
-    EntityKind::Creative,
-    EntityKind::Collection,
-    EntityKind::Activity,
-    EntityKind::Rule,
-    EntityKind::Policy,
-    EntityKind::Guardrail,
-];
-
-/// Separates the old id of a recreated entity from the revision that has recreated it.
-const RECREATED_MARK: &str = "_restored";
-
 /// The way in which a revert takes a new entity out of use.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Removal {
     Delete,
+    /// Like `Pause` for an entity that [collects data](Write::collects_data), and like `Delete` for the others.
+    KeepData,
     /// The entity keeps its counts and opt-outs, and can be activated again.
     Pause,
 }
 
-impl Runner<'_> {
-    /// Returns valid changes that revert `writes` in `tenant`. New entities are paused if they cannot all be deleted.
-    ///
-    /// # Errors
-    /// A conflict if a subject has changed since, or if the writes cannot be reverted without loss.
-    pub(super) fn undo(
-        &self,
-        tenant: &TenantCatalog,
-        writes: &[Write],
-        removal: Removal,
-    ) -> Result<Vec<Change>, Refusal> {
-        let mut changes = Vec::new();
-        let writes: &[Write] = &writes.iter().map(|write| write.following_recreation(tenant)).collect::<Vec<_>>();
-        for write in writes.iter().rev() {
-            let state = State::of(tenant, &write.subject);
-            if write.before.is_null() && state.revision.is_none() {
-                continue;
-            }
-            if state.digest() != write.result {
-                return Err(Refusal::conflict(format!(
-                    "{}: was changed or deleted after the change set was published; \
-                     revert that change first, or create a new change set",
-                    write.describe()
-                )));
-            }
+/// The progress of deriving a set's inverse, from its last write to its first.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub(super) struct Inversion {
+    removal: Removal,
+    /// The number of writes that have their inverse.
+    done: u32,
+}
 
-            match (&write.before, &write.after) {
-                (Value::Map(before), Value::Map(after)) => changes.extend(write.restore(before, after)?),
-                (Value::Map(_), _) => changes.push(write.recreate(self.stamp.revision)?),
-                (_, Value::Map(_)) => changes.extend(write.remove(removal, tenant, writes)),
-                _ => {}
-            }
-        }
-
-        if writes.iter().all(|write| write.before == write.after) {
-            return Err(Refusal::conflict(
-                "the change set only sets values that are already in place, so it has nothing to revert",
-            ));
-        }
-        if changes.is_empty() {
-            return Err(Refusal::conflict(
-                "the change set has nothing to revert, because a revert never lifts an exclusion or a revocation; \
-                 lift it in a separate change",
-            ));
-        }
-
-        let is_ours =
-            |write: &Write| write.before.is_null() || writes.iter().any(|published| published.subject == write.subject);
-        match self.run(tenant, &changes, None) {
-            // A deletion has reached an entity that somebody else has added since.
-            Ok(run) if removal == Removal::Delete && !run.writes.iter().all(is_ours) => {
-                self.undo(tenant, writes, Removal::Pause)
-            }
-            Ok(run) => Ok(run.changes),
-            Err(_) if removal == Removal::Delete => self.undo(tenant, writes, Removal::Pause),
-            Err(failure) => Err(failure.of_stored()),
-        }
+impl Inversion {
+    /// Returns a conflict if a deletion has reached an entity that somebody else has added since `set`.
+    pub(super) fn conflict(self, set: &ChangeSet, actual: &Write) -> Option<Refusal> {
+        let is_foreign = actual.changes.is_empty() && set.content.write(&actual.subject).is_none();
+        (self.removal != Removal::Pause && is_foreign)
+            .then(|| Refusal::conflict(format!("{}: depends on an entity of the change set", actual.describe())))
     }
 }
 
-impl Write {
-    /// Returns this write for the entity's new id, if another set has deleted the entity and was reverted.
-    fn following_recreation(&self, tenant: &TenantCatalog) -> Write {
-        let Subject::Entity(kind, id) = &self.subject else { return self.clone() };
-        if tenant.has_id(*kind, id) || !RECREATED_KINDS.contains(kind) {
-            return self.clone();
-        }
-        let successor = for_kind!(*kind, Body => Body::table(tenant).id_with_prefix(format!("{id}{RECREATED_MARK}")));
-        let id = successor.unwrap_or(id).clone();
-        Write { subject: Subject::Entity(*kind, id), ..self.clone() }
+impl Run {
+    /// Starts the run that reverts `set` in `tenant`.
+    pub(super) fn inverse(
+        tenant: &TenantCatalog,
+        set: &ChangeSet,
+        removal: Removal,
+        actor: Actor,
+        publishes: bool,
+    ) -> Run {
+        Run::new(tenant, Source::Inverse(set.id.clone(), Inversion { removal, done: 0 }), actor, publishes)
     }
 
-    /// Returns the changes that give the updated fields their old values.
-    fn restore(&self, before: &Members, after: &Members) -> Result<Vec<Change>, Refusal> {
-        let kind = if let Subject::Entity(kind, _) = self.subject { Some(kind) } else { None };
-        if kind == Some(EntityKind::Metric) && before.contains_key("generation") {
-            return Err(Refusal::conflict(format!(
-                "{}: the change reset the metric, and its earlier counts are gone; \
-                 use a new change set to restore only its definition",
-                self.describe()
-            )));
+    /// Returns the set that the run reverts, unless another set has reverted it. `origin` is as in [`Run::origin`].
+    pub(super) fn reverted<'t>(&self, live: &'t TenantCatalog, origin: Option<&'t ChangeSet>) -> Option<&'t ChangeSet> {
+        if matches!(self.source, Source::Inverse(..)) {
+            return origin;
         }
-        if self.drops_count {
-            return Err(Refusal::conflict(format!(
-                "{}: restoring a removed cap would restart its count at 0; \
-                 to accept that, add the cap in a new change set",
-                self.describe()
-            )));
+        let set: &ChangeSet = live.change_set(origin?.reverts.as_ref()?)?;
+        set.reverted_by.is_none().then_some(set)
+    }
+
+    /// Returns true if the changes are a set's inverse. An edit turns a saved inverse into an ordinary set.
+    pub(super) fn is_revert(&self, live: &TenantCatalog) -> bool {
+        matches!(self.source, Source::Inverse(..)) || self.reverted(live, self.origin(live)).is_some()
+    }
+
+    /// Returns true if `write` restores an entity whose order matters behind one that was created after it.
+    pub(super) fn returns_out_of_order(&self, live: &TenantCatalog, write: &Write) -> bool {
+        let undone = self.origin(live).and_then(|set| set.content.write(&write.subject));
+        let Some(deletion) = undone.filter(|undone| undone.is_deletion()) else { return false };
+
+        match (&deletion.old, write.is_creation()) {
+            (Version::Entity(AnyEntity::Creative(old), _), true) => {
+                let offer = self.base.offers.key_of(&old.body.offer_id.0);
+                offer.is_some_and(|offer| self.base.index.creatives_of(offer).any(|other| other > old.key))
+            }
+            (Version::Entity(AnyEntity::Placement(old), _), true) => {
+                self.base.placements.iter_after(Some(old.key)).any(|other| other.body.channel_id == old.body.channel_id)
+            }
+            (Version::Entity(AnyEntity::Rule(old), _), true) => {
+                self.base.rules.iter_after(Some(old.key)).next().is_some()
+            }
+            (Version::Entity(AnyEntity::Policy(old), _), true) => {
+                self.base.policies().iter_after(Some(old.key)).next().is_some()
+            }
+            _ => false,
         }
+    }
+
+    /// Starts again if the run could not delete all new entities, to pause them instead. Returns true if it has.
+    pub(super) fn restart_with_pauses(&mut self) -> bool {
+        let Source::Inverse(id, Inversion { removal: Removal::Delete | Removal::KeepData, .. }) = &self.source else {
+            return false;
+        };
+        let source = Source::Inverse(id.clone(), Inversion { removal: Removal::Pause, done: 0 });
+        let work = self.work;
+        *self = Run::new(&self.base, source, self.actor.clone(), self.publishes);
+        self.work = work;
+        true
+    }
+
+    /// Adds the changes that revert the next write of `origin`. Returns false if the run has none to derive.
+    ///
+    /// # Errors
+    /// A conflict if the subject has changed since.
+    pub(super) fn invert_next(&mut self, origin: Option<&ChangeSet>) -> Result<bool, Refusal> {
+        let (Source::Inverse(_, inversion), Some(set)) = (&mut self.source, origin) else { return Ok(false) };
+        let place = set.content.write_count().checked_sub(inversion.done + 1);
+        let Some(write) = place.and_then(|place| set.content.writes.get(place)) else {
+            return if self.total > 0 { Ok(false) } else { Err(nothing_to_revert(set)) };
+        };
+        inversion.done += 1;
+
+        for change in write.inverse(&self.base, set, inversion.removal)? {
+            self.content.push_change((&change).into());
+            self.total += 1;
+        }
+        self.work += write.subject.work() / 2 + crate::codec::encoded_len(write);
+        Ok(true)
+    }
+}
+
+impl ChangeSet {
+    fn has_creation(&self) -> bool {
+        self.summary.values().any(|counts| counts.created > 0)
+    }
+
+    /// Returns true if the set has created an entity that customers can see or opt out of.
+    pub(super) fn may_gain_history(&self) -> bool {
+        let kinds = [EntityKind::Channel, EntityKind::Category, EntityKind::Offer];
+        let mut writes = kinds.into_iter().flat_map(|kind| self.content.writes_of(kind));
+        let is_inactive_offer = |version: &Version| matches!(version, Version::Entity(AnyEntity::Offer(row), _) if row.body.status != Status::Active);
+        self.has_creation() && writes.any(|write| write.is_creation() && !is_inactive_offer(&write.new))
+    }
+}
+
+pub(super) fn nothing_to_revert(set: &ChangeSet) -> Refusal {
+    Refusal::conflict(if set.has_creation() {
+        "the change set has nothing to revert, because its new entities are deleted, inactive or still needed; \
+         delete any that remain in a separate change"
+    } else if set.has_change {
+        "the change set has nothing to revert, because a revert never lifts an exclusion or a revocation; \
+         lift it in a separate change"
+    } else {
+        "the change set only sets values that are already in place, so it has nothing to revert"
+    })
+}
+
+/// Returns the patches that restore the settings. Entities and settings refer to each other, so a first patch releases
+/// the entities that are to go, and adds the outcomes that returning entities need.
+fn settings_patches(mut patch: Members, after: &Members, keeps_entities: bool) -> [Members; 2] {
+    let mut first = Members::new();
+    for (name, empty) in [("defaultFlowKey", Value::Null), ("trainingData", Value::Null), ("routes", Value::list([]))] {
+        if patch.contains_key(name) {
+            first.insert(name.into(), empty);
+        }
+    }
+
+    if let Some(old) = patch.get("outcomes").and_then(Value::as_list) {
+        let current = after.get("outcomes").and_then(Value::as_list).unwrap_or_default();
+        let added = current.iter().filter(|new| old.iter().all(|known| field(known, "key") != field(new, "key")));
+        first.insert("outcomes".into(), Value::list(old.iter().chain(added).cloned()));
+    }
+
+    // Paused entities may still count the added outcomes.
+    patch.retain(|name, value| first.get(name) != Some(&*value) && (!keeps_entities || &**name != "outcomes"));
+    [first, patch]
+}
+
+impl Write {
+    /// Returns the changes that revert this write of `set`, which must have no [obstacle](Write::obstacle).
+    fn inverse(&self, tenant: &TenantCatalog, set: &ChangeSet, removal: Removal) -> Result<Vec<Change>, Refusal> {
+        let current = Version::of(tenant, &self.subject);
+        if !self.old.exists() && !current.exists() {
+            return Ok(Vec::new());
+        }
+        if let Some(inverse) = self.data_inverse(&current) {
+            return inverse;
+        }
+        if !current.has_same_fields(&self.new) {
+            let [now, published] = [&current, &self.new].map(Version::fields);
+            let differs = |name: &str| !UNCOMPARED.contains(&name) && field(&now, name) != field(&published, name);
+            if field_names(&now, &published).into_iter().any(|name| differs(name)) {
+                return Err(Refusal::conflict(format!(
+                    "{}: was changed or deleted after the change set was published; \
+                     revert that change first, or create a new change set",
+                    self.describe()
+                )));
+            }
+        }
+
+        let mut changes = match self.difference() {
+            (Value::Map(before), Value::Map(after)) => {
+                self.restore(&before, &after, removal == Removal::Pause && set.has_creation())
+            }
+            (before @ Value::Map(_), _) => self.recreate(before),
+            _ => return Ok(Vec::from_iter(self.remove(removal, tenant, &set.content))),
+        };
+        changes.extend(self.free_name(removal, tenant, &set.content));
+        Ok(changes)
+    }
+
+    /// Returns the changes that give the updated fields their old values. `keeps_entities` is true if the revert leaves
+    /// new entities in the catalog.
+    fn restore(&self, before: &Members, after: &Members, keeps_entities: bool) -> Vec<Change> {
+        if let Version::Entity(flow, Some(version)) = &self.old
+            && before.contains_key(FLOW_VERSION[0])
+        {
+            return self.republish(flow, &version.source);
+        }
+
+        // A policy's config is replaced if its type changes.
+        let kind = self.subject.kind().filter(|_| !before.contains_key("ruleType"));
+        let merged = kind.map(EntityKind::merged_members).unwrap_or_default();
 
         let mut patch = Members::new();
         for name in before.keys().chain(after.keys()).filter(|name| !FLOW_VERSION.contains(&&***name)) {
@@ -129,56 +226,109 @@ impl Write {
             let value = match (&**name, old) {
                 ("emergencyExcluded", Value::Bool(false))
                 | ("trustClaimedIds", Value::Bool(true))
-                | ("tokenVersion", _) => continue,
+                | ("tokenVersion" | "formerNames" | "requireApproval", _) => continue,
                 // An offer that has been live cannot be a draft again, nor can a published flow.
                 ("status", old) if old.as_text() == Some(Status::Draft.as_str()) => {
                     Value::text(Status::Paused.as_str())
                 }
-                (name, old) if kind.is_some_and(|kind| kind.merged_members().contains(&name)) => new.patch_to(&old),
+                (name, old) if merged.contains(&name) => new.patch_to(&old),
                 (_, old) => old,
             };
             patch.insert(name.clone(), value);
         }
 
-        let version = before.get(FLOW_VERSION[0]).and_then(Value::as_number).map(|number| number as u32);
-        let roll_back = version.map(|version| Change { version: Some(version), ..Change::of(&self.subject) });
-        let update = (!patch.is_empty()).then(|| Change { set: Value::map(patch), ..Change::of(&self.subject) });
-        // A rollback activates the flow, so the update comes second.
-        Ok(roll_back.into_iter().chain(update).collect())
+        let update = |patch: Members| {
+            (!patch.is_empty()).then(|| Change { set: Value::map(patch), ..Change::of(&self.subject) })
+        };
+        if self.subject == Subject::Settings {
+            return settings_patches(patch, after, keeps_entities).into_iter().filter_map(update).collect();
+        }
+        Vec::from_iter(update(patch))
     }
 
-    /// Returns the change that creates a deleted entity again. Ids are never used twice, so it gets a new one.
-    fn recreate(&self, revision: Revision) -> Result<Change, Refusal> {
-        match &self.subject {
-            Subject::Entity(kind, id) if RECREATED_KINDS.contains(kind) => {
-                let subject = Subject::Entity(*kind, format!("{id}{RECREATED_MARK}{revision}"));
-                Ok(Change { create: true, set: self.before.clone(), ..Change::of(&subject) })
-            }
-            Subject::Entity(..) | Subject::Settings => Err(Refusal::conflict(format!(
-                "{}: its deletion cannot be undone; create it again if you need it",
-                self.describe()
-            ))),
+    /// Returns the changes that create a deleted entity again, with its old id and `fields`.
+    fn recreate(&self, fields: Value) -> Vec<Change> {
+        if let Version::Entity(flow, Some(version)) = &self.old {
+            return self.republish(flow, &version.source);
         }
+        vec![Change { create: true, set: fields, ..Change::of(&self.subject) }]
+    }
+
+    /// Returns the changes that publish `config`, and then restore the draft and status of `flow`.
+    /// A rollback would need the version's number, which does not survive a deletion.
+    fn republish(&self, flow: &AnyEntity, config: &Value) -> Vec<Change> {
+        let fields = flow.fields();
+        let draft = Value::map([
+            ("key", field(&fields, "key")),
+            ("name", field(&fields, "name")),
+            ("draftConfig", config.clone()),
+        ]);
+        vec![
+            Change { create: self.is_deletion(), set: draft, publish: true, ..Change::of(&self.subject) },
+            Change { set: fields, ..Change::of(&self.subject) },
+        ]
+    }
+
+    /// Returns the change that makes another entity of the set give up the name that this write's subject gets back.
+    fn free_name(&self, removal: Removal, tenant: &TenantCatalog, writes: &Content) -> Option<Change> {
+        let name = self.old.name();
+        // Requests ask for a channel by name, so a rename would bypass its opt-outs.
+        let kind = self.subject.kind().filter(|kind| *kind != EntityKind::Channel && name != self.new.name())?;
+        let id = for_kind!(kind, Body => {
+            Body::table(tenant).by_name(name).filter(|_| Body::UNIQUE_NAME).map(|row| &row.id)
+        })?;
+        let holder = writes.write(&Subject::Entity(kind, id.clone()))?;
+        let is_excluded =
+            field(&Version::of(tenant, &holder.subject).fields(), "emergencyExcluded") == Value::Bool(true);
+
+        let other_name = match (holder.is_creation(), is_excluded) {
+            (true, false) if removal == Removal::Pause => format!("{} ({id})", start_of(name).trim_end()),
+            // If the holder was reverted first, it has reserved the name. Another write ends that reservation.
+            (false, true) => holder.old.name().to_owned(),
+            // A new, excluded offer keeps the name, because the offer that it has replaced may have the same defect.
+            _ => return None,
+        };
+        Some(Change { set: Value::map([("name", Value::text(other_name))]), ..Change::of(&holder.subject) })
     }
 
     /// Returns the change that takes a new entity out of use; `None` if it needs none. `writes` are those of its set.
-    fn remove(&self, removal: Removal, tenant: &TenantCatalog, writes: &[Write]) -> Option<Change> {
-        if removal == Removal::Delete {
+    fn remove(&self, removal: Removal, tenant: &TenantCatalog, writes: &Content) -> Option<Change> {
+        if removal == Removal::Delete || removal == Removal::KeepData && !self.collects_data() {
             return Some(Change { delete: true, ..Change::of(&self.subject) });
         }
-        let is_active = self.after.as_map()?.get("status")?.as_text() == Some(Status::Active.as_str());
+        let is_active = field(&self.new.fields(), "status").as_text() == Some(Status::Active.as_str());
         let set = Value::map([("status", Value::text(Status::Paused.as_str()))]);
-        (is_active && !self.is_part_of_new_offers(tenant, writes)).then(|| Change { set, ..Change::of(&self.subject) })
+        // A paused metric would lose its counts.
+        let stays_active = self.subject.kind() == Some(EntityKind::Metric)
+            || self.is_part_of_new_offers(tenant, writes)
+            || self.is_needed_fallback(tenant, writes);
+        (is_active && !stays_active).then(|| Change { set, ..Change::of(&self.subject) })
+    }
+
+    /// Returns true for a fallback offer or creative that an activity needs after the revert. Even a paused one does.
+    fn is_needed_fallback(&self, tenant: &TenantCatalog, writes: &Content) -> bool {
+        let write_of = |id: &str| writes.write(&Subject::Entity(EntityKind::Activity, id.to_owned()));
+        let activities = |offer: &str| {
+            tenant.offers.key_of(offer).into_iter().flat_map(move |key| fallback::activities_of(tenant, key))
+        };
+
+        if let Version::Entity(AnyEntity::Offer(offer), _) = &self.new {
+            return activities(&offer.id).any(|(id, _)| write_of(id).is_none_or(Write::is_creation));
+        }
+        let Version::Entity(AnyEntity::Creative(creative), _) = &self.new else { return false };
+        activities(&creative.body.offer_id.0).any(|(id, activity)| {
+            let fits = creative.body.placement_id.as_ref().is_none_or(|own| *own == activity.placement_id);
+            fits && write_of(id).is_some_and(Write::is_creation)
+        })
     }
 
     /// Returns true for a creative, rule or policy that concerns only offers that `writes` create. It stays active, so
     /// that an offer is complete when somebody activates it again.
-    fn is_part_of_new_offers(&self, tenant: &TenantCatalog, writes: &[Write]) -> bool {
+    fn is_part_of_new_offers(&self, tenant: &TenantCatalog, writes: &Content) -> bool {
         use EntityKind::{Creative, Policy, Rule};
         let Subject::Entity(kind, id) = &self.subject else { return false };
-        let is_new = |kind, id: &str| {
-            writes.iter().any(|write| write.before.is_null() && write.subject == Subject::Entity(kind, id.to_owned()))
-        };
+        let is_new =
+            |kind, id: &str| writes.write(&Subject::Entity(kind, id.to_owned())).is_some_and(Write::is_creation);
 
         #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds belong to no offer")]
         let scopes = match kind {

@@ -86,6 +86,16 @@ impl History {
         }
     }
 
+    /// Like [`History::close`], for a command that also replaces the values in the only step of `other`.
+    pub(crate) fn append(&mut self, before: Option<Before>, other: &History) {
+        let Some(step) = other.steps.back() else {
+            // The step was too large to keep, so no earlier revision can be reached.
+            return *self = History::default();
+        };
+        self.open.extend(step.replaced.iter().cloned());
+        self.close(before);
+    }
+
     /// Returns the values that the current command has replaced so far.
     pub(crate) fn open(&self) -> &[Replaced] {
         &self.open

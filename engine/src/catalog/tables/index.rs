@@ -1,15 +1,13 @@
 //! The index of references. It is derived from the tables, kept beside them and never stored.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::tables::table::{SharedMap, SharedSet, TableKey};
 use crate::catalog::value_kind::Kind;
 use crate::expr::{Name, Namespace};
-use crate::keys::{
-    ActivityKey, CategoryKey, ChannelKey, CreativeKey, FlowKey, ModelKey, OfferKey, PlacementKey, PoolKey, RuleKey,
-    SubCategoryKey,
-};
+use crate::keys::{CreativeKey, FlowKey, ModelKey, OfferKey, PoolKey, RuleKey};
 use crate::primitives::score::LargestValues;
 
 /// Identifies an entity of any kind within a tenant, by its kind and key number.
@@ -73,6 +71,39 @@ impl OfferValues {
     }
 }
 
+/// The key numbers of the entities that hold each unique name. A name has several holders only within a change set.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Holders<N: Ord + Clone>(SharedMap<N, BTreeSet<u32>>);
+
+impl<N: Ord + Clone> Holders<N> {
+    /// Returns the holder of `name`, if there is exactly one.
+    pub(crate) fn get<K: TableKey, Q: Ord + ?Sized>(&self, name: &Q) -> Option<K>
+    where
+        N: Borrow<Q>,
+    {
+        K::from_index(*self.0.get(name).filter(|holders| holders.len() == 1)?.first()?)
+    }
+
+    /// Returns a holder of `name` other than `own`.
+    pub(crate) fn other<K: TableKey>(&self, name: &N, own: Option<K>) -> Option<K> {
+        self.0.get(name)?.iter().copied().filter_map(K::from_index).find(|holder| Some(*holder) != own)
+    }
+
+    /// Moves the entity `key` from its old name to its new name. `None` stands for no entry.
+    pub(crate) fn rename(&mut self, key: impl TableKey, [before, after]: [Option<N>; 2]) {
+        if let Some(name) = before {
+            let holders = self.0.get_or_default_cow(name.clone());
+            holders.remove(&key.index());
+            if holders.is_empty() {
+                self.0.remove_cow(&name);
+            }
+        }
+        if let Some(name) = after {
+            self.0.get_or_default_cow(name).insert(key.index());
+        }
+    }
+}
+
 /// The cost of compiling all published flows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FlowCost {
@@ -104,18 +135,22 @@ pub(crate) struct Index {
     pub(crate) worths: OfferValues,
     /// Mandatory offers that are not archived.
     pub(crate) mandatory: BTreeSet<OfferKey>,
+    /// The spelling of each former name of an excluded offer, with the offer's key number.
+    pub(crate) former_names: SharedSet<(u64, u32)>,
     /// Stored bytes of all bodies and flow versions.
     pub(crate) bytes: usize,
     /// The total number of predicate index entries that all entities add. See `Authored::bindings`.
     pub(crate) bindings: usize,
-    pub(crate) placement_keys: BTreeMap<(ChannelKey, String), PlacementKey>,
-    pub(crate) activity_keys: BTreeMap<String, ActivityKey>,
+    /// The placements, by the key number of their channel and their authored key.
+    pub(crate) placement_keys: Holders<(u32, String)>,
+    pub(crate) activity_keys: Holders<String>,
     pub(crate) flow_keys: BTreeMap<String, FlowKey>,
     pub(crate) model_keys: BTreeMap<String, ModelKey>,
     pub(crate) pools: SharedMap<OfferKey, PoolKey>,
-    /// The key number of the pool of each shared code, by the code in capitals.
-    pub(crate) shared_codes: SharedMap<String, u32>,
-    pub(crate) sub_category_names: SharedMap<(CategoryKey, String), SubCategoryKey>,
+    /// The pool of each shared code, by the code in capitals.
+    pub(crate) shared_codes: Holders<String>,
+    /// The sub-categories, by the key number of their category and their name.
+    pub(crate) sub_category_names: Holders<(u32, String)>,
     /// For each name and value type of a custom field, the number of categories that have such a field.
     field_kinds: Counts<(String, Kind)>,
     /// For each name that rules and formulas read, the number of entities that read it.

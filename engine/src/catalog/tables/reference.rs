@@ -60,6 +60,11 @@ impl ReferenceTable {
         self.chunks.iter().flat_map(|chunk| chunk.iter())
     }
 
+    /// Returns the keys of all rows, sorted.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.iter().map(|row| self.name(row))
+    }
+
     /// Returns the row with this key. O(log n), without allocating.
     pub fn get(&self, name: &str) -> Option<&ReferenceRow> {
         let chunk = &self.chunks[self.chunk_of(name)?];

@@ -20,6 +20,16 @@ pub trait TableKey: Copy + Ord + std::fmt::Debug {
     fn index(self) -> u32;
 }
 
+impl TableKey for u32 {
+    fn from_index(index: u32) -> Option<Self> {
+        Some(index)
+    }
+
+    fn index(self) -> u32 {
+        self
+    }
+}
+
 /// The result of resolving a reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resolved<K> {
@@ -42,7 +52,7 @@ pub struct Table<K: TableKey, T> {
     rows: ByKey<K, Arc<Entity<K, T>>>,
     /// Number of the next key.
     next: u32,
-    /// Ids of deleted rows, with the numbers of their keys: ids are never reused.
+    /// Ids of deleted rows, with the numbers of their last keys. A revert or an export restores one under a new key.
     retired: SharedMap<String, u32>,
     /// The same ids, by the number of their key.
     retired_by_key: SharedMap<u32, String>,
@@ -58,7 +68,7 @@ const SPELLINGS_READ_MAX: usize = 64;
 
 /// Returns a hash that is equal for names that differ only in case, or in the kind and amount of white space around
 /// words.
-fn spelling(name: &str) -> u64 {
+pub(crate) fn spelling(name: &str) -> u64 {
     let folded = fold_case(name);
     if !folded.contains(char::is_whitespace) {
         return xxh3_64(folded.as_bytes());
@@ -67,7 +77,7 @@ fn spelling(name: &str) -> u64 {
 }
 
 /// Returns the key numbers of the first rows whose names have the same [`spelling`] as `name`.
-fn spelled_like(spellings: &SharedSet<(u64, u32)>, name: &str) -> Vec<u32> {
+pub(crate) fn spelled_like(spellings: &SharedSet<(u64, u32)>, name: &str) -> Vec<u32> {
     let hash = spelling(name);
     let alike = spellings.range((hash, 0)..=(hash, u32::MAX));
     alike.take(SPELLINGS_READ_MAX).map(|(_, number)| *number).collect()
@@ -111,11 +121,6 @@ impl<K: TableKey, T> Table<K, T> {
     /// Returns the row with this key, O(1).
     pub fn get(&self, key: K) -> Option<&Arc<Entity<K, T>>> {
         self.rows.get(key)
-    }
-
-    /// Returns the first id that starts with `prefix`. O(log n).
-    pub(crate) fn id_with_prefix(&self, prefix: String) -> Option<&String> {
-        self.ids.range(prefix.clone()..).map(|(id, _)| id).next().filter(|id| id.starts_with(&prefix))
     }
 
     /// Returns the row with this id, O(log n).
@@ -201,7 +206,7 @@ impl<K: TableKey, T> Table<K, T> {
 
     /// Returns the number of rows, including the deleted ones. O(1).
     pub(crate) fn ids_used(&self) -> usize {
-        self.rows.len() + self.retired.len()
+        self.rows.len() + self.retired_by_key.len()
     }
 
     /// Returns true if this key's row was deleted, or the key was skipped. Returns false for a key that is yet to come.
@@ -246,7 +251,10 @@ impl<K: TableKey, T> Table<K, T> {
     pub(crate) fn cut_off(&mut self, next: u32, name: impl Fn(&T) -> &str) {
         for key in (next..self.next).filter_map(K::from_index) {
             let Some(row) = self.rows.remove(key) else { continue };
-            self.ids.remove_cow(&row.id);
+            // The id may already be back with the row that had it before a revert.
+            if self.key_of(&row.id) == Some(key) {
+                self.ids.remove_cow(&row.id);
+            }
             self.remove_name(name(&row.body), row.key);
         }
         self.next = self.next.min(next);
@@ -281,7 +289,7 @@ impl<K: TableKey, T> Table<K, T> {
     /// Builds a table from decoded rows.
     ///
     /// # Errors
-    /// Fails if a key or id is used twice, or if `next` is less than the number of rows and retired ids.
+    /// Fails if a key is used twice, if two rows share an id, or if `next` is less than the number of rows and retired ids.
     pub(crate) fn rebuild(
         rows: Vec<Arc<Entity<K, T>>>,
         next: u32,
@@ -307,7 +315,7 @@ impl<K: TableKey, T> Table<K, T> {
             table.retire(number, id);
         }
         for row in rows {
-            if row.key.index() >= next || table.id_ever(row.key).is_some() || table.is_id_used(&row.id) {
+            if row.key.index() >= next || table.id_ever(row.key).is_some() || table.key_of(&row.id).is_some() {
                 return Err(format!("the row {:?} has a duplicate or invalid key or id", row.id));
             }
             table.ids.insert_cow(row.id.clone(), row.key.index());
@@ -315,5 +323,32 @@ impl<K: TableKey, T> Table<K, T> {
             table.rows.insert(row.key, row);
         }
         Ok(table)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::keys::Revision;
+    use crate::time::Timestamp;
+
+    #[test]
+    fn an_id_that_has_returned_survives_a_rebuild_and_a_rewind() {
+        let at = Timestamp::default();
+        let row = |key: u32| Entity {
+            key,
+            id: "a".to_owned(),
+            created_at: at,
+            updated_at: at,
+            revision: Revision(1),
+            body: "A".to_owned(),
+        };
+        let retired = BTreeMap::from([(0, "a".to_owned()), (1, "a".to_owned())]);
+        let mut table = Table::rebuild(vec![Arc::new(row(2))], 3, retired, String::as_str).unwrap();
+        assert_eq!((table.key_of("a"), table.id_ever(0), table.ids_used()), (Some(2), Some("a"), 3));
+
+        table.put_back(Arc::new(row(1)), String::as_str);
+        table.cut_off(2, String::as_str);
+        assert_eq!((table.key_of("a"), table.len()), (Some(1), 1));
     }
 }

@@ -83,7 +83,7 @@ fn a_replaced_file_is_kept_for_replays_and_then_takes_its_history_along() {
     fixture
         .apply(Op::ChangeSet {
             id: "set".to_owned(),
-            action: SetAction::Create { name: "set".to_owned(), changes, after: None },
+            action: SetAction::Create { name: "set".to_owned(), changes: changes.into(), after: None },
         })
         .unwrap();
     assert_eq!(fixture.keeps(MODEL_FILE_TRACED_MS - 1_000, [&old, &new, &drafted, &unused]), [true, true, true, false]);

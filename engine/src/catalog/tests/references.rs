@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Fixture, json, summary};
+use crate::catalog::change_sets::{Change, SetAction, Step, Subject};
 use crate::catalog::{Catalog, EntityKind, Op, ReferenceRow, Refusal, Touched};
 use crate::codec;
 use crate::limits::{ATTRIBUTE_BYTES, REFERENCE_BYTES_MAX};
@@ -122,4 +123,66 @@ fn whose_rows_a_schema_has_never_changes_and_that_is_all_that_is_said() {
     fixture.apply(Op::PublishFlow { id: "f".to_owned() }).unwrap();
     let refusal = fixture.update(EntityKind::Schema, "cities", r#"{"entityType":"customer"}"#).unwrap_err();
     assert_eq!(summary(&refusal), ("conflict", vec!["/entityType".to_owned()]));
+}
+
+fn row_change(schema: &str, city: &str) -> Change {
+    Change::of_row(schema, city, Value::map([("city", Value::text(city)), ("income", Value::Number(1.0))]))
+}
+
+fn apply(id: &str, changes: Vec<Change>) -> Op {
+    let action = SetAction::Apply { name: id.to_owned(), changes: changes.into(), with_history: Vec::new() };
+    Op::ChangeSet { id: id.to_owned(), action }
+}
+
+fn schema_change(id: &str, set: &str) -> Change {
+    Change { set: json(set), ..Change::of(&Subject::Entity(EntityKind::Schema, id.to_owned())) }
+}
+
+#[test]
+fn only_rows_of_exempt_schemas_are_written_without_approval() {
+    let mut fixture = fixture();
+    let copy = fixture.tenant().get(EntityKind::Schema, "cities").unwrap();
+    let feed = copy.merge_patch(&json(r#"{"name":"feed","approvalExempt":true}"#));
+    assert_eq!(summary(&fixture.create(EntityKind::Schema, "feed", feed.clone()).unwrap_err()).0, "forbidden");
+    fixture.admin = true;
+    fixture.create(EntityKind::Schema, "feed", feed).unwrap();
+    fixture.apply(Op::UpdateSettings { patch: json(r#"{"requireApproval":true}"#), expected: None }).unwrap();
+
+    let delete = Op::DeleteRows { schema: "cities".to_owned(), name: None };
+    let codes = Op::AddCodes { pool: "p".to_owned(), hash: String::new() };
+    for op in [put(&[r#"["bonn",3,null]"#]), delete, codes] {
+        assert_eq!(summary(&fixture.apply(op).unwrap_err()).0, "forbidden");
+    }
+    for other in [row_change("cities", "ulm"), schema_change("cities", r#"{"approvalExempt":true}"#)] {
+        let refusal = fixture.apply(apply("set", vec![row_change("feed", "ulm"), other])).unwrap_err();
+        assert!(refusal.reason().contains("needs an approval"), "{refusal}");
+    }
+    assert!(fixture.tenant().reference.is_empty());
+
+    fixture.apply(apply("set", vec![row_change("feed", "ulm")])).unwrap();
+    assert!(fixture.tenant().reference_row("feed", "ulm").is_some());
+}
+
+#[test]
+fn many_rows_take_effect_at_once_across_restarts_with_one_audit_entry() {
+    let mut fixture = fixture();
+    let (entries, _) = fixture.tenant().trail().head();
+    let changes = (0..1_200).map(|number| row_change("cities", &format!("c{number}"))).collect();
+    let id = fixture.apply(apply("set", changes)).unwrap().open.unwrap();
+    assert!(names(&fixture).is_empty());
+
+    fixture.catalog = Catalog::from_records(fixture.catalog.records().collect::<Vec<_>>()).unwrap();
+    assert_eq!(fixture.apply(Op::Transaction { id, step: Step::Continue(None) }).unwrap().open, None);
+    assert_eq!((names(&fixture).len(), fixture.tenant().trail().head().0), (1_200, entries + 1));
+}
+
+#[test]
+fn a_feed_pushes_out_only_the_sets_of_feeds() {
+    let mut fixture = fixture();
+    fixture.catalog.tenants.values_mut().for_each(|tenant| tenant.state.quotas.change_set_bytes = 64 << 10);
+    fixture.apply(apply("edit", vec![schema_change("cities", r#"{"description":"New"}"#)])).unwrap();
+    for id in ["feed1", "feed2", "feed3"] {
+        fixture.apply(apply(id, vec![row_change("cities", id)])).unwrap();
+    }
+    assert!(fixture.tenant().change_sets().map(|set| set.id.as_str()).eq(["edit", "feed3"]));
 }

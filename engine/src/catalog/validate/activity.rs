@@ -6,7 +6,7 @@ use crate::catalog::entity::{Authored, Context, Findings, entity_ref_of, resolve
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::refusal::shown;
 use crate::catalog::slug::slug;
-use crate::catalog::tables::index::{EntityRef, rekey};
+use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
 use crate::catalog::validate::offer::fallback;
@@ -37,9 +37,9 @@ impl Authored for Activity {
 
         let key = self.key.get_or_insert_with(|| slug(&self.name, '-')).clone();
         text::check_key("key", &key, faults);
-        if tenant.index.activity_keys.get(&key).is_some_and(|taken| Some(*taken) != context.key()) {
+        if tenant.index.activity_keys.other(&key, context.key()).is_some() {
             findings
-                .conflicts
+                .dependent
                 .add_at("key", format!("another activity has the key {:?}; choose a different key", shown(&key)));
         }
 
@@ -81,7 +81,7 @@ impl Authored for Activity {
     }
 
     fn reindex(tenant: &mut TenantCatalog, key: ActivityKey, before: Option<&Self>, after: Option<&Self>) {
-        rekey(&mut tenant.index.activity_keys, key, [before, after].map(|body| body?.key.clone()));
+        tenant.index.activity_keys.rename(key, [before, after].map(|body| body?.key.clone()));
     }
 
     fn find_by_key<'t>(tenant: &'t TenantCatalog, key: &str) -> Option<&'t Arc<Entity<ActivityKey, Self>>> {

@@ -6,6 +6,7 @@ use crate::catalog::entity::{Authored, Context, Findings, entity_ref_of, resolve
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::refusal::{Touched, shown};
 use crate::catalog::tables::index::EntityRef;
+use crate::catalog::tables::table::TableKey;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::{formula, text};
 use crate::catalog::validate::offer::custom_fields;
@@ -78,20 +79,25 @@ impl Authored for SubCategory {
 
         let category = resolve::<Category>(tenant, "categoryId", &mut self.category_id, &mut findings.faults);
         let Some(category) = category else { return };
-        let same_name = tenant.index.sub_category_names.get(&(category, self.name.clone()));
-        if same_name.is_some_and(|key| Some(*key) != context.key()) {
+        if tenant.index.sub_category_names.other(&(category.index(), self.name.clone()), context.key()).is_some() {
             let message = format!(
                 "another sub-category of the category is named {:?}; choose a different name",
                 shown(&self.name)
             );
-            findings.conflicts.add_at("name", message);
+            findings.dependent.add_at("name", message);
         }
 
-        if let Some(before) = context.before
-            && before.body.category_id != self.category_id
-            && let Some(user) = tenant.index.users(EntityRef::new(EntityKind::SubCategory, before.key)).next()
+        let Some(before) = context.before else { return };
+        let has_moved = before.body.category_id != self.category_id;
+        let stays_behind = |user: &EntityRef| match user.kind {
+            EntityKind::Offer => !tenant.index.is_user(EntityRef::new(EntityKind::Category, category), *user),
+            _ => has_moved,
+        };
+        if (has_moved || context.is_stored(self))
+            && let Some(user) =
+                tenant.index.users(EntityRef::new(EntityKind::SubCategory, before.key)).find(stays_behind)
         {
-            findings.conflicts.add_at(
+            findings.dependent.add_at(
                 "categoryId",
                 format!(
                     "the sub-category cannot move to another category while the {} {} uses it; remove that reference \
@@ -108,16 +114,8 @@ impl Authored for SubCategory {
     }
 
     fn reindex(tenant: &mut TenantCatalog, key: SubCategoryKey, before: Option<&Self>, after: Option<&Self>) {
-        let place = |tenant: &TenantCatalog, body: &Self| {
-            let category = tenant.categories.key_of(&body.category_id.0)?;
-            Some((category, body.name.clone()))
-        };
-        if let Some(place) = before.and_then(|body| place(tenant, body)) {
-            tenant.index.sub_category_names.remove_cow(&place);
-        }
-        if let Some(place) = after.and_then(|body| place(tenant, body)) {
-            tenant.index.sub_category_names.insert_cow(place, key);
-        }
+        let place = |body: &Self| Some((tenant.categories.key_of(&body.category_id.0)?.index(), body.name.clone()));
+        tenant.index.sub_category_names.rename(key, [before, after].map(|body| body.and_then(place)));
     }
 
     fn touched(_: &TenantCatalog, _: SubCategoryKey, before: Option<&Self>, after: Option<&Self>) -> Vec<Touched> {

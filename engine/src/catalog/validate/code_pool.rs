@@ -3,7 +3,6 @@
 use crate::catalog::entity::{Authored, Context, Deletion, Findings, entity_ref_of, resolve};
 use crate::catalog::refusal::Touched;
 use crate::catalog::tables::index::EntityRef;
-use crate::catalog::tables::table::TableKey;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
 use crate::fields::fault::Faults;
@@ -55,8 +54,9 @@ impl Authored for CodePool {
             (PoolKind::Shared, None) => faults.add_at("code", "is required for a shared pool"),
             (PoolKind::Shared, Some(code)) => {
                 check_code(code).unwrap_or_else(|reason| faults.add_at("code", reason));
-                if let Some(other) = tenant.shared_pool(code).filter(|other| Some(other.key) != context.key()) {
-                    findings.conflicts.add_at(
+                let other = tenant.index.shared_codes.other(&code.to_ascii_uppercase(), context.key());
+                if let Some(other) = other.and_then(|key| tenant.code_pools.get(key)) {
+                    findings.dependent.add_at(
                         "code",
                         format!("the code is already used by the pool {:?}; choose a different code", other.body.name),
                     );
@@ -75,8 +75,7 @@ impl Authored for CodePool {
 
     fn reindex(tenant: &mut TenantCatalog, key: PoolKey, before: Option<&Self>, after: Option<&Self>) {
         let code = |body: Option<&Self>| Some(body?.code.as_ref()?.to_ascii_uppercase());
-        code(before).map(|code| tenant.index.shared_codes.remove_cow(&code));
-        code(after).map(|code| tenant.index.shared_codes.insert_cow(code, key.index()));
+        tenant.index.shared_codes.rename(key, [code(before), code(after)]);
         offer_of(tenant, before).map(|offer| tenant.index.pools.remove_cow(&offer));
         offer_of(tenant, after).map(|offer| tenant.index.pools.insert_cow(offer, key));
     }

@@ -21,7 +21,7 @@ impl Authored for Collection {
         text::check_description(&self.description, faults);
         text::check_words("allOf", &self.all_of, limits::LIST_ITEMS_MAX, faults);
         text::check_words("anyOf", &self.any_of, limits::LIST_ITEMS_MAX, faults);
-        if self.is_everything() && context.before.is_some_and(|row| !row.body.is_everything()) {
+        if self.is_everything() && !context.is_revert && context.before.is_some_and(|row| !row.body.is_everything()) {
             faults.add(
                 "the collection would include every offer; \
                  keep a tag in allOf or anyOf or an offer in offerIds, or pause the collection",

@@ -72,8 +72,13 @@ impl Authored for Creative {
             faults.add_at("content", format!("has a placeholder that cannot be escaped safely in {place}"));
         }
         if let Some(offer) = offer {
-            // A creative whose field is gone by now can still be paused.
-            if context.before.is_none_or(|row| row.body.content != self.content || row.body.offer_id != self.offer_id) {
+            // A creative whose field is gone by now can still be paused, but it cannot leave the archive.
+            let needs_check = context.before.is_none_or(|row| {
+                row.body.content != self.content
+                    || row.body.offer_id != self.offer_id
+                    || row.body.status == Status::Archived && !context.is_revert
+            });
+            if needs_check {
                 faults.within("content", |faults| self.check_content(tenant, offer, faults));
             }
             if !faults.allows_stale() {
@@ -88,7 +93,7 @@ impl Authored for Creative {
                 "the activity {activity} would have no creative for its fallback offer; \
                  first add another active creative for the activity's placement"
             );
-            findings.conflicts.add(message);
+            findings.dependent.add(message);
         }
     }
 

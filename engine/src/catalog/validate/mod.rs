@@ -18,3 +18,13 @@ pub(crate) mod rule;
 mod schema;
 pub(crate) mod settings;
 pub(crate) mod site;
+
+use crate::catalog::entity::{Authored, Context};
+
+impl<T: Authored> Context<'_, T> {
+    /// Returns true if `body` is already stored, as in the last check of a change set. That check cannot skip the
+    /// fields that equal `before`, because the set may have created the entity, or changed it twice.
+    fn is_stored(&self, body: &T) -> bool {
+        self.key().and_then(|key| T::table(self.tenant).get(key)).is_some_and(|row| row.body == *body)
+    }
+}

@@ -6,7 +6,8 @@ use crate::catalog::entity::{Authored, Context, Deletion, Findings, entity_ref_o
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::refusal::shown;
 use crate::catalog::slug::slug;
-use crate::catalog::tables::index::{EntityRef, rekey};
+use crate::catalog::tables::index::EntityRef;
+use crate::catalog::tables::table::TableKey;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
 use crate::catalog::validate::offer::fallback::Supply;
@@ -38,22 +39,28 @@ impl Authored for Placement {
 
         let channel = resolve::<Channel>(context.tenant, "channelId", &mut self.channel_id, faults);
         let Some(channel) = channel else { return };
-        let taken = context.tenant.index.placement_keys.get(&(channel, key.clone()));
-        if taken.is_some_and(|taken| Some(*taken) != context.key()) {
-            findings.conflicts.add_at(
+        if context.tenant.index.placement_keys.other(&(channel.index(), key.clone()), context.key()).is_some() {
+            findings.dependent.add_at(
                 "key",
                 format!("another placement of the channel has the key {:?}; choose a different key", shown(&key)),
             );
         }
 
         if let Some(before) = context.before {
-            if before.body.channel_id != self.channel_id {
-                settings::check_unrouted(context.tenant, &before.id, &mut findings.conflicts);
+            let has_moved = before.body.channel_id != self.channel_id;
+            if has_moved {
                 let this = EntityRef::new(EntityKind::Placement, before.key);
                 findings.forbidden =
                     site::refuse_move(context, context.tenant.index.users_of_kind(this, EntityKind::Activity));
             }
-            self.check_users(before.key, &before.body, context, findings);
+
+            let is_stored = context.is_stored(self);
+            if has_moved || is_stored {
+                self.check_channel(before, context.tenant, findings);
+            }
+            if before.body.content_types != self.content_types || is_stored {
+                self.check_content_types(before.key, &before.body, context.tenant, findings);
+            }
         }
     }
 
@@ -62,8 +69,8 @@ impl Authored for Placement {
     }
 
     fn reindex(tenant: &mut TenantCatalog, key: PlacementKey, before: Option<&Self>, after: Option<&Self>) {
-        let place = |body: &Self| Some((tenant.channels.key_of(&body.channel_id.0)?, body.key.clone()?));
-        rekey(&mut tenant.index.placement_keys, key, [before, after].map(|body| body.and_then(place)));
+        let place = |body: &Self| Some((tenant.channels.key_of(&body.channel_id.0)?.index(), body.key.clone()?));
+        tenant.index.placement_keys.rename(key, [before, after].map(|body| body.and_then(place)));
     }
 
     fn check_deletion(row: &Entity<PlacementKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
@@ -77,15 +84,21 @@ impl Placement {
         self.content_types.is_empty() || self.content_types.iter().any(|fits| fits == content_type)
     }
 
-    /// Checks that a changed placement still suits its creatives and the fallback offers of its activities.
-    /// O(users + creatives of fallback offers), plus O(content types) per distinct content type and fallback offer.
-    fn check_users(&self, key: PlacementKey, before: &Placement, context: &Context<'_, Self>, findings: &mut Findings) {
-        let tenant = context.tenant;
-        let this = EntityRef::new(EntityKind::Placement, key);
-        if before.channel_id != self.channel_id
-            && let Some(user) = tenant.index.users(this).next()
-        {
-            findings.conflicts.add_at(
+    /// Checks that the placement's routes and creatives have its channel, and that nothing else uses it if it moves.
+    fn check_channel(&self, before: &Entity<PlacementKey, Self>, tenant: &TenantCatalog, findings: &mut Findings) {
+        let mut elsewhere = tenant.settings().routes.iter().filter(|route| route.channel_id != self.channel_id);
+        if elsewhere.any(|route| route.placement_id.as_ref().is_some_and(|id| id.0 == before.id)) {
+            settings::check_unrouted(tenant, &before.id, &mut findings.dependent);
+        }
+
+        let stays_behind = |user: &EntityRef| match user.kind {
+            EntityKind::Creative => {
+                tenant.creatives.get(user.key()).is_some_and(|row| row.body.channel_id != self.channel_id)
+            }
+            _ => before.body.channel_id != self.channel_id,
+        };
+        if let Some(user) = tenant.index.users(EntityRef::new(EntityKind::Placement, before.key)).find(stays_behind) {
+            findings.dependent.add_at(
                 "channelId",
                 format!(
                     "the placement cannot move to another channel while the {} {} uses it; remove that reference \
@@ -95,11 +108,12 @@ impl Placement {
                 ),
             );
         }
+    }
 
-        if before.content_types == self.content_types {
-            return;
-        }
-
+    /// Checks that the content types suit the placement's creatives and the fallback offers of its activities.
+    /// O(users + creatives of fallback offers), plus O(content types) per distinct content type and fallback offer.
+    fn check_content_types(&self, key: PlacementKey, before: &Self, tenant: &TenantCatalog, findings: &mut Findings) {
+        let this = EntityRef::new(EntityKind::Placement, key);
         let mut fits = BTreeMap::new();
         let incompatible = tenant
             .index
@@ -116,7 +130,7 @@ impl Placement {
                  keep that type, or change or archive the creative first",
                 creative.id
             );
-            findings.conflicts.add_at("contentTypes", message);
+            findings.dependent.add_at("contentTypes", message);
         }
 
         let mut is_lost = BTreeMap::new();
@@ -140,7 +154,7 @@ impl Placement {
                  first add a creative with one of the new content types",
                 activity.id
             );
-            findings.conflicts.add_at("contentTypes", message);
+            findings.dependent.add_at("contentTypes", message);
         }
     }
 }

@@ -42,7 +42,7 @@ impl Authored for ContactPolicy {
         text::check_name("name", &self.name, faults);
         text::check_description(&self.description, faults);
         scope::check(context.tenant, self.scope, &mut self.scope_id, &mut self.scopes, faults);
-        if let Some(before) = context.before {
+        if let Some(before) = context.before.filter(|_| !context.is_revert) {
             scope::check_not_emptied(&before.body.scopes, self.scope, &self.scopes, faults);
         }
         faults.within("config", |faults| {
@@ -51,6 +51,7 @@ impl Authored for ContactPolicy {
                 check_strictness(&config, &self.all_scopes(), faults);
                 if let PolicyConfig::AllowOverride(after) = &config
                     && let Some(PolicyConfig::AllowOverride(before)) = context.before.and_then(|row| row.body.config())
+                    && !context.is_revert
                     && after.required_segments.is_empty()
                     && !before.required_segments.is_empty()
                 {

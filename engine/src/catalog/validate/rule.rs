@@ -33,7 +33,7 @@ impl Authored for QualificationRule {
         text::check_name("name", &self.name, faults);
         text::check_description(&self.description, faults);
         scope::check(context.tenant, self.scope, &mut self.scope_id, &mut self.scopes, faults);
-        if let Some(before) = context.before {
+        if let Some(before) = context.before.filter(|_| !context.is_revert) {
             scope::check_not_emptied(&before.body.scopes, self.scope, &self.scopes, faults);
         }
 

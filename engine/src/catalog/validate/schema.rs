@@ -56,6 +56,11 @@ impl Authored for Schema {
             faults.add_at("fields", "must have exactly one field with isUnique set to true");
         }
 
+        let was_exempt = context.before.is_some_and(|before| before.body.approval_exempt);
+        if self.approval_exempt != was_exempt && !context.actor.admin {
+            findings.forbidden = Some("only an admin may change approvalExempt of a schema".to_owned());
+        }
+
         self.check_rows(context, findings);
         self.check_enrichments(context, findings);
     }
@@ -115,10 +120,10 @@ impl Schema {
                          remove the schema from that flow and publish it first",
                         source.lookup_key
                     );
-                    findings.conflicts.add_at("fields", message);
+                    findings.dependent.add_at("fields", message);
                 }
                 if let Some(name) = gone {
-                    findings.conflicts.add_at(
+                    findings.dependent.add_at(
                         "fields",
                         format!(
                             "a published flow loads the field {name:?}; \

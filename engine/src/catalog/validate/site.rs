@@ -46,8 +46,8 @@ impl Authored for Site {
         if !is_plain_word(&self.site_key) {
             faults.add_at("siteKey", format!("must be 1 to {SITE_KEY_BYTES_MAX} letters, digits, dots, - or _"));
         }
-        if tenant.site(&self.site_key).is_some_and(|other| Some(other.key) != context.key()) {
-            findings.conflicts.add_at("siteKey", taken(&self.site_key));
+        if tenant.sites.iter().any(|other| other.body.site_key == self.site_key && Some(other.key) != context.key()) {
+            findings.dependent.add_at("siteKey", taken(&self.site_key));
         }
 
         check_origins(self, faults);

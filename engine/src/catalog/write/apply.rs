@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::catalog::Catalog;
 use crate::catalog::caps::CapDefinition;
+use crate::catalog::change_sets::Step;
 use crate::catalog::command::{Actor, Command, Op, Stamp};
 use crate::catalog::derived::put;
 use crate::catalog::entity::{Authored, Context, Findings, NewCategory};
@@ -16,38 +17,62 @@ use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
 use crate::catalog::validate::site;
 use crate::catalog::write::numeric_ids::{NUMERIC_ID, requested_key};
-use crate::catalog::write::{audit, delete, mandatory, publish, reference, tenancy};
+use crate::catalog::write::stale::FROM_EXPORT;
+use crate::catalog::write::{audit, delete, mandatory, publish, readers, reference, tenancy};
 use crate::codec::decoded_size;
 use crate::fields::fault::{Fault, Faults};
-use crate::fields::record::Field;
+use crate::fields::record::{Field, Record};
 use crate::keys::{Revision, TenantId};
-use crate::model::Entity;
 use crate::model::category::Category;
 use crate::model::rest::{Rest, place_of};
+use crate::model::{Entity, Status};
 use crate::value::{Members, Value};
 
 impl Catalog {
     /// Applies one command at `revision`, its log index. O(log n + size of the affected entities).
     ///
+    /// A write that needs more work leaves a transaction [open](Changed::open), which [`Op::Transaction`] continues.
+    ///
     /// # Errors
     /// Returns a [`Refusal`] with every fault found if the command is rejected. The catalog is then unchanged.
     pub fn apply(&mut self, revision: Revision, command: &Command) -> Result<Changed, Refusal> {
         let Command { tenant, actor, at, op } = command;
-        self.check_key(actor)?;
+        if !matches!(op, Op::Transaction { step: Step::Cancel, .. }) {
+            self.check_key(actor)?;
+        }
         let op = self.tenants.get(tenant).map_or(Ok(Cow::Borrowed(op)), |tenant| tenant.admit(op))?;
-        self.write(tenant, &op, &Stamp { actor, at: *at, revision })
+        self.write(tenant, &op, &Stamp::new(actor, *at, revision))
     }
 
-    /// Like [`Catalog::apply`], for a dry run on a copy. It needs no approval, and the actor's key may be newer than the copy.
+    /// Like [`Catalog::apply`], for a dry run on a copy. It needs no approval, runs to its end without waiting for
+    /// other transactions, and the actor's key may be newer than the copy.
     ///
     /// # Errors
     /// As [`Catalog::apply`].
-    pub fn rehearse(
+    pub fn rehearse(&mut self, revision: Revision, command: &Command) -> Result<Changed, Refusal> {
+        self.rehearse_while(revision, command, &|| true)
+    }
+
+    /// Like [`Catalog::rehearse`], and calls `is_wanted` between steps.
+    ///
+    /// # Errors
+    /// As [`Catalog::apply`], and [`Refusal::Busy`] once `is_wanted` is false.
+    pub fn rehearse_while(
         &mut self,
         revision: Revision,
         Command { tenant, actor, at, op }: &Command,
+        is_wanted: &dyn Fn() -> bool,
     ) -> Result<Changed, Refusal> {
-        self.write(tenant, op, &Stamp { actor, at: *at, revision })
+        self.tenants.get_mut(tenant).into_iter().for_each(|tenant| tenant.transactions.clear());
+        let stamp = Stamp::new(actor, *at, revision);
+        let mut changed = self.write(tenant, op, &stamp)?;
+        while let Some(id) = changed.open {
+            if !is_wanted() {
+                return Err(Refusal::Busy);
+            }
+            changed = self.resume(tenant, id, &Step::Continue(None), &stamp)?;
+        }
+        Ok(changed)
     }
 
     /// Refuses an actor whose API key was revoked.
@@ -64,70 +89,107 @@ impl Catalog {
     }
 
     /// Applies an operation that needs no further approval.
-    pub(crate) fn write(&mut self, tenant_id: &TenantId, op: &Op, stamp: &Stamp<'_>) -> Result<Changed, Refusal> {
-        let Stamp { actor, at, revision } = *stamp;
-        let known = self.tenants.get(tenant_id).filter(|tenant| tenant.state.content_revision != revision);
-        let before = known.map(TenantCatalog::counters);
-        let seen = self.tenants.get(tenant_id).map_or(Value::Null, |tenant| audit::current_value(tenant, op));
-
-        if matches!(op, Op::PublishFlow { .. } | Op::RestoreFlow { .. } | Op::RollbackFlow { .. }) {
-            self.tenant_mut(tenant_id)?.check_room()?;
-        }
-        if let Some(tenant) = self.tenants.get(tenant_id) {
-            mandatory::check_inputs(tenant, stamp, op)?;
-        }
-        if actor.admin {
-            site::check_names_are_free(self, tenant_id, op)?;
-        }
-
+    fn write(&mut self, tenant_id: &TenantId, op: &Op, stamp: &Stamp<'_>) -> Result<Changed, Refusal> {
         if matches!(op, Op::CreateTenant) {
             self.create_tenant(tenant_id, stamp)?;
         }
 
         let tenant = self.tenant_mut(tenant_id)?;
+        let revoked = op.revoked();
+        if op.writes_content() && revoked.is_none() {
+            tenant.check_not_busy(true, stamp.at)?;
+        }
+
+        let changed = if let Op::ChangeSet { id, action } = op {
+            self.act_on_change_set(tenant_id, id, action, stamp)?
+        } else if let Op::Transaction { id, step } = op {
+            self.resume(tenant_id, *id, step, stamp)?
+        } else if readers::may_have_readers(tenant, op) {
+            self.write_on_copy(tenant_id, op, stamp)?
+        } else {
+            self.write_in_place(tenant_id, op, stamp)?
+        };
+
+        let tenant = self.tenant_mut(tenant_id)?;
+        if let Some(subject) = revoked.filter(|_| changed.open.is_none()) {
+            tenant.note_revocation(&subject);
+        }
+        tenant.drop_expired_transactions(stamp.at);
+        tenant.sweep_staged_codes(stamp.at);
+        Ok(changed)
+    }
+
+    /// Applies an operation that is atomic by itself, because nothing is checked after it.
+    fn write_in_place(&mut self, tenant_id: &TenantId, op: &Op, stamp: &Stamp<'_>) -> Result<Changed, Refusal> {
+        if stamp.actor.admin {
+            site::check_names_are_free(self, tenant_id, op)?;
+        }
+
+        let tenant = self.tenant_mut(tenant_id)?;
+        let is_new = matches!(op, Op::CreateTenant);
+        let before = tenant.start_of_step(stamp.revision).filter(|_| !is_new);
+        let seen = audit::current_value(tenant, op);
+        let changed =
+            if is_new { Changed::plain(&tenant_id.0, vec![Touched::Everything]) } else { tenant.write(op, stamp)? };
+        tenant.state.revision = stamp.revision;
+
+        // An upload changes no decision, so it leaves the history and the audit trail to those that do.
+        if matches!(op, Op::PutModelFile { .. } | Op::PutCodes { .. }) {
+            return Ok(changed);
+        }
+        tenant.state.content_revision = stamp.revision;
+        tenant.history.close(before);
+        tenant.note(op, seen, &changed, stamp);
+        Ok(changed)
+    }
+}
+
+impl TenantCatalog {
+    /// Validates and applies one operation. The caller closes the history, and writes the audit entry.
+    pub(crate) fn write(&mut self, op: &Op, stamp: &Stamp<'_>) -> Result<Changed, Refusal> {
+        let at = stamp.at;
+        if op.publishes_flow() {
+            self.check_room()?;
+        }
+        mandatory::check_inputs(self, stamp, op)?;
+
         let changed = match op {
-            Op::CreateTenant => Changed::plain(&tenant_id.0, vec![Touched::Everything]),
-            Op::CreateApiKey(new) => tenant.state.api_keys.create(new, at)?,
+            Op::CreateApiKey(new) => self.state.api_keys.create(new, at)?,
             Op::RotateApiKey { id, mac, expires_at, earlier_until } => {
-                tenant.state.api_keys.rotate(id, *mac, *expires_at, *earlier_until, at)?
+                self.state.api_keys.rotate(id, *mac, *expires_at, *earlier_until, at)?
             }
-            Op::RevokeApiKey { id } => tenant.state.api_keys.revoke(id, at)?,
-            Op::RevokeAdminKeys => tenant.state.api_keys.revoke_admins()?,
-            Op::Create { kind, id, body } => for_kind!(*kind, Body => create::<Body>(tenant, id, body, stamp))?,
+            Op::RevokeApiKey { id } => self.state.api_keys.revoke(id, at)?,
+            Op::RevokeAdminKeys => self.state.api_keys.revoke_admins()?,
+            Op::Create { kind, id, body } => for_kind!(*kind, Body => create::<Body>(self, id, body, stamp))?,
             Op::Update { kind, id, patch, expected } => {
-                for_kind!(*kind, Body => update::<Body>(tenant, id, patch, *expected, stamp))?
+                for_kind!(*kind, Body => update::<Body>(self, id, patch, *expected, stamp))?
             }
             Op::Delete { kind, id, force, has_history } => {
                 let options = delete::DeleteOptions { force: *force, has_history: *has_history };
-                for_kind!(*kind, Body => delete::delete::<Body>(tenant, id, options, stamp))?
+                for_kind!(*kind, Body => delete::delete::<Body>(self, id, options, stamp))?
             }
-            Op::PublishFlow { id } => publish::publish(tenant, id, stamp)?,
-            Op::RestoreFlow { id } => publish::restore(tenant, id, stamp)?,
-            Op::RollbackFlow { id, version } => publish::roll_back(tenant, id, *version, stamp)?,
-            Op::UpdateSettings { patch, expected } => tenancy::update_settings(tenant, patch, *expected, stamp)?,
-            Op::UpdateQuotas { patch } => tenant.update_quotas(patch)?,
-            Op::PutRows { schema, columns, rows } => reference::put_rows(tenant, schema, columns, rows)?,
-            Op::DeleteRows { schema, name } => reference::delete_rows(tenant, schema, name.as_deref())?,
-            // An upload changes no decision, so it leaves the history and the audit trail to those that do.
+            Op::PublishFlow { id } => publish::publish(self, id, stamp)?,
+            Op::RestoreFlow { id, config, is_exported } => publish::restore(self, id, config, *is_exported, stamp)?,
+            Op::RollbackFlow { id, version } => publish::roll_back(self, id, *version, stamp)?,
+            Op::UpdateSettings { patch, expected } => tenancy::update_settings(self, patch, *expected, stamp)?,
+            Op::UpdateQuotas { patch } => self.update_quotas(patch)?,
+            Op::PutRows { schema, columns, rows } => reference::put_rows(self, schema, columns, rows)?,
+            Op::PutRow { schema, name, row } => reference::put_row(self, schema, name, row)?,
+            Op::DeleteRows { schema, name } => reference::delete_rows(self, schema, name.as_deref())?,
             Op::PutModelFile { hash, piece } => {
-                tenant.put_file_piece(hash, piece, at)?;
-                tenant.state.revision = revision;
-                return Ok(Changed::plain(hash, Vec::new()));
+                self.put_file_piece(hash, piece, at)?;
+                Changed::plain(hash, Vec::new())
             }
             Op::PutCodes { pool, piece } => {
-                let Some(changed) = tenant.put_codes(pool, piece)? else {
-                    tenant.state.revision = revision;
-                    return Ok(Changed::plain(pool, Vec::new()));
-                };
-                changed
+                self.stage_codes(pool, piece, at)?;
+                Changed::plain(pool, Vec::new())
             }
-            Op::ChangeSet { id, action } => return self.act_on_change_set(tenant_id, (op, id, action), stamp),
+            Op::AddCodes { pool, hash } => self.add_codes(pool, hash)?,
+            Op::CreateTenant | Op::ChangeSet { .. } | Op::Transaction { .. } => {
+                unreachable!("the whole catalog applies this operation")
+            }
         };
-
-        (tenant.state.revision, tenant.state.content_revision) = (revision, revision);
-        tenant.note_replaced_files(at);
-        tenant.history.close(before);
-        tenant.note(op, seen, &changed, stamp);
+        self.note_replaced_files(at);
         Ok(changed)
     }
 }
@@ -147,10 +209,13 @@ fn writable(body: &Value, read_only: &[&str]) -> Result<Members, Refusal> {
     Ok(members)
 }
 
-/// Returns true if `body` has an id and all `members`, as an exported entity does.
-fn is_exported(body: &Value, members: &[&str]) -> bool {
-    let has = |member: &&str| body.as_map().is_some_and(|sent| sent.contains_key(*member));
-    has(&"id") && members.iter().all(has)
+impl EntityKind {
+    /// Returns true if `sent` has an id and every field of this kind, as an exported entity does.
+    pub fn is_exported(self, sent: &Members) -> bool {
+        let has =
+            |name: &&str| sent.contains_key(*name) || ["formerNames", "approvalExempt", "generation"].contains(name);
+        has(&"id") && for_kind!(self, Body => <Body as Record>::MEMBERS).iter().all(has)
+    }
 }
 
 /// Returns true if a new entity keeps the id in its `body`. Otherwise the body may be a copy of another entity.
@@ -166,11 +231,12 @@ fn create<T: Authored>(
 ) -> Result<Changed, Refusal> {
     let members = writable(body, T::READ_ONLY)?;
     let table = T::table(tenant);
-    let wanted_key = if keeps_id(body, id) { requested_key::<T>(tenant, body)? } else { None };
-    let is_exported = is_exported(body, T::MEMBERS);
-    let faults = Faults::allowing_stale(is_exported && keeps_id(body, id));
-    let context = Context { tenant, actor: stamp.actor, before: None, is_exported };
-    let (body, new_category) = check::<T>(&context, &Value::Map(Arc::new(members)), faults)?;
+    let wanted_key = if keeps_id(body, id) { requested_key::<T>(tenant, stamp.base, body)? } else { None };
+    let is_exported = body.as_map().is_some_and(|sent| T::KIND.is_exported(sent));
+    let is_restored = stamp.is_revert || is_exported && keeps_id(body, id);
+    let faults = Faults::allowing_stale(is_restored);
+    let context = Context { tenant, actor: stamp.actor, before: None, is_exported, is_revert: stamp.is_revert };
+    let (body, new_category) = check::<T>(&context, &Value::Map(Arc::new(members)), faults, stamp)?;
 
     mandatory::check_write(tenant, stamp, id, None, Some(&body))?;
     tenant.check_room()?;
@@ -201,7 +267,13 @@ fn create<T: Authored>(
         Some(slug) => derive_category_id(tenant, slug),
         None => {
             text::check_id(id)?;
-            if table.is_id_used(id) {
+            // Deleting and restoring in one set would reset an entity's counts, but look like an edit in the review.
+            // An exported site may have an old `tokenVersion`, and would then accept revoked tokens.
+            let may_return = is_restored
+                && (stamp.is_revert || T::KIND != EntityKind::Site)
+                && stamp.base.is_none_or(|base| !base.has_id(T::KIND, id))
+                && !tenant.final_ids.contains(&(id.to_owned(), T::KIND as u32));
+            if table.is_id_used(id) && (!may_return || table.key_of(id).is_some()) {
                 let state = if table.key_of(id).is_some() { "is in use" } else { "belonged to a deleted entity" };
                 return Err(Refusal::conflict(format!(
                     "the id {id:?} {state}; \
@@ -231,12 +303,25 @@ fn update<T: Authored>(
         return Err(Refusal::RevisionMismatch { expected, actual: before.revision });
     }
 
-    let patch = effective_patch(tenant, T::KIND, id, patch, T::READ_ONLY)?;
+    // An archived reader has not kept others from removing what it reads.
+    let is_unarchived = before.body.status() == Status::Archived
+        && patch
+            .as_map()
+            .and_then(|sent| sent.get("status"))
+            .is_some_and(|status| status.as_text() != Some(Status::Archived.as_str()));
+    let may_keep_faults = !is_unarchived
+        || matches!(T::KIND, EntityKind::Offer | EntityKind::Flow)
+        || stamp.is_revert
+        || patch.as_map().is_some_and(|sent| T::KIND.is_exported(sent));
+
+    let mut patch = effective_patch(tenant, T::KIND, id, patch, T::READ_ONLY)?;
+    let is_exported = patch.remove(FROM_EXPORT).is_some();
     let merged = Value::Map(Arc::new(T::merge(&before.body, &patch)));
-    let context = Context { tenant, actor: stamp.actor, before: Some(&*before), is_exported: false };
-    let (body, new_category) = match check::<T>(&context, &merged, Faults::new()) {
-        Err(Refusal::Invalid(_)) => {
-            check(&context, &merged, Faults::ignoring(standing_faults(&context, &before.body, &merged)))
+    let context =
+        Context { tenant, actor: stamp.actor, before: Some(&*before), is_exported, is_revert: stamp.is_revert };
+    let (body, new_category) = match check::<T>(&context, &merged, Faults::allowing_stale(stamp.is_revert), stamp) {
+        Err(Refusal::Invalid(_)) if may_keep_faults => {
+            check(&context, &merged, Faults::ignoring(standing_faults(&context, &before.body, &merged)), stamp)
         }
         checked => checked,
     }?;
@@ -314,6 +399,7 @@ fn check<T: Authored>(
     context: &Context<'_, T>,
     value: &Value,
     mut faults: Faults,
+    stamp: &Stamp<'_>,
 ) -> Result<(T, Option<NewCategory>), Refusal> {
     if let Some(mut body) = T::read(value, &mut faults) {
         // Readable, but perhaps with unknown fields.
@@ -323,7 +409,9 @@ fn check<T: Authored>(
         if let Some(reason) = findings.forbidden {
             return Err(Refusal::Forbidden(reason));
         }
-        Refusal::from_findings(findings.faults, findings.conflicts)?;
+        let dependent = if stamp.is_lenient { Faults::new() } else { findings.dependent };
+        Refusal::from_findings(findings.faults, Faults::new())?;
+        Refusal::from_conflicts([findings.conflicts.into_vec(), dependent.into_vec()].concat())?;
         return Ok((body, findings.new_category));
     }
     let mut faults = faults.into_vec();
@@ -336,6 +424,24 @@ fn check<T: Authored>(
         faults.extend(rest.relevant(findings.faults.into_vec()));
     }
     Err(Refusal::Invalid(faults))
+}
+
+/// Refuses an entity that a change set has stored leniently, if its conflicts remain in the catalog `after` the set.
+pub(crate) fn check_settled<T: Authored>(
+    before: &TenantCatalog,
+    after: &TenantCatalog,
+    id: &str,
+    actor: &Actor,
+) -> Result<(), Refusal> {
+    let Some(row) = T::table(after).by_id(id) else { return Ok(()) };
+    let old = T::table(before).get(row.key).unwrap_or(row);
+    // A revert defers the most conflicts, and none of them may remain after any set.
+    let context = Context { tenant: after, actor, before: Some(&**old), is_exported: false, is_revert: true };
+
+    let mut findings = Findings::default();
+    row.body.clone().check(&context, &mut findings);
+    check_name(&row.body, &context, &mut findings);
+    Refusal::from_conflicts(findings.dependent.into_vec())
 }
 
 /// Reads a body without its unreadable parts, with stand-ins for missing required fields.
@@ -359,7 +465,7 @@ fn check_name<T: Authored>(body: &T, context: &Context<'_, T>, findings: &mut Fi
             .add_at("name", format!("the name is the id of another {}; choose a different name", T::KIND.noun()));
     } else if T::UNIQUE_NAME && T::table(context.tenant).is_name_taken(body.name(), context.key()) {
         let message = format!("another {} is named {:?}; choose a different name", T::KIND.noun(), body.name());
-        findings.conflicts.add_at("name", message);
+        findings.dependent.add_at("name", message);
     }
 }
 

@@ -11,26 +11,34 @@ use crate::catalog::refusal::Changed;
 use crate::catalog::tables::reference::ReferenceTable;
 use crate::catalog::tables::trail::{Action, Trail, TrailEntry};
 use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::write::codes::sha256;
+use crate::codec;
 use crate::fields::record::Field;
-use crate::limits::TRAIL_ALSO_MAX;
+use crate::limits::{AUDITED_ROW_BYTES_MAX, CHANGE_PIECE_BYTES, TRAIL_ALSO_MAX};
 use crate::time::Timestamp;
 use crate::value::{Members, Value};
 
 /// Returns the current value of the entity, key or settings that a command will change, for the audit entry.
 pub(crate) fn current_value(tenant: &TenantCatalog, op: &Op) -> Value {
     match op {
-        Op::Create { .. } | Op::CreateTenant | Op::CreateApiKey(_) | Op::ChangeSet { .. } | Op::PutModelFile { .. } => {
-            Value::Null
-        }
+        Op::Create { .. }
+        | Op::CreateTenant
+        | Op::CreateApiKey(_)
+        | Op::ChangeSet { .. }
+        | Op::Transaction { .. }
+        | Op::PutCodes { .. }
+        | Op::PutModelFile { .. } => Value::Null,
         Op::Update { id, .. } | Op::Delete { id, .. } | Op::RotateApiKey { id, .. } | Op::RevokeApiKey { id } => {
             audited(tenant, op, id)
         }
-        Op::PublishFlow { id } | Op::RestoreFlow { id } | Op::RollbackFlow { id, .. } => {
+        Op::PublishFlow { id } | Op::RestoreFlow { id, .. } | Op::RollbackFlow { id, .. } => {
             tenant.find(EntityKind::Flow, id).map_or(Value::Null, |id| audited(tenant, op, &id))
         }
         Op::UpdateSettings { .. } | Op::UpdateQuotas { .. } | Op::RevokeAdminKeys => audited(tenant, op, ""),
-        Op::PutRows { schema, .. } | Op::DeleteRows { schema, .. } => audited(tenant, op, schema),
-        Op::PutCodes { pool, .. } => audited(tenant, op, pool),
+        Op::PutRow { schema, .. } | Op::PutRows { schema, .. } | Op::DeleteRows { schema, .. } => {
+            audited(tenant, op, schema)
+        }
+        Op::AddCodes { pool, .. } => audited(tenant, op, pool),
     }
 }
 
@@ -38,23 +46,46 @@ fn audited(tenant: &TenantCatalog, op: &Op, id: &str) -> Value {
     let found = match op {
         Op::Create { kind, .. } | Op::Update { kind, .. } | Op::Delete { kind, .. } => tenant.get(*kind, id),
         Op::PublishFlow { .. } | Op::RestoreFlow { .. } | Op::RollbackFlow { .. } => tenant.get(EntityKind::Flow, id),
-        Op::PutCodes { .. } => tenant.get(EntityKind::CodePool, id),
+        Op::AddCodes { .. } => tenant.get(EntityKind::CodePool, id),
         Op::UpdateSettings { .. } => Some(tenant.settings_value()),
         Op::CreateApiKey(_) | Op::RotateApiKey { .. } | Op::RevokeApiKey { .. } => tenant.api_key(id).map(key_audited),
         Op::RevokeAdminKeys => {
             let keys = tenant.api_keys().filter(|key| key.is_tenant_admin());
             Some(Value::map(keys.map(|key| (key.id.as_str(), key_audited(key)))))
         }
-        Op::PutRows { .. } | Op::DeleteRows { .. } => {
-            let schema = tenant.schemas().by_id(id);
-            let rows = schema.map_or(0, |schema| tenant.reference.get(&schema.key).map_or(0, ReferenceTable::len));
-            Some(Value::map([("rows", Value::Number(rows as f64))]))
-        }
+        Op::PutRow { .. } | Op::PutRows { .. } | Op::DeleteRows { .. } => rows_audited(tenant, op, id),
         Op::UpdateQuotas { .. } => Some(tenant.quotas().write()),
         Op::ChangeSet { .. } => tenant.change_set(id).map(|set| set.audited()),
-        Op::CreateTenant | Op::PutModelFile { .. } => None,
+        Op::CreateTenant | Op::Transaction { .. } | Op::PutCodes { .. } | Op::PutModelFile { .. } => None,
     };
     found.unwrap_or_default()
+}
+
+/// Returns the number of a schema's rows, and the rows that `op` writes: their values or, if large, their count and hash.
+fn rows_audited(tenant: &TenantCatalog, op: &Op, id: &str) -> Option<Value> {
+    let empty = ReferenceTable::default();
+    let table = tenant.reference_rows(tenant.schemas.key_of(id)?).unwrap_or(&empty);
+    let total = ("rows", Value::Number(table.len() as f64));
+    let names: Vec<&str> = if let Op::PutRows { rows, .. } = op {
+        rows.iter().filter_map(|row| row.get(table.key())?.as_text()).collect()
+    } else if let Op::PutRow { name, .. } | Op::DeleteRows { name: Some(name), .. } = op {
+        vec![name.as_str()]
+    } else if table.bytes() <= CHANGE_PIECE_BYTES {
+        table.names().collect()
+    } else {
+        // Hashing a whole large table would hold up other writes.
+        return Some(Value::map([total]));
+    };
+
+    let values = Value::map(names.into_iter().filter_map(|name| Some((name, tenant.reference_row(id, name)?))));
+    let bytes = codec::encode_in_one_pass(&values);
+    if bytes.len() <= AUDITED_ROW_BYTES_MAX {
+        return Some(Value::map([total, ("values", values)]));
+    }
+
+    let count = Value::Number(values.as_map()?.len() as f64);
+    let digest = Value::map([("count", count), ("hash", Value::text(sha256(&[&bytes])))]);
+    Some(Value::map([total, ("digest", digest)]))
 }
 
 /// Returns the fields of a key that are visible to every caller who may list it.
@@ -79,7 +110,7 @@ impl TenantCatalog {
     /// Appends the audit entry of an accepted command. `before` is the subject's value before the command.
     pub(crate) fn note(&mut self, op: &Op, before: Value, changed: &Changed, stamp: &Stamp<'_>) {
         let (action, kind) = match op {
-            Op::PutModelFile { .. } => return,
+            Op::Transaction { .. } | Op::PutCodes { .. } | Op::PutModelFile { .. } => return,
             Op::CreateTenant => (Action::Create, "tenants"),
             Op::Create { kind, .. } => (Action::Create, kind.as_str()),
             Op::Update { kind, .. } => (Action::Update, kind.as_str()),
@@ -88,8 +119,8 @@ impl TenantCatalog {
             Op::RollbackFlow { .. } => (Action::Rollback, EntityKind::Flow.as_str()),
             Op::UpdateSettings { .. } => (Action::Update, "settings"),
             Op::UpdateQuotas { .. } => (Action::Update, "quotas"),
-            Op::PutCodes { .. } => (Action::Update, EntityKind::CodePool.as_str()),
-            Op::PutRows { .. } => (Action::Update, "rows"),
+            Op::AddCodes { .. } => (Action::Update, EntityKind::CodePool.as_str()),
+            Op::PutRow { .. } | Op::PutRows { .. } => (Action::Update, "rows"),
             Op::DeleteRows { .. } => (Action::Delete, "rows"),
             Op::CreateApiKey(_) => (Action::Create, "api-keys"),
             Op::RotateApiKey { .. } => (Action::Rotate, "api-keys"),

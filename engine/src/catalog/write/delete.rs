@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::catalog::change_sets::loss_of_deletion;
 use crate::catalog::command::Stamp;
 use crate::catalog::derived::put;
 use crate::catalog::entity::{Authored, Deletion, Findings};
 use crate::catalog::kinds::{EntityKind, for_kind};
-use crate::catalog::refusal::{Changed, Refusal, Touched};
+use crate::catalog::refusal::{Changed, Refusal, Touched, shown};
 use crate::catalog::tables::history::Replaced;
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::{Stored, TenantCatalog};
@@ -37,6 +38,12 @@ pub(crate) fn delete<T: Authored>(
     let target = EntityRef::new(T::KIND, row.key);
     let conflicts = check_target(tenant, &row, options, stamp)?;
     let cascade = plan(tenant, target, options, conflicts)?;
+
+    // A revert keeps the other kinds if they may have data, but it does not see the spending of an offer.
+    let may_lose = !stamp.is_revert || T::KIND == EntityKind::Offer;
+    if may_lose && loss_of_deletion(tenant, &T::to_any(&row), options.force).is_some() {
+        tenant.final_ids.insert_cow((id.to_owned(), T::KIND as u32));
+    }
     Ok(execute(tenant, target, id, &cascade, stamp))
 }
 
@@ -125,11 +132,9 @@ fn plan(
                 }
                 Fate::Yields | Fate::Blocks => {
                     conflicts.add(format!(
-                        "the {} {} refers to the {} {}; remove that reference first",
-                        user.kind.noun(),
-                        id_of(tenant, user),
-                        entity.kind.noun(),
-                        id_of(tenant, entity)
+                        "{} refers to {}; remove that reference first",
+                        describe(tenant, user),
+                        describe(tenant, entity)
                     ));
                 }
             }
@@ -150,12 +155,10 @@ fn plan(
 
         // What names it does not lose everything with it, and a flow in force cannot be changed.
         for other in tenant.index.users(user) {
-            let user_id = id_of(tenant, user);
-            let other_id = id_of(tenant, other);
             conflicts.add(format!(
-                "the {} {other_id} refers to the {} {user_id}, which would be deleted too; remove that reference first",
-                other.kind.noun(),
-                user.kind.noun()
+                "{} refers to {}, which would be deleted too; remove that reference first",
+                describe(tenant, other),
+                describe(tenant, user)
             ));
         }
         cascade.deleted.insert(user);
@@ -215,6 +218,12 @@ pub(crate) fn id_of(tenant: &TenantCatalog, entity: EntityRef) -> String {
     for_kind!(entity.kind, Body => {
         Body::table(tenant).get(entity.key()).map(|row| row.id.clone()).unwrap_or_default()
     })
+}
+
+/// Returns the kind, name and id of an entity, for a message.
+fn describe(tenant: &TenantCatalog, entity: EntityRef) -> String {
+    let name = for_kind!(entity.kind, Body => Body::table(tenant).get(entity.key()).map(|row| row.body.name()));
+    format!("the {} {:?} ({})", entity.kind.noun(), shown(name.unwrap_or_default()), id_of(tenant, entity))
 }
 
 /// Removes a row and everything derived from it.

@@ -75,8 +75,8 @@ fn is_cosmetic(bodies: &[Option<Value>; 2]) -> bool {
 /// Refuses an editor's change of flow versions or reference rows if it can change the placeholders or computed fields
 /// of a mandatory offer. O(catalog).
 pub(crate) fn check_inputs(tenant: &TenantCatalog, stamp: &Stamp<'_>, op: &Op) -> Result<(), Refusal> {
-    let is_flow = matches!(op, Op::PublishFlow { .. } | Op::RestoreFlow { .. } | Op::RollbackFlow { .. });
-    if !is_flow && !matches!(op, Op::PutRows { .. } | Op::DeleteRows { .. }) {
+    let is_flow = op.publishes_flow();
+    if !is_flow && !op.writes_rows() {
         return Ok(());
     }
     let Some(mut reach) = Reach::new(tenant, stamp) else { return Ok(()) };

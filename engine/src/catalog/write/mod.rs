@@ -11,6 +11,7 @@ pub(super) mod numeric_ids;
 pub mod probes;
 pub(super) mod publish;
 pub(super) mod quotas;
+pub(crate) mod readers;
 pub(super) mod reference;
 pub(super) mod revocations;
 pub(super) mod spenders;

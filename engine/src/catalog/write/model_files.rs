@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 use sha2::{Digest, Sha256};
 
+use crate::catalog::change_sets::Version;
 use crate::catalog::kinds::{AnyEntity, EntityKind};
 use crate::catalog::refusal::Refusal;
 use crate::catalog::tables::history::Replaced;
@@ -157,10 +158,11 @@ impl TenantCatalog {
 
     /// Returns the files that may be removed, each with the number of the history's oldest steps that need it.
     fn unneeded_files(&self, now: Timestamp) -> Vec<(String, usize)> {
-        let writes = self.change_sets().flat_map(|set| &set.writes);
-        let writes = writes.filter(|write| write.subject.kind() == Some(EntityKind::Model));
-        let bodies = writes.flat_map(|write| [write.before.as_map(), write.after.as_map(), Some(&write.claims)]);
-        let drafted = bodies.filter_map(|body| body?.get("config"));
+        let writes = self.change_sets().flat_map(|set| set.content.writes_of(EntityKind::Model));
+        let drafted = writes.flat_map(|write| [&write.old, &write.new]).filter_map(|version| {
+            let Version::Entity(AnyEntity::Model(row), _) = version else { return None };
+            Some(&row.body.config)
+        });
         let configs = self.models.iter().map(|row| &row.body.config).chain(drafted);
         let named: BTreeSet<&str> = configs.filter_map(file_named_by).collect();
 

@@ -31,6 +31,12 @@ impl EntityKind {
 }
 
 impl TenantCatalog {
+    /// Returns the numeric id of an entity, if its kind has one. O(log n).
+    pub fn numeric_id(&self, kind: EntityKind, id: &str) -> Option<u32> {
+        let index = for_kind!(kind, Body => Body::table(self).key_of(id).map(TableKey::index))?;
+        kind.has_numeric_id().then_some(index + 1)
+    }
+
     /// Returns the value of [`LAST_NUMERIC_IDS`], or `None` if the entities show all highest numbers. O(log n).
     pub fn last_numeric_ids(&self) -> Option<Value> {
         let mut numbers = Vec::new();
@@ -76,8 +82,18 @@ impl TenantCatalog {
 }
 
 /// Returns the key that gives a new entity the numeric id in its `body`, or `None` if the body has none.
-pub(super) fn requested_key<T: Stored>(tenant: &TenantCatalog, body: &Value) -> Result<Option<T::Key>, Refusal> {
+/// A transaction that started from `base` may use the numbers that it has skipped itself.
+pub(super) fn requested_key<T: Stored>(
+    tenant: &TenantCatalog,
+    base: Option<&TenantCatalog>,
+    body: &Value,
+) -> Result<Option<T::Key>, Refusal> {
     let Some(wanted) = T::KIND.numeric_id_in(body) else { return Ok(None) };
+    let key = base.and_then(|base| T::Key::from_index(base.check_numeric_id(T::KIND, wanted).ok()? - 1));
+    if key.is_some_and(|key| T::table(tenant).id_ever(key).is_none()) {
+        return Ok(key);
+    }
+
     match tenant.check_numeric_id(T::KIND, wanted) {
         Ok(number) => Ok(T::Key::from_index(number - 1)),
         Err(reason) => Err(Refusal::invalid("/numericId", format!("{reason}; omit the field to get a new number"))),

@@ -32,14 +32,23 @@ use crate::value::Value;
 pub(crate) fn publish(tenant: &mut TenantCatalog, id: &str, stamp: &Stamp<'_>) -> Result<Changed, Refusal> {
     let row = find(tenant, id)?;
     let source = row.body.draft_config.clone();
-    append(tenant, &row, source, false, stamp)
+    append(tenant, &row, source, false, Status::Active, stamp)
 }
 
-/// Like [`publish`], for an exported flow, which may be [stale](Faults::allows_stale) or archived.
-pub(crate) fn restore(tenant: &mut TenantCatalog, id: &str, stamp: &Stamp<'_>) -> Result<Changed, Refusal> {
+/// Appends `config` as the newest version, and activates only a draft flow. For its first version, an exported flow may
+/// be [stale](Faults::allows_stale) or archived.
+pub(crate) fn restore(
+    tenant: &mut TenantCatalog,
+    id: &str,
+    config: &Value,
+    is_exported: bool,
+    stamp: &Stamp<'_>,
+) -> Result<Changed, Refusal> {
+    text::check_body(&Value::map([("draftConfig", config.clone())]))?;
     let row = find(tenant, id)?;
-    let source = row.body.draft_config.clone();
-    append(tenant, &row, source, true, stamp)
+    let is_first = tenant.current_version(row.key).is_none();
+    let status = if row.body.status == Status::Draft { Status::Active } else { row.body.status };
+    append(tenant, &row, config.clone(), is_exported && is_first, status, stamp)
 }
 
 /// Appends an earlier version as the newest, if its references are still valid.
@@ -55,7 +64,7 @@ pub(crate) fn roll_back(
         return Err(Refusal::NotFound(format!("version {number} of decision flow {:?}", row.id)));
     };
     let source = with_ids(&version.source, &version.config.write());
-    append(tenant, &row, source, false, stamp)
+    append(tenant, &row, source, false, Status::Active, stamp)
 }
 
 /// Validates a draft, and checks that all published flows together would stay within their limits.
@@ -266,8 +275,10 @@ fn append(
     row: &Entity<FlowKey, DecisionFlow>,
     source: Value,
     is_exported: bool,
+    status: Status,
     stamp: &Stamp<'_>,
 ) -> Result<Changed, Refusal> {
+    let is_exported = is_exported || stamp.is_revert;
     let mut faults = Faults::allowing_stale(is_exported);
     let config = faults.within("draftConfig", |faults| check_for(tenant, row.key, &source, faults));
     Refusal::from_findings(faults, Faults::new())?;
@@ -304,7 +315,7 @@ fn append(
     tenant.recount_flows();
     tenant.index.repoint(EntityRef::new(EntityKind::Flow, row.key), &before, &after);
 
-    body.status = Status::Active;
+    body.status = status;
     tenant.flows.put(stamp.revise(row, body), &row.body.name, Some(&row.body.name));
     Ok(Changed { kind: Some(EntityKind::Flow), ..Changed::plain(&row.id, vec![Touched::Shared]) })
 }

@@ -34,7 +34,7 @@ impl TenantCatalog {
             TableUse { table: "catalogBytes", used: self.bytes(), limit: self.quotas().catalog_bytes },
             TableUse {
                 table: "changeSetBytes",
-                used: self.change_set_bytes(|_| true),
+                used: self.change_set_bytes(|set| !set.is_large()),
                 limit: self.quotas().change_set_bytes,
             },
             TableUse { table: "modelBytes", used: self.model_bytes(), limit: self.quotas().model_bytes },

@@ -9,12 +9,20 @@ use crate::fields::fault::Faults;
 use crate::keys::SchemaKey;
 use crate::model::Entity;
 use crate::model::schema::{Schema, SchemaEntity};
+use crate::value::Value;
 use crate::{codec, limits};
 
 impl TenantCatalog {
     /// Returns the rows of a reference schema; `None` if it has no rows or is a customer schema.
     pub fn reference_rows(&self, schema: SchemaKey) -> Option<&ReferenceTable> {
         self.reference.get(&schema)
+    }
+
+    /// Returns the row `name` of the reference schema `id`, as an object.
+    pub fn reference_row(&self, id: &str, name: &str) -> Option<Value> {
+        let schema = self.schemas.by_id(id)?;
+        let row = self.reference_rows(schema.key)?.get(name)?;
+        Some(Value::map(schema.body.fields.iter().map(|field| &field.name).zip(row.iter().cloned())))
     }
 
     /// Checks whether `rows` can be inserted into a reference schema, replacing rows with the same key. O(rows · log
@@ -39,23 +47,28 @@ impl TenantCatalog {
         let mut table = self.reference.get(&schema.key).cloned().unwrap_or_else(|| ReferenceTable::new(key));
         let others: usize = self.reference.values().map(ReferenceTable::bytes).sum::<usize>() - table.bytes();
         rows.iter().for_each(|row| table.put(row.clone()));
-
-        let max = limits::REFERENCE_ROWS_MAX;
-        if table.len() > max {
-            return Err(Refusal::conflict(format!(
-                "the reference schema would exceed its limit of {max} rows; delete rows, or send fewer"
-            )));
-        }
-
-        let max = limits::REFERENCE_BYTES_MAX;
-        if others + table.bytes() > max {
-            let max = max / 1_024 / 1_024;
-            return Err(Refusal::conflict(format!(
-                "the tenant's reference rows would exceed their limit of {max} MiB; delete rows, or send fewer"
-            )));
-        }
+        check_limits(table.len(), others + table.bytes())?;
         Ok(table)
     }
+}
+
+/// Refuses a write that leaves its schema with this many `rows`, and the tenant with this many `bytes` of rows.
+fn check_limits(rows: usize, bytes: usize) -> Result<(), Refusal> {
+    let max = limits::REFERENCE_ROWS_MAX;
+    if rows > max {
+        return Err(Refusal::conflict(format!(
+            "the reference schema would exceed its limit of {max} rows; delete rows, or send fewer"
+        )));
+    }
+
+    let max = limits::REFERENCE_BYTES_MAX;
+    if bytes > max {
+        let max = max / 1_024 / 1_024;
+        return Err(Refusal::conflict(format!(
+            "the tenant's reference rows would exceed their limit of {max} MiB; delete rows, or send fewer"
+        )));
+    }
+    Ok(())
 }
 
 fn check(schema: &Schema, row: &ReferenceRow, faults: &mut Faults) {
@@ -112,6 +125,31 @@ pub(crate) fn put_rows(
     if !table.is_empty() {
         tenant.reference.insert(key, table);
     }
+    Ok(changed(id))
+}
+
+/// Inserts or replaces the row `name`, which is given as an object. It does not copy the table, as [`put_rows`] must.
+pub(crate) fn put_row(tenant: &mut TenantCatalog, id: &str, name: &str, row: &Value) -> Result<Changed, Refusal> {
+    let Entity { key, body, .. } = schema_of(tenant, id)?;
+    let schema = *key;
+    let unique = body.fields.iter().position(|field| field.is_unique).expect("every schema has a unique field");
+    let checked = tenant.check_row(schema, row).map_err(Refusal::Invalid)?;
+    let row: ReferenceRow = checked.columns.into_iter().map(|(_, value)| value).collect();
+
+    let mut faults = Faults::new();
+    check(body, &row, &mut faults);
+    if checked.key != name {
+        faults.add_at(&body.fields[unique].name, format!("must be {:?}, the row that the change names", shown(name)));
+    }
+    Refusal::from_findings(faults, Faults::new())?;
+
+    let table = tenant.reference_rows(schema);
+    let old = table.and_then(|table| table.get(name));
+    let rows = table.map_or(0, ReferenceTable::len) + usize::from(old.is_none());
+    let bytes: usize = tenant.reference.values().map(ReferenceTable::bytes).sum();
+    check_limits(rows, bytes + codec::decoded_size(&row) - old.map_or(0, codec::decoded_size))?;
+
+    tenant.reference.entry(schema).or_insert_with(|| ReferenceTable::new(unique)).put(row);
     Ok(changed(id))
 }
 

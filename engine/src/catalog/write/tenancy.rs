@@ -75,7 +75,7 @@ pub(crate) fn update_settings(
     members.extend(patch.iter().map(|(name, value)| (name.clone(), value.clone())));
     members.retain(|name, _| !["revision", "updatedAt", "warnings", FROM_EXPORT, LAST_NUMERIC_IDS].contains(&&**name));
 
-    let mut faults = Faults::allowing_stale(patch.contains_key(FROM_EXPORT));
+    let mut faults = Faults::allowing_stale(stamp.is_revert || patch.contains_key(FROM_EXPORT));
     let mut conflicts = Faults::new();
     let read = Settings::read(&Value::Map(std::sync::Arc::new(members.clone())), &mut faults);
     let Some(mut after) = read else {

@@ -1,5 +1,8 @@
 //! Lists all opt-outs of a shard, and adds exported ones to a restored shard (docs/adr/0058).
 
+use std::collections::BTreeSet;
+
+use crate::collections::CollectByInsert;
 use crate::keys::{CustomerId, TenantId};
 use crate::model::settings::quotas::Quotas;
 use crate::profile::apply::draft::Draft;
@@ -41,9 +44,9 @@ impl ShardState {
         })
     }
 
-    /// Returns true if any id of the tenant has this opt-out. O(profiles · log).
-    pub fn has_opt_out(&self, tenant: &TenantId, scope: OptOut) -> bool {
-        self.used_slots().any(|slot| self.opt_outs_in(tenant, slot).any(|(_, opt_out)| opt_out == scope))
+    /// Returns the scopes that any id of the tenant has opted out of. O(profiles · log).
+    pub fn opt_out_scopes(&self, tenant: &TenantId) -> BTreeSet<OptOut> {
+        self.used_slots().flat_map(|slot| self.opt_outs_in(tenant, slot)).map(|(_, scope)| scope).collect_by_insert()
     }
 
     /// Returns the own opt-outs of each id that `is_wanted` selects. O(profiles).

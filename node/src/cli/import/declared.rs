@@ -88,8 +88,7 @@ impl Tenant {
                 let Some(all) = fetch_schemas(client, earlier).await? else {
                     return Ok(Tenant { is_schema_hidden: true, ..tenant });
                 };
-                let find = |member: &str| all.iter().find(|schema| schema[member] == **name);
-                let Some(schema) = find("id").or_else(|| find("name")) else {
+                let Some(schema) = find_schema(&all, name) else {
                     let names: Vec<_> = all.iter().filter_map(|schema| schema["name"].as_str()).collect();
                     bail!("the schema {name:?} does not exist; create it, or use one of [{}]", names.join(", "));
                 };
@@ -148,6 +147,17 @@ impl Tenant {
         let is_key = schema.fields.iter().any(|field| field.name == column && field.is_unique);
         Ok(Declared { claims: vec![claim], is_fixed: true, is_key, is_required: is_key, ..Declared::open(&[column]) })
     }
+}
+
+fn find_schema<'a>(all: &'a [Value], name: &str) -> Option<&'a Value> {
+    ["id", "name"].into_iter().find_map(|member| all.iter().find(|schema| schema[member] == *name))
+}
+
+/// Returns true for the kinds that go into a change set: entities, and the rows of a reference schema.
+pub(super) async fn is_catalog(client: &Client, kind: &Kind, earlier: &Earlier) -> anyhow::Result<bool> {
+    let Kind::Rows(name) = kind else { return Ok(matches!(kind, Kind::Entity(_))) };
+    let all = fetch_schemas(client, earlier).await?.unwrap_or_default();
+    Ok(find_schema(&all, name).is_some_and(|schema| schema["entityType"] == SchemaEntity::Reference.as_str()))
 }
 
 /// Returns all schemas as the `earlier` files will leave them, or `None` if the key may not read schemas.

@@ -34,7 +34,7 @@ impl Kind {
         }
     }
 
-    /// Returns the kind's position in the write order. Each kind comes after the kinds that it may refer to.
+    /// Returns the kind's position in the output. Customer data is also written in this order.
     pub fn place(&self) -> usize {
         match self {
             Kind::Entity(kind) => kind.place(),

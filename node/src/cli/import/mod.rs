@@ -28,6 +28,7 @@ mod upload;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
+use proffer_api::answers::ChangeSetLink;
 use proffer_engine::collections::SortDyn;
 
 use self::advice::{Unclear, command_with};
@@ -96,8 +97,10 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
     let mut upload = Upload::new(&client, &parts, options.replace, rejected.is_some());
     upload.validate().await.context("nothing was written")?;
 
+    let has_entities = parts.iter().any(|part| matches!(part.kind, Kind::Entity(_)));
+    let restricts = |kind: &Kind| kind.restricts() || has_entities && *kind == Kind::OptOuts;
     let restricting =
-        parts.iter().enumerate().find(|(index, part)| part.kind.restricts() && upload.faults.has_any(*index));
+        parts.iter().enumerate().find(|(index, part)| restricts(&part.kind) && upload.faults.has_any(*index));
     if let Some((_, FilePart { kind, .. })) = restricting {
         bail!(
             "{}; nothing was written: correct the {kind}, because offers must not go live without them",
@@ -136,16 +139,42 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
     written
         .context("the import stopped, and some lines may have been written (it is safe to run the command again)")?;
 
-    if upload.faults.lines() > known {
+    if upload.faults.lines() > known && (rejected.is_some() || !upload.has_waiting_lines) {
         let path = rejected.with_context(|| {
             format!("{}; all other lines were written, so correct the lines above and import them again", upload.faults)
         })?;
         keep_rejected(path, &sources[0], &parts, &upload)?;
     }
+
+    ensure!(
+        !upload.has_waiting_lines,
+        "some customer data was NOT written, because the change set is a draft; \
+         run this command again as soon as the set is published"
+    );
     Ok(())
 }
 
-/// Returns the parts of all files, with referenced kinds first. Reports all ambiguous tables in one error.
+/// Returns true if the change set of an import is published, and false if it waits for approval.
+pub(super) fn is_live(set: &ChangeSetLink) -> bool {
+    set.status == "published"
+}
+
+/// Prints the address of an import's change set, and the way to revert or to publish it.
+pub(super) fn print_change_set(client: &Client, set: &ChangeSetLink) {
+    let id = &set.id;
+    let address = format!("{}{}", client.target().url.trim_end_matches('/'), set.url);
+    if is_live(set) {
+        eprintln!("Published the change set {id}.");
+        eprintln!("To revert it, call POST /api/v1/change-sets/{id}/revert, or open {address}");
+    } else {
+        eprintln!(
+            "Saved the change set {id} as a draft. Nothing in it is live yet, because this tenant requires approval."
+        );
+        eprintln!("To review, approve and publish it, open {address}");
+    }
+}
+
+/// Returns the parts of all files, with those of the catalog first. Reports all ambiguous tables in one error.
 async fn read<'a>(
     client: &'a Client,
     sources: &'a [Source],
@@ -182,7 +211,10 @@ async fn read<'a>(
         bail!("nothing was written{refusal}{}", advice.unwrap_or_default());
     }
 
-    input.parts.sort_dyn_by_key(|part| part.kind.place());
+    for part in &mut input.parts {
+        part.is_catalog = declared::is_catalog(client, &part.kind, &input.earlier).await?;
+    }
+    input.parts.sort_dyn_by_key(|part| (!part.is_catalog, part.kind.place()));
     Ok(input.parts)
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use anyhow::{Context, bail, ensure};
-use proffer_api::answers::{BadLine, Imported, ImportedCatalog};
+use proffer_api::answers::{BadLine, ChangeSetLink, Imported, ImportedCatalog};
 use proffer_api::limits::{BAD_LINES_MAX, BULK_LINES_MAX};
 use proffer_api::wire::value;
 use proffer_engine::catalog::EntityKind;
@@ -13,7 +13,8 @@ use super::call::post;
 use super::cell::{close, write_text};
 use super::faults::Faults;
 use super::kind::Kind;
-use crate::cli::import::source::input::{FilePart, Line, Lines};
+use super::{is_live, print_change_set};
+use crate::cli::import::source::input::{Content, FilePart, Line, Lines};
 use crate::client::{Client, Problem, describe, typed};
 
 /// Body size, in bytes, at which no more lines are added to a call. Small calls keep the node's memory low.
@@ -21,11 +22,14 @@ const CHUNK_BYTES: usize = 1024 * 1024;
 const CHUNK_LINES: usize = 2_500;
 /// Maximum number of concurrent calls when order does not matter. The node parses one call while it writes another.
 const CALLS_MAX: usize = 2;
-/// Maximum size, in bytes, of the call that validates lines that may refer to each other. It is below the node's limit
-/// for bulk bodies.
-const LINKED_BYTES_MAX: usize = 30 * 1024 * 1024;
+/// Maximum size, in bytes, of the call that holds the catalog. It is below the node's limit for catalog imports.
+const CATALOG_BYTES_MAX: usize = 255 * 1024 * 1024;
+/// Maximum size, in bytes, of a JSON list of customer data that is checked together with the catalog.
+const LISTED_BYTES_MAX: usize = 30 * 1024 * 1024;
 /// Maximum size, in bytes, of a file of opt-outs or rows that is checked together with the entities of other files.
 const REFERRING_BYTES_MAX: usize = 4 * CHUNK_BYTES;
+/// The note by which a dry run announces a draft.
+const DRAFT_NOTE: &str = "This tenant requires approval, so the import will save its catalog changes as a draft.";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pass {
@@ -53,6 +57,12 @@ pub(super) struct Upload<'a> {
     /// The lines of each part of history, which the check has read and the write sends in another order.
     history: BTreeMap<usize, ByCustomer>,
     pub warnings: BTreeSet<String>,
+    /// The change set that the write of the catalog has made.
+    change_set: Option<ChangeSetLink>,
+    /// True if the last call with the catalog changed nothing.
+    is_catalog_unchanged: bool,
+    /// True if some customer data was not written, because the change set is a draft.
+    pub has_waiting_lines: bool,
 }
 
 impl<'a> Upload<'a> {
@@ -61,30 +71,45 @@ impl<'a> Upload<'a> {
         let valid = vec![0; parts.len()];
         let together = Vec::new();
         let history = BTreeMap::new();
-        Upload { client, parts, replace, faults, together, valid, unchanged: 0, history, warnings: BTreeSet::new() }
+        Upload {
+            client,
+            parts,
+            replace,
+            faults,
+            together,
+            valid,
+            unchanged: 0,
+            history,
+            warnings: BTreeSet::new(),
+            change_set: None,
+            is_catalog_unchanged: false,
+            has_waiting_lines: false,
+        }
     }
 
-    /// Finds the invalid lines with a dry run. Parts that may refer to each other are sent in one call, if they fit.
+    /// Finds the invalid lines with a dry run. The catalog goes in one call, with the customer data that fits.
     pub async fn validate(&mut self) -> anyhow::Result<()> {
         let mut together: Vec<Loaded> = Vec::new();
-        let mut bytes_left = LINKED_BYTES_MAX;
+        let mut bytes_left = CATALOG_BYTES_MAX;
         let mut lines_left = BULK_LINES_MAX;
         let has_entities = self.parts.iter().any(|part| matches!(part.kind, Kind::Entity(_)));
 
-        for (index, FilePart { source, kind, content, is_linked, .. }) in self.parts.iter().enumerate() {
-            if !(*is_linked || has_entities && *kind != Kind::Profiles) {
-                continue;
-            }
+        for (index, FilePart { source, kind, content, is_catalog, .. }) in self.parts.iter().enumerate() {
+            let bytes = match content {
+                _ if *is_catalog => bytes_left,
+                _ if !has_entities || *kind == Kind::Profiles => continue,
+                Content::Items(_) => bytes_left.min(LISTED_BYTES_MAX),
+                Content::Table(..) | Content::Ndjson => bytes_left.min(REFERRING_BYTES_MAX),
+            };
 
             let mut rest = content.lines(source, "checking").with_context(|| format!("cannot read {source}"))?;
-            let bytes = if *is_linked { bytes_left } else { bytes_left.min(REFERRING_BYTES_MAX) };
             let lines = take_chunk(&mut rest, bytes, lines_left).with_context(|| format!("cannot read {source}"))?;
             if rest.next().is_none() {
                 bytes_left = bytes_left.saturating_sub(lines.iter().map(size).sum());
                 lines_left -= lines.len();
                 self.keep_history(index, &lines)?;
                 together.push((index, lines));
-            } else if matches!(kind, Kind::Entity(_)) {
+            } else if *is_catalog {
                 bail!("{source} has too many {kind} for one command; split the file, and import each part separately");
             }
         }
@@ -150,72 +175,92 @@ impl<'a> Upload<'a> {
         close(b'}', &mut body);
 
         let answer = post(self.client, &self.url("/import", pass), "application/json", body).await;
-        self.record(answer.and_then(|answer| Ok(typed::<ImportedCatalog>(&answer)?.kinds)), &sent)
+        let mut answer = answer.and_then(|answer| typed::<ImportedCatalog>(&answer));
+        self.change_set = answer.as_mut().ok().and_then(|answer| answer.change_set.take());
+        let is_unchanged = |kind: &Imported| kind.created == 0 && kind.updated == kind.unchanged;
+        self.is_catalog_unchanged = answer.as_ref().is_ok_and(|answer| answer.kinds.iter().all(is_unchanged));
+        self.record(answer.map(|answer| answer.kinds), &sent)
     }
 
-    /// Writes the valid lines: profiles, then the catalog, then rows and history. Catalog entities go in one call with the opt-outs
-    /// that may name them. The node activates a call's offers last, so no offer is active before its opt-outs are
-    /// stored.
+    /// Writes the valid lines: profiles and opt-outs, then the catalog, then the customer data that may depend on it.
     pub async fn write(&mut self) -> anyhow::Result<()> {
         self.warnings.clear();
         let parts = self.parts;
-        let mut together = std::mem::take(&mut self.together);
-        let of_kind = |is_wanted: fn(&Kind) -> bool| (0..parts.len()).filter(move |part| is_wanted(&parts[*part].kind));
-        let is_loaded = |part| together.iter().any(|(loaded, _)| *loaded == part);
+        let (catalog, referring): (Vec<Loaded>, Vec<Loaded>) =
+            std::mem::take(&mut self.together).into_iter().partition(|(part, _)| parts[*part].is_catalog);
 
-        // Files of opt-outs keep their order, so they stay with each other.
-        let has_opt_outs = of_kind(|kind| *kind == Kind::OptOuts).all(is_loaded);
-        together.retain(|(part, _)| {
-            matches!(parts[*part].kind, Kind::Entity(_)) || has_opt_outs && parts[*part].kind == Kind::OptOuts
-        });
-
-        for part in of_kind(|kind| *kind == Kind::Profiles)
-            .chain(of_kind(|kind| *kind == Kind::OptOuts).filter(|_| !has_opt_outs))
-        {
-            self.write_part(part).await?;
-        }
-
-        if let [(part, _)] = together[..] {
-            self.write_part(part).await?;
-        } else if !together.is_empty() {
-            self.unchanged = 0;
-            let refused = self.send_together(&together, Pass::Write).await?;
-            self.faults.print(parts);
-            ensure!(refused == 0, "the node rejected lines that had passed validation; correct the errors above");
-
-            // The node counts skipped lines by kind, so files of opt-outs then share one count.
-            let (shared, separate): (Vec<usize>, Vec<usize>) = together
-                .iter()
-                .map(|(part, _)| *part)
-                .partition(|part| self.unchanged > 0 && parts[*part].kind == Kind::OptOuts);
-            separate.into_iter().for_each(|part| self.print_count(part, "written"));
-            if !shared.is_empty() {
-                self.print_opt_outs(&shared);
+        // The parts that are written after the catalog, each with the number of lines that must wait for it.
+        let mut later = Vec::new();
+        for part in (0..parts.len()).filter(|part| !parts[*part].is_catalog) {
+            match parts[part].kind {
+                Kind::OptOuts if referring.iter().any(|(loaded, _)| *loaded == part) => {
+                    later.push((part, self.write_known_opt_outs(part).await?));
+                }
+                Kind::Profiles | Kind::OptOuts => self.write_part(part).await?,
+                Kind::Entity(_) | Kind::Rows(_) | Kind::History => later.push((part, self.valid[part])),
             }
         }
 
-        for part in of_kind(|kind| matches!(kind, Kind::Rows(_) | Kind::History)) {
-            self.write_part(part).await?;
+        let is_written = catalog.is_empty() || self.write_catalog(&catalog).await?;
+        for (part, waiting) in later {
+            if is_written || waiting == 0 {
+                self.write_part(part).await?;
+            } else {
+                let FilePart { source, kind, .. } = &parts[part];
+                eprintln!("{source}: {kind} NOT written: {waiting} of {}", self.valid[part]);
+                self.has_waiting_lines = true;
+            }
         }
         Ok(())
     }
 
+    /// Sends all entities and reference rows as one change set. Returns false if the set waits for approval.
+    async fn write_catalog(&mut self, catalog: &[Loaded]) -> anyhow::Result<bool> {
+        let refused = self.send_together(catalog, Pass::Write).await?;
+        self.faults.print(self.parts);
+        ensure!(refused == 0, "the node rejected lines that had passed validation; correct the errors above");
+
+        self.warnings.remove(DRAFT_NOTE);
+        let is_written = self.change_set.as_ref().is_none_or(is_live);
+        let state = if is_written { "written" } else { "drafted" };
+        for (part, _) in catalog {
+            self.print_count(*part, if self.is_catalog_unchanged { "unchanged" } else { state });
+        }
+        if let Some(set) = &self.change_set {
+            print_change_set(self.client, set);
+        }
+        Ok(is_written)
+    }
+
+    /// Writes the opt-outs that are valid without the change set, so that they hold before it is live and never wait
+    /// for its approval. Returns the number of other lines, which name something that only the set has.
+    async fn write_known_opt_outs(&self, part: usize) -> anyhow::Result<usize> {
+        let mut known = Upload::new(self.client, self.parts, self.replace, true);
+        known.faults.clone_from(&self.faults);
+        known.faults.is_exhaustive = true;
+        known.faults.is_quiet = true;
+        let valid = known.stream(part, Pass::Check).await?;
+
+        known.faults.is_quiet = false;
+        known.stream(part, Pass::Write).await?;
+        Ok(self.valid[part].saturating_sub(valid))
+    }
+
     async fn write_part(&mut self, part: usize) -> anyhow::Result<()> {
         self.unchanged = 0;
-        self.valid[part] = self.stream(part, Pass::Write).await?;
-        if self.parts[part].kind == Kind::OptOuts {
-            self.print_opt_outs(&[part]);
-            return Ok(());
-        }
-
+        let sent = self.stream(part, Pass::Write).await?;
         let skipped = self.unchanged;
-        self.valid[part] -= skipped;
+        self.valid[part] = sent.saturating_sub(skipped);
         self.print_count(part, "written");
-        if skipped > 0 {
+
+        let FilePart { source, kind, .. } = &self.parts[part];
+        if skipped > 0 && *kind == Kind::OptOuts {
+            eprintln!("{source}: opt-outs skipped because their customers were erased after the export: {skipped}");
+        } else if skipped > 0 {
             let advice = "no action is needed for records that were imported before or precede their customer's \
                 erasure. If a warning below reports events that no behavioral metric counts, create the metric and \
                 import again. If other new records are missing, import only those, each with a unique id";
-            eprintln!("{}: lines that added nothing: {skipped}; {advice}", self.parts[part].source);
+            eprintln!("{source}: lines that added nothing: {skipped}; {advice}");
         }
         Ok(())
     }
@@ -350,10 +395,9 @@ impl<'a> Upload<'a> {
                     if matches!(kind.as_str(), "history" | "opt-outs") {
                         self.unchanged += unchanged;
                     }
-                    anyhow::ensure!(
-                        !needs_approval,
-                        "this tenant requires approval, so {kind} must go into a change set (POST /api/v1/change-sets)"
-                    );
+                    if needs_approval {
+                        self.warnings.insert(DRAFT_NOTE.to_owned());
+                    }
 
                     let parts = sent.iter().map(|(part, _)| &self.parts[*part]);
                     let meant = parts.filter(|part| kind == part.kind.to_string());
@@ -393,17 +437,6 @@ impl<'a> Upload<'a> {
 
     fn print_count(&self, part: usize, state: &str) {
         eprintln!("{}: {} {state}: {}", self.parts[part].source, self.parts[part].kind, self.valid[part]);
-    }
-
-    /// Prints the numbers of written and skipped opt-outs of the parts that were just sent.
-    fn print_opt_outs(&self, parts: &[usize]) {
-        let files = parts.iter().map(|part| self.parts[*part].source.to_string()).collect::<Vec<_>>().join(", ");
-        let sent: usize = parts.iter().map(|part| self.valid[*part]).sum();
-        let skipped = self.unchanged;
-        eprintln!("{files}: opt-outs written: {}", sent.saturating_sub(skipped));
-        if skipped > 0 {
-            eprintln!("{files}: opt-outs skipped because their customers were erased after the export: {skipped}");
-        }
     }
 
     pub fn print_warnings(&self) {

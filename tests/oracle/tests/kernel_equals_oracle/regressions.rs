@@ -38,6 +38,12 @@ fn plain_request(made: &Made) -> Request {
 #[test]
 fn an_edited_computed_field_reaches_the_updated_snapshot() {
     let mut made = ground();
+    // The models read fields that the edit removes, so they would refuse it.
+    let models = made.catalog.tenant(&made.tenant).expect("the ground makes it").models().clone();
+    for model in models.iter().rev() {
+        made.apply(Op::Delete { kind: EntityKind::Model, id: model.id.clone(), force: true, has_history: false });
+    }
+
     let offer = [
         ("name", Value::text("Card")),
         ("status", Value::text("active")),
@@ -56,6 +62,7 @@ fn an_edited_computed_field_reaches_the_updated_snapshot() {
     let touched =
         made.apply(Op::Update { kind: EntityKind::Category, id: "cat_cards".to_owned(), patch, expected: None });
     let catalog = made.catalog.tenant(&tenant).expect("the ground makes it");
+    assert!(!touched.is_empty(), "{:?}", made.refused.last());
     let snapshot = snapshot.update(catalog, &touched, made.revision());
     let decision = Kernel::default().decide(&snapshot, &stranger(catalog), &plain_request(&made));
     assert_eq!(decision.propositions[0].computed, [(1, Value::Number(37.5))]);

@@ -8,8 +8,8 @@ mod variant;
 
 use std::sync::Arc;
 
+use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::change_sets::Change;
-use proffer_engine::catalog::{Op, TenantCatalog};
 use proffer_engine::decide::analysis::what_if::Comparison;
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::fields::fault::Faults;
@@ -47,7 +47,7 @@ record! {
 /// `POST /api/v1/what-if`: compares decisions with and without changes to the catalog.
 pub async fn what_if(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: WhatIf = typed(&ctx.json()?)?;
-    let ops = read_changes(&ctx.view.catalog, &body.changes)?;
+    let changes = read_changes(&ctx.view.catalog, &body.changes)?;
     let flow = body.decision_flow_key.map(|key| key.0);
 
     if let Some(profiles) = &body.profiles {
@@ -56,14 +56,14 @@ pub async fn what_if(ctx: Arc<RequestContext>) -> HandlerResult {
         }
         let spec = profiles.spec(&ctx, WHAT_IF_PROFILES_MAX)?;
         let task_ctx = Arc::clone(&ctx);
-        let variant = offloaded(&ctx.app, move || Variant::new(&task_ctx, ops, flow.as_deref())).await??;
+        let variant = offloaded(&ctx.app, move || Variant::new(&task_ctx, changes, flow.as_deref())).await??;
         return sample::answer(&ctx, spec, variant);
     }
 
     let traces = read_traces(&ctx, &body.traces).await?;
     let task_ctx = Arc::clone(&ctx);
     let report = offloaded(&ctx.app, move || {
-        let variant = Variant::new(&task_ctx, ops, flow.as_deref())?;
+        let variant = Variant::new(&task_ctx, changes, flow.as_deref())?;
         let mut found = Comparison::default();
         variant.compare(&traces, &mut found);
         Ok::<_, Problem>(variant.report(&found))
@@ -94,20 +94,20 @@ async fn read_traces(ctx: &RequestContext, texts: &[String]) -> Result<Vec<Trace
     Problem::check(faults).map(|()| read)
 }
 
-fn read_changes(catalog: &TenantCatalog, changes: &[Change]) -> Result<Vec<Op>, Problem> {
+fn read_changes(catalog: &TenantCatalog, changes: &[Change]) -> Result<Vec<Change>, Problem> {
     let mut faults = Faults::new();
-    let mut ops = Vec::new();
+    let mut read = Vec::new();
     if changes.len() > CHANGES_MAX {
         return Err(Problem::invalid("/changes", format!("must have at most {CHANGES_MAX} items")));
     }
 
     faults.within("changes", |faults| {
         for (index, change) in changes.iter().enumerate() {
-            let mut change = Change { force: change.delete, ..change.clone() };
+            let mut change = Change { force: change.delete, revision: None, ..change.clone() };
             change.name_new_entity(|_| format!("what-if-{index}"));
-            let subject = faults.within(&index.to_string(), |faults| change.subject(catalog, faults));
-            ops.extend(subject.iter().flat_map(|subject| change.ops(subject, false)));
+            faults.within(&index.to_string(), |faults| change.subject(catalog, faults));
+            read.push(change);
         }
     });
-    Problem::check(faults).map(|()| ops)
+    Problem::check(faults).map(|()| read)
 }

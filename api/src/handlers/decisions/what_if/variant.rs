@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use proffer_cluster::catalog::view::TenantView;
-use proffer_engine::catalog::{Catalog, Op, TenantCatalog};
+use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::catalog::change_sets::Change;
 use proffer_engine::decide::analysis::what_if::{Comparison, Under};
 use proffer_engine::decide::trace::Trace;
 use proffer_engine::keys::{FlowKey, Revision};
@@ -28,15 +29,16 @@ impl Variant {
     ///
     /// # Errors
     /// A change is invalid, or the requested flow does not exist or cannot decide after the changes.
-    pub(super) fn new(ctx: &RequestContext, ops: Vec<Op>, flow: Option<&str>) -> Result<Self, Problem> {
+    pub(super) fn new(ctx: &RequestContext, changes: Vec<Change>, flow: Option<&str>) -> Result<Self, Problem> {
         let view = Arc::clone(&ctx.view);
-        let mut variant = Catalog::of_tenant(ctx.tenant().clone(), TenantCatalog::clone(&view.catalog));
-        let revision = Revision(view.revision.0 + 1);
-        for op in ops {
-            variant.rehearse(revision, &ctx.command(op))?;
+        let trial =
+            view.catalog.try_changes(ctx.tenant(), (&ctx.actor(), ctx.cluster_time()), &changes.into(), None, &|| ());
+        if let Some(failure) = trial.failures.listed.into_iter().next() {
+            return Err(failure.refusal.into());
         }
 
-        let changed = variant.tenant(ctx.tenant()).ok_or(Problem::Internal)?.clone();
+        let changed = trial.after;
+        let revision = Revision(view.revision.0 + 1);
         let flow = flow.map(|key| find_flow(&changed, key)).transpose()?;
         let snapshot = Snapshot::compile(ctx.tenant(), &changed, revision);
         Ok(Variant { view, changed, snapshot, flow })

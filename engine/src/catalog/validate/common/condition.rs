@@ -29,7 +29,7 @@ pub(crate) fn kind_of_offer_field(tenant: &TenantCatalog, field: &str, allows_st
         | "productType" | "shortDesc" => Some(Kind::Text),
         "priority" | "businessValue" | "margin" | "revenueValue" => Some(Kind::Number),
         "mandatory" => Some(Kind::Boolean),
-        "tags" | "preferredSegments" => Some(Kind::Texts),
+        "tags" | "preferredSegments" | "formerNames" => Some(Kind::Texts),
         _ if allows_stale => Some(Kind::Any),
         _ => tenant.index.kinds_of_field(field).reduce(Kind::join),
     }

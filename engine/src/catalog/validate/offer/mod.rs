@@ -2,6 +2,7 @@
 
 pub(super) mod custom_fields;
 pub(crate) mod fallback;
+mod former_names;
 pub(super) mod pacing;
 
 use std::collections::BTreeSet;
@@ -50,6 +51,8 @@ impl Authored for Offer {
     fn check(&mut self, context: &Context<'_, Self>, findings: &mut Findings) {
         self.check_authority(context, findings);
         self.check_lifecycle(context, findings);
+        former_names::record(self, context, findings);
+        former_names::check_name_is_free(self, context, findings);
 
         let faults = &mut findings.faults;
         text::check_name("name", &self.name, faults);
@@ -102,6 +105,7 @@ impl Authored for Offer {
         if let Some(body) = after.filter(competes) {
             tenant.index.worths.add(body.margin, body.revenue_value);
         }
+        former_names::reindex(&mut tenant.index, key, before, after);
         tenant.index.retag(before.map_or(&[], |body| &body.tags), after.map_or(&[], |body| &body.tags));
     }
 
@@ -167,14 +171,14 @@ impl Offer {
     fn check_lifecycle(&self, context: &Context<'_, Self>, findings: &mut Findings) {
         use Status::{Active, Archived, Draft, Paused};
         let allowed = match (context.before.map(|row| row.body.status), self.status) {
-            (None, Archived) => context.is_exported,
+            (None, Archived) | (Some(Draft), Paused) => context.is_exported,
             (None, Draft | Active | Paused) => true,
             (Some(before), after) if before == after => true,
             (Some(Draft), Active) | (Some(Active), Paused) | (Some(Paused), Active) => true,
             (Some(Draft | Active | Paused), Archived) => true,
             (Some(Draft | Active | Paused | Archived), Draft | Active | Paused | Archived) => false,
         };
-        if !allowed {
+        if !allowed && !context.is_revert {
             let message = match context.before {
                 None => "a new offer cannot have the status archived; create it as draft or active".to_owned(),
                 Some(row) => {
@@ -344,7 +348,7 @@ impl Offer {
             }
         }
 
-        if context.is_exported {
+        if context.is_exported || context.is_revert {
             custom_fields::check_exported_values(self, faults);
         } else if is_known {
             let is_new_category = findings.new_category.is_some();

@@ -7,7 +7,6 @@ use proffer_api::answers::Attribute;
 use proffer_api::limits::{BULK_BODY_BYTES_MAX, CATALOG_DEPTH_MAX};
 use proffer_api::wire::value;
 use proffer_engine::catalog::EntityKind;
-use proffer_engine::model::schema::SchemaEntity;
 use serde_json::Value;
 
 use super::records::{Header, Records};
@@ -48,8 +47,8 @@ pub(crate) struct FilePart<'a> {
     pub source: &'a Source,
     pub kind: Kind,
     pub content: Content<'a>,
-    /// True if a line's validity may depend on other lines of the file.
-    pub is_linked: bool,
+    /// True for entities and reference rows. It is set once the schemas of all files are known.
+    pub is_catalog: bool,
     /// True if each line is known to be for a different profile, so that the order of writes does not matter.
     pub has_distinct_customers: bool,
 }
@@ -141,10 +140,7 @@ impl<'a> Input<'a> {
             content = Content::table(header, columns, &kind, options);
         }
 
-        // Reference rows share a limit on their number.
-        let is_linked = matches!(kind, Kind::Entity(_))
-            || tenant.schemas.iter().any(|schema| schema.entity_type == SchemaEntity::Reference);
-        Ok(FilePart { source, kind, content, is_linked, has_distinct_customers })
+        Ok(FilePart { source, kind, content, is_catalog: false, has_distinct_customers })
     }
 }
 
@@ -236,7 +232,7 @@ fn read_json<'a>(source: &'a Source, options: &Options) -> anyhow::Result<Vec<Fi
         source,
         kind,
         content: Content::Items(items),
-        is_linked: true,
+        is_catalog: false,
         has_distinct_customers: false,
     };
     match serde_json::from_slice(&text)? {

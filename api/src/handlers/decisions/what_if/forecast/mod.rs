@@ -72,7 +72,7 @@ pub(in crate::handlers::decisions) fn line_schema(generator: &mut SchemaGenerato
 pub async fn forecast(ctx: Arc<RequestContext>) -> HandlerResult {
     let body: ForecastRequest = typed(&ctx.json()?)?;
     let span = read_span(&ctx, &body.until.0)?;
-    let ops = read_changes(&ctx.view.catalog, &body.changes)?;
+    let changes = read_changes(&ctx.view.catalog, &body.changes)?;
 
     let permit = ctx.app.fairness.admit_batch(ctx.tenant())?;
     let (batch_run, traces) = read_sample(&ctx, &body).await?;
@@ -109,9 +109,9 @@ pub async fn forecast(ctx: Arc<RequestContext>) -> HandlerResult {
         }
     };
 
-    let has_changes = !ops.is_empty();
+    let has_changes = !changes.is_empty();
     let task_ctx = Arc::clone(&ctx);
-    let variant = offloaded(&ctx.app, move || Variant::new(&task_ctx, ops, None)).await??;
+    let variant = offloaded(&ctx.app, move || Variant::new(&task_ctx, changes, None)).await??;
     let returning = body.returning_percent.map(|percent| f64::from(percent.0) / 100.0);
     let setting =
         Setting { variant, has_changes, span, per_day, returning, accounts: accounts?, today, yesterday, before };

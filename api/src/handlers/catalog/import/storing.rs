@@ -1,0 +1,214 @@
+//! Chooses how an import's changes are stored, and makes its writes.
+
+use std::mem::take;
+
+use proffer_cluster::requests::Changed;
+use proffer_cluster::types::task::join_all;
+use proffer_cluster::{Error, Outcome};
+use proffer_engine::catalog::Op;
+use proffer_engine::catalog::change_sets::{Piece, SetAction, Subject, Write, revokes};
+use proffer_engine::value::Value;
+
+use super::plan::{Entry, Plan, Purpose};
+use crate::auth::access::{WRITE, allows};
+use crate::context::request::RequestContext;
+use crate::gate::wait_everywhere;
+use crate::handlers::catalog::change_sets::store;
+use crate::handlers::catalog::writing::write_rows;
+use crate::limits::IMPORT_CALLS_IN_FLIGHT;
+use crate::problem::Problem;
+
+/// The name of an import's change set. The Studio's inbox finds such a draft by its name.
+pub(super) const SET_NAME: &str = "Import";
+
+/// The way in which an import changes the catalog.
+pub(super) enum CatalogWrite {
+    Nothing,
+    /// Direct exclusions and revocations, which wait neither for approval nor behind a large set.
+    Revocations(Vec<Op>),
+    /// Direct writes of the rows in [`Plan::reference_rows`], whose schemas are exempt from approval.
+    ExemptRows,
+    Publication(Piece),
+    Draft(Piece),
+}
+
+impl Plan {
+    /// Returns the write for the entries that change something.
+    pub(super) fn choose_write(&mut self, ctx: &RequestContext, effective: &[(&Entry, &Write)]) -> CatalogWrite {
+        let live = &ctx.view.catalog;
+        self.reference_rows.retain(|rows| effective.iter().any(|(entry, _)| entry.batch == rows.batch));
+        if effective.is_empty() {
+            return CatalogWrite::Nothing;
+        }
+
+        let may_write = allows(WRITE, &ctx.identity.roles);
+        let revocations: Option<Vec<Op>> =
+            effective.iter().map(|(_, write)| update_of(write).filter(only_revokes)).collect();
+        if let Some(ops) = revocations.filter(|_| may_write) {
+            return CatalogWrite::Revocations(ops);
+        }
+
+        let changes = Piece::from(effective.iter().map(|(entry, _)| entry.change.clone()).collect::<Vec<_>>());
+        if !live.settings().require_approval {
+            self.warn_of_late_opt_outs();
+            return CatalogWrite::Publication(changes);
+        }
+
+        let is_exempt = |id: &str| live.schemas().by_id(id).is_some_and(|schema| schema.body.approval_exempt);
+        if may_write && effective.iter().all(|(entry, _)| entry.purpose == Purpose::Row && is_exempt(&entry.id)) {
+            return CatalogWrite::ExemptRows;
+        }
+        self.hold_for_approval(effective);
+        CatalogWrite::Draft(changes)
+    }
+
+    /// Reports what waits for the draft, and drops the customer data that depends on it.
+    fn hold_for_approval(&mut self, effective: &[(&Entry, &Write)]) {
+        let mut revoking = vec![Vec::new(); self.results.len()];
+        for (entry, write) in effective {
+            self.results[entry.batch].needs_approval = true;
+            if update_of(write).is_some_and(|op| op.revoked().is_some()) {
+                revoking[entry.batch].push(write.name());
+            }
+        }
+
+        for (result, names) in self.results.iter_mut().zip(revoking) {
+            let Some((name, others)) = names.split_first() else { continue };
+            let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+            result.warnings.push(format!(
+                "the exclusion or revocation of {name:?}{more} is NOT IN FORCE until the change set is published; \
+                 to apply it now, have an editor import it without other changes"
+            ));
+        }
+
+        for data in self.customers.iter().filter(|data| data.needs_set && !data.lines.is_empty()) {
+            let result = &mut self.results[data.batch];
+            let count = data.lines.len();
+            result.updated -= count;
+            result.not_written = Some(count);
+            result.warnings.push(format!(
+                "{count} of {} lines are NOT WRITTEN, because they depend on a change set that needs approval; \
+                 import them again as soon as the set is published",
+                result.lines
+            ));
+        }
+        self.customers.retain(|data| !data.needs_set);
+    }
+
+    /// Makes all writes. An error says how many lines were written before it.
+    pub(super) async fn write(&mut self, ctx: &RequestContext, write: CatalogWrite) -> Result<(), Problem> {
+        let of_customers: usize = self.customers.iter().map(|data| data.lines.len()).sum();
+        let asked = of_customers + self.changed_count();
+        let publishes_rows = matches!(write, CatalogWrite::Publication(_)) && !self.reference_rows.is_empty();
+        let has_later_writes = self.customers.iter().any(|data| data.needs_set)
+            || !self.repeated.is_empty() && !matches!(write, CatalogWrite::Nothing)
+            || matches!(write, CatalogWrite::ExemptRows) && self.reference_rows.len() > 1;
+        let mut applied = 0;
+        let written = self.write_in_order(ctx, write, &mut applied).await;
+
+        written.map_err(|problem| match problem {
+            Problem::Unavailable { outcome: Outcome::Applied, retry_after_ms, .. } if has_later_writes => {
+                let message = "the import timed out after it had changed the catalog; send it again to write the rest";
+                Problem::Unavailable { message: message.to_owned(), retry_after_ms, outcome: Outcome::Unknown }
+            }
+            complete @ Problem::Unavailable { outcome: Outcome::Applied, .. } => complete,
+            Problem::Partial { cause, applied: part, lines, .. } => {
+                Problem::Partial { cause, applied: applied + part, asked, lines }
+            }
+            cause if applied > 0 => Problem::Partial { cause: Box::new(cause), applied, asked, lines: Vec::new() },
+            problem => problem,
+        })?;
+
+        if publishes_rows {
+            wait_everywhere(&ctx.app, Some(ctx.tenant()), self.revision, ctx.deadline).await?;
+        }
+        Ok(())
+    }
+
+    fn changed_count(&self) -> usize {
+        self.results.iter().map(|result| result.ids.len()).sum()
+    }
+
+    /// Writes customer data before the catalog where it can, so that no offer goes live before its restrictions.
+    async fn write_in_order(
+        &mut self,
+        ctx: &RequestContext,
+        write: CatalogWrite,
+        applied: &mut usize,
+    ) -> Result<(), Problem> {
+        let (later, first): (Vec<_>, Vec<_>) = take(&mut self.customers).into_iter().partition(|data| data.needs_set);
+        for data in first {
+            *applied += self.write_customers(ctx, data).await?;
+        }
+
+        let repeated = CatalogWrite::Revocations(take(&mut self.repeated));
+        self.write_catalog(ctx, repeated, &mut 0).await?;
+        self.write_catalog(ctx, write, applied).await?;
+
+        for data in later {
+            *applied += self.write_customers(ctx, data).await?;
+        }
+        Ok(())
+    }
+
+    async fn write_catalog(
+        &mut self,
+        ctx: &RequestContext,
+        write: CatalogWrite,
+        applied: &mut usize,
+    ) -> Result<(), Problem> {
+        let name = SET_NAME.to_owned();
+        let action = match write {
+            CatalogWrite::Nothing => return Ok(()),
+            CatalogWrite::Revocations(ops) => {
+                let mut results: Vec<Result<Changed, Error>> = Vec::new();
+                for chunk in ops.chunks(IMPORT_CALLS_IN_FLIGHT) {
+                    let mut calls = Vec::new();
+                    for op in chunk {
+                        calls.push(ctx.handle().change(ctx.command(op.clone()), ctx.deadline));
+                    }
+                    results.extend(join_all(calls).await);
+                }
+
+                *applied += results.iter().flatten().count();
+                for changed in results {
+                    self.revision = self.revision.max(changed?.revision);
+                }
+                return Ok(());
+            }
+            CatalogWrite::ExemptRows => {
+                for rows in &self.reference_rows {
+                    let kind = self.names_kinds.then_some(self.results[rows.batch].kind.as_str());
+                    *applied += write_rows(ctx, &rows.schema, kind, &rows.lines).await?;
+                }
+                self.revision = ctx.handle().revision_of(ctx.tenant());
+                return Ok(());
+            }
+            CatalogWrite::Publication(changes) => {
+                // Customers may have opted out during the trial and the writes of customer data.
+                let with_history = ctx.handle().with_history(&ctx.view, &self.pruned, ctx.deadline).await?;
+                SetAction::Apply { name, changes, with_history }
+            }
+            CatalogWrite::Draft(changes) => SetAction::Create { name, changes, after: None },
+        };
+
+        let (link, changed) = store(ctx, action).await?;
+        self.change_set = Some(link);
+        self.revision = changed.revision;
+        *applied += self.changed_count();
+        Ok(())
+    }
+}
+
+/// Returns the update with the fields that a write changes; `None` unless an entity exists before and after it.
+fn update_of(write: &Write) -> Option<Op> {
+    let Subject::Entity(kind, id) = &write.subject else { return None };
+    let is_update = !write.is_creation() && !write.is_deletion();
+    is_update.then(|| Op::Update { kind: *kind, id: id.clone(), patch: write.difference().1, expected: None })
+}
+
+/// Returns true if each field of an update excludes an offer, or revokes a site's tokens or trust.
+fn only_revokes(op: &Op) -> bool {
+    let Op::Update { kind, patch: Value::Map(fields), .. } = op else { return false };
+    !fields.is_empty() && fields.iter().all(|(name, value)| revokes(Some(*kind), name, value))
+}

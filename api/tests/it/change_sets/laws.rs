@@ -1,0 +1,280 @@
+//! The laws of catalog transactions (docs/adr/0078). A failing test prints its seed and its writes.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use proffer_api::answers::PUBLISHED_CONFIG;
+use proffer_engine::catalog::{NUMERIC_ID, Role};
+use proffer_fuzz::{Choices, soak};
+use serde_json::{Value, json};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::catalogs::{APPLY, Export, evolve, node_with, node_with_every_kind, random_change};
+use super::{assert_refused, path};
+use crate::node::{Node, PausedRuntime, Reply};
+
+/// Returns the bytes from which one case of a law draws its choices.
+fn random_bytes(law: &str, seed: u32) -> Vec<u8> {
+    eprintln!("seed {seed}");
+    (0..512).flat_map(|index| xxh3_64(format!("{law} {seed} {index}").as_bytes()).to_le_bytes()).collect()
+}
+
+fn pruning() -> String {
+    format!("{APPLY}&prune=true")
+}
+
+fn action(set: &Value, name: &str) -> String {
+    format!("/api/v1/{}/{name}", path(set))
+}
+
+/// Returns two states of a random catalog, which are `distance` writes apart.
+async fn two_states(distance: usize, choices: &mut Choices<'_>) -> [Export; 2] {
+    let source = node_with_every_kind().await;
+    let earlier = evolve(&source, 10, choices).await;
+    let later = evolve(&source, distance, choices).await;
+    source.stop().await;
+    [earlier, later]
+}
+
+async fn check_round_trip(needs_approval: bool, mut choices: Choices<'_>) {
+    let [mut earlier, mut later] = two_states(20, &mut choices).await;
+    let empty = Node::start().await;
+    if needs_approval {
+        empty.ok("PUT", "/api/v1/settings", r#"{"requireApproval": true}"#).await;
+    }
+    earlier.settings["requireApproval"] = json!(needs_approval);
+    later.settings["requireApproval"] = json!(needs_approval);
+
+    let copy = node_with(&earlier.shuffled(&mut choices)).await;
+    Export::of(&copy).await.assert_equals(&earlier);
+
+    for (node, url) in [(empty, APPLY.to_owned()), (copy, pruning())] {
+        eprintln!("POST {url}");
+        let reply = node.call("POST", &url, &later.shuffled(&mut choices).to_string()).await;
+        let answer = reply.json();
+        assert_eq!(reply.status.as_u16(), if needs_approval { 202 } else { 200 }, "{answer}");
+
+        if needs_approval {
+            let set = &answer["changeSet"];
+            let hash = json!({"hash": set["hash"]}).to_string();
+            let approval = node.call_as(Role::Approver, "POST", &action(set, "approve"), &hash).await;
+            assert_eq!(approval.status, 200, "{}", approval.json());
+            node.ok("POST", &action(set, "publish"), "").await;
+        }
+        Export::of(&node).await.assert_equals(&later);
+
+        let repeated = node.ok("POST", &url, &later.shuffled(&mut choices).to_string()).await;
+        assert!(repeated["changeSet"].is_null(), "{repeated}");
+    }
+}
+
+#[test]
+fn export_apply_and_export_give_the_same_file_in_any_order() {
+    for seed in 0..soak(3) {
+        let bytes = random_bytes("round trip", seed);
+        PausedRuntime::new().block_on(check_round_trip(false, Choices::new(&bytes)));
+    }
+}
+
+#[test]
+fn export_apply_and_export_give_the_same_file_under_approval() {
+    for seed in 0..soak(3) {
+        let bytes = random_bytes("approval", seed);
+        PausedRuntime::new().block_on(check_round_trip(true, Choices::new(&bytes)));
+    }
+}
+
+/// Returns a decision and the list of offers. Each is one read of the catalog.
+async fn observe(node: &Node) -> [Value; 2] {
+    let request = r#"{"customerId": "ann", "channel": "web", "limit": 50}"#;
+    let answer = node.call("POST", "/api/v1/simulate", request).await.json();
+    let decisions = answer["decisions"].as_array().into_iter().flatten();
+    // Scores and the choice among creatives may be random.
+    let by_id: serde_json::Map<String, Value> = decisions
+        .map(|one| (one["offerId"].to_string(), json!([one["offerName"], one["priority"], one["promotion"]])))
+        .collect();
+
+    let offers = node.ok("GET", "/api/v1/offers", "").await["items"].take();
+    [json!([answer["status"], by_id]), offers]
+}
+
+/// Imports a file. Checks that a dry run gives the same verdict, and that a reader sees only the old or the new state.
+async fn import_observed(node: &Node, url: &str, file: &Value) -> Reply {
+    let body = file.to_string();
+    let old = observe(node).await;
+    let dry_run = node.call("POST", &format!("{url}&dryRun=true"), &body).await;
+    assert_eq!(observe(node).await, old);
+
+    let is_done = Cell::new(false);
+    let importing = async {
+        let reply = node.call("POST", url, &body).await;
+        is_done.set(true);
+        reply
+    };
+    let reading = async {
+        let mut seen = Vec::new();
+        while !is_done.get() {
+            seen.push(observe(node).await);
+            // A sleep would end only after all steps of the import.
+            tokio::time::advance(Duration::from_millis(2)).await;
+        }
+        seen
+    };
+    let (reply, seen) = tokio::join!(importing, reading);
+
+    let new = observe(node).await;
+    for (index, read) in seen.iter().flat_map(|reads| reads.iter().enumerate()) {
+        assert!(*read == old[index] || *read == new[index], "a reader saw a state in between: {read}");
+    }
+
+    assert_eq!(dry_run.status, reply.status, "{} {}", dry_run.json(), reply.json());
+    assert_eq!(dry_run.json()["lines"], reply.json()["lines"]);
+    reply
+}
+
+async fn check_atomicity(fault: u32, mut choices: Choices<'_>) {
+    let [earlier, later] = two_states(15, &mut choices).await;
+    let node = node_with(&earlier.shuffled(&mut choices)).await;
+    // Test nodes generate the same ids, so a generated one may be in the files.
+    node.ok("POST", "/api/v1/import/channels", r#"{"id": "sms", "name": "sms"}"#).await;
+    node.ok("PUT", "/api/v1/profiles/ann", r#"{"attributes": {"age": 41}}"#).await;
+
+    let mut file = later.shuffled(&mut choices);
+    let (status, words) = match fault {
+        0 => {
+            let lines: Vec<_> = file.as_object_mut().unwrap().values_mut().filter_map(Value::as_array_mut).collect();
+            let line = lines.into_iter().flatten().nth(choices.below(later.entities.len())).unwrap();
+            line["name"] = json!([]);
+            (400, "/name")
+        }
+        1 => {
+            node.ok("PUT", "/api/v1/profiles/old", r#"{"segments": ["new"]}"#).await;
+            node.ok("POST", "/api/v1/profiles/ann/merge", r#"{"from": "old"}"#).await;
+            file["profiles"] = json!([{"customerId": "old", "segments": ["minor"]}]);
+            (400, "merged")
+        }
+        _ => {
+            let opt_out = r#"{"optOut": [{"scope": "channel", "id": "sms"}]}"#;
+            node.ok("PATCH", "/api/v1/profiles/ann/preferences", opt_out).await;
+            (409, "opt-outs")
+        }
+    };
+
+    let before = Export::of(&node).await;
+    let sets = node.ok("GET", "/api/v1/change-sets", "").await;
+    assert_refused(&import_observed(&node, &pruning(), &file).await, status, words);
+    Export::of(&node).await.assert_equals(&before);
+    assert_eq!(node.ok("GET", "/api/v1/change-sets", "").await, sets);
+
+    node.ok("DELETE", "/api/v1/channels/sms?force=true", "").await;
+    let corrected = import_observed(&node, &pruning(), &later.shuffled(&mut choices)).await;
+    assert_eq!(corrected.status, 200, "{}", corrected.json());
+    Export::of(&node).await.assert_equals(&later);
+}
+
+#[test]
+fn a_failed_import_changes_nothing_and_readers_see_the_old_catalog_or_the_new() {
+    for seed in 0..soak(3) {
+        let bytes = random_bytes("atomicity", seed);
+        PausedRuntime::new().block_on(check_atomicity(seed % 3, Choices::new(&bytes)));
+    }
+}
+
+/// Excludes an offer and reverts `set`, which was published on top of `before`. Returns false if it is not revertible.
+async fn check_revert(node: &Node, set: &Value, before: Export, choices: &mut Choices<'_>) -> bool {
+    let offer = format!("/api/v1/offers/{}", choices.pick(&["a", "b", "c"]));
+    let exclusion = node.call("PUT", &offer, r#"{"emergencyExcluded": true}"#).await;
+    assert!(exclusion.status == 200 || exclusion.status == 404, "{}", exclusion.json());
+    let between = Export::of(node).await;
+
+    let set = node.ok("GET", &format!("/api/v1/{}", path(set)), "").await;
+    let reply = node.call("POST", &action(&set, "revert"), "").await;
+    let mut after = Export::of(node).await;
+    if set["revertible"] == false {
+        assert_eq!(reply.status, 409, "{}", reply.json());
+        after.assert_equals(&between);
+        return false;
+    }
+    assert_eq!(reply.status, 200, "{}", reply.json());
+
+    let mut expected = before.without_used_numbers();
+    for (key, entity) in &mut expected.entities {
+        if let Some(changed) = between.entities.get(key) {
+            if changed["emergencyExcluded"] == true {
+                entity["emergencyExcluded"] = json!(true);
+                entity["formerNames"] = after.entities[key]["formerNames"].clone();
+            }
+            // A revert cannot take back a flow's first version.
+            let was_unpublished = entity["status"] == "draft" || entity["status"] == "archived";
+            if was_unpublished && entity.get(PUBLISHED_CONFIG).is_none() {
+                after.entities.get_mut(key).unwrap().as_object_mut().unwrap().remove(PUBLISHED_CONFIG);
+            }
+            if entity["status"] == "draft" && changed["status"] != "draft" {
+                entity["status"] = json!("paused");
+            }
+        } else if let Some(number) = after.entities.get(key).and_then(|restored| restored.get(NUMERIC_ID)) {
+            entity[NUMERIC_ID] = number.clone();
+        }
+    }
+    after.without_used_numbers().assert_equals(&expected);
+    true
+}
+
+/// Publishes and reverts four random sets. Returns the number of those that were revertible.
+async fn check_reverts_of_sets(mut choices: Choices<'_>) -> u32 {
+    let node = node_with_every_kind().await;
+    let mut reverted = 0;
+    for _ in 0..4 {
+        let before = evolve(&node, 2, &mut choices).await;
+        let set = random_draft(&node, &mut choices).await;
+        node.ok("POST", &action(&set, "publish"), "").await;
+        reverted += u32::from(check_revert(&node, &set, before, &mut choices).await);
+    }
+    reverted
+}
+
+async fn random_draft(node: &Node, choices: &mut Choices<'_>) -> Value {
+    for _ in 0..60 {
+        let changes: Vec<_> = (0..2 + choices.below(4)).map(|_| random_change(choices)).collect();
+        let body = json!({"name": "Random", "changes": changes}).to_string();
+        let reply = node.call("POST", "/api/v1/change-sets", &body).await;
+        eprintln!("{}: {body}", reply.status);
+
+        if reply.status == 201 {
+            return reply.json();
+        }
+        assert!(reply.status.is_client_error(), "{}", reply.json());
+    }
+    panic!("the node accepted no random set; update catalogs.json");
+}
+
+#[test]
+fn a_set_and_its_revert_restore_all_definitions_and_lift_no_exclusion() {
+    let mut reverted = 0;
+    for seed in 0..soak(3) {
+        let bytes = random_bytes("set", seed);
+        reverted += PausedRuntime::new().block_on(check_reverts_of_sets(Choices::new(&bytes)));
+    }
+    assert!(reverted >= soak(3), "only {reverted} sets were revertible");
+}
+
+async fn check_revert_of_import(mut choices: Choices<'_>) -> bool {
+    let [earlier, later] = two_states(4, &mut choices).await;
+    let node = node_with(&earlier.shuffled(&mut choices)).await;
+
+    // Random writes may change nothing, and such an import leaves no set.
+    let mut file = later.shuffled(&mut choices);
+    file["settings"]["maxSlots"] = json!(5);
+    let answer = node.ok("POST", &pruning(), &file.to_string()).await;
+    check_revert(&node, &answer["changeSet"], earlier, &mut choices).await
+}
+
+#[test]
+fn an_import_and_its_revert_restore_all_definitions_and_lift_no_exclusion() {
+    let mut reverted = 0;
+    for seed in 0..soak(5) {
+        let bytes = random_bytes("import", seed);
+        reverted += u32::from(PausedRuntime::new().block_on(check_revert_of_import(Choices::new(&bytes))));
+    }
+    assert!(reverted >= soak(1), "only {reverted} imports were revertible");
+}

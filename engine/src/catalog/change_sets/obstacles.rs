@@ -1,0 +1,113 @@
+//! Finds the writes that discard counts, consent or data, which a revert cannot bring back.
+
+use super::content::Version;
+use super::{Content, Write};
+use crate::catalog::caps::CapDefinition;
+use crate::catalog::kinds::AnyEntity;
+use crate::catalog::refusal::Refusal;
+use crate::catalog::tenant::TenantCatalog;
+use crate::model::Status;
+use crate::model::algorithm::{AlgorithmModel, ModelType};
+use crate::model::code_pool::PoolKind;
+use crate::model::offer::{CapScope, CountOn};
+use crate::model::schema::SchemaEntity;
+
+impl Write {
+    /// Returns true if the write creates an entity whose rows, counts or learned data the shards keep.
+    pub fn collects_data(&self) -> bool {
+        let (Version::Absent, Version::Entity(entity, _)) = (&self.old, &self.new) else { return false };
+        matches!(entity, AnyEntity::Metric(_))
+            || matches!(entity, AnyEntity::Schema(row) if row.body.entity_type == SchemaEntity::Customer)
+            || matches!(entity, AnyEntity::Model(row) if learns(&row.body))
+    }
+
+    /// Returns the reason why the write can never be reverted. Large sets call this for each write, so it is cheap.
+    /// `before` is the catalog that the set with `content` has started from.
+    pub(super) fn obstacle(&self, before: &TenantCatalog, content: &Content) -> Option<Refusal> {
+        let reason = match (&self.old, &self.new) {
+            (Version::Entity(old, _), Version::Absent) => {
+                let is_forced = self.changes.iter().filter_map(|place| content.change(*place)).any(|own| own.force);
+                let cause = loss_of_deletion(before, old, is_forced)?;
+                format!("its deletion cannot be undone, because {cause}; create it again if you need it")
+            }
+            (Version::Entity(old, _), Version::Entity(new, _)) => {
+                of_update(before, old, new, self.drops_count)?.to_owned()
+            }
+            (Version::Settings(old, _), Version::Settings(new, _)) => {
+                let currency = old.reporting_currency?;
+                let other = new.reporting_currency.filter(|other| *other != currency)?;
+                format!("revenue in {other} would not be converted to {currency}; switch back in a new change set")
+            }
+            _ => return None,
+        };
+        Some(Refusal::conflict(format!("{}: {reason}", self.describe())))
+    }
+}
+
+fn learns(model: &AlgorithmModel) -> bool {
+    matches!(model.model_type, ModelType::Uplift | ModelType::OnlineLearner) || model.calibrated_version().is_some()
+}
+
+/// Returns the loss that a deletion causes. An entity returns with a new key, and so without the state of its old key.
+pub(crate) fn loss_of_deletion(before: &TenantCatalog, entity: &AnyEntity, is_forced: bool) -> Option<&'static str> {
+    match entity {
+        AnyEntity::Offer(_) | AnyEntity::Category(_) | AnyEntity::Channel(_) if is_forced => {
+            Some("force discards any history and opt-outs")
+        }
+        AnyEntity::Offer(row) => {
+            // No profile has a history with the offer. But histories lack decisions, and accounts outlive profiles.
+            let status = row.body.status;
+            let may_be_spent = |cap: &CapDefinition| match cap.scope {
+                CapScope::Global => status != Status::Archived,
+                CapScope::Profile => cap.count_on == CountOn::Decision,
+            };
+            (status != Status::Draft && before.caps(row.key).iter().any(may_be_spent))
+                .then_some("its budget or caps would restart at 0")
+        }
+        AnyEntity::Schema(row) => {
+            let may_have_rows =
+                row.body.entity_type != SchemaEntity::Reference || before.reference.contains_key(&row.key);
+            may_have_rows.then_some("its rows are gone")
+        }
+        AnyEntity::Model(row) => learns(&row.body).then_some("its learned data is gone"),
+        AnyEntity::Metric(_) => Some("its counts are gone"),
+        AnyEntity::CodePool(row) => (row.body.kind != PoolKind::Shared).then_some("its personal codes are gone"),
+        AnyEntity::Category(_)
+        | AnyEntity::SubCategory(_)
+        | AnyEntity::Creative(_)
+        | AnyEntity::Channel(_)
+        | AnyEntity::Placement(_)
+        | AnyEntity::Collection(_)
+        | AnyEntity::Activity(_)
+        | AnyEntity::Rule(_)
+        | AnyEntity::Policy(_)
+        | AnyEntity::Flow(_)
+        | AnyEntity::Guardrail(_)
+        | AnyEntity::Site(_) => None,
+    }
+}
+
+/// Returns the reason why an update cannot be taken back, with the remedy.
+fn of_update(before: &TenantCatalog, old: &AnyEntity, new: &AnyEntity, drops_count: bool) -> Option<&'static str> {
+    match (old, new) {
+        _ if drops_count => Some(
+            "restoring a removed cap would restart its count at 0; to accept that, add the cap in a new change set",
+        ),
+        (AnyEntity::Offer(old), AnyEntity::Offer(new)) => {
+            let archives = old.body.status != Status::Archived && new.body.status == Status::Archived;
+            (archives && before.caps(old.key).iter().any(|cap| cap.scope == CapScope::Global))
+                .then_some("an archived offer loses the counts of its budget and global caps; create a new offer")
+        }
+        (AnyEntity::Metric(old), AnyEntity::Metric(new)) => {
+            let stops = old.body.status == Status::Active && new.body.status != Status::Active;
+            (stops || old.body.generation != new.body.generation).then_some(
+                "the change reset the metric, and its earlier counts are gone; \
+                 use a new change set to restore only its definition",
+            )
+        }
+        (AnyEntity::Schema(old), AnyEntity::Schema(new)) => (old.body.fields.len() < new.body.fields.len()
+            && before.reference.contains_key(&old.key))
+        .then_some("its new fields cannot be removed while it has rows; delete the rows, and edit the schema"),
+        _ => None,
+    }
+}

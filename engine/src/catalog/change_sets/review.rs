@@ -1,0 +1,222 @@
+//! Checks the state in which a run ends, one write or reader at a time, and sums up the writes.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+use sha2::{Digest as _, Sha256};
+
+use super::claims::active_rules;
+use super::run::{Run, Runner, Source};
+use super::{ChangeSet, Failure, Subject, Write, WriteCounts};
+use crate::catalog::caps::CapDefinition;
+use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
+use crate::catalog::refusal::Refusal;
+use crate::catalog::tables::index::EntityRef;
+use crate::catalog::tenant::Stored;
+use crate::catalog::write::apply::check_settled;
+use crate::catalog::write::delete::id_of;
+use crate::catalog::write::readers::{self, Readers};
+use crate::codec;
+use crate::limits::{AUDITED_CHANGES_MAX, CHANGE_SET_WARNINGS_MAX, WRITE_WORK_BYTES};
+
+/// The progress and the findings of a review.
+#[derive(Clone, Debug, Default, Encode, Decode)]
+pub(super) struct Review {
+    /// The place of the next write.
+    next: u32,
+    /// True if a change was refused. The copy is then not the intended end state, so its readers are not checked.
+    is_partial: bool,
+    /// The keys of the readers that are still to be checked for the previous write.
+    readers: Vec<(EntityKind, Range<u32>)>,
+    /// The kinds whose entities were all added to `readers`.
+    whole_kinds: Vec<EntityKind>,
+    /// A SHA-256 chain over the writes and their changes.
+    pub(super) digest: [u8; 32],
+    /// The stored size of the writes and their changes.
+    pub(super) bytes: u64,
+    pub(super) summary: BTreeMap<String, WriteCounts>,
+    pub(super) warnings: Vec<String>,
+    /// True if a write changes a field.
+    pub(super) has_change: bool,
+    /// True if a write does more than exclude or revoke.
+    pub(super) has_edit: bool,
+    /// The first reason why a write can never be reverted.
+    pub(super) obstacle: Option<Refusal>,
+}
+
+impl Review {
+    pub(super) fn warn(&mut self, warning: String) {
+        if self.warnings.len() < CHANGE_SET_WARNINGS_MAX {
+            self.warnings.push(warning);
+        } else if self.warnings.len() == CHANGE_SET_WARNINGS_MAX {
+            self.warnings.push("further warnings are not listed; check the effects of the change set".to_owned());
+        }
+    }
+}
+
+impl Run {
+    /// Reviews the next reader or write. Returns false if none was left. `origin` is as in [`Run::origin`].
+    pub(super) fn review_next(&mut self, runner: &Runner<'_>, origin: Option<&ChangeSet>) -> Result<bool, Refusal> {
+        if self.review.next == 0 {
+            self.review.is_partial = !self.failures.is_empty();
+        }
+        if let Some((kind, mut keys)) = self.review.readers.pop() {
+            if let Some(index) = keys.next() {
+                self.review.readers.push((kind, keys));
+                self.check_reader(EntityRef { kind, index }, self.reverted(runner.live, origin));
+            }
+            return Ok(true);
+        }
+
+        let place = self.review.next;
+        let Some(write) = self.content.writes.get(place).cloned() else {
+            self.check_whole(origin);
+            return Ok(false);
+        };
+        self.review.next += 1;
+        self.work += WRITE_WORK_BYTES / 8;
+        self.check_settled(&write);
+        if self.review.is_partial {
+            return Ok(true);
+        }
+
+        self.add_readers(&write.subject);
+        if self.source == Source::Direct {
+            return Ok(true);
+        }
+
+        let write = self.completed(write);
+        let conflict = match (&self.source, origin) {
+            (Source::Saved(_), Some(set)) => self.conflict(runner.live, set, &write),
+            (Source::Inverse(_, inversion), Some(set)) => inversion.conflict(set, &write),
+            _ => None,
+        };
+        conflict.into_iter().for_each(|refusal| self.failures.add(refusal.into()));
+        self.work += origin.map_or(0, |_| write.subject.work());
+
+        self.warn_of(runner, &write);
+        self.sum_up(&write);
+        self.content.writes.insert(place, write);
+        if self.review.bytes > runner.live.quotas().catalog_bytes.max(runner.live.quotas().change_set_bytes) {
+            return Err(Refusal::conflict("the change set is larger than the quota catalogBytes; split it"));
+        }
+        Ok(true)
+    }
+
+    /// Refuses an entity that still conflicts with another one.
+    fn check_settled(&mut self, write: &Write) {
+        let Subject::Entity(kind, id) = &write.subject else { return };
+        let Some(&place) = write.changes.iter().find(|place| self.unsettled.contains(place)) else { return };
+        self.work += WRITE_WORK_BYTES;
+
+        let checked = for_kind!(*kind, Body => check_settled::<Body>(&self.base, &self.copy, id, &self.actor));
+        if let (Err(refusal), Some(change)) = (checked, self.content.change(place)) {
+            self.failures.add(self.failure(place, &change, &write.subject, refusal));
+        }
+    }
+
+    fn add_readers(&mut self, subject: &Subject) {
+        for found in readers::readers_of(&self.base, &self.copy, subject) {
+            match found {
+                Readers::All(kind) | Readers::One(EntityRef { kind, .. })
+                    if self.review.whole_kinds.contains(&kind) => {}
+                Readers::One(EntityRef { kind, index }) => self.review.readers.push((kind, index..index + 1)),
+                Readers::All(kind) => {
+                    let end = for_kind!(kind, Body => Body::table(&self.copy).memory().0);
+                    self.review.whole_kinds.push(kind);
+                    self.review.readers.push((kind, 0..end));
+                }
+            }
+        }
+    }
+
+    /// Refuses the changes if they give `reader` a fault. `reverted` is the set that the run reverts.
+    fn check_reader(&mut self, reader: EntityRef, reverted: Option<&ChangeSet>) {
+        let found = for_kind!(reader.kind, Body => Body::table(&self.copy).get(reader.key()).map(Body::to_any));
+        self.work += found.as_ref().map_or(16, |entity: &AnyEntity| WRITE_WORK_BYTES / 4 + codec::encoded_len(entity));
+        let Some(message) = readers::new_fault(&self.base, &self.copy, reader) else { return };
+
+        // A revert may restore a stale definition, or leave a paused one. An activity always needs its fallback.
+        let subject = Subject::Entity(reader.kind, id_of(&self.copy, reader));
+        if reader.kind != EntityKind::Activity && reverted.is_some_and(|set| set.content.write(&subject).is_some()) {
+            return;
+        }
+
+        let cause = self.content.writes.get(self.review.next - 1);
+        let change = cause.and_then(|write| write.changes.last().copied());
+        let subject = cause.map(|write| write.describe()).unwrap_or_default();
+        self.failures.add(Failure { change, subject, ..Refusal::conflict(message).into() });
+    }
+
+    /// Makes the checks that belong to no write.
+    fn check_whole(&mut self, origin: Option<&ChangeSet>) {
+        if self.review.is_partial {
+            return;
+        }
+        let saved = origin.filter(|_| matches!(self.source, Source::Saved(_)));
+        let missing = saved.and_then(|set| self.missing_write(set));
+        let broken = readers::new_settings_fault(&self.base, &self.copy).map(Refusal::conflict);
+        missing.into_iter().chain(broken).for_each(|refusal| self.failures.add(refusal.into()));
+    }
+
+    /// Returns the write of an offer with its caps and rules, which other changes can affect.
+    fn completed(&self, write: Arc<Write>) -> Arc<Write> {
+        let Subject::Entity(EntityKind::Offer, id) = &write.subject else { return write };
+        let offer = self.base.offers.key_of(id);
+
+        // A cap that one change removes and another adds again looks unchanged, but it is a new cap.
+        let [old_caps, caps] = [&**self.base, &*self.copy].map(|tenant| offer.map_or(&[][..], |key| tenant.caps(key)));
+        let is_only_here = |cap: &CapDefinition, others: &[CapDefinition]| {
+            !cap.is_covered_by_history() && others.iter().all(|other| other.cap != cap.cap)
+        };
+        let new_caps = caps.iter().filter(|cap| is_only_here(cap, old_caps)).map(|cap| cap.key.clone()).collect();
+        let drops_count = old_caps.iter().any(|cap| is_only_here(cap, caps));
+
+        let rules = if self.publishes { Default::default() } else { active_rules(&self.copy, &write.subject) };
+        Arc::new(Write { new_caps, drops_count, rules, ..Write::clone(&write) })
+    }
+
+    fn warn_of(&mut self, runner: &Runner<'_>, write: &Write) {
+        let Subject::Entity(kind, id) = &write.subject else { return };
+        // Nobody reviews a set that is published at once.
+        let is_unread = self.publishes && u64::from(self.review.next) > AUDITED_CHANGES_MAX;
+        let is_full = self.review.warnings.len() > CHANGE_SET_WARNINGS_MAX;
+        if is_unread || is_full || matches!(self.source, Source::Saved(_)) {
+            return;
+        }
+
+        self.work += WRITE_WORK_BYTES / 2;
+        let mut found = self.copy.warnings(*kind, id, &write.difference().1, runner.stamp.at);
+        found.extend(write.new_caps.iter().map(|cap| format!("its cap {cap} starts counting at 0")));
+        if self.returns_out_of_order(runner.live, write) {
+            let noun = kind.noun();
+            found.push(format!(
+                "returns after a newer {noun}, which now comes first where the order decides; check both"
+            ));
+        }
+        found.into_iter().for_each(|warning| self.review.warn(format!("{}: {warning}", write.describe())));
+    }
+
+    fn sum_up(&mut self, write: &Write) {
+        let review = &mut self.review;
+        let mut bytes = codec::encode_in_one_pass(write);
+        for change in write.changes.iter().filter_map(|place| self.content.changes.get(*place)) {
+            bytes.extend_from_slice(&change.0);
+        }
+        review.digest = Sha256::new().chain_update(review.digest).chain_update(&bytes).finalize().into();
+        review.bytes += bytes.len() as u64;
+        self.work += bytes.len();
+
+        let counts = review.summary.entry(write.subject.kind_and_id().0.to_owned()).or_default();
+        counts.created += u32::from(write.is_creation());
+        counts.deleted += u32::from(write.is_deletion());
+        counts.updated += u32::from(write.old.exists() && write.new.exists());
+
+        review.obstacle = review.obstacle.take().or_else(|| write.codes_obstacle());
+        review.has_change = review.has_change || write.drops_count || write.is_change();
+        review.has_edit = review.has_edit || !write.only_revokes(&self.content.claims(write));
+        review.obstacle = review.obstacle.take().or_else(|| write.obstacle(&self.base, &self.content));
+    }
+}

@@ -1,0 +1,324 @@
+//! Finds the entities that read what a transaction changes, and the faults that the transaction gives them.
+//!
+//! Offers are not readers: their custom values and dates need to fit only when they are next changed.
+
+use std::collections::BTreeSet;
+
+use crate::catalog::change_sets::Subject;
+use crate::catalog::command::Op;
+use crate::catalog::kinds::{EntityKind, for_kind};
+use crate::catalog::refusal::shown;
+use crate::catalog::tables::index::EntityRef;
+use crate::catalog::tenant::{Stored, TenantCatalog};
+use crate::catalog::validate::common::condition;
+use crate::catalog::validate::common::lookups::Lookups;
+use crate::catalog::validate::offer::fallback;
+use crate::catalog::value_kind::Kind;
+use crate::catalog::write::stale::Definition;
+use crate::collections::CollectByInsert;
+use crate::expr::{Name, Namespace};
+use crate::fields::fault::Fault;
+use crate::model::Status;
+use crate::model::category::CustomFieldType;
+use crate::value::Value;
+
+/// Maximum number of readers that one subject lists one by one.
+const LISTED_MAX: usize = 1_000;
+
+/// Entities that must be validated again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Readers {
+    /// Every entity of a kind.
+    All(EntityKind),
+    /// One entity.
+    One(EntityRef),
+}
+
+/// Returns true if `op`, as a write of its own, can break a reader without being refused by its own validation.
+pub(crate) fn may_have_readers(tenant: &TenantCatalog, op: &Op) -> bool {
+    let sets = |patch: &Value, member: &str| patch.as_map().is_some_and(|members| members.contains_key(member));
+    if let Op::Update { kind, id, patch, .. } = op {
+        let read =
+            [(EntityKind::Category, "customFields"), (EntityKind::Schema, "fields"), (EntityKind::Activity, "key")];
+        return read.iter().any(|(owner, member)| owner == kind && sets(patch, member))
+            || (*kind == EntityKind::Offer && may_lose_fields(tenant, id, patch));
+    }
+    if let Op::UpdateSettings { patch, .. } = op {
+        return sets(patch, "outcomes") && !tenant.settings().outcomes.is_empty();
+    }
+    if let Op::PublishFlow { id, .. }
+    | Op::RestoreFlow { id, .. }
+    | Op::RollbackFlow { id, .. }
+    | Op::Delete { kind: EntityKind::Flow, id, .. } = op
+    {
+        return !prefixes(tenant, id).is_empty();
+    }
+
+    matches!(
+        op,
+        Op::Create { kind: EntityKind::Schema, .. }
+            | Op::Delete { kind: EntityKind::Category | EntityKind::Schema, .. }
+    )
+}
+
+/// Returns true if `patch` may take an offer that has creatives out of a category that has custom fields.
+fn may_lose_fields(tenant: &TenantCatalog, id: &str, patch: &Value) -> bool {
+    let Some(offer) = tenant.offers.by_id(id) else { return false };
+    let category = offer.body.category_id.as_ref().and_then(|id| tenant.categories.by_id(&id.0));
+    let Some(category) = category.filter(|row| !row.body.custom_fields.is_empty()) else { return false };
+
+    let changes = |member: &str, stored: &str| {
+        patch.as_map().and_then(|members| members.get(member)).is_some_and(|sent| sent.as_text() != Some(stored))
+    };
+    (changes("categoryId", &category.id) || changes("category", &category.body.name))
+        && tenant.creatives_of(offer.key).next().is_some()
+}
+
+/// Returns the readers of the parts of `subject` that differ between `before` and `after`.
+pub(crate) fn readers_of(before: &TenantCatalog, after: &TenantCatalog, subject: &Subject) -> Vec<Readers> {
+    if matches!(subject, Subject::Settings) {
+        return of_settings(before, after);
+    }
+
+    let Subject::Entity(kind, id) = subject else { return Vec::new() };
+    let readers = match kind {
+        EntityKind::Category => of_category(before, after, id),
+        EntityKind::Offer => of_offer(before, after, id),
+        EntityKind::Creative => of_creative(before, after, id),
+        EntityKind::Placement => of_placement(before, after, id),
+        EntityKind::Activity => of_activity(before, after, id),
+        EntityKind::Schema => Some(of_schema(before, after, id)),
+        EntityKind::Flow => of_flow(before, after, id),
+        EntityKind::SubCategory
+        | EntityKind::Channel
+        | EntityKind::Collection
+        | EntityKind::Rule
+        | EntityKind::Policy
+        | EntityKind::Guardrail
+        | EntityKind::Metric
+        | EntityKind::Model
+        | EntityKind::Site
+        | EntityKind::CodePool => None,
+    };
+    readers.unwrap_or_default()
+}
+
+/// Returns the readers of removed outcomes. The settings' own validation covers caps and contact policies.
+fn of_settings(before: &TenantCatalog, after: &TenantCatalog) -> Vec<Readers> {
+    if before.settings().outcomes.iter().all(|outcome| after.outcomes().get(&outcome.key).is_some()) {
+        return Vec::new();
+    }
+    [EntityKind::Metric, EntityKind::Model, EntityKind::Site].map(Readers::All).to_vec()
+}
+
+/// Returns the readers of removed and retyped custom fields. Creatives never block the deletion of a category.
+fn of_category(before: &TenantCatalog, after: &TenantCatalog, id: &str) -> Option<Vec<Readers>> {
+    let category = EntityRef::new(EntityKind::Category, before.categories.key_of(id)?);
+    let [old, new] = [before, after].map(|tenant| custom_fields(tenant, id));
+    let lost: BTreeSet<&str> = old.difference(&new).map(|(name, ..)| *name).collect_by_insert();
+    if lost.is_empty() {
+        return None;
+    }
+
+    let offers = after.index.users_of_kind(category, EntityKind::Offer);
+    let mut readers = listed(offers.flat_map(|offer| after.index.users_of_kind(offer, EntityKind::Creative)));
+    readers.extend(of_names(after, &lost, &[EntityKind::Rule, EntityKind::Guardrail, EntityKind::Model]));
+    Some(readers)
+}
+
+/// Returns the name and kind of each custom field of a category, and whether the field is computed.
+fn custom_fields<'t>(tenant: &'t TenantCatalog, id: &str) -> BTreeSet<(&'t str, Kind, bool)> {
+    let fields = tenant.categories.by_id(id).into_iter().flat_map(|row| &row.body.custom_fields);
+    fields
+        .map(|field| (field.name.as_str(), Kind::of_field(field), field.field_type == CustomFieldType::Computed))
+        .collect_by_insert()
+}
+
+/// Returns the readers of new, removed and retyped columns. Each of these can change the type of an attribute.
+fn of_schema(before: &TenantCatalog, after: &TenantCatalog, id: &str) -> Vec<Readers> {
+    let [old, new] = [before, after].map(|tenant| columns(tenant, id));
+    let changed: BTreeSet<&str> = old.symmetric_difference(&new).map(|(name, _)| *name).collect_by_insert();
+    if changed.is_empty() { Vec::new() } else { of_names(after, &changed, &[EntityKind::Rule]) }
+}
+
+fn columns<'t>(tenant: &'t TenantCatalog, id: &str) -> BTreeSet<(&'t str, Kind)> {
+    let fields = tenant.schemas.by_id(id).into_iter().flat_map(|row| &row.body.fields);
+    fields.map(|field| (field.name.as_str(), Kind::of_column(field.data_type))).collect_by_insert()
+}
+
+/// Returns `kinds` if the index knows a reader of one of `names`, and always the flows, whose reads are not indexed.
+fn of_names(tenant: &TenantCatalog, names: &BTreeSet<&str>, kinds: &[EntityKind]) -> Vec<Readers> {
+    let mut readers = vec![Readers::All(EntityKind::Flow)];
+    if tenant.index.is_any_read(|name| names.contains(Name::from(name).path.as_str())) {
+        readers.extend(kinds.iter().copied().map(Readers::All));
+    }
+    readers
+}
+
+/// Returns the creatives of an offer that left its category, unless the category's deletion unlinked the offer.
+fn of_offer(before: &TenantCatalog, after: &TenantCatalog, id: &str) -> Option<Vec<Readers>> {
+    let old = before.offers.by_id(id)?;
+    let category = old.body.category_id.as_ref()?;
+    let has_moved = match &after.offers.get(old.key)?.body.category_id {
+        Some(new) => new != category,
+        None => after.categories.key_of(&category.0).is_some(),
+    };
+    has_moved.then(|| users(after, EntityRef::new(EntityKind::Offer, old.key), EntityKind::Creative))
+}
+
+/// Returns the activities that may have lost the creative as their fallback.
+fn of_creative(before: &TenantCatalog, after: &TenantCatalog, id: &str) -> Option<Vec<Readers>> {
+    let row = before.creatives.by_id(id).filter(|row| row.body.status == Status::Active)?;
+    let [old, new] = [Some(row), after.creatives.get(row.key)].map(|row| {
+        let body = &row?.body;
+        Some((body.status, &body.offer_id, &body.channel_id, &body.placement_id, &body.content_type))
+    });
+    if old == new {
+        return None;
+    }
+
+    let offer = EntityRef::new(EntityKind::Offer, before.offers.key_of(&row.body.offer_id.0)?);
+    Some(users(after, offer, EntityKind::Activity))
+}
+
+/// Returns the activities of a placement whose content types have changed.
+fn of_placement(before: &TenantCatalog, after: &TenantCatalog, id: &str) -> Option<Vec<Readers>> {
+    let old = before.placements.by_id(id)?;
+    let has_changed = after.placements.get(old.key)?.body.content_types != old.body.content_types;
+    has_changed.then(|| users(after, EntityRef::new(EntityKind::Placement, old.key), EntityKind::Activity))
+}
+
+/// Returns the sites of an activity whose key has changed. Also returns the activity if it needs another fallback
+/// creative than before, because a later change of the set may have taken that creative away.
+fn of_activity(before: &TenantCatalog, after: &TenantCatalog, id: &str) -> Option<Vec<Readers>> {
+    let row = after.activities.by_id(id)?;
+    let activity = EntityRef::new(EntityKind::Activity, row.key);
+    let new = &row.body;
+    let old = before.activities.get(row.key).map(|row| &row.body);
+
+    let mut readers = Vec::new();
+    if old.is_some_and(|old| old.key != new.key) {
+        readers.extend(users(after, activity, EntityKind::Site));
+    }
+    if old.is_none_or(|old| old.placement_id != new.placement_id || old.fallback_offer_id != new.fallback_offer_id) {
+        readers.push(Readers::One(activity));
+    }
+    Some(readers)
+}
+
+/// Returns all creatives if anything reads a prefix that the flow loaded, and that no flow loads any longer.
+fn of_flow(before: &TenantCatalog, after: &TenantCatalog, id: &str) -> Option<Vec<Readers>> {
+    let lookups = Lookups::new(after);
+    let kept = prefixes(after, id);
+    let mut lost = prefixes(before, id);
+    lost.retain(|prefix| !kept.contains(prefix) && !lookups.is_loaded(prefix));
+
+    let is_lost =
+        |name: &str| matches!(&Name::from(name).namespace, Namespace::Other(prefix) if lost.contains(prefix.as_str()));
+    (!lost.is_empty() && after.index.is_any_read(is_lost)).then(|| vec![Readers::All(EntityKind::Creative)])
+}
+
+/// Returns the prefixes under which the published flow with this id or key loads rows.
+fn prefixes<'t>(tenant: &'t TenantCatalog, id: &str) -> BTreeSet<&'t str> {
+    let flow = tenant.flows.by_id(id).or_else(|| tenant.flow_by_key(id));
+    let Some(version) = flow.and_then(|row| tenant.current_version(row.key)) else { return BTreeSet::new() };
+    version.config.enrich_sources().map(|source| source.prefix.as_str()).collect_by_insert()
+}
+
+fn users(tenant: &TenantCatalog, target: EntityRef, kind: EntityKind) -> Vec<Readers> {
+    listed(tenant.index.users_of_kind(target, kind))
+}
+
+/// Lists entities of one kind, or returns the whole kind if they are too many.
+fn listed(entities: impl Iterator<Item = EntityRef>) -> Vec<Readers> {
+    let mut entities = entities.fuse();
+    let first: Vec<Readers> = entities.by_ref().take(LISTED_MAX).map(Readers::One).collect();
+    entities.next().map_or(first, |further| vec![Readers::All(further.kind)])
+}
+
+/// Describes a fault that `reader` has in `after`, but did not have in `before`.
+pub(crate) fn new_fault(before: &TenantCatalog, after: &TenantCatalog, reader: EntityRef) -> Option<String> {
+    let (id, name, status) = for_kind!(reader.kind, Body => {
+        Body::table(after).get(reader.key()).map(|row| (&row.id, row.body.name(), row.body.status()))
+    })?;
+
+    let fault = if reader.kind == EntityKind::Activity {
+        missing_fallback(after, reader)?
+    } else if is_retired(after, reader, status) {
+        return None;
+    } else {
+        first_new(before, after, Definition::of_entity(before, reader), &Definition::of_entity(after, reader)?)?
+    };
+
+    let noun = reader.kind.noun();
+    let verb = if reader.kind == EntityKind::Flow { "change and publish" } else { "change" };
+    Some(describe(&format!("{noun} {:?} ({id})", shown(name)), &fault, &format!("{verb} the {noun}")))
+}
+
+/// Describes a fault that the settings have in `after`, but did not have in `before`.
+pub(crate) fn new_settings_fault(before: &TenantCatalog, after: &TenantCatalog) -> Option<String> {
+    let fault = first_new(before, after, Definition::of_training_data(before), &Definition::of_training_data(after)?)?;
+    Some(describe("setting \"trainingData\"", &fault, "change the setting"))
+}
+
+/// Returns true for an archived reader, and for a creative of an archived offer. A called flow runs with any status.
+fn is_retired(tenant: &TenantCatalog, reader: EntityRef, status: Status) -> bool {
+    if reader.kind == EntityKind::Flow && tenant.index.users_of_kind(reader, EntityKind::Flow).next().is_some() {
+        return false;
+    }
+    if reader.kind == EntityKind::Creative
+        && let Some(row) = tenant.creatives.get(reader.key())
+        && tenant.status(EntityKind::Offer, &row.body.offer_id.0) == Some(Status::Archived)
+    {
+        return true;
+    }
+    status == Status::Archived
+}
+
+/// Returns the fault of an activity without a fallback creative. No catalog and no export may have such an activity.
+fn missing_fallback(tenant: &TenantCatalog, activity: EntityRef) -> Option<Fault> {
+    let body = &tenant.activities.get(activity.key())?.body;
+    let offer = tenant.offers.key_of(&body.fallback_offer_id.0)?;
+    let placement = tenant.placements.key_of(&body.placement_id.0)?;
+    (!fallback::is_served(tenant, offer, placement)).then(|| Fault {
+        pointer: "/fallbackOfferId".to_owned(),
+        message: "the fallback offer has no active creative for the activity's placement".to_owned(),
+    })
+}
+
+/// Returns the first fault that `new` has in `after`, and that `old` did not have in `before`.
+fn first_new(
+    before: &TenantCatalog,
+    after: &TenantCatalog,
+    old: Option<Definition<'_>>,
+    new: &Definition<'_>,
+) -> Option<Fault> {
+    let mut faults = new.stale_faults(after).into_iter().peekable();
+    faults.peek()?;
+
+    // A new reader may come from a stale export. Its conditions fit any catalog that lacks their columns.
+    let Some(old) = old else {
+        return faults.next().filter(|_| new.faults(before).is_empty() && !has_new_columns(before, after));
+    };
+
+    let standing = old.faults(before);
+    faults.find(|fault| !standing.iter().any(|known| known.pointer == fault.pointer && cause(known) == cause(fault)))
+}
+
+fn has_new_columns(before: &TenantCatalog, after: &TenantCatalog) -> bool {
+    let known: BTreeSet<&str> = condition::columns(before).map(|(name, _)| name).collect_by_insert();
+    condition::columns(after).any(|(name, _)| !known.contains(name))
+}
+
+/// Returns a fault's message without its remedy, which addresses the reader's author and may list the valid values.
+fn cause(fault: &Fault) -> &str {
+    fault.message.rsplit_once("; ").map_or(fault.message.as_str(), |(cause, _)| cause)
+}
+
+fn describe(reader: &str, fault: &Fault, remedy: &str) -> String {
+    format!(
+        "the {reader} would become invalid at {}: {}; {remedy} first, or in the same change set",
+        fault.pointer,
+        cause(fault)
+    )
+}
