@@ -76,6 +76,14 @@ fn whole_clusters_keep_their_promises_under_faults() {
     run_clean(&seeds, SECONDS, &[]);
 }
 
+/// Uses one node, because each replica repeats the work. `ops/test-long change-sets` runs clusters.
+#[test]
+fn large_change_sets_are_seen_whole() {
+    let report = simulate(1, 1, &["--change-sets", "--nodes", "1"]);
+    assert_eq!(report["violations"], json!([]), "simulate --change-sets --nodes 1 --seconds 1 --seed 1");
+    assert!(report["exercised"]["decisions checked"].as_u64() > Some(0), "{report}");
+}
+
 /// Runs each seed, checks that nothing was violated, and returns the reports.
 fn run_clean(seeds: &[u64], seconds: u64, more: &[&str]) -> Vec<Value> {
     let reports = Mutex::new(Vec::new());

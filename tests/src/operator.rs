@@ -85,14 +85,19 @@ impl Operator {
 
 /// Asks a host something by HTTP, with a text `body` as it is; `None` if it does not serve.
 pub fn ask(sim: &Simulation, host: usize, method: &str, path: &str, body: &Value) -> Option<Slot> {
+    sim.host(host).call(request(KEY, method, path, body))
+}
+
+/// Builds a request with an API key. A text `body` is sent as it is.
+pub fn request(key: &str, method: &str, path: &str, body: &Value) -> Request<Body> {
     // The cluster's own routes lie beside the product's.
     let path = if path.starts_with("/cluster") { path.to_owned() } else { format!("/api/v1{path}") };
     let request = Request::builder().method(method).uri(path);
-    let request = request.header("x-api-key", KEY).header("content-type", "application/json");
+    let request = request.header("x-api-key", key).header("content-type", "application/json");
     let body = match body {
         Value::Null => Body::empty(),
         Value::String(text) => Body::from(text.clone()),
         json => Body::from(json.to_string()),
     };
-    sim.host(host).call(request.body(body).expect("it is well-formed"))
+    request.body(body).expect("it is well-formed")
 }

@@ -1,5 +1,6 @@
 //! One run: a cluster is founded, clients come, things go wrong for a while, everything is mended, and then it has to work.
 
+mod change_sets;
 mod log_reader;
 mod rest;
 mod sale;
@@ -16,6 +17,7 @@ use proffer_engine::profile::store::access::StateReader;
 use proffer_engine::time::Timestamp;
 use serde_json::{Value, json};
 
+pub use self::change_sets::CHANGE_SET_GOALS;
 use self::log_reader::LogReader;
 use crate::check::at_rest::AtRest;
 use crate::check::claims::Claims;
@@ -42,6 +44,17 @@ const CLAIMS_MS: u64 = 5;
 /// Violations that are told.
 const LISTED_MAX: usize = 8;
 
+/// The clients of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scenario {
+    /// Decisions, outcomes and small edits.
+    Usual,
+    /// A flash sale on three nodes.
+    Sale,
+    /// Large change sets on a small cluster.
+    ChangeSets,
+}
+
 /// The parameters of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plan {
@@ -51,8 +64,8 @@ pub struct Plan {
     pub faults_ms: u64,
     /// Nodes at the beginning; `None`: drawn.
     pub nodes: Option<usize>,
-    /// True for a flash sale on three nodes, in place of the usual clients.
-    pub is_sale: bool,
+    /// The clients.
+    pub scenario: Scenario,
     /// One violation is enough: the run ends with it.
     pub ends_at_first: bool,
 }
@@ -78,6 +91,8 @@ pub struct Report {
     pub tally: Tally,
     /// The coverage goals that this run reached, among those that a batch of runs must reach.
     pub sometimes: BTreeSet<&'static str>,
+    /// The count of each event in [`CHANGE_SET_GOALS`].
+    pub exercised: BTreeMap<&'static str, u64>,
     /// States that were looked at.
     pub looks: u64,
     /// The violations found.
@@ -138,6 +153,8 @@ struct Run {
     report: Report,
 
     looks: Vec<Examination>,
+    /// The usual interval between examinations.
+    examine_ms: u64,
     next_examination_ms: u64,
     metas_turn: bool,
     operator: Operator,
@@ -160,14 +177,20 @@ struct Run {
 pub fn run(plan: Plan, trace: Trace) -> Report {
     let draws = Draws::new(plan.seed, "run", 0);
     let drawn_nodes = [3, 3, 3, 3, 3, 3, 5, 4, 1, 2, 3, 7][usize::try_from(draws.below(12)).unwrap_or(0)];
-    let nodes = plan.nodes.unwrap_or(if plan.is_sale { 3 } else { drawn_nodes });
+    let nodes = plan.nodes.unwrap_or(match plan.scenario {
+        Scenario::Usual => drawn_nodes,
+        Scenario::Sale => 3,
+        Scenario::ChangeSets => drawn_nodes.clamp(3, 4),
+    });
     let shards = if draws.below(20) == 0 { 16 } else { u16::try_from(draws.between(1, 4)).unwrap_or(1) };
+    let shards = if plan.scenario == Scenario::ChangeSets { 1 } else { shards };
     let timing = if draws.below(3) == 0 { Timing::Slow } else { Timing::Fast };
     let mut sim = Simulation::new(plan.seed, timing, trace.clone());
     for _ in 0..nodes {
         sim.add(shards);
     }
-    let faults = if plan.is_sale { Faults::of_sale(plan.seed, nodes) } else { Faults::new(plan.seed, nodes) };
+    let faults =
+        if plan.scenario == Scenario::Sale { Faults::of_sale(plan.seed, nodes) } else { Faults::new(plan.seed, nodes) };
     tell!(sim, "{nodes} nodes, {shards} shards, {timing} elections; what may go wrong: {:?}", faults.kinds());
     let mut run = Run {
         sim,
@@ -178,6 +201,7 @@ pub fn run(plan: Plan, trace: Trace) -> Report {
         report: Report { seed: plan.seed, nodes, shards, ..Report::default() },
 
         looks: Vec::new(),
+        examine_ms: EXAMINE_MS,
         next_examination_ms: 0,
         metas_turn: false,
         operator: Operator::new(plan.seed),
@@ -192,8 +216,10 @@ pub fn run(plan: Plan, trace: Trace) -> Report {
         initial_hosts: nodes,
         listed_max: if plan.ends_at_first { 1 } else { LISTED_MAX },
     };
-    if plan.is_sale {
+    if plan.scenario == Scenario::Sale {
         run.hold_sale(plan.faults_ms);
+    } else if plan.scenario == Scenario::ChangeSets {
+        run.write_change_sets(plan.faults_ms);
     } else if run.found() && run.go_wrong(plan.faults_ms) {
         run.come_to_rest();
         run.judge();
@@ -386,7 +412,7 @@ impl Run {
         self.metas_turn = !self.metas_turn;
         if !self.metas_turn {
             let is_close = self.workload.excludes().is_some();
-            self.next_examination_ms = now + if is_close { EXAMINE_CLOSELY_MS } else { EXAMINE_MS };
+            self.next_examination_ms = now + if is_close { EXAMINE_CLOSELY_MS } else { self.examine_ms };
         }
         let is_meta = self.metas_turn;
         let groups = groups(known_shards(&self.sim));

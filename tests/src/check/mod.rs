@@ -2,6 +2,7 @@
 
 pub mod at_rest;
 pub mod claims;
+pub mod generations;
 pub mod invariants;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -245,7 +245,7 @@ impl Run {
     }
 
     /// Replicas of a group that are asked at rest hold the same, and groups know the same of each other.
-    fn compare_all(&mut self) {
+    pub(super) fn compare_all(&mut self) {
         let until = self.sim.now_ms + 2 * EXAMINE_MS + 1_000;
         self.next_examination_ms = 0;
         self.at_rest = Some(AtRest::default());

@@ -511,6 +511,6 @@ impl Workload {
     }
 }
 
-fn header(reply: &Reply, name: &str) -> Option<u64> {
+pub(crate) fn header(reply: &Reply, name: &str) -> Option<u64> {
     reply.headers.get(name)?.to_str().ok()?.parse().ok()
 }

@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use proffer_cluster::types::fault_injection::InjectedFault;
-use proffer_tests::run::{SELDOM, SOMETIMES};
+use proffer_tests::run::{CHANGE_SET_GOALS, SELDOM, SOMETIMES, Scenario};
 use serde_json::{Value, json};
 
 /// SIGHUP, SIGINT, SIGKILL and SIGTERM: no process does this to itself.
@@ -29,8 +29,8 @@ pub struct Runs {
     pub nodes: Option<usize>,
     /// Processes at a time.
     pub jobs: usize,
-    /// True for flash sales, which have no coverage goals.
-    pub is_sale: bool,
+    /// The clients. Flash sales have no coverage goals.
+    pub scenario: Scenario,
 }
 
 /// One seed in a process of its own: its report, or why there is none. Ended from outside it tells nothing of the seed: so does this program
@@ -113,6 +113,7 @@ struct Sum {
     calls: [u64; 4],
     struck: BTreeMap<String, u64>,
     sometimes: BTreeMap<String, u64>,
+    exercised: BTreeMap<String, u64>,
     failed: BTreeMap<u64, Vec<String>>,
 }
 
@@ -127,6 +128,9 @@ impl Sum {
         }
         for (kind, count) in report["struck"].as_object().into_iter().flatten() {
             *self.struck.entry(kind.clone()).or_default() += count.as_u64().unwrap_or(0);
+        }
+        for (event, count) in report["exercised"].as_object().into_iter().flatten() {
+            *self.exercised.entry(event.clone()).or_default() += count.as_u64().unwrap_or(0);
         }
         for reached in report["sometimes"].as_array().into_iter().flatten().filter_map(Value::as_str) {
             *self.sometimes.entry(reached.to_owned()).or_default() += 1;
@@ -150,7 +154,11 @@ impl Runs {
         if let Some(nodes) = self.nodes {
             arguments.extend(["--nodes".to_owned(), nodes.to_string()]);
         }
-        arguments.extend(self.is_sale.then(|| "--sale".to_owned()));
+        match self.scenario {
+            Scenario::Usual => {}
+            Scenario::Sale => arguments.push("--sale".to_owned()),
+            Scenario::ChangeSets => arguments.push("--change-sets".to_owned()),
+        }
         arguments
     }
 
@@ -194,13 +202,27 @@ impl Runs {
         println!("\n| reached | in runs |\n|---|---|");
         let mut missed = BTreeSet::new();
         let seldom = std::iter::once((SELDOM, SEEDS_TO_REACH_SELDOM));
-        for (reached, within) in
-            SOMETIMES.map(|reached| (reached, SEEDS_TO_REACH_ALL)).into_iter().chain(seldom).filter(|_| !self.is_sale)
+        for (reached, within) in SOMETIMES
+            .map(|reached| (reached, SEEDS_TO_REACH_ALL))
+            .into_iter()
+            .chain(seldom)
+            .filter(|_| self.scenario == Scenario::Usual)
         {
             let times = sum.sometimes.get(reached).copied().unwrap_or(0);
             println!("| {reached} | {times} |");
             if times == 0 && sum.runs >= within {
                 missed.insert(reached);
+            }
+        }
+        if self.scenario == Scenario::ChangeSets {
+            sum.sometimes.iter().for_each(|(reached, runs)| println!("| {reached} | {runs} |"));
+            println!("\n| exercised | times |\n|---|---|");
+            for event in CHANGE_SET_GOALS {
+                let times = sum.exercised.get(event).copied().unwrap_or(0);
+                println!("| {event} | {times} |");
+                if times == 0 && sum.runs >= SEEDS_TO_REACH_ALL {
+                    missed.insert(event);
+                }
             }
         }
         for (seed, violations) in &sum.failed {

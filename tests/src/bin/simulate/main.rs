@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::Parser;
 use proffer_cluster::types::fault_injection::{CAN_INJECT, InjectedFault, inject};
-use proffer_tests::run::{Plan, run};
+use proffer_tests::run::{Plan, Scenario, run};
 use proffer_tests::sim::trace::{Keep, Trace};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
@@ -45,6 +45,9 @@ struct Arguments {
     /// Runs a flash sale in place of the usual clients: 10,000 carts compete for 1,000 units of a promotion code.
     #[arg(long)]
     sale: bool,
+    /// Runs large change sets in place of the usual clients: imports, schedules, approvals and reverts.
+    #[arg(long, conflicts_with = "sale")]
+    change_sets: bool,
     /// File for the trace of one seed: leaders, network cuts, requests and responses. The trace goes to standard output if this is omitted or is -.
     #[arg(long)]
     trace: Option<PathBuf>,
@@ -86,11 +89,16 @@ fn fault(text: &str) -> Result<InjectedFault, String> {
 
 fn main() -> anyhow::Result<ExitCode> {
     let arguments = Arguments::parse();
+    let scenario = match (arguments.sale, arguments.change_sets) {
+        (true, _) => Scenario::Sale,
+        (false, true) => Scenario::ChangeSets,
+        (false, false) => Scenario::Usual,
+    };
     let runs = Runs {
         steps: arguments.steps.unwrap_or(arguments.seconds * 1_000),
         nodes: arguments.nodes,
         jobs: arguments.jobs,
-        is_sale: arguments.sale,
+        scenario,
     };
     if let Some(seeds) = arguments.planted {
         // Each run would end at once, and that looks as if it had found something.
@@ -117,7 +125,7 @@ fn main() -> anyhow::Result<ExitCode> {
         seed: arguments.seed,
         faults_ms: runs.steps,
         nodes: arguments.nodes,
-        is_sale: arguments.sale,
+        scenario,
         ends_at_first: arguments.first,
     };
     let report = run(plan, trace.clone());

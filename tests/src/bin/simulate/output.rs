@@ -23,6 +23,7 @@ pub fn as_json(report: &Report) -> Value {
         "repeated": tally.repeated,
         "looks": report.looks,
         "sometimes": report.sometimes,
+        "exercised": report.exercised,
         "violations": report.violations,
     })
 }
@@ -47,6 +48,9 @@ pub fn in_words(report: &Report) -> String {
         "calls: {} answered, {} refused, {} unknown, {} attempts repeated; {} states looked at",
         tally.ok, tally.failed, tally.unknown, tally.repeated, report.looks
     );
+    for (event, count) in &report.exercised {
+        let _ = writeln!(words, "{event}: {count}");
+    }
     for reached in &report.sometimes {
         let _ = writeln!(words, "reached: {reached}");
     }

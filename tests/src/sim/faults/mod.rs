@@ -154,6 +154,19 @@ impl Faults {
         }
     }
 
+    /// Crashes a host that the workload has chosen, and restarts it later. Returns false and does nothing during a
+    /// multi-step fault or after a loss of data, which rely on the other hosts.
+    pub fn kill(&self, sim: &mut Simulation, host: usize) -> bool {
+        if !self.plots.is_empty() || !self.harmed.is_empty() {
+            return false;
+        }
+
+        tell!(sim, "h{host} is killed");
+        sim.crash(host, false, &self.draws);
+        sim.restart(host, sim.now_ms + self.downtime());
+        true
+    }
+
     /// Has the operator add one or two shards about every two seconds, whatever else is going wrong.
     fn scale_now_and_then(&mut self, sim: &Simulation) {
         let Some(draws) = self.scaling.as_ref().filter(|draws| draws.below(2_000) == 0) else { return };
