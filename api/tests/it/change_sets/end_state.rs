@@ -203,3 +203,12 @@ async fn a_deletion_names_its_blockers_and_discards_no_later_exclusion() {
 
     shop.publish(changes).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_warning_names_only_its_first_entities() {
+    let shop = shop_with_fee().await;
+    let changes = (0..30).map(|number| json!({"kind": "offers", "set": {"name": format!("Draft {number}")}}));
+    let warnings = shop.draft(Role::Admin, changes.collect()).await["warnings"].to_string();
+    assert_eq!(warnings.matches("NOT LIVE").count(), 11, "{warnings}");
+    assert!(warnings.contains("further entities"), "{warnings}");
+}

@@ -21,6 +21,9 @@ use crate::catalog::write::readers::{self, Readers};
 use crate::codec;
 use crate::limits::{AUDITED_CHANGES_MAX, CHANGE_SET_WARNINGS_MAX, WRITE_WORK_BYTES};
 
+/// Maximum number of entities that a set names for the same warning, so that it does not bury the others.
+const SAME_WARNINGS_MAX: usize = 10;
+
 /// The progress and the findings of a review.
 #[derive(Clone, Debug, Default, Encode, Decode)]
 pub(super) struct Review {
@@ -47,6 +50,14 @@ pub(super) struct Review {
 }
 
 impl Review {
+    fn warn_about(&mut self, write: &Write, warning: &str) {
+        match self.warnings.iter().filter(|known| known.ends_with(warning)).count() {
+            0..SAME_WARNINGS_MAX => self.warn(format!("{}: {warning}", write.describe())),
+            SAME_WARNINGS_MAX => self.warn(format!("further entities have the same warning: {warning}")),
+            _ => {}
+        }
+    }
+
     pub(super) fn warn(&mut self, warning: String) {
         if self.warnings.len() < CHANGE_SET_WARNINGS_MAX {
             self.warnings.push(warning);
@@ -196,7 +207,7 @@ impl Run {
                 "returns after a newer {noun}, which now comes first where the order decides; check both"
             ));
         }
-        found.into_iter().for_each(|warning| self.review.warn(format!("{}: {warning}", write.describe())));
+        found.into_iter().for_each(|warning| self.review.warn_about(write, &warning));
     }
 
     fn sum_up(&mut self, write: &Write) {
