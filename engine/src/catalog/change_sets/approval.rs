@@ -22,14 +22,6 @@ impl TenantCatalog {
         schema.is_some_and(|row| row.body.entity_type == SchemaEntity::Reference && !row.body.approval_exempt)
     }
 
-    /// Checks that a direct write needs no approval.
-    ///
-    /// # Errors
-    /// [`Refusal::Forbidden`] if the write needs an approved change set.
-    pub fn check_needs_no_approval(&self, op: &Op) -> Result<(), Refusal> {
-        self.admit(op).map(drop)
-    }
-
     /// Returns the operation to apply for a direct write. If the tenant requires approval, an update is cut down to the
     /// fields that need none.
     ///
