@@ -73,7 +73,7 @@ impl Visit {
 
         let mut patch = ProfilePatch::default();
         match is_given {
-            true => patch.opt_outs.remove = self.opt_outs(),
+            true => patch.opt_outs.remove = self.ctx.view.catalog.with_earlier_scopes(&self.opt_outs()),
             false => (patch.opt_outs.add, patch.idempotency) = (self.opt_outs(), Some(self.retry_key())),
         }
         let result = self.write_consent(person, is_given, &patch).await;

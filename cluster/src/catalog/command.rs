@@ -173,6 +173,7 @@ pub(crate) fn is_exclusion(command: &catalog::Command) -> bool {
         | Op::PutRow { .. }
         | Op::AddCodes { .. }
         | Op::PutCodes { .. }
+        | Op::ReserveKeys { .. }
         | Op::DeleteRows { .. }
         | Op::UpdateSettings { .. }
         | Op::UpdateQuotas { .. }

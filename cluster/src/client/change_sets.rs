@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use proffer_engine::catalog::change_sets::{ChangeSet, Piece, SetAction, Subject, When, Write};
-use proffer_engine::catalog::{Actor, Command, EntityKind, Op, TenantCatalog};
+use proffer_engine::catalog::{Actor, Command, Op, TenantCatalog};
 use proffer_engine::keys::TenantId;
-use proffer_engine::profile::command::OptOut;
 use tokio::task::{AbortHandle, JoinSet, yield_now};
 use tokio::time::{Instant, sleep};
 
@@ -59,11 +58,15 @@ impl Handle {
         let mut scopes = Vec::new();
         for is_forced in [false, true] {
             for (subject, force) in deleted {
-                if *force == is_forced
-                    && let Some(scope) = scope_of(&view.catalog, subject)
-                {
+                let Subject::Entity(kind, id) = subject else { continue };
+                if *force != is_forced || !view.catalog.has_id(*kind, id) {
+                    continue;
+                }
+
+                // Of an entity's earlier keys, only the opt-outs count.
+                for (place, scope) in view.catalog.scopes_of(*kind, id).into_iter().enumerate() {
                     subjects.push(subject);
-                    scopes.push((scope, !is_forced));
+                    scopes.push((scope, !is_forced && place == 0));
                     if scopes.len().is_multiple_of(LOOKUPS_PER_TURN) {
                         yield_now().await;
                     }
@@ -88,7 +91,9 @@ impl Handle {
         }
 
         let found = places.into_iter().filter_map(|place| subjects.get(place as usize).copied());
-        Ok(found.take(HISTORIES_LISTED_MAX).cloned().collect())
+        let mut found: Vec<Subject> = found.take(HISTORIES_LISTED_MAX).cloned().collect();
+        found.dedup();
+        Ok(found)
     }
 
     /// Returns the action that publishes `set` as it is now.
@@ -161,16 +166,6 @@ impl Handle {
                 );
             }
         }
-    }
-}
-
-/// Returns the scope by which customers can opt out of an entity.
-fn scope_of(catalog: &TenantCatalog, subject: &Subject) -> Option<OptOut> {
-    match subject {
-        Subject::Entity(EntityKind::Offer, id) => catalog.offers().key_of(id).map(OptOut::Offer),
-        Subject::Entity(EntityKind::Category, id) => catalog.categories().key_of(id).map(OptOut::Category),
-        Subject::Entity(EntityKind::Channel, id) => catalog.channels().key_of(id).map(OptOut::Channel),
-        _ => None,
     }
 }
 

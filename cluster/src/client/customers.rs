@@ -259,7 +259,14 @@ impl Handle {
             Err(_) if profile.iter().flat_map(|profile| &profile.interactions).all(|of| of.opt_outs.is_empty()) => view,
             Err(_) => self.view_since(&view, revision, deadline).await?,
         };
-        Ok(Found { customer, profile: profile.map(|profile| *profile), view })
+
+        let mut profile = profile.map(|profile| *profile);
+        if let Some(history) = profile.as_mut().and_then(|profile| profile.interactions.as_mut()) {
+            history.opt_outs.iter_mut().for_each(|stored| *stored = view.catalog.successors().current(*stored));
+            history.opt_outs.sort_unstable();
+            history.opt_outs.dedup();
+        }
+        Ok(Found { customer, profile, view })
     }
 
     /// Unlinks an id from the profile that it was merged into. The id gets an empty profile with its earlier opt-outs.

@@ -58,6 +58,7 @@ impl Space {
             | Op::PutRow { .. }
             | Op::AddCodes { .. }
             | Op::PutCodes { .. }
+            | Op::ReserveKeys { .. }
             | Op::DeleteRows { .. }
             | Op::CreateApiKey(_)
             | Op::RotateApiKey { .. }

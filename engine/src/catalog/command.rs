@@ -221,6 +221,13 @@ pub enum Op {
         /// The list's hash, from [`CodePiece::with_hash`].
         hash: String,
     },
+    /// Reserves keys under which profiles can opt out of entities that do not exist yet. It changes no decision.
+    ReserveKeys {
+        /// The kind of the entities: offers, categories or channels.
+        kind: EntityKind,
+        /// The ids that the entities will have.
+        ids: Vec<String>,
+    },
 }
 
 impl Op {

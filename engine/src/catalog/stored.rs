@@ -69,6 +69,8 @@ enum Record {
     Transaction(TenantId, Arc<Transaction>),
     /// A run of staged codes, after the hash and the state of their list. These records follow `Codes`.
     StagedCodes(String, StagedCodes, CodeRun),
+    /// A reserved key and its id. These records follow `Retired`.
+    Reserved(EntityKind, u32, String),
 }
 
 impl Catalog {
@@ -180,8 +182,10 @@ fn table_records(tenant: &TenantCatalog, kind: EntityKind) -> Records<'_> {
     let (next, retired) = for_kind!(kind, Body => Body::table(tenant).memory());
     let retired: Vec<_> = retired.into_iter().map(|(key, id)| (*key, id.clone())).collect();
     let retired: Vec<_> = retired.chunks(IDS_PER_RECORD).map(|ids| Record::Retired(kind, ids.to_vec())).collect();
+    let reserved = for_kind!(kind, Body => Body::table(tenant).reserved());
+    let reserved: Vec<_> = reserved.into_iter().map(|(key, id)| Record::Reserved(kind, *key, id.clone())).collect();
     let entities = for_kind!(kind, Body => entity_records::<Body>(tenant));
-    Box::new(once(Record::Table(kind, next)).chain(retired).chain(entities))
+    Box::new(once(Record::Table(kind, next)).chain(retired).chain(reserved).chain(entities))
 }
 
 fn entity_records<T: Stored>(tenant: &TenantCatalog) -> Records<'_> {
@@ -217,6 +221,7 @@ struct Pending {
 struct PendingTable {
     next: u32,
     retired: BTreeMap<u32, String>,
+    reserved: Vec<(u32, String)>,
     entities: Vec<AnyEntity>,
 }
 
@@ -251,6 +256,7 @@ impl Builder {
                 }
             }
             Record::Retired(kind, ids) => self.table(kind)?.retired.extend(ids),
+            Record::Reserved(kind, key, id) => self.table(kind)?.reserved.push((key, id)),
             Record::Entity(entity) => self.table(entity.kind())?.entities.push(entity),
             Record::Caps(offer, caps) => drop(self.tenant()?.caps.insert(offer, caps)),
             Record::Version(flow, version) => self.tenant()?.flow_versions.entry(flow).or_default().push(version),
@@ -357,7 +363,12 @@ impl PendingTable {
                 rows.push(row);
             }
         }
-        Table::rebuild(rows, self.next, self.retired, T::name)
+
+        let mut table = Table::rebuild(rows, self.next, self.retired, T::name)?;
+        for (number, id) in &self.reserved {
+            table.reserve(*number, id);
+        }
+        Ok(table)
     }
 }
 

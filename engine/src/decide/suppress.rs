@@ -60,7 +60,8 @@ fn is_opted_out_of_channel(ctx: &DecisionContext<'_>, slot_scope: SlotScope) -> 
         profile
             .opt_outs()
             .iter()
-            .any(|opt_out| matches!(opt_out, OptOut::Channel(channel) if may_go_to(slot_scope, *channel)))
+            .map(|stored| ctx.snapshot.successors.current(*stored))
+            .any(|opt_out| matches!(opt_out, OptOut::Channel(channel) if may_go_to(slot_scope, channel)))
     })
 }
 
@@ -86,7 +87,7 @@ pub(crate) fn find_suppressed(ctx: &DecisionContext<'_>, scratch: &mut Scratch) 
 
     let Some(profile) = ctx.profile else { return found };
     for opt_out in profile.opt_outs() {
-        match opt_out {
+        match &ctx.snapshot.successors.current(*opt_out) {
             OptOut::Offer(offer) => {
                 single.extend(ctx.snapshot.offer_index(*offer).map(|offer_index| (None, offer_index)));
             }
@@ -252,7 +253,7 @@ pub(crate) fn capped(
 /// Returns true if the customer opted out of the offer at `offer_index` here.
 pub(crate) fn is_opted_out(ctx: &DecisionContext<'_>, offer_index: u32, slot_scope: SlotScope) -> bool {
     ctx.profile.is_some_and(|profile| {
-        profile.opt_outs().iter().any(|opt_out| match opt_out {
+        profile.opt_outs().iter().any(|opt_out| match &ctx.snapshot.successors.current(*opt_out) {
             OptOut::Offer(barred) => *barred == ctx.offer(offer_index),
             OptOut::Category(category) => ctx.category(offer_index) == Some(*category),
             OptOut::Channel(channel) => may_go_to(slot_scope, *channel),

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bitset::{Bits, words_for};
 
 use crate::calendar::Calendar;
+use crate::catalog::tables::scopes::Successors;
 use crate::catalog::{ReferenceRow, TenantCatalog};
 use crate::keys::{
     CategoryKey, ChannelKey, CreativeKey, ModelKey, OfferKey, PlacementKey, Revision, SchemaKey, TenantId,
@@ -94,6 +95,7 @@ pub struct Snapshot {
     pub(crate) shared: Arc<Shared>,
     pub(crate) policies: Arc<[Policy]>,
     pub(crate) references: References,
+    pub(crate) successors: Successors,
     /// The base block, followed by the delta block if there is one.
     pub(crate) parts: Vec<Part>,
     compiled: Arc<Compiled>,
@@ -163,6 +165,7 @@ impl Snapshot {
             tenant: tenant.clone(),
             revision,
             references: References::new(catalog, &names, &shared.parts.references),
+            successors: catalog.successors(),
             names: Arc::new(names),
             policies,
             parts: vec![Part::new(Arc::new(base), 0)],

@@ -46,6 +46,7 @@ impl Snapshot {
 
         let mut next = self.clone();
         next.revision = revision;
+        next.successors = catalog.successors();
         let mut names = Names::clone(&self.names);
         if is_shared_stale {
             let shared = Shared::new(catalog, &mut names);

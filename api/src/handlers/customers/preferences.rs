@@ -55,9 +55,11 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
         None => Arc::clone(&ctx.view),
     };
 
+    // A profile may store one opt-out under several keys of its entity.
+    let mut listed = BTreeSet::new();
     let items = opt_outs.iter().filter_map(|(customer, opt_out)| {
         let OptOutEntry { scope, id } = Some(describe_opt_out(*opt_out, &view.catalog)).filter(is_named)?;
-        Some(ExportedLine {
+        listed.insert((&*customer.0, scope, id)).then(|| ExportedLine {
             customer_id: customer.0.to_string(),
             scope: scope.to_owned(),
             id: id.map(str::to_owned),
@@ -87,6 +89,7 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
 /// Adds and removes individual opt-outs of a customer.
 pub async fn patch(ctx: Arc<RequestContext>) -> HandlerResult {
     let [add, remove] = read_lists::<PatchPreferences, 2>(&ctx, ["optOut", "optIn"])?;
+    let remove = ctx.view.catalog.with_earlier_scopes(&remove);
     write(&ctx, SetPatch { clear: false, remove, add }).await
 }
 

@@ -407,7 +407,7 @@ fn describe(ctx: &RequestContext, Found { customer, profile, view }: Found) -> R
 }
 
 pub(super) fn describe_opt_out(opt_out: OptOut, catalog: &TenantCatalog) -> OptOutEntry<'_> {
-    match opt_out {
+    match catalog.successors().current(opt_out) {
         OptOut::Offer(key) => OptOutEntry { scope: "offer", id: catalog.offers().id_of(key) },
         OptOut::Category(key) => OptOutEntry { scope: "category", id: catalog.categories().id_of(key) },
         OptOut::Channel(key) => OptOutEntry { scope: "channel", id: catalog.channels().id_of(key) },

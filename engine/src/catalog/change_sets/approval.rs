@@ -62,6 +62,7 @@ impl TenantCatalog {
             | Op::UpdateQuotas { .. }
             | Op::PutModelFile { .. }
             | Op::PutCodes { .. }
+            | Op::ReserveKeys { .. }
             | Op::PutRow { .. }
             | Op::PutRows { .. }
             | Op::DeleteRows { .. } => return Ok(Cow::Borrowed(op)),

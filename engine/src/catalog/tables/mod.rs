@@ -4,5 +4,6 @@ pub(super) mod by_key;
 pub(super) mod history;
 pub(super) mod index;
 pub mod reference;
+pub mod scopes;
 pub mod table;
 pub mod trail;

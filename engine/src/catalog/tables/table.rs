@@ -52,10 +52,14 @@ pub struct Table<K: TableKey, T> {
     rows: ByKey<K, Arc<Entity<K, T>>>,
     /// Number of the next key.
     next: u32,
-    /// Ids of deleted rows, with the numbers of their last keys. A revert or an export restores one under a new key.
-    retired: SharedMap<String, u32>,
-    /// The same ids, by the number of their key.
+    /// Ids of deleted rows, by the number of their key. A revert or an export restores one under a new key.
     retired_by_key: SharedMap<u32, String>,
+    /// Ids that got a key for their opt-outs before they had a row, by its number. No row ever has such a key.
+    reserved: SharedMap<u32, String>,
+    /// The retired and reserved keys, by id.
+    earlier: SharedSet<(String, u32)>,
+    /// The latest key of each id, by its earlier keys.
+    successors: SharedMap<u32, u32>,
     /// The three indexes hold the numbers of keys, so that all tables share their compiled code.
     ids: SharedMap<String, u32>,
     names: SharedSet<(String, u32)>,
@@ -83,13 +87,20 @@ pub(crate) fn spelled_like(spellings: &SharedSet<(u64, u32)>, name: &str) -> Vec
     alike.take(SPELLINGS_READ_MAX).map(|(_, number)| *number).collect()
 }
 
+/// Returns the numbers of the retired and reserved keys of `id`.
+fn earlier_keys(earlier: &SharedSet<(String, u32)>, id: &str) -> Vec<u32> {
+    earlier.range((id.to_owned(), 0)..=(id.to_owned(), u32::MAX)).map(|(_, number)| *number).collect()
+}
+
 impl<K: TableKey, T> Default for Table<K, T> {
     fn default() -> Self {
         Table {
             rows: ByKey::default(),
             next: 0,
-            retired: Map::new(),
             retired_by_key: Map::new(),
+            reserved: Map::new(),
+            earlier: Set::new(),
+            successors: Map::new(),
             ids: Map::new(),
             names: Set::new(),
             spellings: Set::new(),
@@ -201,12 +212,13 @@ impl<K: TableKey, T> Table<K, T> {
 
     /// Returns true if a row has or ever had this id.
     pub(crate) fn is_id_used(&self, id: &str) -> bool {
-        self.ids.get(id).is_some() || self.retired.get(id).is_some()
+        self.ids.get(id).is_some()
+            || earlier_keys(&self.earlier, id).iter().any(|number| self.retired_by_key.get(number).is_some())
     }
 
-    /// Returns the number of rows, including the deleted ones. O(1).
+    /// Returns the number of rows, deleted rows and reserved keys. O(1).
     pub(crate) fn ids_used(&self) -> usize {
-        self.rows.len() + self.retired_by_key.len()
+        self.rows.len() + self.retired_by_key.len() + self.reserved.len()
     }
 
     /// Returns true if this key's row was deleted, or the key was skipped. Returns false for a key that is yet to come.
@@ -216,7 +228,7 @@ impl<K: TableKey, T> Table<K, T> {
 
     /// Returns the key for the next new row, or `None` if the keys are used up.
     pub(crate) fn next_key(&self) -> Option<K> {
-        K::from_index(self.next)
+        K::from_index(self.next).filter(|_| self.reserved.get(&self.next).is_none())
     }
 
     /// Inserts a row and indexes it under `name`. Returns the previous row with the same key, if any.
@@ -230,7 +242,7 @@ impl<K: TableKey, T> Table<K, T> {
             self.add_name(name, key);
         }
         if self.rows.get(key).is_none() {
-            self.ids.insert_cow(row.id.clone(), key.index());
+            self.bind(&row.id, key.index());
         }
         self.rows.insert(key, Arc::new(row))
     }
@@ -240,9 +252,10 @@ impl<K: TableKey, T> Table<K, T> {
         if let Some(gone) = self.rows.get(row.key).cloned() {
             self.remove_name(name(&gone.body), gone.key);
         }
-        self.retired.remove_cow(&row.id);
+        self.earlier.remove_cow(&(row.id.clone(), row.key.index()));
+        self.successors.remove_cow(&row.key.index());
         self.retired_by_key.remove_cow(&row.key.index());
-        self.ids.insert_cow(row.id.clone(), row.key.index());
+        self.bind(&row.id, row.key.index());
         self.add_name(name(&row.body), row.key);
         self.rows.insert(row.key, row);
     }
@@ -277,8 +290,38 @@ impl<K: TableKey, T> Table<K, T> {
     }
 
     fn retire(&mut self, number: u32, id: String) {
-        self.retired.insert_cow(id.clone(), number);
+        self.earlier.insert_cow((id.clone(), number));
         self.retired_by_key.insert_cow(number, id);
+    }
+
+    /// Makes `id` and its earlier keys lead to the row with the key `number`.
+    fn bind(&mut self, id: &str, number: u32) {
+        self.ids.insert_cow(id.to_owned(), number);
+        for earlier in earlier_keys(&self.earlier, id) {
+            self.successors.insert_cow(earlier, number);
+        }
+    }
+
+    /// Sets the unused key `number` aside for `id`.
+    pub(crate) fn reserve(&mut self, number: u32, id: &str) {
+        self.reserved.insert_cow(number, id.to_owned());
+        self.earlier.insert_cow((id.to_owned(), number));
+        if let Some(key) = self.key_of(id) {
+            self.successors.insert_cow(number, key.index());
+        }
+    }
+
+    /// Returns the current key of `id`, if any, followed by its retired and reserved keys.
+    pub(crate) fn keys_of(&self, id: &str) -> impl Iterator<Item = K> {
+        self.key_of(id).into_iter().chain(earlier_keys(&self.earlier, id).into_iter().filter_map(K::from_index))
+    }
+
+    pub(crate) fn reserved(&self) -> &SharedMap<u32, String> {
+        &self.reserved
+    }
+
+    pub(crate) fn successors(&self) -> &SharedMap<u32, u32> {
+        &self.successors
     }
 
     /// Returns the state that cannot be derived from the rows: the next key and the retired ids.
@@ -318,7 +361,7 @@ impl<K: TableKey, T> Table<K, T> {
             if row.key.index() >= next || table.id_ever(row.key).is_some() || table.key_of(&row.id).is_some() {
                 return Err(format!("the row {:?} has a duplicate or invalid key or id", row.id));
             }
-            table.ids.insert_cow(row.id.clone(), row.key.index());
+            table.bind(&row.id, row.key.index());
             table.add_name(name(&row.body), row.key);
             table.rows.insert(row.key, row);
         }

@@ -133,8 +133,8 @@ impl Catalog {
             if is_new { Changed::plain(&tenant_id.0, vec![Touched::Everything]) } else { tenant.write(op, stamp)? };
         tenant.state.revision = stamp.revision;
 
-        // An upload changes no decision, so it leaves the history and the audit trail to those that do.
-        if matches!(op, Op::PutModelFile { .. } | Op::PutCodes { .. }) {
+        // These change no decision, so they leave the history and the audit trail to those that do.
+        if matches!(op, Op::PutModelFile { .. } | Op::PutCodes { .. } | Op::ReserveKeys { .. }) {
             return Ok(changed);
         }
         tenant.state.content_revision = stamp.revision;
@@ -185,6 +185,7 @@ impl TenantCatalog {
                 Changed::plain(pool, Vec::new())
             }
             Op::AddCodes { pool, hash } => self.add_codes(pool, hash)?,
+            Op::ReserveKeys { kind, ids } => self.reserve_keys(*kind, ids)?,
             Op::CreateTenant | Op::ChangeSet { .. } | Op::Transaction { .. } => {
                 unreachable!("the whole catalog applies this operation")
             }

@@ -27,6 +27,7 @@ pub(crate) fn current_value(tenant: &TenantCatalog, op: &Op) -> Value {
         | Op::ChangeSet { .. }
         | Op::Transaction { .. }
         | Op::PutCodes { .. }
+        | Op::ReserveKeys { .. }
         | Op::PutModelFile { .. } => Value::Null,
         Op::Update { id, .. } | Op::Delete { id, .. } | Op::RotateApiKey { id, .. } | Op::RevokeApiKey { id } => {
             audited(tenant, op, id)
@@ -56,7 +57,11 @@ fn audited(tenant: &TenantCatalog, op: &Op, id: &str) -> Value {
         Op::PutRow { .. } | Op::PutRows { .. } | Op::DeleteRows { .. } => rows_audited(tenant, op, id),
         Op::UpdateQuotas { .. } => Some(tenant.quotas().write()),
         Op::ChangeSet { .. } => tenant.change_set(id).map(|set| set.audited()),
-        Op::CreateTenant | Op::Transaction { .. } | Op::PutCodes { .. } | Op::PutModelFile { .. } => None,
+        Op::CreateTenant
+        | Op::Transaction { .. }
+        | Op::PutCodes { .. }
+        | Op::ReserveKeys { .. }
+        | Op::PutModelFile { .. } => None,
     };
     found.unwrap_or_default()
 }
@@ -110,7 +115,7 @@ impl TenantCatalog {
     /// Appends the audit entry of an accepted command. `before` is the subject's value before the command.
     pub(crate) fn note(&mut self, op: &Op, before: Value, changed: &Changed, stamp: &Stamp<'_>) {
         let (action, kind) = match op {
-            Op::Transaction { .. } | Op::PutCodes { .. } | Op::PutModelFile { .. } => return,
+            Op::Transaction { .. } | Op::PutCodes { .. } | Op::ReserveKeys { .. } | Op::PutModelFile { .. } => return,
             Op::CreateTenant => (Action::Create, "tenants"),
             Op::Create { kind, .. } => (Action::Create, kind.as_str()),
             Op::Update { kind, .. } => (Action::Update, kind.as_str()),
