@@ -1,21 +1,61 @@
 //! Bulk writes of opt-outs and rows that have passed validation.
 
+use std::collections::BTreeMap;
+
+use proffer_engine::catalog::{EntityKind, Op};
+use proffer_engine::keys::CustomerId;
+use proffer_engine::limits::{CHANGE_PIECE_BYTES, ID_BYTES_MAX};
+use proffer_engine::profile::command::OptOut;
+use proffer_engine::profile::command::patch::ProfilePatch;
+
 use crate::context::request::RequestContext;
 use crate::handlers::catalog::rows;
-use crate::handlers::customers::preferences;
 use crate::problem::Problem;
 use crate::wire::lines::{BadLines, Line};
 use crate::wire::opt_outs::parse_time;
 
+/// The opt-outs of an import, resolved in the catalog that its trial has left.
+#[derive(Default)]
+pub(super) struct OptOuts {
+    /// The patch of each line.
+    pub(super) patches: Vec<(CustomerId, ProfilePatch)>,
+    /// The kind and id of each named entity that the import creates, by its key in the trial.
+    pub(super) created: BTreeMap<OptOut, (EntityKind, String)>,
+}
+
+impl OptOuts {
+    /// Returns the patches, with reserved keys instead of the trial's keys, which other entities may get.
+    async fn reserve_keys(mut self, ctx: &RequestContext) -> Result<Vec<(CustomerId, ProfilePatch)>, Problem> {
+        let mut by_kind = BTreeMap::<EntityKind, Vec<String>>::new();
+        for (kind, id) in self.created.values() {
+            by_kind.entry(*kind).or_default().push(id.clone());
+        }
+        for (kind, ids) in by_kind {
+            for chunk in ids.chunks(CHANGE_PIECE_BYTES / ID_BYTES_MAX) {
+                let command = ctx.command(Op::ReserveKeys { kind, ids: chunk.to_vec() });
+                let revision = ctx.handle().change(command, ctx.deadline).await?.revision;
+                ctx.handle().wait_for_revision(ctx.tenant(), revision, ctx.deadline).await?;
+            }
+        }
+
+        let view = ctx.renewed()?.view;
+        for scope in self.patches.iter_mut().flat_map(|(_, patch)| &mut patch.opt_outs.add) {
+            if let Some((kind, id)) = self.created.get(&*scope) {
+                *scope = view.catalog.scopes_of(*kind, id).first().copied().ok_or(proffer_cluster::Error::Unknown)?;
+            }
+        }
+        Ok(self.patches)
+    }
+}
+
 /// Writes opt-outs. Returns the number of lines that were skipped because their customer was erased after the export.
-pub(super) async fn write_opt_outs(ctx: &RequestContext, kind: Option<&str>, lines: &[Line]) -> Result<usize, Problem> {
-    let mut bad = BadLines::default();
-    let view = ctx.renewed()?.view;
-    let mut patches: Vec<_> = lines
-        .iter()
-        .filter_map(|line| bad.check(line.number, |faults| preferences::read_line(&view.catalog, &line.value, faults)))
-        .collect();
-    bad.into_result()?;
+pub(super) async fn write_opt_outs(
+    ctx: &RequestContext,
+    opt_outs: OptOuts,
+    kind: Option<&str>,
+    lines: &[Line],
+) -> Result<usize, Problem> {
+    let mut patches = Box::pin(opt_outs.reserve_keys(ctx)).await?;
 
     let mut skipped = 0;
     let exported_at = |line: &Line| parse_time(line.members().get("exportedAt")?.as_text()?);

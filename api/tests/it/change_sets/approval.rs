@@ -235,14 +235,15 @@ async fn an_import_that_needs_approval_leaves_a_draft_and_counts_the_customer_da
     let shop = Shop::open().await;
     shop.require_approval().await;
     let body = json!({"profiles": [{"customerId": "new", "attributes": {"a": 1}}], "offers": [{"name": "C"}],
-        "opt-outs": [{"customerId": "new", "scope": "offer", "id": "C"}]});
+        "history": [{"customerId": "new", "offerId": "C", "outcome": "impression", "channel": "web",
+            "timestamp": "2026-05-31T12:00:00Z"}]});
     let tried = shop.by(Role::Admin, "POST", "import?dryRun=true", body.clone()).await.json();
     let refused = tried["kinds"].as_array().unwrap().iter().filter(|kind| kind["needsApproval"] == true);
     assert_eq!(refused.map(|kind| &kind["kind"]).collect::<Vec<_>>(), ["offers"]);
     assert_refused(&shop.by(Role::Drafter, "POST", "import", body.clone()).await, 403, "customer data");
 
     let reply = shop.by(Role::Admin, "POST", "import", body).await;
-    assert_eq!((reply.status.as_u16(), &reply.json()["kinds"][1]["notWritten"]), (202, &json!(1)));
+    assert_eq!((reply.status.as_u16(), &reply.json()["kinds"][2]["notWritten"]), (202, &json!(1)));
     assert_eq!(shop.by(Role::Admin, "GET", "profiles/new", Value::Null).await.status, 200);
     assert_eq!(shop.by(Role::Admin, "GET", "offers/C", Value::Null).await.status, 404);
 }

@@ -248,35 +248,6 @@ async fn a_dry_run_finds_that_the_draft_has_no_room() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_import_warns_of_opt_outs_that_follow_their_offer() {
-    let shop = Shop::open().await;
-    shop.put("offers/a", json!({"status": "paused"})).await;
-    for (priority, warns) in [(1, true), (2, false)] {
-        let mut file = offers(1, priority);
-        file["opt-outs"] = json!([{"customerId": "ann", "scope": "offer", "id": "O0"}]);
-        let answer = shop.import(file).await;
-        assert_eq!(answer.to_string().contains("stored just after"), warns, "{answer}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_serving_tenant_refuses_opt_outs_of_a_new_active_entity() {
-    let shop = Shop::open().await;
-    for (kind, scope) in [("offers", "offer"), ("channels", "channel"), ("categories", "category")] {
-        let mut file = json!({"opt-outs": [{"customerId": "ann", "scope": scope, "id": "New"}]});
-        file[kind] = json!([{"name": "New", "status": "active"}]);
-        for url in ["import?dryRun=true", "import"] {
-            assert_refused(&shop.by(Role::Admin, "POST", url, file.clone()).await, 400, "then activate it");
-        }
-
-        for status in ["draft", "active"] {
-            file[kind][0]["status"] = json!(status);
-            shop.import(file.clone()).await;
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn an_import_that_repeats_an_exclusion_stops_an_approved_lift() {
     let shop = Shop::open().await;
     shop.require_approval().await;

@@ -3,6 +3,7 @@
 mod approval;
 mod catalogs;
 mod composing;
+mod consent;
 mod data;
 mod end_state;
 mod importing;

@@ -1,28 +1,26 @@
 //! Checks and writes the customer data of an import: profiles, opt-outs, rows and history.
 
+use std::collections::BTreeSet;
 use std::mem::take;
 
 use proffer_cluster::Error;
 use proffer_cluster::types::task::join_all;
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
-use proffer_engine::fields::fault::Faults;
 use proffer_engine::keys::CustomerId;
-use proffer_engine::model::Status;
-use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::command::patch::ProfilePatch;
 
-use super::body::{Kind, whole};
+use super::body::Kind;
 use super::history;
 use super::plan::Plan;
 use super::profile_lines::{read_profile, read_profiles};
 use crate::auth::access::{LOAD, allows, check_imports_customers};
 use crate::context::request::RequestContext;
 use crate::handlers::catalog::rows::{self, Rows};
-use crate::handlers::catalog::writing::{part_written, write_opt_outs, write_rows};
+use crate::handlers::catalog::writing::{OptOuts, part_written, write_opt_outs, write_rows};
 use crate::handlers::customers::preferences;
 use crate::limits::IMPORT_CALLS_IN_FLIGHT;
 use crate::problem::Problem;
-use crate::wire::lines::Line;
+use crate::wire::lines::{BadLines, Line};
 
 /// Lines of customer data that are written together.
 pub(super) struct CustomerData {
@@ -37,8 +35,7 @@ enum Writes {
     /// Lines that are not checked yet.
     Unchecked(Kind),
     Profiles(Vec<(CustomerId, ProfilePatch)>),
-    /// Opt-outs. Their names are resolved again when they are written.
-    OptOuts,
+    OptOuts(OptOuts),
     History(history::Planned),
     /// Rows of the named schema, with the customer of each. They are validated again when they are written.
     Rows(String, Vec<String>),
@@ -51,7 +48,7 @@ impl CustomerData {
             Writes::Profiles(patches) => Some(patches.get(place)?.0.clone()),
             Writes::Rows(_, keys) => Some(CustomerId::new(keys.get(place)?.as_str())),
             Writes::History(_) => Some(CustomerId::new(line.value.as_map()?.get("customerId")?.as_text()?)),
-            Writes::OptOuts | Writes::Unchecked(_) => None,
+            Writes::OptOuts(_) | Writes::Unchecked(_) => None,
         };
         self.lines.iter().enumerate().filter_map(|(place, line)| Some((line.number, customer(place, line)?))).collect()
     }
@@ -152,8 +149,9 @@ impl Plan {
                 Writes::Profiles(paced.filter_map(|line| read_profile(ctx, line, replace, bad)).collect())
             }
             Kind::OptOuts => {
-                data.lines = self.check_opt_outs(live, after, data.batch, take(&mut data.lines), pace);
-                Writes::OptOuts
+                let opt_outs = read_opt_outs(live, after, &data.lines, bad, pace);
+                self.results[data.batch].all_warnings = preferences::warnings_of(&data.lines);
+                Writes::OptOuts(opt_outs)
             }
             Kind::History => {
                 // A record is counted once, by the caps and metrics that exist when it is written.
@@ -177,58 +175,15 @@ impl Plan {
         Ok(())
     }
 
-    /// Returns the valid opt-outs that mean the same in both catalogs. The others become data that needs the change set.
-    fn check_opt_outs(
-        &mut self,
-        live: &TenantCatalog,
-        after: &TenantCatalog,
-        batch: usize,
-        lines: Vec<Line>,
-        pace: &dyn Fn(),
-    ) -> Vec<Line> {
-        self.results[batch].all_warnings = preferences::warnings_of(&lines);
-        let serves_at_once = live.revision() != after.revision()
-            && !live.settings().require_approval
-            && live.offers().iter().any(|offer| offer.body.status == Status::Active);
-
-        let mut known = Vec::new();
-        let mut later = Vec::new();
-        for line in lines {
-            pace();
-            let read = |catalog: &TenantCatalog, faults: &mut Faults| {
-                preferences::read_line(catalog, &line.value, faults).map(|(_, patch)| patch.opt_outs.add)
-            };
-            let Some(wanted) = self.bad.check(line.number, |faults| read(after, faults)) else { continue };
-            if serves_at_once && wanted.iter().any(|opt_out| is_new_and_active(live, after, *opt_out)) {
-                let message = "the opt-out names an entity that this import creates as active, so it would hold only \
-                               after that entity is live; import the entity as a draft or paused with its opt-outs, \
-                               then activate it";
-                self.bad.add(line.number, vec![whole(message)]);
-            } else if live.revision() == after.revision() || read(live, &mut Faults::new()) == Some(wanted) {
-                known.push(line);
-            } else {
-                later.push(line);
-            }
+    /// Returns the ids of the new categories that opt-outs name.
+    pub(super) fn opted_out_categories(&self) -> BTreeSet<&str> {
+        let mut ids = BTreeSet::new();
+        for data in &self.customers {
+            let Writes::OptOuts(opt_outs) = &data.writes else { continue };
+            let categories = opt_outs.created.values().filter(|(kind, _)| *kind == EntityKind::Category);
+            ids.extend(categories.map(|(_, id)| id.as_str()));
         }
-
-        if !later.is_empty() {
-            self.customers.push(CustomerData { batch, lines: later, needs_set: true, writes: Writes::OptOuts });
-        }
-        known
-    }
-
-    /// Warns about the opt-outs that can be stored only after the change set is live.
-    pub(super) fn warn_of_late_opt_outs(&mut self) {
-        for data in self.customers.iter().filter(|data| data.needs_set && matches!(data.writes, Writes::OptOuts)) {
-            let result = &mut self.results[data.batch];
-            result.warnings.push(format!(
-                "{} of {} opt-outs name entities that this import creates or renames, so they are stored just after \
-                 the change set; if those entities are active by then, a decision in between ignores the opt-outs, \
-                 so activate them in a second import",
-                data.lines.len(),
-                result.lines
-            ));
-        }
+        ids
     }
 
     /// Refuses the lines whose customer id was merged into another, which only the shards know.
@@ -267,7 +222,7 @@ impl Plan {
                 let written = ctx.handle().patch_profiles(ctx.tenant(), patches, ctx.deadline).await;
                 written.map_err(|error| part_written(error, kind, &lines))?;
             }
-            Writes::OptOuts => result.unchanged += write_opt_outs(ctx, kind, &lines).await?,
+            Writes::OptOuts(opt_outs) => result.unchanged += write_opt_outs(ctx, opt_outs, kind, &lines).await?,
             Writes::History(planned) => {
                 result.unchanged = result.lines - history::write(ctx, planned, kind, &mut lines).await?;
             }
@@ -278,13 +233,26 @@ impl Plan {
     }
 }
 
-/// Returns true if an opt-out names an active entity that only the catalog `after` the import has.
-fn is_new_and_active(live: &TenantCatalog, after: &TenantCatalog, opt_out: OptOut) -> bool {
-    let status = |catalog: &TenantCatalog| match opt_out {
-        OptOut::Offer(key) => catalog.offers().get(key).map(|row| row.body.status),
-        OptOut::Category(key) => catalog.categories().get(key).map(|row| row.body.status),
-        OptOut::Channel(key) => catalog.channels().get(key).map(|row| row.body.status),
-        OptOut::All => None,
-    };
-    status(live).is_none() && status(after) == Some(Status::Active)
+/// Reads lines of opt-outs. A name means the entity that has it `after` the import.
+fn read_opt_outs(
+    live: &TenantCatalog,
+    after: &TenantCatalog,
+    lines: &[Line],
+    bad: &mut BadLines,
+    pace: &dyn Fn(),
+) -> OptOuts {
+    let mut opt_outs = OptOuts::default();
+    for line in lines {
+        pace();
+        let read = bad.check(line.number, |faults| preferences::read_line(after, &line.value, faults));
+        let Some((customer, patch)) = read else { continue };
+
+        for scope in &patch.opt_outs.add {
+            if let (None, Some((kind, id))) = (live.target_of(*scope), after.target_of(*scope)) {
+                opt_outs.created.insert(*scope, (kind, id.to_owned()));
+            }
+        }
+        opt_outs.patches.push((customer, patch));
+    }
+    opt_outs
 }

@@ -147,7 +147,7 @@ fn check(
     conflict?;
 
     let effective = plan.report(ctx, &entries, &trial, pace);
-    let write = plan.choose_write(ctx, &effective);
+    let write = plan.choose_write(ctx, &effective, &trial.content);
     if plan.dry_run
         && let CatalogWrite::Draft(changes) = &write
     {

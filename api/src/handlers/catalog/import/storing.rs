@@ -5,8 +5,8 @@ use std::mem::take;
 use proffer_cluster::requests::Changed;
 use proffer_cluster::types::task::join_all;
 use proffer_cluster::{Error, Outcome};
-use proffer_engine::catalog::Op;
-use proffer_engine::catalog::change_sets::{Piece, SetAction, Subject, Write, revokes};
+use proffer_engine::catalog::change_sets::{Change, Content, EncodedChange, Piece, SetAction, Subject, Write, revokes};
+use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::value::Value;
 
 use super::plan::{Entry, Plan, Purpose};
@@ -34,7 +34,12 @@ pub(super) enum CatalogWrite {
 
 impl Plan {
     /// Returns the write for the entries that change something.
-    pub(super) fn choose_write(&mut self, ctx: &RequestContext, effective: &[(&Entry, &Write)]) -> CatalogWrite {
+    pub(super) fn choose_write(
+        &mut self,
+        ctx: &RequestContext,
+        effective: &[(&Entry, &Write)],
+        tried: &Content,
+    ) -> CatalogWrite {
         let live = &ctx.view.catalog;
         self.reference_rows.retain(|rows| effective.iter().any(|(entry, _)| entry.batch == rows.batch));
         if effective.is_empty() {
@@ -48,9 +53,8 @@ impl Plan {
             return CatalogWrite::Revocations(ops);
         }
 
-        let changes = Piece::from(effective.iter().map(|(entry, _)| entry.change.clone()).collect::<Vec<_>>());
+        let changes = self.changes_of(effective, tried);
         if !live.settings().require_approval {
-            self.warn_of_late_opt_outs();
             return CatalogWrite::Publication(changes);
         }
 
@@ -60,6 +64,30 @@ impl Plan {
         }
         self.hold_for_approval(effective);
         CatalogWrite::Draft(changes)
+    }
+
+    /// Returns the changes of the set. A new category that opt-outs name is created under its id in the trial,
+    /// because another write could change the id that follows from its name.
+    fn changes_of(&self, effective: &[(&Entry, &Write)], tried: &Content) -> Piece {
+        let pinned = self.opted_out_categories();
+        let is_pinned = |write: &Write| match &write.subject {
+            Subject::Entity(EntityKind::Category, id) => pinned.contains(id.as_str()),
+            _ => false,
+        };
+
+        let mut changes = Vec::with_capacity(effective.len());
+        for write in tried.writes_of(EntityKind::Category) {
+            if write.changes.is_empty() && is_pinned(write) {
+                let set = Value::map([("name", Value::text(write.name()))]);
+                changes.push(EncodedChange::from(&Change { create: true, set, ..Change::of(&write.subject) }));
+            }
+        }
+        for &(entry, write) in effective {
+            let place = write.changes.first().filter(|_| entry.id.is_empty() && is_pinned(write));
+            let with_id = place.and_then(|place| tried.change(*place));
+            changes.push(with_id.as_ref().map_or_else(|| entry.change.clone(), EncodedChange::from));
+        }
+        Piece::from(changes)
     }
 
     /// Reports what waits for the draft, and drops the customer data that depends on it.

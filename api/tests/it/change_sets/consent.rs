@@ -1,0 +1,77 @@
+//! An opt-out holds from before its entity is created, and after the entity returns.
+
+use std::time::Duration;
+
+use proffer_engine::catalog::Role;
+use proffer_engine::keys::{CustomerId, TenantId};
+use proffer_engine::profile::command::OptOut;
+use proffer_engine::profile::command::patch::ProfilePatch;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::assert_refused;
+use crate::real_cases::{Shop, names};
+
+async fn gets_new(shop: &Shop, customer: &str, channel: &str) -> bool {
+    let answer = shop.post("simulate", json!({"customerId": customer, "channel": channel, "limit": 9})).await;
+    names(&answer).iter().any(|name| name == "New")
+}
+
+#[tokio::test(start_paused = true)]
+async fn opt_outs_of_new_entities_are_stored_before_the_set_and_can_be_lifted() {
+    let scopes = ["offer", "category", "channel"];
+    for needs_approval in [false, true] {
+        let shop = Shop::open().await;
+        let mut file = json!({
+            "offers": [{"name": "New", "status": "active", "category": "New"}],
+            "channels": [{"name": "New"}],
+            "opt-outs": scopes.map(|scope| json!({"customerId": scope, "scope": scope, "id": "New"})),
+        });
+        if needs_approval {
+            shop.require_approval().await;
+            file["categories"] = json!([{"name": "New"}]);
+            let answer = shop.by(Role::Editor, "POST", "import", file.clone()).await.json();
+            let approved = shop.approve(&answer["changeSet"]).await;
+            shop.act(Role::Admin, &approved, "publish", Value::Null).await;
+        } else {
+            shop.import(file.clone()).await;
+            assert_refused(&shop.by(Role::Admin, "DELETE", "channels/New", Value::Null).await, 409, "opt-outs");
+        }
+        assert_eq!(shop.get("offers/New").await["numericId"], 2);
+        for scope in scopes {
+            assert!(!gets_new(&shop, scope, "New").await, "{scope}");
+        }
+
+        shop.import(json!({"opt-outs": file["opt-outs"]})).await;
+        for scope in scopes {
+            let path = format!("profiles/{scope}/preferences");
+            assert_eq!(shop.get(&path).await["optOuts"].as_array().unwrap().len(), 1);
+            shop.call("PATCH", &path, json!({"optIn": [{"scope": scope, "id": "New"}]})).await;
+            assert!(gets_new(&shop, scope, "New").await, "{scope}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_opt_out_that_a_deletion_has_missed_holds_when_the_offer_returns() {
+    let tenant = TenantId::new("default");
+    for is_revert in [false, true] {
+        let shop = Shop::open().await;
+        let exported = shop.post("offers", json!({"name": "New", "status": "active"})).await;
+        let key = shop.node.handle.tenant(&tenant).unwrap().catalog.offers().by_name("New").unwrap().key;
+        let set = shop.publish(json!([{"kind": "offers", "id": "New", "delete": true}])).await;
+
+        let mut patch = ProfilePatch::default();
+        patch.opt_outs.add.push(OptOut::Offer(key));
+        let deadline = Instant::now() + Duration::from_secs(5);
+        shop.node.handle.patch_profiles(&tenant, vec![(CustomerId::new("ann"), patch)], deadline).await.unwrap();
+
+        if is_revert {
+            assert!(shop.try_action(Role::Admin, &set, "revert", Value::Null).await.status.is_success());
+        } else {
+            shop.import(json!({"offers": [exported]})).await;
+        }
+        assert!(!gets_new(&shop, "ann", "web").await && gets_new(&shop, "bob", "web").await);
+        assert_eq!(shop.get("profiles/ann/preferences").await["optOuts"][0]["id"], exported["id"]);
+    }
+}
