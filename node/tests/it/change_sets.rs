@@ -61,28 +61,46 @@ async fn a_drafter_compares_and_applies_a_file_under_approval() {
 }
 
 #[tokio::test]
-async fn only_the_opt_outs_that_name_a_drafted_entity_wait_and_the_command_says_so() {
+async fn opt_outs_of_a_drafted_entity_hold_as_soon_as_it_is_published() {
     let shop = Shop::offering_if("age", "not_exists", Value::Null).await;
     let command = format!("proffer import channels.csv opt-outs.csv --key {}", key(&shop, "editor").await);
     shop.node.client().put("/settings", &json!({"requireApproval": true})).await.unwrap();
     shop.write("channels.csv", "name\nsms\n");
     shop.write("opt-outs.csv", "customerId,scope,id\nann,channel,web\nbob,channel,sms\n");
 
-    let output = shop.run(&command).unwrap_err();
-    assert!(output.contains("channels drafted: 1") && output.contains("opt-outs NOT written: 1 of 2"), "{output}");
+    let output = shop.run(&command).unwrap();
+    assert!(output.contains("channels drafted: 1") && output.contains("opt-outs written: 2"), "{output}");
     assert!(!output.contains("will save"), "{output}");
     assert!(!shop.offers_to("ann").await && shop.offers_to("bob").await);
 
     publish(&shop, &output).await;
+    let sms = shop.node.client().get("/channels/sms").await.unwrap();
+    assert_eq!(shop.profile("bob").await["optOuts"][0]["id"], sms["id"]);
+
     let output = shop.run(&command).unwrap();
     assert!(output.contains("opt-outs written: 2") && !output.contains("change set"), "{output}");
     assert!(output.contains("channels unchanged: 1"), "{output}");
 }
 
 #[tokio::test]
+async fn an_opt_out_follows_its_name_in_a_draft_that_swaps_names() {
+    let shop = Shop::start();
+    shop.import("offers.csv", "id,name\na,A\nb,B\n").unwrap();
+    shop.node.client().put("/settings", &json!({"requireApproval": true})).await.unwrap();
+    shop.write("offers.csv", "id,name\na,B\nb,A\n");
+    shop.write("opt-outs.csv", "customerId,scope,id\nann,offer,A\n");
+
+    let fields = json!([{"name": "id", "dataType": "varchar", "isUnique": true}]);
+    let file = json!({"schemas": [{"name": "crm", "fields": fields}], "rows:crm": [{"id": "ann"}]});
+    let output = shop.import("crm.json offers.csv opt-outs.csv", &file.to_string()).unwrap_err();
+    assert!(output.contains("rows:crm NOT written: 1 of 1"), "{output}");
+    assert_eq!(shop.profile("ann").await["optOuts"], json!([{"scope": "offer", "id": "b"}]));
+}
+
+#[tokio::test]
 async fn an_offer_does_not_go_live_without_its_rejected_opt_outs() {
     let shop = Shop::offering_if("age", "not_exists", Value::Null).await;
-    let opt_out = json!({"customerId": "ann", "scope": "offer", "id": "New"});
+    let opt_out = json!({"customerId": "ann", "scope": "offer", "id": "Mistyped"});
     let file = json!({"offers": [{"name": "New", "status": "active"}], "opt-outs": [opt_out]});
 
     let refusal = shop.import("all.json --rejected bad.json", &file.to_string()).unwrap_err();

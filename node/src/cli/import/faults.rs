@@ -10,7 +10,6 @@ use crate::cli::import::source::input::FilePart;
 /// Maximum number of errors printed for a file that is refused as a whole.
 const PRINTED_MAX: usize = 50;
 
-#[derive(Clone)]
 pub(super) struct Faults {
     /// True for each invalid line, indexed by part and then by line number.
     is_bad: Vec<Vec<bool>>,
@@ -21,20 +20,11 @@ pub(super) struct Faults {
     pub is_exhaustive: bool,
     /// True if the node found more bad lines than it listed.
     pub has_more: bool,
-    /// True if errors are not printed.
-    pub is_quiet: bool,
 }
 
 impl Faults {
     pub fn new(parts: usize, is_exhaustive: bool) -> Faults {
-        Faults {
-            is_bad: vec![Vec::new(); parts],
-            pending: Vec::new(),
-            count: 0,
-            is_exhaustive,
-            has_more: false,
-            is_quiet: false,
-        }
+        Faults { is_bad: vec![Vec::new(); parts], pending: Vec::new(), count: 0, is_exhaustive, has_more: false }
     }
 
     pub fn add(&mut self, part: usize, line: usize, message: String) {
@@ -63,7 +53,7 @@ impl Faults {
         let erase_bar = if std::io::stderr().is_terminal() { "\r\x1b[K" } else { "" };
         for (part, line, message) in self.pending.drain(..) {
             self.count += 1;
-            if !self.is_quiet && (self.is_exhaustive || self.count <= PRINTED_MAX) {
+            if self.is_exhaustive || self.count <= PRINTED_MAX {
                 let FilePart { source, kind, .. } = &parts[part];
                 let has_kinds = parts.iter().filter(|other| std::ptr::eq(other.source, *source)).count() > 1;
                 let kind = if has_kinds { format!("{kind}/") } else { String::new() };

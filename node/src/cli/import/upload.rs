@@ -61,6 +61,8 @@ pub(super) struct Upload<'a> {
     change_set: Option<ChangeSetLink>,
     /// True if the last call with the catalog changed nothing.
     is_catalog_unchanged: bool,
+    /// True if the dry run of the catalog shows that a name in an opt-out may change its meaning.
+    may_rename: bool,
     /// True if some customer data was not written, because the change set is a draft.
     pub has_waiting_lines: bool,
 }
@@ -83,6 +85,7 @@ impl<'a> Upload<'a> {
             warnings: BTreeSet::new(),
             change_set: None,
             is_catalog_unchanged: false,
+            may_rename: false,
             has_waiting_lines: false,
         }
     }
@@ -118,6 +121,12 @@ impl<'a> Upload<'a> {
             self.validate_together(&together).await?;
         }
         for part in (0..self.parts.len()).filter(|part| together.iter().all(|(linked, _)| linked != part)) {
+            ensure!(
+                !self.may_rename || self.parts[part].kind != Kind::OptOuts,
+                "{} has too many opt-outs for a command that may rename offers, categories or channels; \
+                 import the opt-outs first, with ids or the current names",
+                self.parts[part].source
+            );
             let checked = self.stream(part, Pass::Check).await;
             self.valid[part] = checked.with_context(|| format!("cannot check {}", self.parts[part].source))?;
         }
@@ -177,8 +186,10 @@ impl<'a> Upload<'a> {
         let answer = post(self.client, &self.url("/import", pass), "application/json", body).await;
         let mut answer = answer.and_then(|answer| typed::<ImportedCatalog>(&answer));
         self.change_set = answer.as_mut().ok().and_then(|answer| answer.change_set.take());
-        let is_unchanged = |kind: &Imported| kind.created == 0 && kind.updated == kind.unchanged;
+        let is_unchanged =
+            |kind: &Imported| kind.kind == "opt-outs" || kind.created == 0 && kind.updated == kind.unchanged;
         self.is_catalog_unchanged = answer.as_ref().is_ok_and(|answer| answer.kinds.iter().all(is_unchanged));
+        self.may_rename = answer.as_ref().is_ok_and(|answer| answer.kinds.iter().any(may_rename));
         self.record(answer.map(|answer| answer.kinds), &sent)
     }
 
@@ -186,36 +197,36 @@ impl<'a> Upload<'a> {
     pub async fn write(&mut self) -> anyhow::Result<()> {
         self.warnings.clear();
         let parts = self.parts;
-        let (catalog, referring): (Vec<Loaded>, Vec<Loaded>) =
-            std::mem::take(&mut self.together).into_iter().partition(|(part, _)| parts[*part].is_catalog);
+        // Only the node knows what a name will mean, so it gets opt-outs with the catalog, and writes them first.
+        let mut catalog = std::mem::take(&mut self.together);
+        catalog.retain(|(part, _)| parts[*part].is_catalog || parts[*part].kind == Kind::OptOuts);
 
-        // The parts that are written after the catalog, each with the number of lines that must wait for it.
         let mut later = Vec::new();
-        for part in (0..parts.len()).filter(|part| !parts[*part].is_catalog) {
-            match parts[part].kind {
-                Kind::OptOuts if referring.iter().any(|(loaded, _)| *loaded == part) => {
-                    later.push((part, self.write_known_opt_outs(part).await?));
-                }
+        for (part, FilePart { kind, .. }) in parts.iter().enumerate() {
+            match kind {
+                _ if catalog.iter().any(|(loaded, _)| *loaded == part) => {}
                 Kind::Profiles | Kind::OptOuts => self.write_part(part).await?,
-                Kind::Entity(_) | Kind::Rows(_) | Kind::History => later.push((part, self.valid[part])),
+                Kind::Entity(_) | Kind::Rows(_) | Kind::History => later.push(part),
             }
         }
 
         let is_written = catalog.is_empty() || self.write_catalog(&catalog).await?;
-        for (part, waiting) in later {
+        for part in later {
+            let waiting = self.valid[part];
             if is_written || waiting == 0 {
                 self.write_part(part).await?;
             } else {
                 let FilePart { source, kind, .. } = &parts[part];
-                eprintln!("{source}: {kind} NOT written: {waiting} of {}", self.valid[part]);
+                eprintln!("{source}: {kind} NOT written: {waiting} of {waiting}");
                 self.has_waiting_lines = true;
             }
         }
         Ok(())
     }
 
-    /// Sends all entities and reference rows as one change set. Returns false if the set waits for approval.
+    /// Sends all entities and reference rows with their opt-outs. Returns false if the change set waits for approval.
     async fn write_catalog(&mut self, catalog: &[Loaded]) -> anyhow::Result<bool> {
+        self.unchanged = 0;
         let refused = self.send_together(catalog, Pass::Write).await?;
         self.faults.print(self.parts);
         ensure!(refused == 0, "the node rejected lines that had passed validation; correct the errors above");
@@ -223,8 +234,19 @@ impl<'a> Upload<'a> {
         self.warnings.remove(DRAFT_NOTE);
         let is_written = self.change_set.as_ref().is_none_or(is_live);
         let state = if is_written { "written" } else { "drafted" };
+        let mut sources = Vec::new();
+        let mut opt_outs = 0;
         for (part, _) in catalog {
-            self.print_count(*part, if self.is_catalog_unchanged { "unchanged" } else { state });
+            if self.parts[*part].is_catalog {
+                self.print_count(*part, if self.is_catalog_unchanged { "unchanged" } else { state });
+            } else {
+                sources.push(self.parts[*part].source.to_string());
+                opt_outs += self.valid[*part];
+            }
+        }
+
+        if !sources.is_empty() {
+            self.print_written(&sources.join(", "), &Kind::OptOuts, opt_outs);
         }
         if let Some(set) = &self.change_set {
             print_change_set(self.client, set);
@@ -232,28 +254,19 @@ impl<'a> Upload<'a> {
         Ok(is_written)
     }
 
-    /// Writes the opt-outs that are valid without the change set, so that they hold before it is live and never wait
-    /// for its approval. Returns the number of other lines, which name something that only the set has.
-    async fn write_known_opt_outs(&self, part: usize) -> anyhow::Result<usize> {
-        let mut known = Upload::new(self.client, self.parts, self.replace, true);
-        known.faults.clone_from(&self.faults);
-        known.faults.is_exhaustive = true;
-        known.faults.is_quiet = true;
-        let valid = known.stream(part, Pass::Check).await?;
-
-        known.faults.is_quiet = false;
-        known.stream(part, Pass::Write).await?;
-        Ok(self.valid[part].saturating_sub(valid))
-    }
-
     async fn write_part(&mut self, part: usize) -> anyhow::Result<()> {
         self.unchanged = 0;
         let sent = self.stream(part, Pass::Write).await?;
-        let skipped = self.unchanged;
-        self.valid[part] = sent.saturating_sub(skipped);
-        self.print_count(part, "written");
-
         let FilePart { source, kind, .. } = &self.parts[part];
+        self.print_written(&source.to_string(), kind, sent);
+        Ok(())
+    }
+
+    /// Prints how many of the `sent` lines the node has written and skipped.
+    fn print_written(&self, source: &str, kind: &Kind, sent: usize) {
+        let skipped = self.unchanged;
+        eprintln!("{source}: {kind} written: {}", sent.saturating_sub(skipped));
+
         if skipped > 0 && *kind == Kind::OptOuts {
             eprintln!("{source}: opt-outs skipped because their customers were erased after the export: {skipped}");
         } else if skipped > 0 {
@@ -262,7 +275,6 @@ impl<'a> Upload<'a> {
                 import again. If other new records are missing, import only those, each with a unique id";
             eprintln!("{source}: lines that added nothing: {skipped}; {advice}");
         }
-        Ok(())
     }
 
     /// Sends a part in chunks, and returns the number of its valid lines. The next chunk is read while calls are in
@@ -444,6 +456,15 @@ impl<'a> Upload<'a> {
     }
 }
 
+/// Returns true if a dry run renames an offer, category or channel, or does not list all their updates.
+fn may_rename(result: &Imported) -> bool {
+    let kind = EntityKind::parse(&result.kind);
+    let keeping_name =
+        result.changes.iter().filter(|change| change.before.is_object() && change.before["name"].is_null());
+    matches!(kind, Some(EntityKind::Offer | EntityKind::Category | EntityKind::Channel))
+        && keeping_name.count() + result.unchanged < result.updated
+}
+
 fn size(line: &Line) -> usize {
     line.json.as_ref().map_or_else(|faults| faults.iter().map(String::len).sum(), |json| json.len() + 1)
 }
@@ -465,6 +486,16 @@ fn take_chunk(lines: &mut Lines, bytes: usize, count: usize) -> anyhow::Result<V
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_update_may_rename_unless_the_dry_run_lists_it_without_a_name() {
+        for (field, updated, expected) in [("name", 1, true), ("description", 1, false), ("description", 2, true)] {
+            let change = serde_json::json!({"line": 1, "id": "a", "before": {field: "A"}, "after": {field: "B"}});
+            let result = serde_json::json!({"kind": "offers", "dryRun": true, "lines": updated, "created": 0,
+                "updated": updated, "unchanged": 0, "changes": [change]});
+            assert_eq!(may_rename(&serde_json::from_str(&result.to_string()).unwrap()), expected);
+        }
+    }
 
     #[test]
     fn a_call_takes_at_least_one_line_and_stops_when_it_is_full() {
