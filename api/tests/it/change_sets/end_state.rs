@@ -187,6 +187,21 @@ async fn a_stale_reader_leaves_the_archive_only_with_its_correction() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_export_unarchives_a_stale_creative_under_approval() {
+    let shop = shop_with_fee().await;
+    let file = json!({"creatives": [shop.get("creatives/banner").await]});
+    shop.put("creatives/banner", json!({"status": "archived"})).await;
+    shop.put("categories/Cards", json!({"customFields": []})).await;
+    shop.require_approval().await;
+
+    let reply = shop.by(Role::Admin, "POST", "import?replace=true", file).await;
+    assert_eq!(reply.status, 202, "{}", reply.json());
+    let set = shop.approve(&reply.json()["changeSet"]).await;
+    shop.act(Role::Admin, &set, "publish", Value::Null).await;
+    assert_eq!(shop.get("creatives/banner").await["status"], "active");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_deletion_names_its_blockers_and_discards_no_later_exclusion() {
     let shop = shop_with_fee().await;
     let delete = |force: bool| json!({"kind": "offers", "id": "a", "delete": true, "force": force});

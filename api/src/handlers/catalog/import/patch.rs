@@ -14,12 +14,17 @@ pub(super) fn make_patch(live: &TenantCatalog, kind: EntityKind, id: &str, field
     let Some(Value::Map(stored)) = mergeable_body(live, kind, id, fields) else { return };
 
     let differs = |name: &str| stored.get(name) != fields.get(name);
+    // A stale creative leaves the archive only with a whole exported line.
+    let is_archived = stored.get("status").and_then(Value::as_text) == Some(Status::Archived.as_str());
+    let stays_whole = kind == EntityKind::Policy
+        || kind == EntityKind::Creative && is_archived && differs("status") && kind.is_exported(fields);
+
     if is_exported_offer && (differs("status") || differs("customFields")) && may_skip_steps(live, id, fields) {
         fields.insert(FROM_EXPORT.into(), Value::Bool(true));
     }
 
     // A draft conflicts with other writes of each field that it names. The two fields of a category depend on each other.
-    if live.settings().require_approval && kind != EntityKind::Policy {
+    if live.settings().require_approval && !stays_whole {
         fields.retain(|name, sent| matches!(&**name, "category" | "categoryId") || stored.get(name) != Some(&*sent));
     }
 
