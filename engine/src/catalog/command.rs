@@ -195,7 +195,7 @@ pub enum Op {
         id: String,
         /// The config of the new version.
         config: Value,
-        /// True if the flow comes from an export. For its first version, it may be archived, and may read fields that no longer exist.
+        /// True if the flow comes from an export. It may be archived. If so, or for its first version, it may be stale.
         is_exported: bool,
     },
     /// Continues or cancels an open transaction of the same actor. No other command of the tenant may have the same revision.

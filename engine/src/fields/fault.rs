@@ -34,6 +34,8 @@ pub struct Faults {
     ignored: BTreeSet<Fault>,
     /// True if the input comes from an export. See [`Faults::allows_stale`].
     allows_stale: bool,
+    /// True if the models that the input names may be missing, or of another type.
+    pub(crate) skips_models: bool,
 }
 
 /// The maximum number of faults reported for one input.
@@ -65,6 +67,11 @@ impl Faults {
     /// Returns an empty collector for an input that may be [stale](Faults::allows_stale).
     pub(crate) fn allowing_stale(allows_stale: bool) -> Self {
         Faults { allows_stale, ..Self::default() }
+    }
+
+    /// Returns an empty collector for an archived flow that no flow calls. Its models are checked when that changes.
+    pub(crate) fn for_retired_flow() -> Self {
+        Faults { allows_stale: true, skips_models: true, ..Self::default() }
     }
 
     /// Returns true if the input may be stale, for example read a custom field that was deleted.

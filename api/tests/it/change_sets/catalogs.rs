@@ -99,12 +99,13 @@ impl Export {
     }
 }
 
-/// Adds a flow's published config if the draft differs from it.
+/// Adds a flow's published config, unless `apply --publish` would publish an equal draft.
 async fn add_published_config(node: &Node, flow: &mut Value) {
     let path = format!("/api/v1/decision-flows/{}/versions", text(flow, "id"));
     let versions = node.ok("GET", &path, "").await;
     let published = versions["items"].as_array().unwrap().last().map(|version| &version["draftConfig"]);
-    if let Some(config) = published.filter(|config| **config != flow["draftConfig"]) {
+    let is_inactive = flow["status"] == "draft" || flow["status"] == "archived";
+    if let Some(config) = published.filter(|config| is_inactive || **config != flow["draftConfig"]) {
         flow[PUBLISHED_CONFIG] = config.clone();
     }
 }

@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use proffer_api::answers::PUBLISHED_CONFIG;
 use proffer_engine::catalog::{NUMERIC_ID, Role};
 use proffer_fuzz::{Choices, soak};
 use serde_json::{Value, json};
@@ -81,6 +80,34 @@ fn export_apply_and_export_give_the_same_file_under_approval() {
     for seed in 0..soak(3) {
         let bytes = random_bytes("approval", seed);
         PausedRuntime::new().block_on(check_round_trip(true, Choices::new(&bytes)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_uncalled_flow_keeps_its_published_config_with_any_status() {
+    let nodes = json!([
+        {"id": "i", "type": "inventory", "phase": 1, "position": 0},
+        {"id": "s", "type": "score", "phase": 2, "position": 1, "config": {"upliftModelKey": "lift"}},
+    ]);
+    let flow = json!({"id": "main", "draftConfig": {"version": 2, "nodes": nodes}});
+
+    for patch in [json!({"status": "draft"}), json!({"status": "archived", "draftConfig": {"unfinished": true}})] {
+        let source = node_with_every_kind().await;
+        source.ok("PUT", "/api/v1/settings", r#"{"defaultFlowKey": null}"#).await;
+        let older = node_with(&Export::of(&source).await.shuffled(&mut Choices::new(&[]))).await;
+
+        source.ok("POST", APPLY, &json!({"decision-flows": [flow]}).to_string()).await;
+        source.ok("PUT", "/api/v1/decision-flows/main", &patch.to_string()).await;
+        if patch["status"] == "archived" {
+            source.ok("DELETE", "/api/v1/algorithm-models/lift", "").await;
+        }
+
+        let export = Export::of(&source).await;
+        let file = export.shuffled(&mut Choices::new(&[])).to_string();
+        for node in [older, Node::start().await] {
+            node.ok("POST", &pruning(), &file).await;
+            Export::of(&node).await.assert_equals(&export);
+        }
     }
 }
 
@@ -189,7 +216,7 @@ async fn check_revert(node: &Node, set: &Value, before: Export, choices: &mut Ch
 
     let set = node.ok("GET", &format!("/api/v1/{}", path(set)), "").await;
     let reply = node.call("POST", &action(&set, "revert"), "").await;
-    let mut after = Export::of(node).await;
+    let after = Export::of(node).await;
     if set["revertible"] == false {
         assert_eq!(reply.status, 409, "{}", reply.json());
         after.assert_equals(&between);
@@ -203,11 +230,6 @@ async fn check_revert(node: &Node, set: &Value, before: Export, choices: &mut Ch
             if changed["emergencyExcluded"] == true {
                 entity["emergencyExcluded"] = json!(true);
                 entity["formerNames"] = after.entities[key]["formerNames"].clone();
-            }
-            // A revert cannot take back a flow's first version.
-            let was_unpublished = entity["status"] == "draft" || entity["status"] == "archived";
-            if was_unpublished && entity.get(PUBLISHED_CONFIG).is_none() {
-                after.entities.get_mut(key).unwrap().as_object_mut().unwrap().remove(PUBLISHED_CONFIG);
             }
             if entity["status"] == "draft" && changed["status"] != "draft" {
                 entity["status"] = json!("paused");

@@ -258,6 +258,12 @@ impl Write {
     /// A rollback would need the version's number, which does not survive a deletion.
     fn republish(&self, flow: &AnyEntity, config: &Value) -> Vec<Change> {
         let fields = flow.fields();
+        // An archived flow may have lost its models, so it must not be active in between.
+        if field(&fields, "status").as_text() == Some(Status::Archived.as_str()) {
+            let config = config.clone();
+            return vec![Change { create: self.is_deletion(), set: fields, config, ..Change::of(&self.subject) }];
+        }
+
         let draft = Value::map([
             ("key", field(&fields, "key")),
             ("name", field(&fields, "name")),

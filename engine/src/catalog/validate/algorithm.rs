@@ -175,7 +175,7 @@ pub(crate) fn check_named(tenant: &TenantCatalog, member: &str, key: Option<&str
              choose another model, or use this one as the upliftModelKey of a score node",
         );
     }
-    let row = key.and_then(|key| tenant.model_by_key(key));
+    let row = key.filter(|_| !faults.skips_models).and_then(|key| tenant.model_by_key(key));
     if let Some(objective) = row.and_then(|row| other_objective(tenant, &row.body)) {
         let read = format!("model[{:?}]", key.unwrap_or_default());
         faults.add_at(
@@ -250,7 +250,7 @@ pub(crate) fn check_uplift(tenant: &TenantCatalog, key: Option<&str>, faults: &m
 
 /// Returns the type of the model that `member` names, if there is one.
 fn model_type(tenant: &TenantCatalog, member: &str, key: Option<&str>, faults: &mut Faults) -> Option<ModelType> {
-    let key = key?;
+    let key = key.filter(|_| !faults.skips_models)?;
     let found = tenant.model_by_key(key);
     if found.is_none() {
         faults.add_at(member, format!("no algorithm model has the key {:?}", shown(key)));

@@ -35,8 +35,8 @@ pub(crate) fn publish(tenant: &mut TenantCatalog, id: &str, stamp: &Stamp<'_>) -
     append(tenant, &row, source, false, Status::Active, stamp)
 }
 
-/// Appends `config` as the newest version, and activates only a draft flow. For its first version, an exported flow may
-/// be [stale](Faults::allows_stale) or archived.
+/// Appends `config` as the newest version, and activates only a draft flow. An exported flow may be archived.
+/// It may be [stale](Faults::allows_stale) if it is archived, or gets its first version.
 pub(crate) fn restore(
     tenant: &mut TenantCatalog,
     id: &str,
@@ -48,7 +48,7 @@ pub(crate) fn restore(
     let row = find(tenant, id)?;
     let is_first = tenant.current_version(row.key).is_none();
     let status = if row.body.status == Status::Draft { Status::Active } else { row.body.status };
-    append(tenant, &row, config.clone(), is_exported && is_first, status, stamp)
+    append(tenant, &row, config.clone(), is_exported && (is_first || status == Status::Archived), status, stamp)
 }
 
 /// Appends an earlier version as the newest, if its references are still valid.
@@ -279,7 +279,12 @@ fn append(
     stamp: &Stamp<'_>,
 ) -> Result<Changed, Refusal> {
     let is_exported = is_exported || stamp.is_revert;
-    let mut faults = Faults::allowing_stale(is_exported);
+    let flow_ref = EntityRef::new(EntityKind::Flow, row.key);
+    let is_called = tenant.index.users_of_kind(flow_ref, EntityKind::Flow).next().is_some();
+    let is_retired = is_exported && status == Status::Archived && !is_called;
+    let new_faults = || if is_retired { Faults::for_retired_flow() } else { Faults::allowing_stale(is_exported) };
+
+    let mut faults = new_faults();
     let config = faults.within("draftConfig", |faults| check_for(tenant, row.key, &source, faults));
     Refusal::from_findings(faults, Faults::new())?;
     let config = config.expect("a draft without faults was read");
@@ -299,11 +304,7 @@ fn append(
     let is_draft = body.draft_config == source;
     let source = with_ids(&source, &config.write());
     #[cfg(any(test, debug_assertions))]
-    assert_eq!(
-        check(tenant, &source, &mut Faults::allowing_stale(is_exported)).as_ref(),
-        Some(&config),
-        "ids say the same as names"
-    );
+    assert_eq!(check(tenant, &source, &mut new_faults()).as_ref(), Some(&config), "ids say the same as names");
     if is_draft {
         body.draft_config = source.clone();
     }
@@ -313,7 +314,7 @@ fn append(
     tenant.flow_versions.entry(row.key).or_default().push(Arc::new(version));
     drop_old_version(tenant, row.key);
     tenant.recount_flows();
-    tenant.index.repoint(EntityRef::new(EntityKind::Flow, row.key), &before, &after);
+    tenant.index.repoint(flow_ref, &before, &after);
 
     body.status = status;
     tenant.flows.put(stamp.revise(row, body), &row.body.name, Some(&row.body.name));

@@ -113,7 +113,7 @@ impl<'a> Reader<'a> {
         Ok(CatalogFile { settings, entities })
     }
 
-    /// Adds a flow's published config if the draft differs from it, so that a copy serves what this catalog serves.
+    /// Adds a flow's published config, unless `apply --publish` would publish an equal draft.
     async fn add_published_config(&mut self, flow: &mut Entity) -> anyhow::Result<()> {
         let path = format!("/decision-flows/{}/versions", segment(text(flow, "id")));
         let versions: PageOf<Opaque> = match self.get(&path).await {
@@ -124,7 +124,8 @@ impl<'a> Reader<'a> {
 
         if let Some(Opaque(version)) = versions.items.last() {
             let published = &version["draftConfig"];
-            if flow.get("draftConfig") != Some(published) {
+            let is_inactive = [Status::Draft.as_str(), Status::Archived.as_str()].contains(&text(flow, "status"));
+            if is_inactive || flow.get("draftConfig") != Some(published) {
                 flow.insert(PUBLISHED_CONFIG.to_owned(), published.clone());
             }
         } else if text(flow, "status") == Status::Paused.as_str() {

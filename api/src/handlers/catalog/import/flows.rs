@@ -11,7 +11,7 @@ use proffer_engine::value::{Members, Value};
 
 use super::plan::{Entry, Plan, Purpose};
 
-/// The field of a flow's line that holds the config to publish, if that config is not the draft.
+/// The field of a flow's line that holds the config to publish, unless the draft and the status imply it.
 pub const PUBLISHED_CONFIG: &str = "publishedConfig";
 const DRAFT_CONFIG: &str = "draftConfig";
 
@@ -68,8 +68,8 @@ impl Walk<'_> {
         }
 
         let subject = Subject::Entity(EntityKind::Flow, flow.id.clone());
-        let change =
-            Change { set: restored.unwrap_or_default(), publish: config.is_null(), config, ..Change::of(&subject) };
+        let set = restored.or_else(|| inactive_fields(flow)).unwrap_or_default();
+        let change = Change { set, publish: config.is_null(), config, ..Change::of(&subject) };
         self.found.push(Entry::new(change, flow.batch, flow.line, Purpose::Publication(field)));
     }
 }
@@ -98,7 +98,17 @@ fn restored_fields(live: &TenantCatalog, flow: &Entry) -> Option<Value> {
     version.is_none().then_some(change.set)
 }
 
-/// Returns true if the line holds a config that is not published yet, unless the flow is archived or an exported draft.
+/// Returns the fields of an exported line whose flow was published, and then archived or made a draft again.
+fn inactive_fields(flow: &Entry) -> Option<Value> {
+    let is_inactive =
+        [Status::Draft, Status::Archived].iter().any(|status| flow.text("status") == Some(status.as_str()));
+    let was_published = flow.field(PUBLISHED_CONFIG).is_some_and(|config| !config.is_null());
+    let change = flow.change.decoded().filter(Change::has_exported_flow)?;
+    (is_inactive && was_published).then_some(change.set)
+}
+
+/// Returns true if the line holds a config that is not published yet. The draft of an archived flow or of an exported
+/// draft flow does not count.
 fn is_to_publish(live: &TenantCatalog, flow: &Entry) -> bool {
     let stored = live.flows().by_id(&flow.id);
     let published = stored.and_then(|row| live.current_version(row.key));
@@ -106,6 +116,9 @@ fn is_to_publish(live: &TenantCatalog, flow: &Entry) -> bool {
     let status = flow.text("status");
 
     let is_wanted = match config_of(flow) {
+        Some((_, config)) if inactive_fields(flow).is_some() => {
+            return published.is_none_or(|version| version.source != config);
+        }
         Some(_) if has_id && status == Some(Status::Draft.as_str()) => false,
         Some((_, config)) => published.is_none_or(|version| version.source != config),
         // A hand-written flow without any config is a mistake, which the attempt to publish reports.
