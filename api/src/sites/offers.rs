@@ -340,7 +340,7 @@ fn fallback(view: &TenantView, activity: ActivityKey, slot: u16, blocked: &[Crea
     let creatives =
         catalog.creatives_of(offer.key).filter(|creative| fits(&creative.body) && !blocked.contains(&creative.key));
     let creative =
-        creatives.min_by_key(|creative| (creative.body.placement_id.is_none(), creative.body.split == 0.0))?;
+        creatives.min_by_key(|&row| (row.body.placement_id.is_none(), row.body.split == 0.0, row.id.as_str()))?;
 
     Some(Proposition {
         offer: offer.key,

@@ -3,7 +3,7 @@
 use crate::keys::{CustomerId, TenantId};
 use crate::primitives::stable_hash::draw;
 
-/// Picks the customer's variant from `(creative id, split)` pairs. Returns its index, 0 if all splits are 0.
+/// Picks the customer's variant from `(creative id, split)` pairs. Returns its index. Ties go to the lowest id.
 ///
 /// Uses weighted rendezvous hashing (Schindelhauer and Schomaker, 2005): the smallest `-ln(draw) / split` wins.
 /// Changing a variant moves customers only to or from that variant. Returns `None` for an empty list. O(variants).
@@ -13,9 +13,14 @@ pub fn choose<'a>(
     variants: impl Iterator<Item = (&'a str, f64)>,
 ) -> Option<usize> {
     let distances = variants.map(|(id, split)| {
-        if split > 0.0 { -libm::log(draw(tenant, "creative", id, customer)) / split } else { f64::INFINITY }
+        let distance =
+            if split > 0.0 { -libm::log(draw(tenant, "creative", id, customer)) / split } else { f64::INFINITY };
+        (distance, id)
     });
-    distances.enumerate().min_by(|left, right| left.1.total_cmp(&right.1)).map(|(index, _)| index)
+    let nearest = distances
+        .enumerate()
+        .min_by(|(_, left), (_, right)| left.0.total_cmp(&right.0).then_with(|| left.1.cmp(right.1)));
+    nearest.map(|(index, _)| index)
 }
 
 #[cfg(test)]
@@ -44,7 +49,9 @@ mod tests {
     }
 
     #[test]
-    fn all_splits_0_show_the_first() {
+    fn all_splits_0_show_the_lowest_id() {
+        let variants = [("b", 0.0), ("a", 0.0)].into_iter();
+        assert_eq!(choose(&TenantId::new("t"), &CustomerId::new("c"), variants), Some(1));
         assert_eq!(shares(&[0.0, 0.0]), [8_000, 0]);
     }
 

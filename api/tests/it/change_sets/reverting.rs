@@ -435,18 +435,22 @@ async fn an_export_restarts_no_budget_that_a_revert_has_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn deleted_creatives_return_in_their_order_or_with_a_warning() {
+async fn deleted_creatives_return_to_the_customers_who_saw_them() {
     let shop = Shop::open().await;
     shop.creative("first", "1").await;
     shop.creative("second", "2").await;
-    let warns = |set: Value| set["warnings"].to_string().contains("returns after a newer creative");
+    for path in ["creatives/first", "creatives/second"] {
+        shop.put(path, json!({"split": 0})).await;
+    }
+    let shown = async || shop.recommend("ann").await["decisions"][0]["creative"]["content"].take();
     let number = async |id: &str| shop.get(&format!("creatives/{id}")).await["numericId"].as_u64().unwrap();
 
     let file = json!({"channels": [{"name": "web"}], "offers": [{"name": "A"}]});
     let pruned = shop.post("import?prune=true", file).await;
-    assert!(!warns(shop.revert(&pruned["changeSet"]).await));
+    shop.revert(&pruned["changeSet"]).await;
     assert!(number("first").await < number("second").await);
 
     let set = shop.publish(json!([deletion("creatives", "first")])).await;
-    assert!(warns(shop.revert(&set).await));
+    shop.revert(&set).await;
+    assert_eq!(shown().await, "1");
 }

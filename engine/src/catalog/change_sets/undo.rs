@@ -77,10 +77,6 @@ impl Run {
         let Some(deletion) = undone.filter(|undone| undone.is_deletion()) else { return false };
 
         match (&deletion.old, write.is_creation()) {
-            (Version::Entity(AnyEntity::Creative(old), _), true) => {
-                let offer = self.base.offers.key_of(&old.body.offer_id.0);
-                offer.is_some_and(|offer| self.base.index.creatives_of(offer).any(|other| other > old.key))
-            }
             (Version::Entity(AnyEntity::Placement(old), _), true) => {
                 self.base.placements.iter_after(Some(old.key)).any(|other| other.body.channel_id == old.body.channel_id)
             }
