@@ -133,9 +133,7 @@ async fn a_revert_lifts_no_exclusion() {
 async fn a_set_says_beforehand_if_a_revert_would_restart_a_count() {
     let shop = Shop::with_cap(json!({"scope": "global", "limit": 5000})).await;
     shop.post("behavioral-metrics", json!({"name": "visits", "events": ["visit"]})).await;
-    for name in ["Ended", "Spent"] {
-        shop.post("offers", json!({"name": name, "status": "paused", "budget": {"maxImpressions": 9}})).await;
-    }
+    shop.post("offers", json!({"name": "Ended", "status": "paused", "budget": {"maxImpressions": 9}})).await;
     shop.post("code-pools", json!({"name": "Codes", "offerId": "A", "kind": "generated"})).await;
 
     for (changes, reason) in [
@@ -143,7 +141,6 @@ async fn a_set_says_beforehand_if_a_revert_would_restart_a_count() {
         (json!([{"kind": "behavioral-metrics", "id": "visits", "set": {"events": ["login"]}}]), "counts are gone"),
         (json!([deletion("behavioral-metrics", "visits")]), "counts are gone"),
         (json!([{"kind": "offers", "id": "Ended", "set": {"status": "archived"}}]), "archived"),
-        (json!([deletion("offers", "Spent")]), "would restart at 0"),
         (json!([{"kind": "code-pools", "id": "Codes", "delete": true, "force": true}]), "codes are gone"),
         (json!([{"kind": "offers", "id": "A", "delete": true, "force": true}]), "opt-outs"),
     ] {
@@ -453,4 +450,28 @@ async fn deleted_creatives_return_to_the_customers_who_saw_them() {
     let set = shop.publish(json!([deletion("creatives", "first")])).await;
     shop.revert(&set).await;
     assert_eq!(shown().await, "1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_prune_is_reverted_as_one_and_hands_out_no_budget_again() {
+    for needs_approval in [false, true] {
+        let shop = Shop::with_cap(json!({"scope": "global", "limit": 5000})).await;
+        shop.post("offers", json!({"name": "Plain", "status": "active"})).await;
+        let pause = shop.publish(update_a(json!({"status": "paused"}))).await;
+        let mut expected = shop.body("offers/a").await;
+        expected["status"] = json!("draft");
+
+        let pruned = shop.post("import?prune=true", json!({"channels": [{"name": "web"}]})).await;
+        if needs_approval {
+            shop.require_approval().await;
+            shop.revert_with_approval(&pruned["changeSet"]).await;
+        } else {
+            let inverse = shop.revert(&pruned["changeSet"]).await;
+            assert!(inverse["warnings"].to_string().contains("returns as a draft"), "{inverse}");
+        }
+
+        assert_eq!(shop.get("offers/Plain").await["status"], "active");
+        assert_eq!(shop.body("offers/a").await, expected);
+        assert_refused(&shop.try_action(Role::Admin, &pause, "revert", Value::Null).await, 409, "was changed");
+    }
 }

@@ -6,6 +6,7 @@ use crate::catalog::caps::CapDefinition;
 use crate::catalog::kinds::AnyEntity;
 use crate::catalog::refusal::Refusal;
 use crate::catalog::tenant::TenantCatalog;
+use crate::keys::OfferKey;
 use crate::model::Status;
 use crate::model::algorithm::{AlgorithmModel, ModelType};
 use crate::model::code_pool::PoolKind;
@@ -21,13 +22,19 @@ impl Write {
             || matches!(entity, AnyEntity::Model(row) if learns(&row.body))
     }
 
+    /// Returns true if the write deletes an offer together with counts. A revert must not put that offer back in use.
+    pub(super) fn returns_as_draft(&self) -> bool {
+        self.drops_count && self.is_deletion()
+    }
+
     /// Returns the reason why the write can never be reverted. Large sets call this for each write, so it is cheap.
     /// `before` is the catalog that the set with `content` has started from.
     pub(super) fn obstacle(&self, before: &TenantCatalog, content: &Content) -> Option<Refusal> {
         let reason = match (&self.old, &self.new) {
             (Version::Entity(old, _), Version::Absent) => {
                 let is_forced = self.changes.iter().filter_map(|place| content.change(*place)).any(|own| own.force);
-                let cause = loss_of_deletion(before, old, is_forced)?;
+                let cause =
+                    loss_of_deletion(before, old, is_forced).filter(|_| is_forced || !self.returns_as_draft())?;
                 format!("its deletion cannot be undone, because {cause}; create it again if you need it")
             }
             (Version::Entity(old, _), Version::Entity(new, _)) => {
@@ -48,22 +55,24 @@ fn learns(model: &AlgorithmModel) -> bool {
     matches!(model.model_type, ModelType::Uplift | ModelType::OnlineLearner) || model.calibrated_version().is_some()
 }
 
+/// Returns true if an offer may have counts although no profile has a history with it. Histories lack decisions, and
+/// accounts outlive profiles.
+pub(super) fn may_have_spent(tenant: &TenantCatalog, offer: OfferKey) -> bool {
+    let Some(status) = tenant.offers.get(offer).map(|row| row.body.status) else { return false };
+    let may_be_spent = |cap: &CapDefinition| match cap.scope {
+        CapScope::Global => status != Status::Archived,
+        CapScope::Profile => cap.count_on == CountOn::Decision,
+    };
+    status != Status::Draft && tenant.caps(offer).iter().any(may_be_spent)
+}
+
 /// Returns the loss that a deletion causes. An entity returns with a new key, and so without the state of its old key.
 pub(crate) fn loss_of_deletion(before: &TenantCatalog, entity: &AnyEntity, is_forced: bool) -> Option<&'static str> {
     match entity {
         AnyEntity::Offer(_) | AnyEntity::Category(_) | AnyEntity::Channel(_) if is_forced => {
             Some("force discards any history and opt-outs")
         }
-        AnyEntity::Offer(row) => {
-            // No profile has a history with the offer. But histories lack decisions, and accounts outlive profiles.
-            let status = row.body.status;
-            let may_be_spent = |cap: &CapDefinition| match cap.scope {
-                CapScope::Global => status != Status::Archived,
-                CapScope::Profile => cap.count_on == CountOn::Decision,
-            };
-            (status != Status::Draft && before.caps(row.key).iter().any(may_be_spent))
-                .then_some("its budget or caps would restart at 0")
-        }
+        AnyEntity::Offer(row) => may_have_spent(before, row.key).then_some("its budget or caps would restart at 0"),
         AnyEntity::Schema(row) => {
             let may_have_rows =
                 row.body.entity_type != SchemaEntity::Reference || before.reference.contains_key(&row.key);

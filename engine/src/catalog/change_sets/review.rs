@@ -8,6 +8,7 @@ use bincode::{Decode, Encode};
 use sha2::{Digest as _, Sha256};
 
 use super::claims::active_rules;
+use super::obstacles::may_have_spent;
 use super::run::{Run, Runner, Source};
 use super::{ChangeSet, Failure, Subject, Write, WriteCounts};
 use crate::catalog::caps::CapDefinition;
@@ -183,7 +184,11 @@ impl Run {
             !cap.is_covered_by_history() && others.iter().all(|other| other.cap != cap.cap)
         };
         let new_caps = caps.iter().filter(|cap| is_only_here(cap, old_caps)).map(|cap| cap.key.clone()).collect();
-        let drops_count = old_caps.iter().any(|cap| is_only_here(cap, caps));
+        let drops_count = if write.is_deletion() {
+            offer.is_some_and(|key| may_have_spent(&self.base, key))
+        } else {
+            old_caps.iter().any(|cap| is_only_here(cap, caps))
+        };
 
         let rules = if self.publishes { Default::default() } else { active_rules(&self.copy, &write.subject) };
         Arc::new(Write { new_caps, drops_count, rules, ..Write::clone(&write) })
@@ -201,6 +206,12 @@ impl Run {
         self.work += WRITE_WORK_BYTES / 2;
         let mut found = self.copy.warnings(*kind, id, &write.difference().1, runner.stamp.at);
         found.extend(write.new_caps.iter().map(|cap| format!("its cap {cap} starts counting at 0")));
+        if self.restores_draft(runner.live, self.origin(runner.live), &write.subject) {
+            found.push(
+                "returns as a draft, because its budget and caps restart at 0; check their limits, and activate it"
+                    .to_owned(),
+            );
+        }
         if self.returns_out_of_order(runner.live, write) {
             let noun = kind.noun();
             found.push(format!(

@@ -71,6 +71,11 @@ impl Run {
         matches!(self.source, Source::Inverse(..)) || self.reverted(live, self.origin(live)).is_some()
     }
 
+    /// Returns true if the run reverts the deletion of an offer that [returns as a draft](Write::returns_as_draft).
+    pub(super) fn restores_draft(&self, live: &TenantCatalog, origin: Option<&ChangeSet>, subject: &Subject) -> bool {
+        self.reverted(live, origin).and_then(|set| set.content.write(subject)).is_some_and(Write::returns_as_draft)
+    }
+
     /// Returns true if `write` restores an entity whose order matters behind one that was created after it.
     pub(super) fn returns_out_of_order(&self, live: &TenantCatalog, write: &Write) -> bool {
         let undone = self.origin(live).and_then(|set| set.content.write(&write.subject));
@@ -243,9 +248,14 @@ impl Write {
     }
 
     /// Returns the changes that create a deleted entity again, with its old id and `fields`.
-    fn recreate(&self, fields: Value) -> Vec<Change> {
+    fn recreate(&self, mut fields: Value) -> Vec<Change> {
         if let Version::Entity(flow, Some(version)) = &self.old {
             return self.republish(flow, &version.source);
+        }
+
+        // If the offer were only paused, the revert of an earlier pause would hand out its budget again.
+        if self.returns_as_draft() {
+            fields = fields.merge_patch(&Value::map([("status", Value::text(Status::Draft.as_str()))]));
         }
         vec![Change { create: true, set: fields, ..Change::of(&self.subject) }]
     }
