@@ -47,7 +47,7 @@ const QUERY: &[(&str, &str)] = &[
     ("dryRun", "Validates the request, and writes nothing."),
     ("excluded", "Returns only offers with an emergency exclusion."),
     ("explain", "Adds the reason why each removed offer was left out."),
-    ("force", "Deletes despite history, and removes the rules and policies scoped to the entity."),
+    ("force", "Deletes despite history, with scoped rules and policies. Lets a revert restart a cap."),
     ("format", "`json` or `csv`. Without it, the header `Accept: text/csv` selects CSV."),
     ("from", "The start: a date in a report; a date or time in the log; a version number or `draft` in a comparison."),
     ("groupBy", "Comma-separated: `day`, `offer`, `category`, `creative`, `channel`, `placement`. Default: one total."),

@@ -508,6 +508,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                     "Returns a new change set with the inverse changes. It is already published, unless your tenant \
                      requires approval. A revert never lifts an emergency exclusion.",
                 )
+                .query(&["force"])
                 .answers(&[200, 202], set),
             revert,
         )
@@ -655,6 +656,10 @@ async fn revert(ctx: Arc<RequestContext>) -> HandlerResult {
                 .to_owned(),
             faults: Vec::new(),
         });
+    }
+
+    if !ctx.query.flag("force")? && set.is_revertible && set.reverted_by.is_none() {
+        set.content.check_counts_survive_revert()?;
     }
     act(&ctx, ctx.handle().reversal(&ctx.view, set, new_set_id(&ctx), ctx.deadline).await).await
 }

@@ -215,7 +215,7 @@ async fn check_revert(node: &Node, set: &Value, before: Export, choices: &mut Ch
     let between = Export::of(node).await;
 
     let set = node.ok("GET", &format!("/api/v1/{}", path(set)), "").await;
-    let reply = node.call("POST", &action(&set, "revert"), "").await;
+    let reply = node.call("POST", &action(&set, "revert?force=true"), "").await;
     let after = Export::of(node).await;
     if set["revertible"] == false {
         assert_eq!(reply.status, 409, "{}", reply.json());

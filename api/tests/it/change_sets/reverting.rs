@@ -137,7 +137,6 @@ async fn a_set_says_beforehand_if_a_revert_would_restart_a_count() {
     shop.post("code-pools", json!({"name": "Codes", "offerId": "A", "kind": "generated"})).await;
 
     for (changes, reason) in [
-        (update_a(json!({"caps": []})), "restart its count"),
         (json!([{"kind": "behavioral-metrics", "id": "visits", "set": {"events": ["login"]}}]), "counts are gone"),
         (json!([deletion("behavioral-metrics", "visits")]), "counts are gone"),
         (json!([{"kind": "offers", "id": "Ended", "set": {"status": "archived"}}]), "archived"),
@@ -474,4 +473,16 @@ async fn a_prune_is_reverted_as_one_and_hands_out_no_budget_again() {
         assert_eq!(shop.body("offers/a").await, expected);
         assert_refused(&shop.try_action(Role::Admin, &pause, "revert", Value::Null).await, 409, "was changed");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_cap_returns_without_its_count_only_with_force() {
+    let shop = Shop::with_cap(json!({"scope": "global", "limit": 5000})).await;
+    let before = shop.body("offers/a").await;
+    let set = shop.publish(update_a(json!({"caps": []}))).await;
+    assert!(set["warnings"].to_string().contains("a revert needs ?force=true"), "{set}");
+    assert_refused(&shop.try_action(Role::Admin, &set, "revert", Value::Null).await, 409, "restart its count");
+
+    shop.act(Role::Admin, &set, "revert?force=true", Value::Null).await;
+    assert_eq!(shop.body("offers/a").await, before);
 }

@@ -3,7 +3,7 @@
 use super::content::Version;
 use super::{Content, Write};
 use crate::catalog::caps::CapDefinition;
-use crate::catalog::kinds::AnyEntity;
+use crate::catalog::kinds::{AnyEntity, EntityKind};
 use crate::catalog::refusal::Refusal;
 use crate::catalog::tenant::TenantCatalog;
 use crate::keys::OfferKey;
@@ -13,7 +13,31 @@ use crate::model::code_pool::PoolKind;
 use crate::model::offer::{CapScope, CountOn};
 use crate::model::schema::SchemaEntity;
 
+impl Content {
+    /// Checks that a revert of these writes needs no `force`. O(written offers).
+    ///
+    /// # Errors
+    /// A conflict if the revert would restore a cap without its count.
+    pub fn check_counts_survive_revert(&self) -> Result<(), Refusal> {
+        let mut offers = self.writes_of(EntityKind::Offer).filter(|write| write.removes_counted_cap());
+        let Some(first) = offers.next() else { return Ok(()) };
+        let others = match offers.count() {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        Err(Refusal::conflict(format!(
+            "{}{others}: restoring a removed cap would restart its count at 0; to accept that, revert with ?force=true",
+            first.describe()
+        )))
+    }
+}
+
 impl Write {
+    /// Returns true if an offer stays, but loses a cap together with its count.
+    pub(super) fn removes_counted_cap(&self) -> bool {
+        self.drops_count && !self.is_deletion()
+    }
+
     /// Returns true if the write creates an entity whose rows, counts or learned data the shards keep.
     pub fn collects_data(&self) -> bool {
         let (Version::Absent, Version::Entity(entity, _)) = (&self.old, &self.new) else { return false };
@@ -37,9 +61,7 @@ impl Write {
                     loss_of_deletion(before, old, is_forced).filter(|_| is_forced || !self.returns_as_draft())?;
                 format!("its deletion cannot be undone, because {cause}; create it again if you need it")
             }
-            (Version::Entity(old, _), Version::Entity(new, _)) => {
-                of_update(before, old, new, self.drops_count)?.to_owned()
-            }
+            (Version::Entity(old, _), Version::Entity(new, _)) => of_update(before, old, new)?.to_owned(),
             (Version::Settings(old, _), Version::Settings(new, _)) => {
                 let currency = old.reporting_currency?;
                 let other = new.reporting_currency.filter(|other| *other != currency)?;
@@ -97,11 +119,8 @@ pub(crate) fn loss_of_deletion(before: &TenantCatalog, entity: &AnyEntity, is_fo
 }
 
 /// Returns the reason why an update cannot be taken back, with the remedy.
-fn of_update(before: &TenantCatalog, old: &AnyEntity, new: &AnyEntity, drops_count: bool) -> Option<&'static str> {
+fn of_update(before: &TenantCatalog, old: &AnyEntity, new: &AnyEntity) -> Option<&'static str> {
     match (old, new) {
-        _ if drops_count => Some(
-            "restoring a removed cap would restart its count at 0; to accept that, add the cap in a new change set",
-        ),
         (AnyEntity::Offer(old), AnyEntity::Offer(new)) => {
             let archives = old.body.status != Status::Archived && new.body.status == Status::Archived;
             (archives && before.caps(old.key).iter().any(|cap| cap.scope == CapScope::Global))
