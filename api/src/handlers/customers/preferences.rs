@@ -80,9 +80,11 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     Ok(describe(&ctx.handle().find_profile(ctx.tenant(), &customer(&ctx)?, ctx.deadline).await?))
 }
 
-/// Replaces a customer's opt-outs.
+/// Replaces a customer's opt-outs. Keeps those that a `GET` omits, because their entity may go live or return.
 pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
-    let [add] = read_lists::<PutPreferences, 1>(&ctx, ["optOuts"])?;
+    let [mut add] = read_lists::<PutPreferences, 1>(&ctx, ["optOuts"])?;
+    let found = ctx.handle().find_profile(ctx.tenant(), &written_customer(&ctx)?, ctx.deadline).await?;
+    add.extend(stored(&found).iter().filter(|opt_out| !is_named(&describe_opt_out(**opt_out, &found.view.catalog))));
     write(&ctx, SetPatch { clear: true, remove: Vec::new(), add }).await
 }
 
@@ -108,10 +110,13 @@ async fn write(ctx: &RequestContext, opt_outs: SetPatch<OptOut>) -> HandlerResul
 
 /// Responds with a profile's opt-outs. Omits opt-outs of deleted entities, so that the body is valid for a `PUT`.
 fn describe(found: &Found) -> Response {
-    let interactions = found.profile.iter().flat_map(|profile| &profile.interactions);
-    let stored = interactions.flat_map(|interactions| &interactions.opt_outs);
-    let entries = stored.map(|opt_out| describe_opt_out(*opt_out, &found.view.catalog));
+    let entries = stored(found).iter().map(|opt_out| describe_opt_out(*opt_out, &found.view.catalog));
     json_ok(&Preferences { opt_outs: entries.filter(is_named).collect() })
+}
+
+fn stored(found: &Found) -> &[OptOut] {
+    let history = found.profile.as_ref().and_then(|profile| profile.interactions.as_ref());
+    history.map_or(&[], |history| &history.opt_outs)
 }
 
 /// Returns false for an opt-out of an entity that the catalog does not have.

@@ -66,6 +66,10 @@ async fn an_opt_out_that_a_deletion_has_missed_holds_when_the_offer_returns() {
         let deadline = Instant::now() + Duration::from_secs(5);
         shop.node.handle.patch_profiles(&tenant, vec![(CustomerId::new("ann"), patch)], deadline).await.unwrap();
 
+        // A preference center saves what it has read, which lacks the deleted offer.
+        let shown = shop.get("profiles/ann/preferences").await;
+        shop.call("PUT", "profiles/ann/preferences", shown).await;
+
         if is_revert {
             assert!(shop.try_action(Role::Admin, &set, "revert", Value::Null).await.status.is_success());
         } else {
