@@ -292,7 +292,7 @@ impl Builder {
                 Arc::make_mut(&mut self.tenant()?.staged_codes.entry(hash).or_insert(staged).list.0).push(run);
             }
             Record::Trail(count, head) => self.tenant()?.trail = Trail::resumed(count, head),
-            Record::TrailEntry(entry) => self.tenant()?.trail.restore(entry),
+            Record::TrailEntry(entry) => self.tenant()?.trail.restore(&entry),
             Record::Step(before) => self.tenant()?.history.begin(before),
             Record::Replaced(value) => {
                 self.tenant()?.history.add(value).ok_or("a history value comes before its history entry")?

@@ -77,7 +77,6 @@ pub struct Trail {
     pub(crate) head: [u8; 32],
     /// The number and encoded bytes of each retained entry. Decoded entries would take about 15 times the memory.
     entries: VecDeque<(u64, Arc<[u8]>)>,
-    last: Option<Arc<TrailEntry>>,
     bytes: usize,
 }
 
@@ -85,11 +84,6 @@ impl Trail {
     /// Returns the number of changes and the hash of the last one.
     pub fn head(&self) -> (u64, [u8; 32]) {
         (self.count, self.head)
-    }
-
-    /// Returns the newest entry, if there is one.
-    pub fn last(&self) -> Option<&Arc<TrailEntry>> {
-        self.last.as_ref()
     }
 
     /// Returns the retained entries with a number above `number`, oldest first. O(log n + entries taken).
@@ -104,17 +98,16 @@ impl Trail {
     }
 
     /// Appends a stored entry without changing the count or the last hash.
-    pub(crate) fn restore(&mut self, entry: Arc<TrailEntry>) {
-        let bytes = codec::encode(&*entry);
+    pub(crate) fn restore(&mut self, entry: &TrailEntry) {
+        let bytes = codec::encode(entry);
         self.bytes += bytes.len();
         self.entries.push_back((entry.number, bytes.into()));
-        self.last = Some(entry);
     }
 
     /// Appends an entry, and drops the oldest entries if the trail is full.
     pub(crate) fn add(&mut self, entry: TrailEntry) {
         (self.count, self.head) = (entry.number, entry.hash());
-        self.restore(Arc::new(entry));
+        self.restore(&entry);
         // The newest stays, however large: whoever looks after each change misses none.
         while self.entries.len() > 1 && (self.entries.len() > TRAIL_ENTRIES_MAX || self.bytes > TRAIL_BYTES_MAX) {
             let Some((_, first)) = self.entries.pop_front() else { break };
