@@ -11,6 +11,7 @@ use proffer_engine::catalog::change_sets::{
 };
 use proffer_engine::catalog::write::probes::CustomerReads;
 use proffer_engine::catalog::{Catalog, Op, TenantCatalog};
+use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::moment::Moment;
 use proffer_engine::fields::record::{Field, Record};
 use proffer_engine::keys::Revision;
@@ -22,7 +23,7 @@ use crate::auth::access::{APPROVE, Content, DRAFT, READ, Route, Takes, WRITE, al
 use crate::auth::tags;
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::gate::Routes;
-use crate::handlers::catalog::entities::{describe_changed, entity_response, if_match, new_id};
+use crate::handlers::catalog::entities::{check_unmarked, describe_changed, entity_response, if_match, new_id};
 use crate::handlers::pages::limit;
 use crate::handlers::pausing::{run_if_in_time, run_while_wanted, run_with_pauses};
 use crate::handlers::{schedules, warnings};
@@ -563,6 +564,7 @@ async fn parse(
 
 fn read_creation(ctx: &RequestContext) -> Result<SetAction, Problem> {
     let NewChangeSet { name, changes, after } = typed(&ctx.json()?)?;
+    check_marks(ctx, &changes, None)?;
     Ok(SetAction::Create { name, changes: with_ids(ctx, changes), after })
 }
 
@@ -601,6 +603,7 @@ fn read_edit(ctx: &RequestContext) -> Result<SetAction, Problem> {
     }
 
     let ChangeSetEdit { name, changes } = typed(&body)?;
+    check_marks(ctx, changes.as_deref().unwrap_or_default(), Some(ctx.param("id")))?;
     let changes = changes.map(|changes| with_ids(ctx, changes));
     Ok(SetAction::Edit { name, changes, expected: if_match(&ctx.headers)? })
 }
@@ -681,6 +684,24 @@ fn check_is_own(ctx: &RequestContext) -> Result<(), Problem> {
 
 fn new_set_id(ctx: &RequestContext) -> String {
     entity_id(ID_PREFIX, ctx.now(), &*ctx.app.config.entropy)
+}
+
+/// Refuses an import's mark, except in the changes that the set `edited` already has.
+fn check_marks(ctx: &RequestContext, changes: &[Change], edited: Option<&str>) -> Result<(), Problem> {
+    let catalog = &ctx.view.catalog;
+    let find_stored = |change: &Change| {
+        let content = &catalog.change_set(edited?)?.content;
+        let write = content.write(&change.subject(catalog, &mut Faults::new())?)?;
+        write.changes.iter().filter_map(|place| content.change(*place)).find(|stored| stored.set == change.set)
+    };
+
+    for (index, change) in changes.iter().enumerate().filter(|(_, change)| change.row.is_none()) {
+        let checked = check_unmarked(&change.set, &format!("/changes/{index}/set"));
+        if checked.is_err() && find_stored(change).is_none() {
+            return checked;
+        }
+    }
+    Ok(())
 }
 
 fn with_ids(ctx: &RequestContext, mut changes: Vec<Change>) -> Piece {

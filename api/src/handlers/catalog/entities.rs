@@ -7,7 +7,7 @@ use axum::response::Response;
 use proffer_cluster::requests::Changed;
 use proffer_engine::catalog::change_sets::Subject;
 use proffer_engine::catalog::write::probes::CustomerReads;
-use proffer_engine::catalog::{Catalog, EntityKind, Op, TenantCatalog};
+use proffer_engine::catalog::{Catalog, EntityKind, FROM_EXPORT, Op, TenantCatalog};
 use proffer_engine::keys::Revision;
 use proffer_engine::value::Value;
 
@@ -175,10 +175,20 @@ async fn list(ctx: Arc<RequestContext>, kind: EntityKind) -> HandlerResult {
     lists::page(&ctx, kind, ctx.query.get("categoryId")).await
 }
 
+/// Refuses the body at `pointer` if it has the mark by which an import skips checks.
+pub(super) fn check_unmarked(body: &Value, pointer: &str) -> Result<(), Problem> {
+    if body.as_map().is_some_and(|fields| fields.contains_key(FROM_EXPORT)) {
+        return Err(Problem::invalid(&format!("{pointer}/{FROM_EXPORT}"), "is reserved for imports; remove it"));
+    }
+    Ok(())
+}
+
 /// Applies a catalog change, and responds with the changed entity.
 pub async fn change(ctx: &RequestContext, kind: EntityKind, status: StatusCode, op: Op) -> HandlerResult {
     let sent =
         if let Op::Create { body, .. } | Op::Update { patch: body, .. } = &op { body.clone() } else { Value::Null };
+    check_unmarked(&sent, "")?;
+
     let is_urgent = op.revoked().is_some();
     let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
     let hurried = is_urgent.then(|| warnings::hurried(ctx));

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use proffer_engine::catalog::{FROM_EXPORT, Op};
+use proffer_engine::catalog::Op;
 
 use crate::context::request::{HandlerResult, RequestContext};
-use crate::handlers::catalog::entities::{entity_response, if_match};
+use crate::handlers::catalog::entities::{check_unmarked, entity_response, if_match};
 use crate::handlers::pages::{PageOf, limit};
 use crate::handlers::{schedules, warnings};
-use crate::problem::Problem;
 use crate::response::{at_revision, json_ok};
 
 /// `GET /settings`: returns the tenant's settings.
@@ -20,9 +19,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
 /// `PUT /settings`: replaces each setting that the body has. Null resets a setting to its default.
 pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     let patch = ctx.json()?;
-    if patch.as_map().is_some_and(|fields| fields.contains_key(FROM_EXPORT)) {
-        return Err(Problem::invalid(&format!("/{FROM_EXPORT}"), "is reserved for imports; remove it"));
-    }
+    check_unmarked(&patch, "")?;
 
     let op = Op::UpdateSettings { patch, expected: if_match(&ctx.headers)? };
     let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;

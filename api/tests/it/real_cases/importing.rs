@@ -56,9 +56,15 @@ async fn pruning_deletes_a_namesake_and_keeps_a_category_that_a_line_names() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_an_import_marks_settings_as_exported() {
-    let problem = Shop::open().await.refused("PUT", "settings", json!({"$fromExport": true})).await;
-    assert!(problem.contains("reserved for imports"), "{problem}");
+async fn only_an_import_marks_a_write_as_exported() {
+    let shop = Shop::open().await;
+    let mark = json!({"$fromExport": true});
+    let set = json!({"name": "Marked", "changes": [{"kind": "offers", "id": "a", "set": mark}]});
+    for (method, path, body) in [("PUT", "settings", &mark), ("PUT", "offers/a", &mark), ("POST", "change-sets", &set)]
+    {
+        let problem = shop.refused(method, path, body.clone()).await;
+        assert!(problem.contains("reserved for imports"), "{problem}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

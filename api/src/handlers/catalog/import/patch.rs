@@ -10,6 +10,7 @@ use proffer_engine::value::{Members, Value};
 /// Converts the fields of a line to a patch. Unless `replace`, merges the nested objects of offers, creatives and policies.
 pub(super) fn make_patch(live: &TenantCatalog, kind: EntityKind, id: &str, fields: &mut Members, replace: bool) {
     let is_exported_offer = kind == EntityKind::Offer && kind.is_exported(fields);
+    fields.remove(FROM_EXPORT);
     drop_lifts(live, kind, id, fields);
     let Some(Value::Map(stored)) = mergeable_body(live, kind, id, fields) else { return };
 
