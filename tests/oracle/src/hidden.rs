@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::case::{Case, Nowhere, OfferRow, is_computed};
+use super::models::ModelRow;
 use proffer_engine::decide::request::Readable;
 use proffer_engine::expr::compare::fold_case;
 use proffer_engine::expr::{self, Name, Namespace, Resolver, Source};
@@ -30,6 +31,13 @@ impl Case<'_> {
 
     pub(super) fn hides_branch(&self, when: &str) -> bool {
         Hiding::new(self, None).is_some_and(|mut hiding| hiding.expression(when))
+    }
+
+    /// Returns true if a feature of an active model depends on a hidden value.
+    pub(super) fn hides_model(&self, model: &ModelRow, offer: &OfferRow) -> bool {
+        let Some(mut hiding) = Hiding::new(self, Some(offer)) else { return false };
+        let config = model.body.typed().filter(|_| model.body.status == Status::Active);
+        config.is_some_and(|config| config.expressions().into_iter().any(|text| hiding.expression(text)))
     }
 
     /// Returns true if an expression is true whatever the hidden values are.

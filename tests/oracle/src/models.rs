@@ -177,12 +177,18 @@ impl Case<'_> {
     /// Returns true if the offer's own `eligibility` finds it likely enough.
     pub(super) fn is_likely_enough(&self, least: f64, offer: &OfferRow) -> bool {
         let named = offer.body.eligibility.model_reference.as_ref().and_then(|key| self.model(key));
-        let Some(model) = named else { return self.expected(offer).value >= least };
+        let Some(model) = named else { return self.meets_threshold(least, offer) };
         let likely = match goes_by_outcomes(model) {
             true => self.expected_of(model, offer).value,
             false => self.estimate(model, offer).unwrap_or(0.5),
         };
-        likely >= least
+        least <= 0.0 || likely >= least && !self.hides_model(model, offer)
+    }
+
+    /// Returns true if the flow's model finds the offer likely enough, without a hidden value.
+    pub(super) fn meets_threshold(&self, least: f64, offer: &OfferRow) -> bool {
+        let is_hidden = self.scoring_model(offer, None).is_some_and(|model| self.hides_model(model, offer));
+        least <= 0.0 || self.expected(offer).value >= least && !is_hidden
     }
 
     /// Returns true if a P that `offer` was scored or admitted by in `slot` is one that a model should have given, and could not.

@@ -77,7 +77,7 @@ impl Case<'_> {
             RuleConfig::AttributeCondition(config) => self.holds(config.condition(), offer),
             RuleConfig::OfferAttribute(config) => self.holds(config.condition(), offer),
             RuleConfig::Expression(config) => self.is_true(&config.expression, offer),
-            RuleConfig::PropensityThreshold(config) => self.expected(offer).value >= config.min_propensity,
+            RuleConfig::PropensityThreshold(config) => self.meets_threshold(config.min_propensity, offer),
             RuleConfig::RecencyCheck(config) => self.is_recent_enough(config.min_days, offer),
             RuleConfig::MetricCondition(config) => self.holds(config.condition(), offer),
             RuleConfig::AnyCondition(config) => {

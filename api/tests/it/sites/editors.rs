@@ -130,6 +130,24 @@ async fn a_claimed_id_gets_nothing_if_its_branch_depends_on_hidden_data() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_claimed_id_meets_the_threshold_of_a_model_that_reads_hidden_data() {
+    let shop = Shop::open(json!([]), json!({"trustClaimedIds": true, "callsPerSecondPerAddress": 0})).await;
+    let node = &shop.node;
+    node.ok("PUT", "/api/v1/profiles/bob", r#"{"attributes": {"debts": 9}}"#).await;
+    let shown = async |customer: &str| name(&shop.hero(json!({"customer": customer})).await).to_owned();
+
+    let features = json!([{"expression": "customer.debts", "coefficient": -1, "missing": 0}]);
+    let model = json!({"name": "solvent", "modelType": "logistic_regression", "config": {"features": features}});
+    node.create("algorithm-models", &model.to_string()).await;
+    let threshold = r#"{"eligibility": {"propensityThreshold": 0.4, "modelReference": "solvent"}}"#;
+    node.ok("PUT", "/api/v1/offers/Bike?wait=all", threshold).await;
+    assert_eq!([shown("bob").await, shown("ann").await], ["Book", "Book"]);
+
+    node.ok("PUT", "/api/v1/sites/Web?wait=all", r#"{"claimedAttributes": ["debts"]}"#).await;
+    assert_eq!([shown("bob").await, shown("ann").await], ["Book", "Bike"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_placeholder_that_escaping_does_not_protect_is_refused() {
     let shop = Shop::plain().await;
     let link = json!({"content": r#"<a href="{{context.q}}">Bike</a>"#});

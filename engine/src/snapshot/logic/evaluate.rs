@@ -72,7 +72,8 @@ impl Predicate {
             Self::Request(check) => check.is_hidden(at.facts),
             Self::Program(program) => at.hides_result(program, &RefCell::default()),
             Self::Field { field, .. } | Self::Matches { field, .. } => at.hides_field(*field, &RefCell::default()),
-            Self::Recency { .. } | Self::Propensity { .. } | Self::All(_) | Self::Any(_) => false,
+            Self::Propensity { model, .. } => at.hides_propensity(model.as_deref()),
+            Self::Recency { .. } | Self::All(_) | Self::Any(_) => false,
         }
     }
 

@@ -182,7 +182,7 @@ impl<'a, 'b> OfferFacts<'a, 'b> {
     }
 
     /// Returns true if the value of `program` depends on a hidden fact. `seen` caches the answers for computed fields.
-    pub(super) fn hides_result(&self, program: &Program, seen: &RefCell<BTreeMap<u32, bool>>) -> bool {
+    pub(crate) fn hides_result(&self, program: &Program, seen: &RefCell<BTreeMap<u32, bool>>) -> bool {
         program.depends_on(self, &|source| match source {
             Source::Fact(slot) => self.facts.hides(slot),
             Source::Offer(field) => self.hides_field(field, seen),
@@ -191,7 +191,7 @@ impl<'a, 'b> OfferFacts<'a, 'b> {
     }
 
     /// Like [`Self::hides_result`], for a field of the offer.
-    pub(super) fn hides_field(&self, field: u16, seen: &RefCell<BTreeMap<u32, bool>>) -> bool {
+    pub(crate) fn hides_field(&self, field: u16, seen: &RefCell<BTreeMap<u32, bool>>) -> bool {
         match &self.block.fields[usize::from(field)].cells[self.position as usize] {
             Cell::Stored(_) => false,
             Cell::Metric(reading) => self.facts.measures.hides(reading.metric),

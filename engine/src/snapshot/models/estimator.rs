@@ -32,7 +32,7 @@ pub struct Estimator {
 pub(super) struct Term {
     /// The work budget steps that mapping one value costs.
     steps: u64,
-    program: Arc<Program>,
+    pub(super) program: Arc<Program>,
     measure: Measure,
     /// The term's contribution when it has no value; `None` if no estimate is possible in that case.
     missing: Option<f64>,
@@ -232,6 +232,11 @@ impl Estimator {
     /// Returns true if the offer terms read only offer fields, and neither request facts nor the time.
     pub(super) fn is_timeless(&self) -> bool {
         self.of_offer.iter().all(|term| term.program.facts().is_empty() && !term.program.reads_time())
+    }
+
+    /// Returns the expressions of all features.
+    pub(super) fn programs(&self) -> impl Iterator<Item = &Program> {
+        self.of_request.iter().chain(self.of_offer.iter()).map(|term| &*term.program)
     }
 
     /// Returns the offer fields that the estimator reads, possibly with duplicates.

@@ -1,7 +1,7 @@
 //! Binned features that divide customers into groups. Uplift models and online learners use them.
 
 use super::estimator::{Bin, Measure, Term};
-use crate::expr::Environment;
+use crate::expr::{Environment, Program};
 use crate::model::algorithm::StratumFeature;
 use crate::snapshot::slots::Names;
 
@@ -25,6 +25,11 @@ impl Parting {
             Some((Term::new(names, &feature.expression, measure, Some(others))?, feature.bins.len() as u8 + 1))
         });
         Parting(terms.collect())
+    }
+
+    /// Returns the expressions of all features.
+    pub(super) fn programs(&self) -> impl Iterator<Item = &Program> {
+        self.0.iter().map(|(term, _)| &*term.program)
     }
 
     /// Returns, for each feature, the customer's group and the number of groups.

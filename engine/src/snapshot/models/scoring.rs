@@ -1,8 +1,10 @@
 //! Scores an offer with a model during a decision: expected propensities (P) and bandit draws.
 
+use std::cell::RefCell;
+
 use super::estimator::LEAST;
 use super::{Model, ModelKind};
-use crate::expr::Spender;
+use crate::expr::{Program, Spender};
 use crate::keys::ModelKey;
 use crate::learn::{Draws, Propensity, Purpose, calibration_step, shift_log_odds};
 use crate::profile::command::decision::PropensitySource;
@@ -120,6 +122,31 @@ impl OfferFacts<'_, '_> {
             Some(model) => self.expected_by(Some(model.key)).value,
             None => self.expected_by(self.rules_model()).value,
         }
+    }
+
+    /// Returns true if a feature behind [`Self::threshold_propensity`] depends on a hidden fact.
+    pub(crate) fn hides_propensity(&self, model: Option<&str>) -> bool {
+        let models = &self.facts.models;
+        let named = model.and_then(|name| models.named(name));
+        let key = named.map(|model| model.key).or_else(|| self.rules_model());
+
+        let seen = RefCell::default();
+        let is_hidden = |program: &Program| {
+            // A feature without hidden inputs is not evaluated again for each offer.
+            let has_hidden_input = program.facts().iter().any(|slot| self.facts.hides(*slot))
+                || program.offer_fields().iter().any(|field| self.hides_field(*field, &seen));
+            has_hidden_input && self.hides_result(program, &seen)
+        };
+
+        key.and_then(|key| models.active_kind(key)).is_some_and(|kind| match kind {
+            ModelKind::Estimator(estimator) => estimator.programs().any(is_hidden),
+            ModelKind::Trees(trees) => trees.features.iter().any(|feature| is_hidden(&feature.program)),
+            ModelKind::Learner(parting) => parting.programs().any(is_hidden),
+            ModelKind::Thompson { .. }
+            | ModelKind::EpsilonGreedy { .. }
+            | ModelKind::Versus { .. }
+            | ModelKind::Uplift(_) => false,
+        })
     }
 
     /// Returns true if `model` failed to estimate the offer's propensity. Bandits make no estimate, and an online
