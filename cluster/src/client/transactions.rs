@@ -151,6 +151,9 @@ impl Transaction<'_> {
                     return Ok(changed);
                 }
                 Ok(_) => sent += 1,
+                Err(Error::Refused(busy @ Refusal::Busy)) => {
+                    pause_before_repeating(Error::unavailable(busy.to_string()), deadline).await?;
+                }
                 Err(error) => {
                     self.is_in_doubt |= matches!(error, Error::Unknown | Error::AnswerTooLarge);
                     if !error.retryable() || handle.open().is_err() {

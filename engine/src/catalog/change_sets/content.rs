@@ -9,7 +9,7 @@ use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{BorrowDecode, Decode, Encode};
 
-use super::{Change, Subject};
+use super::{Change, Subject, revokes};
 use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
 use crate::catalog::tables::by_key::ByKey;
 use crate::catalog::tables::table::SharedMap;
@@ -79,6 +79,14 @@ impl Piece {
         let deletions = short.filter_map(EncodedChange::decoded).filter(|change| change.delete);
         deletions
             .filter_map(|change| Some((Subject::Entity(EntityKind::parse(&change.kind)?, change.id?), change.force)))
+    }
+
+    /// Returns true if each change only excludes an offer, or revokes a site's tokens or trust.
+    pub(super) fn only_revokes(&self) -> bool {
+        self.changes.iter().all(|change| {
+            let Some(Change { kind, set: Value::Map(patch), .. }) = change.decoded() else { return false };
+            !patch.is_empty() && patch.iter().all(|(name, value)| revokes(EntityKind::parse(&kind), name, value))
+        })
     }
 
     /// Keeps the changes that fit into one command, and returns the others as pieces of that size, in order.

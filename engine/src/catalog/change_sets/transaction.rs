@@ -44,6 +44,8 @@ pub(crate) struct Transaction {
     action: Option<(String, SetAction)>,
     /// The stored sets that the transaction relies on, with their revisions.
     sets: Vec<(String, Revision)>,
+    /// True for a set that only excludes or revokes. It runs beside the other transactions.
+    is_urgent: bool,
     /// The offers and sites that were excluded or revoked since the copy was made.
     revoked: BTreeSet<Subject>,
     /// The run, followed by that of the set that it builds on, until that one is complete. Never empty.
@@ -68,6 +70,17 @@ fn interrupted(cause: &str) -> Refusal {
 impl Transaction {
     fn publishes(&self) -> bool {
         self.runs[0].publishes
+    }
+
+    /// Returns the transaction's lane. A tenant has at most one open transaction in each.
+    fn lane(&self) -> (bool, bool) {
+        (self.publishes(), self.is_urgent)
+    }
+
+    /// Returns true if this transaction must not do a step while `other` is open.
+    fn waits_for(&self, other: &Transaction) -> bool {
+        let is_overtaken = self.publishes() && other.publishes() && other.is_urgent;
+        other.id != self.id && !other.is_expired(self.at) && (other.lane() == self.lane() || is_overtaken)
     }
 
     fn is_expired(&self, now: Timestamp) -> bool {
@@ -166,16 +179,22 @@ impl Catalog {
 
         let live = runner.live;
         let stored = live.change_set(id).map(|set| &**set);
-        let is_urgent = matches!(action, SetAction::Publish { .. }) && stored.is_some_and(ChangeSet::only_revokes);
+        let only_revokes = match action {
+            SetAction::Create { changes, .. } | SetAction::Edit { changes: Some(changes), .. } => {
+                changes.only_revokes()
+            }
+            _ => stored.is_some_and(ChangeSet::only_revokes),
+        };
+        let is_urgent = only_revokes && runs.len() == 1;
         if runs[0].publishes && !is_urgent {
-            live.check_not_busy(true, stamp.at)?;
+            live.check_not_busy(stamp.at)?;
         }
 
         let read = stored.into_iter().chain(runs.iter().filter_map(|run| run.origin(live)));
         let sets = read.map(|set| (set.id.clone(), set.revision)).collect();
         let mut action = action.clone();
         action.piece_mut().into_iter().for_each(|piece| piece.changes = Vec::new());
-        self.begin(tenant, Some((id.to_owned(), action)), sets, runs, stamp)
+        self.begin(tenant, Some((id.to_owned(), action)), sets, runs, is_urgent, stamp)
     }
 
     /// Applies the operation of an entity route to a copy, so that its readers can refuse it. The tenant must exist.
@@ -187,7 +206,7 @@ impl Catalog {
         run.record(changed.kind.map_or(Subject::Settings, |kind| Subject::Entity(kind, changed.id.clone())), None);
         changed.also.iter().for_each(|(kind, id)| run.record(Subject::Entity(*kind, id.clone()), None));
         run.changed = Changed { excludes: run.changed.excludes, ..changed };
-        self.begin(tenant, None, Vec::new(), vec![run], stamp)
+        self.begin(tenant, None, Vec::new(), vec![run], false, stamp)
     }
 
     fn begin(
@@ -196,6 +215,7 @@ impl Catalog {
         action: Option<(String, SetAction)>,
         sets: Vec<(String, Revision)>,
         runs: Vec<Run>,
+        is_urgent: bool,
         stamp: &Stamp<'_>,
     ) -> Result<Changed, Refusal> {
         let Stamp { actor, at, revision, .. } = *stamp;
@@ -203,7 +223,7 @@ impl Catalog {
         let runs = Separate(runs);
         self.advance(
             tenant,
-            Transaction { id: revision, actor: actor.clone(), at, action, sets, revoked, runs },
+            Transaction { id: revision, actor: actor.clone(), at, action, sets, is_urgent, revoked, runs },
             true,
             stamp,
         )
@@ -231,7 +251,9 @@ impl Catalog {
                 return Err(interrupted(&format!("somebody changed the change set {id}")));
             }
         }
+
         transaction.at = stamp.at;
+        tenant.check_turn(&transaction)?;
         piece.iter().for_each(|piece| transaction.runs[0].receive(piece));
         self.advance(tenant_id, transaction, false, stamp)
     }
@@ -246,14 +268,15 @@ impl Catalog {
     ) -> Result<Changed, Refusal> {
         let runner = self.runner(tenant_id, *stamp);
         let publishes = transaction.publishes();
+        let lane = transaction.lane();
         let stepped = runner.step(&mut transaction.runs);
         if stepped == Ok(false) {
             let tenant = self.tenant_mut(tenant_id)?;
             if is_new {
-                tenant.check_not_busy(publishes, stamp.at)?;
+                tenant.check_turn(&transaction)?;
             }
             let open = Some(transaction.id);
-            tenant.transactions.retain(|other| other.publishes() != publishes);
+            tenant.transactions.retain(|other| other.lane() != lane);
             tenant.transactions.push(Arc::new(transaction));
             return Ok(Changed { open, ..Changed::plain("", Vec::new()) });
         }
@@ -274,7 +297,7 @@ impl Catalog {
         };
 
         let tenant = self.tenant_mut(tenant_id)?;
-        tenant.transactions.retain(|other| is_new || other.publishes() != publishes);
+        tenant.transactions.retain(|other| is_new || other.lane() != lane);
         let mut changed = match published {
             Some(mut run) => {
                 if !is_new {
@@ -292,13 +315,18 @@ impl Catalog {
 }
 
 impl TenantCatalog {
-    /// Refuses a write that must wait for an open transaction that `publishes`, or for one that does not.
-    pub(crate) fn check_not_busy(&self, publishes: bool, now: Timestamp) -> Result<(), Refusal> {
-        let is_busy = self.transactions.iter().any(|open| open.publishes() == publishes && !open.is_expired(now));
+    /// Refuses a step of `transaction` that must wait for another transaction.
+    fn check_turn(&self, transaction: &Transaction) -> Result<(), Refusal> {
+        if self.transactions.iter().any(|other| transaction.waits_for(other)) { Err(Refusal::Busy) } else { Ok(()) }
+    }
+
+    /// Refuses a write while a transaction that publishes is open.
+    pub(crate) fn check_not_busy(&self, now: Timestamp) -> Result<(), Refusal> {
+        let is_busy = self.transactions.iter().any(|open| open.publishes() && !open.is_expired(now));
         if is_busy { Err(Refusal::Busy) } else { Ok(()) }
     }
 
-    /// Tells the open publication, if any, that a write of `subject` has not waited for it.
+    /// Tells the open publications that a write of `subject` has not waited for them.
     pub(crate) fn note_revocation(&mut self, subject: &Subject) {
         for open in self.transactions.iter_mut().filter(|open| open.publishes()) {
             Arc::make_mut(open).revoked.insert(subject.clone());
@@ -342,7 +370,7 @@ impl TenantCatalog {
         copy.state.content_revision = stamp.revision;
         *self = copy;
 
-        if self.check_not_busy(true, stamp.at).is_err() {
+        if self.check_not_busy(stamp.at).is_err() {
             run.content.writes().for_each(|write| self.note_revocation(&write.subject));
         }
         run.changed

@@ -209,6 +209,45 @@ fn long_import() -> Op {
 }
 
 #[test]
+fn a_long_set_of_exclusions_overtakes_open_transactions_which_then_finish() {
+    let changes = |patch: &str| -> Vec<Change> {
+        let subjects = (0..200).map(|number| Subject::Entity(EntityKind::Offer, format!("new{number}")));
+        subjects.map(|subject| Change { set: json(patch), ..Change::of(&subject) }).collect()
+    };
+    let draft = |id: &str, patch: &str| {
+        let action = SetAction::Create { name: id.to_owned(), changes: changes(patch).into(), after: None };
+        Op::ChangeSet { id: id.to_owned(), action }
+    };
+    let begin = |fixture: &mut Fixture, op: Op| {
+        let id = fixture.apply(op).unwrap().open.unwrap();
+        Op::Transaction { id, step: Step::Continue(None) }
+    };
+    let finish = |fixture: &mut Fixture, step: Op| while fixture.apply(step.clone()).unwrap().open.is_some() {};
+
+    let mut fixture = Fixture::empty();
+    for op in [long_import(), draft("edit", r#"{"priority": 2}"#)] {
+        let step = begin(&mut fixture, op);
+        finish(&mut fixture, step);
+    }
+    let op = publication(&fixture, "edit", When::Now);
+    let publishing = begin(&mut fixture, op);
+    let saving = begin(&mut fixture, draft("other", r#"{"priority": 3}"#));
+
+    let step = begin(&mut fixture, draft("stop", r#"{"emergencyExcluded": true}"#));
+    finish(&mut fixture, step);
+    finish(&mut fixture, saving);
+    let op = publication(&fixture, "stop", When::Now);
+    let excluding = begin(&mut fixture, op);
+    fixture.catalog = Catalog::from_records(fixture.catalog.records().collect::<Vec<_>>()).unwrap();
+    assert_eq!(fixture.apply(publishing.clone()), Err(Refusal::Busy));
+
+    finish(&mut fixture, excluding);
+    assert!(fixture.tenant().offers().iter().all(|offer| offer.body.emergency_excluded));
+    finish(&mut fixture, publishing);
+    assert!(fixture.tenant().offers().iter().all(|offer| offer.body.emergency_excluded && offer.body.priority.0 == 2));
+}
+
+#[test]
 fn a_publication_loses_no_category_that_an_exclusion_has_created() {
     let mut fixture = Fixture::furnished();
     let id = fixture.apply(long_import()).unwrap().open.unwrap();

@@ -97,7 +97,7 @@ impl Catalog {
         let tenant = self.tenant_mut(tenant_id)?;
         let revoked = op.revoked();
         if op.writes_content() && revoked.is_none() {
-            tenant.check_not_busy(true, stamp.at)?;
+            tenant.check_not_busy(stamp.at)?;
         }
 
         let changed = if let Op::ChangeSet { id, action } = op {

@@ -263,7 +263,7 @@ impl TenantCatalog {
     /// Marks the staged lists that unpublished sets name, and frees those that nothing needs. O(sets), if any list is staged.
     pub(crate) fn sweep_staged_codes(&mut self, now: Timestamp) {
         // The copy of an open publication would bring a freed list back.
-        if self.staged_codes.is_empty() || self.check_not_busy(true, now).is_err() {
+        if self.staged_codes.is_empty() || self.check_not_busy(now).is_err() {
             return;
         }
         let mut named = BTreeSet::new();
