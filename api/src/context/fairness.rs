@@ -21,6 +21,7 @@ use proffer_cluster::types::throttle::{Caller, Permit, Throttle, Work};
 use proffer_engine::catalog::Role;
 use proffer_engine::keys::TenantId;
 use proffer_engine::model::settings::quotas::TableUse;
+use serde_json::{Deserializer, Value};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex as Queue, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -305,7 +306,7 @@ impl Fairness {
         let quotas = ctx.view.catalog.quotas();
         throttle.switch(quotas.throttled);
 
-        if route.weight == Weight::Bulk {
+        if route.weight == Weight::Bulk && !is_urgent(route, ctx) {
             ticket.is_background = true;
             ticket.places.push(share.bulk.take().await);
             if activity.is_contended(ctx.view.number) && quotas.throttled {
@@ -426,5 +427,48 @@ pub async fn run_on<T: Send + 'static>(
         Some(Ok(result)) => result,
         Some(Err(ended)) if ended.is_panic() => std::panic::resume_unwind(ended.into_panic()),
         Some(Err(_)) | None => Err(Problem::Timeout),
+    }
+}
+
+/// Returns true for an import or a change set of ordinary size that only excludes offers. It waits for no bulk call.
+fn is_urgent(route: &Route, ctx: &RequestContext) -> bool {
+    route.writes_catalog
+        && ctx.body.len() <= BODY_BYTES_MAX
+        && ctx.query.get("prune").is_none()
+        && std::str::from_utf8(&ctx.body).is_ok_and(has_only_exclusions)
+}
+
+fn has_only_exclusions(body: &str) -> bool {
+    let mut lines = Deserializer::from_str(body).into_iter::<Value>();
+    body.contains("emergencyExcluded") && lines.all(|line| line.as_ref().is_ok_and(only_excludes))
+}
+
+fn only_excludes(value: &Value) -> bool {
+    let Some(fields) = value.as_object() else {
+        return value.as_array().is_some_and(|items| items.iter().all(only_excludes));
+    };
+
+    let mut others = fields.iter().filter(|(name, _)| !["id", "name", "kind", "revision"].contains(&name.as_str()));
+    let Some((name, value)) = others.next().filter(|_| others.next().is_none()) else { return false };
+    match name.as_str() {
+        "emergencyExcluded" => value.as_bool() == Some(true),
+        "offers" | "changes" | "set" => only_excludes(value),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::has_only_exclusions;
+
+    #[test]
+    fn only_a_body_of_exclusions_overtakes_bulk_calls() {
+        let with = |body: &str, fields: &str| has_only_exclusions(&body.replace('X', fields));
+        for body in ["{X}\n{X}\n", r#"{"offers": [{"id": "a", X}]}"#, r#"{"name": "Stop", "changes": [{"set": {X}}]}"#]
+        {
+            assert!(with(body, r#""emergencyExcluded": true"#), "{body}");
+            assert!(!with(body, r#""emergencyExcluded": false"#), "{body}");
+            assert!(!with(body, r#""emergencyExcluded": true, "priority": 1"#), "{body}");
+        }
     }
 }

@@ -100,7 +100,7 @@ macro_rules! tenant_catalog {
             /// The id and kind number of each entity whose deletion has discarded counts, consent or an exclusion.
             /// An older export cannot bring it back.
             pub(crate) final_ids: SharedSet<(String, u32)>,
-            /// The open transactions: at most one that publishes, and one that does not.
+            /// The open transactions: at most one in each of four lanes.
             pub(crate) transactions: Vec<Arc<Transaction>>,
         }
 
