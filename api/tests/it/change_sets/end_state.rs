@@ -48,6 +48,20 @@ async fn a_custom_field_is_renamed_together_with_its_reader() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_column_is_removed_only_together_with_the_rule_that_reads_it() {
+    let shop = Shop::open().await;
+    let key = json!({"name": "id", "dataType": "text", "isUnique": true});
+    shop.post("schemas", json!({"name": "crm", "fields": [key, {"name": "age", "dataType": "integer"}]})).await;
+    let config = json!({"attribute": "age", "operator": "gt", "value": 17});
+    shop.post("qualification-rules", json!({"name": "Adults", "ruleType": "attribute_condition", "config": config}))
+        .await;
+
+    let remove = update("schemas", "crm", json!({"fields": [key]}));
+    let archive = update("qualification-rules", "Adults", json!({"status": "archived"}));
+    assert_needs(&shop, remove, archive, r#"no schema has the column "customer.age""#).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn readers_other_than_creatives_block_the_deletion_of_a_category() {
     let shop = shop_with_fee().await;
     let delete = async || shop.by(Role::Admin, "DELETE", "categories/Cards?force=true", Value::Null).await;

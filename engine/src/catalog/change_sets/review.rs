@@ -148,7 +148,7 @@ impl Run {
     fn check_reader(&mut self, reader: EntityRef, reverted: Option<&ChangeSet>) {
         let found = for_kind!(reader.kind, Body => Body::table(&self.copy).get(reader.key()).map(Body::to_any));
         self.work += found.as_ref().map_or(16, |entity: &AnyEntity| WRITE_WORK_BYTES / 4 + codec::encoded_len(entity));
-        let Some(message) = readers::new_fault(&self.base, &self.copy, reader) else { return };
+        let Some(message) = readers::new_fault(&self.base, &self.copy, reader, reverted.is_some()) else { return };
 
         // A revert may restore a stale definition, or leave a paused one. An activity always needs its fallback.
         let subject = Subject::Entity(reader.kind, id_of(&self.copy, reader));

@@ -26,11 +26,12 @@ fn things_in_use_are_not_deleted() {
         (EntityKind::Collection, "col_all"),
         (EntityKind::Offer, "o1"),
         (EntityKind::Flow, "flow_base"),
+        (EntityKind::Schema, "sch_customer"),
     ] {
         let refusal = fixture.delete(kind, id, false).unwrap_err();
         assert_eq!(summary(&refusal).0, "conflict", "{id}");
     }
-    for (kind, id) in [(EntityKind::Schema, "sch_customer"), (EntityKind::Rule, "r1"), (EntityKind::Offer, "o2")] {
+    for (kind, id) in [(EntityKind::Rule, "r1"), (EntityKind::Schema, "sch_customer"), (EntityKind::Offer, "o2")] {
         fixture.delete(kind, id, false).unwrap();
         assert_eq!(fixture.tenant().get(kind, id), None);
     }

@@ -363,6 +363,7 @@ fn what_a_published_flow_reads_stays() {
     let refusal = fixture.update(EntityKind::Schema, "sch_customer", without_tier).unwrap_err();
     assert_eq!(summary(&refusal), ("conflict", vec!["/fields".to_owned()]));
     fixture.delete(EntityKind::Flow, "flow_x", false).unwrap();
+    fixture.delete(EntityKind::Rule, "r1", false).unwrap();
     fixture.update(EntityKind::Schema, "sch_customer", without_tier).unwrap();
     assert_eq!(fixture.tenant().get(EntityKind::Flow, "flow_x"), None::<Value>);
 }

@@ -162,7 +162,7 @@ impl Authored for AlgorithmModel {
     }
 }
 
-fn names_read(config: &ModelConfig) -> BTreeSet<String> {
+pub(crate) fn names_read(config: &ModelConfig) -> BTreeSet<String> {
     config.expressions().into_iter().flat_map(formula::names_read).collect()
 }
 

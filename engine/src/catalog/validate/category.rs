@@ -125,7 +125,7 @@ impl Authored for SubCategory {
 }
 
 /// Returns the names that a category's formulas read.
-fn names_read(category: &Category) -> BTreeSet<String> {
+pub(crate) fn names_read(category: &Category) -> BTreeSet<String> {
     let formulas = category.custom_fields.iter().filter(|field| field.field_type == CustomFieldType::Computed);
     formulas.filter_map(|field| field.formula.as_deref()).flat_map(formula::names_read).collect()
 }

@@ -37,6 +37,6 @@ impl Authored for Guardrail {
     }
 }
 
-fn names_read(guardrail: &Guardrail) -> BTreeSet<String> {
+pub(crate) fn names_read(guardrail: &Guardrail) -> BTreeSet<String> {
     formula::names_read(&guardrail.expression).into_iter().collect()
 }

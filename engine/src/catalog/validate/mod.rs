@@ -2,14 +2,14 @@
 
 mod activity;
 pub(crate) mod algorithm;
-mod category;
+pub(crate) mod category;
 mod channel;
 mod code_pool;
 mod collection;
 pub(crate) mod common;
 mod creative;
 pub(crate) mod flow;
-mod guardrail;
+pub(crate) mod guardrail;
 mod metric;
 pub(crate) mod offer;
 mod placement;

@@ -13,6 +13,7 @@ use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::catalog::validate::common::condition;
 use crate::catalog::validate::common::lookups::Lookups;
 use crate::catalog::validate::offer::fallback;
+use crate::catalog::validate::{algorithm, category, flow, guardrail, rule};
 use crate::catalog::value_kind::Kind;
 use crate::catalog::write::stale::Definition;
 use crate::collections::CollectByInsert;
@@ -20,6 +21,7 @@ use crate::expr::{Name, Namespace};
 use crate::fields::fault::Fault;
 use crate::model::Status;
 use crate::model::category::CustomFieldType;
+use crate::model::schema::SchemaEntity;
 use crate::value::Value;
 
 /// Maximum number of readers that one subject lists one by one.
@@ -136,9 +138,12 @@ fn custom_fields<'t>(tenant: &'t TenantCatalog, id: &str) -> BTreeSet<(&'t str, 
 
 /// Returns the readers of new, removed and retyped columns. Each of these can change the type of an attribute.
 fn of_schema(before: &TenantCatalog, after: &TenantCatalog, id: &str) -> Vec<Readers> {
+    use EntityKind::{Category, Creative, Guardrail, Model, Rule};
     let [old, new] = [before, after].map(|tenant| columns(tenant, id));
     let changed: BTreeSet<&str> = old.symmetric_difference(&new).map(|(name, _)| *name).collect_by_insert();
-    if changed.is_empty() { Vec::new() } else { of_names(after, &changed, &[EntityKind::Rule]) }
+    let kinds: &[EntityKind] =
+        if old.is_subset(&new) { &[Rule] } else { &[Rule, Guardrail, Model, Category, Creative] };
+    if changed.is_empty() { Vec::new() } else { of_names(after, &changed, kinds) }
 }
 
 fn columns<'t>(tenant: &'t TenantCatalog, id: &str) -> BTreeSet<(&'t str, Kind)> {
@@ -237,7 +242,14 @@ fn listed(entities: impl Iterator<Item = EntityRef>) -> Vec<Readers> {
 }
 
 /// Describes a fault that `reader` has in `after`, but did not have in `before`.
-pub(crate) fn new_fault(before: &TenantCatalog, after: &TenantCatalog, reader: EntityRef) -> Option<String> {
+///
+/// A revert may remove a column that is read, because its readers can be older than the column.
+pub(crate) fn new_fault(
+    before: &TenantCatalog,
+    after: &TenantCatalog,
+    reader: EntityRef,
+    is_revert: bool,
+) -> Option<String> {
     let (id, name, status) = for_kind!(reader.kind, Body => {
         Body::table(after).get(reader.key()).map(|row| (&row.id, row.body.name(), row.body.status()))
     })?;
@@ -246,6 +258,8 @@ pub(crate) fn new_fault(before: &TenantCatalog, after: &TenantCatalog, reader: E
         missing_fallback(after, reader)?
     } else if is_retired(after, reader, status) {
         return None;
+    } else if !is_revert && let Some(fault) = lost_column(before, after, reader) {
+        fault
     } else {
         first_new(before, after, Definition::of_entity(before, reader), &Definition::of_entity(after, reader)?)?
     };
@@ -283,6 +297,51 @@ fn missing_fallback(tenant: &TenantCatalog, activity: EntityRef) -> Option<Fault
     (!fallback::is_served(tenant, offer, placement)).then(|| Fault {
         pointer: "/fallbackOfferId".to_owned(),
         message: "the fallback offer has no active creative for the activity's placement".to_owned(),
+    })
+}
+
+/// Returns the fault of a reader that still reads a removed column. Its own validation allows any attribute.
+fn lost_column(before: &TenantCatalog, after: &TenantCatalog, reader: EntityRef) -> Option<Fault> {
+    let (pointer, names) = names_read(after, reader)?;
+    let lost = names.iter().find(|text| {
+        let name = Name::from(text.as_str());
+        has_column(before, before, &name)
+            && !has_column(after, before, &name)
+            && !has_column(after, after, &name)
+            && names_read(before, reader).is_some_and(|(_, known)| known.contains(*text))
+    })?;
+    Some(Fault {
+        pointer: pointer.to_owned(),
+        message: format!("no schema has the column {:?} any longer", shown(lost)),
+    })
+}
+
+/// Returns true if `name` is a column of a schema in `tenant`, under the base flow or a published flow of `loader`.
+fn has_column(tenant: &TenantCatalog, loader: &TenantCatalog, name: &Name) -> bool {
+    let Some(prefix) = name.namespace.prefix() else { return false };
+    let is_loaded = |id: &str| {
+        let versions = loader.flows().iter().filter_map(|flow| loader.current_version(flow.key));
+        let mut sources = versions.flat_map(|version| version.config.enrich_sources());
+        sources.any(|source| source.prefix == prefix && source.schema_id.0 == id)
+    };
+
+    tenant.schemas().iter().any(|row| {
+        let is_attribute = name.namespace == Namespace::Customer && row.body.entity_type == SchemaEntity::Customer;
+        row.body.fields.iter().any(|field| field.name == name.path) && (is_attribute || is_loaded(&row.id))
+    })
+}
+
+/// Returns the pointer to a reader's conditions or formulas, and the names that they read.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds read no columns")]
+fn names_read(tenant: &TenantCatalog, reader: EntityRef) -> Option<(&'static str, BTreeSet<String>)> {
+    Some(match reader.kind {
+        EntityKind::Rule => ("/config", rule::names_read(tenant.rule_config(reader.key())?)),
+        EntityKind::Guardrail => ("/expression", guardrail::names_read(&tenant.guardrails().get(reader.key())?.body)),
+        EntityKind::Model => ("/config", algorithm::names_read(&tenant.models().get(reader.key())?.body.typed()?)),
+        EntityKind::Category => ("/customFields", category::names_read(&tenant.categories.get(reader.key())?.body)),
+        EntityKind::Creative => ("/content", tenant.creatives.get(reader.key())?.body.names_read()),
+        EntityKind::Flow => ("/nodes", flow::names_read(&tenant.current_version(reader.key())?.config)),
+        _ => return None,
     })
 }
 
