@@ -261,6 +261,14 @@ fn a_publication_loses_no_category_that_an_exclusion_has_created() {
 }
 
 #[test]
+fn a_restore_drops_an_open_transaction() {
+    let mut fixture = Fixture::empty();
+    fixture.apply(long_import()).unwrap().open.unwrap();
+    fixture.catalog.suspend_schedules();
+    assert!(fixture.tenant().transactions.is_empty() && fixture.tenant().offers().by_id("new0").is_none());
+}
+
+#[test]
 fn a_revoked_key_can_only_cancel_its_transaction() {
     let mut fixture = Fixture::empty();
     fixture.apply(Op::CreateApiKey(editor_key())).unwrap();
