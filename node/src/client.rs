@@ -166,6 +166,11 @@ impl Problem {
         self.document().is_some_and(|document| document.retryable)
     }
 
+    /// Returns true if the call is retryable, or if its write is stored and has not reached some node yet.
+    pub fn is_temporary(&self) -> bool {
+        self.document().is_some_and(|document| document.retryable || document.outcome == "applied")
+    }
+
     /// Returns true if the call may have taken effect despite the error.
     pub fn is_in_doubt(&self) -> bool {
         self.document().is_some_and(|document| document.outcome == "unknown")

@@ -41,12 +41,12 @@ async fn find(client: &Client, collection: &str, body: &Value) -> anyhow::Result
     Ok(found.and_then(|entity| entity["id"].as_str()).map(str::to_owned))
 }
 
-/// Repeats a call while its error is retryable, for [`LOAD_PATIENCE`] at most.
+/// Repeats a call while its error is temporary, for [`LOAD_PATIENCE`] at most.
 async fn retrying<T>(mut call: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let deadline = Instant::now() + LOAD_PATIENCE;
     loop {
         match call().await {
-            Err(error) if Instant::now() < deadline && error.downcast_ref().is_some_and(Problem::is_retryable) => {
+            Err(error) if Instant::now() < deadline && error.downcast_ref().is_some_and(Problem::is_temporary) => {
                 sleep(LOAD_PAUSE).await;
             }
             answer => return answer,

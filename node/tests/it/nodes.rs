@@ -279,13 +279,13 @@ pub async fn insist<T>(ask: impl AsyncFnMut() -> anyhow::Result<T>) -> T {
     retry(ask).await.unwrap_or_else(|error| panic!("{error:#}"))
 }
 
-/// Repeats a call while its error is retryable, for [`PATIENCE`] at most. Returns the last result.
+/// Repeats a call while its error is temporary, for [`PATIENCE`] at most. Returns the last result.
 pub async fn retry<T>(mut ask: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let result = ask().await;
         let problem = result.as_ref().err().and_then(anyhow::Error::downcast_ref);
-        if !problem.is_some_and(Problem::is_retryable) || Instant::now() >= deadline {
+        if !problem.is_some_and(Problem::is_temporary) || Instant::now() >= deadline {
             return result;
         }
         sleep(Duration::from_millis(10)).await;

@@ -470,7 +470,8 @@ impl Workload {
         }
         if reply.status >= 400 {
             let is_undone = reply.body["outcome"] == "notApplied";
-            let is_worth_another = reply.body["retryable"] == true;
+            // A write that is applied, but not yet in force, is repeated until it is acknowledged.
+            let is_worth_another = reply.body["retryable"] == true || reply.body["outcome"] == "applied";
             client.is_in_doubt |= !is_undone;
             if is_worth_another {
                 return self.again(now, number);
