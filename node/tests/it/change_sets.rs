@@ -122,6 +122,16 @@ async fn entities_and_more_reference_rows_than_one_chunk_holds_are_one_set() {
 }
 
 #[test]
+fn a_diff_has_both_names_of_a_renamed_offer() {
+    let shop = Shop::start();
+    shop.import("all.json", r#"{"offers": [{"id": "x", "name": "Bike"}]}"#).unwrap();
+    shop.write("catalog.json", r#"{"offers": [{"id": "x", "name": "Car"}]}"#);
+
+    let output = shop.run("proffer catalog diff catalog.json").unwrap();
+    assert!(output.contains(r#"~ offers "Bike" (renamed to "Car")"#), "{output}");
+}
+
+#[test]
 fn a_truncated_diff_counts_all_changes() {
     let shop = Shop::start();
     let offers: Vec<Value> = (0..1_002).map(|number| json!({"name": format!("o{number}")})).collect();

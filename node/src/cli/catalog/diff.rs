@@ -44,6 +44,8 @@ fn print_change(out: &mut dyn Write, kind: &str, change: &Change, names: &Names)
     let Some(before) = change.before.as_object() else { return writeln!(out, "+ {kind} {name}") };
     if kind == SETTINGS {
         writeln!(out, "~ {kind}")?;
+    } else if let Some(old_name) = before.get("name").filter(|old| **old != name && !kind.starts_with("rows:")) {
+        writeln!(out, "~ {kind} {old_name} (renamed to {name})")?;
     } else {
         writeln!(out, "~ {kind} {name}")?;
     }
