@@ -99,6 +99,20 @@ async fn an_admin_exempts_a_feed_of_any_size() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_editors_import_of_exempt_rows_is_one_published_set() {
+    let shop = bank().await;
+    shop.put("schemas/rates", json!({"approvalExempt": true})).await;
+    shop.require_approval().await;
+
+    let file = json!({"rows:rates": [rate("loan", 0.5)]});
+    draft_of(&shop, shop.by(Role::Drafter, "POST", "import", file.clone()).await).await;
+
+    let answer = shop.by(Role::Editor, "POST", "import", file).await.json();
+    assert_eq!(answer["changeSet"]["status"], "published", "{answer}");
+    assert_eq!(shop.get(ROWS).await["items"], json!([rate("loan", 0.5)]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn rows_are_validated_conflict_and_are_reverted() {
     let shop = bank().await;
     let changes = [change("car", json!({"product": "car", "apr": "low"})), change("boat", rate("ship", 1.5))];

@@ -140,7 +140,7 @@ impl Plan {
                 lines.iter().try_for_each(|line| self.add_settings(ctx, place, line.members()))?;
             } else if let Some((schema, key_field)) = self.reference_schema(&ctx.view.catalog, &batch.kind) {
                 self.begin_catalog_batch(ctx, place)?;
-                self.add_reference_rows(&ctx.view.catalog, ReferenceRows { batch: place, schema, lines }, &key_field);
+                self.add_reference_rows(&ctx.view.catalog, ReferenceRows { batch: place, schema }, &key_field, &lines);
             } else {
                 self.add_customer_lines(ctx, place, batch.kind, lines)?;
             }

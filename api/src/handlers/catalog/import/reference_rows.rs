@@ -9,12 +9,11 @@ use super::plan::{Entry, Plan, Purpose};
 use crate::handlers::catalog::rows;
 use crate::wire::lines::Line;
 
-/// The lines of one reference schema.
+/// The batch of one reference schema.
 pub(super) struct ReferenceRows {
     pub(super) batch: usize,
     /// The id of the schema.
     pub(super) schema: String,
-    pub(super) lines: Vec<Line>,
 }
 
 impl Plan {
@@ -39,9 +38,15 @@ impl Plan {
         Some((id, key.get("name")?.as_text()?.to_owned()))
     }
 
-    pub(super) fn add_reference_rows(&mut self, live: &TenantCatalog, of: ReferenceRows, key_field: &str) {
+    pub(super) fn add_reference_rows(
+        &mut self,
+        live: &TenantCatalog,
+        of: ReferenceRows,
+        key_field: &str,
+        lines: &[Line],
+    ) {
         let replace = self.replace;
-        for (line, change) in rows::changes(live, &of.schema, key_field, &of.lines, replace, self.bad_of(of.batch)) {
+        for (line, change) in rows::changes(live, &of.schema, key_field, lines, replace, self.bad_of(of.batch)) {
             self.entries.push(Entry::new(change, of.batch, line, Purpose::Row));
         }
         self.reference_rows.push(of);

@@ -14,7 +14,6 @@ use crate::auth::access::{WRITE, allows};
 use crate::context::request::RequestContext;
 use crate::gate::wait_everywhere;
 use crate::handlers::catalog::change_sets::store;
-use crate::handlers::catalog::writing::write_rows;
 use crate::limits::IMPORT_CALLS_IN_FLIGHT;
 use crate::problem::Problem;
 
@@ -26,8 +25,6 @@ pub(super) enum CatalogWrite {
     Nothing,
     /// Direct exclusions and revocations, which wait neither for approval nor behind a large set.
     Revocations(Vec<Op>),
-    /// Direct writes of the rows in [`Plan::reference_rows`], whose schemas are exempt from approval.
-    ExemptRows,
     Publication(Piece),
     Draft(Piece),
 }
@@ -60,7 +57,7 @@ impl Plan {
 
         let is_exempt = |id: &str| live.schemas().by_id(id).is_some_and(|schema| schema.body.approval_exempt);
         if may_write && effective.iter().all(|(entry, _)| entry.purpose == Purpose::Row && is_exempt(&entry.id)) {
-            return CatalogWrite::ExemptRows;
+            return CatalogWrite::Publication(changes);
         }
         self.hold_for_approval(effective);
         CatalogWrite::Draft(changes)
@@ -129,8 +126,7 @@ impl Plan {
         let asked = of_customers + self.changed_count();
         let publishes_rows = matches!(write, CatalogWrite::Publication(_)) && !self.reference_rows.is_empty();
         let has_later_writes = self.customers.iter().any(|data| data.needs_set)
-            || !self.repeated.is_empty() && !matches!(write, CatalogWrite::Nothing)
-            || matches!(write, CatalogWrite::ExemptRows) && self.reference_rows.len() > 1;
+            || !self.repeated.is_empty() && !matches!(write, CatalogWrite::Nothing);
         let mut applied = 0;
         let written = self.write_in_order(ctx, write, &mut applied).await;
 
@@ -202,14 +198,6 @@ impl Plan {
                 for changed in results {
                     self.revision = self.revision.max(changed?.revision);
                 }
-                return Ok(());
-            }
-            CatalogWrite::ExemptRows => {
-                for rows in &self.reference_rows {
-                    let kind = self.names_kinds.then_some(self.results[rows.batch].kind.as_str());
-                    *applied += write_rows(ctx, &rows.schema, kind, &rows.lines).await?;
-                }
-                self.revision = ctx.handle().revision_of(ctx.tenant());
                 return Ok(());
             }
             CatalogWrite::Publication(changes) => {
