@@ -80,6 +80,7 @@ pub(super) async fn check(ctx: &RequestContext, command: &Command) -> Result<(),
         SetAction::Edit { .. } | SetAction::Unschedule => own.schedule.is_some(),
         SetAction::Create { .. }
         | SetAction::Apply { .. }
+        | SetAction::Propose { .. }
         | SetAction::Discard
         | SetAction::Submit
         | SetAction::Approve(_)

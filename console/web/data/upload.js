@@ -119,7 +119,7 @@ function mapping(target, { header, rows }) {
     send("post", target.path, { query: { dryRun }, lines, timeoutMs: SLOW_TIMEOUT_MS }).then(
       (text) => {
         const { changeSet } = JSON.parse(text);
-        return changeSet?.status === "draft" ? draftNotice(changeSet) : null;
+        return changeSet && changeSet.status !== "published" ? draftNotice(changeSet) : null;
       },
       (error) => {
         const bad = error instanceof Problem ? error.document.lines : null;

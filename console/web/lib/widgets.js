@@ -37,7 +37,7 @@ export function failure(error) {
 
 /** Says that an upload has left a draft. @param {{id: string}} changeSet */
 export const draftNotice = ({ id }) =>
-  notice("warn", p("Nothing is imported yet: a draft awaits approval. ", link("Open the draft", "changes", { id }), " to ask for it."));
+  notice("warn", p("Nothing is imported yet: a draft awaits approval. ", link("Open the draft", "changes", { id })));
 
 /** Returns the sentence that names the roles which the key lacks for `what`, or null. @type {(what: string, needs: string[][]) => string | null} */
 export function missingRoles(what, needs) {

@@ -48,17 +48,14 @@ export const changeTable = (caption, sets) =>
     sets,
   );
 
-/** Returns true for a draft that the node has made of an import, rows or codes. Nobody submits those. @param {ChangeSet} set */
-const isImported = ({ name, rejected }) => !rejected && /^(Import$|Rows of |Add codes to )/.test(name);
-
 /**
  * Returns the sets that wait for somebody: for an approver, or for an editor to publish them.
  * @type {(signal: AbortSignal) => Promise<ChangeSet[]>}
  */
 export async function waitingChanges(signal) {
   const list = (/** @type {string} */ status) => call("get", "/api/v1/change-sets", { query: { status, limit: PAGE_MAX }, signal });
-  const pages = await Promise.all(["inReview", "draft", "approved"].map(list));
-  return pages.flatMap(({ items }) => items).filter((set) => set.status !== "draft" || isImported(set));
+  const pages = await Promise.all(["inReview", "approved"].map(list));
+  return pages.flatMap(({ items }) => items);
 }
 
 /** Names the newest sets that are not live yet, because their new offers are in no list. @param {View} view */
@@ -189,7 +186,7 @@ function buttons(view, set, needsApproval, out) {
       linkButton("Add a follow-up change", main.kind, { id: main.id, after: id }),
     may(APPROVE) &&
       !isAuthor &&
-      (status !== "draft" || isImported(set)) &&
+      status !== "draft" &&
       act("Reject", "/reject", () => ask("Reject", field("Comment for the author", h("textarea", { name: "comment", rows: 3 })))),
     mayEdit && !problem && !approved && ["draft", "suspended"].includes(status) && act("Ask for approval", "/submit", () => ({}), !mayPublish),
     hasSchedule && may(WRITE) && act("Cancel the schedule", "/unschedule", () => ({})),

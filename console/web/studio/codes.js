@@ -68,7 +68,7 @@ function importForm(id, reload) {
       query: { wait: "all" },
       timeoutMs: SLOW_TIMEOUT_MS,
     });
-    if (changeSet?.status === "draft") return draftNotice(changeSet);
+    if (changeSet) return draftNotice(changeSet);
 
     await reload();
     return notice("good", p(`Imported ${count(added, "code")}.`));

@@ -42,7 +42,7 @@ const ID_PREFIX: &str = "chg_";
 pub struct ChangeSetLink {
     /// Id of the change set.
     pub id: String,
-    /// `published`, or `draft` if the set needs an approval.
+    /// `published`, or `inReview` if the set needs an approval. A repeated import may find it `approved` or `scheduled`.
     pub status: String,
     /// Identifies the set's content. An approval needs it.
     pub hash: String,
@@ -709,7 +709,7 @@ fn with_ids(ctx: &RequestContext, mut changes: Vec<Change>) -> Piece {
     changes.into()
 }
 
-/// Stores a new set by [`SetAction::Create`] or [`SetAction::Apply`]. As for a direct write, no schedule refuses it.
+/// Stores a new set by [`SetAction::Propose`] or [`SetAction::Apply`]. As for a direct write, no schedule refuses it.
 pub(crate) async fn store(ctx: &RequestContext, action: SetAction) -> Result<(ChangeSetLink, Changed), Problem> {
     let id = new_set_id(ctx);
     let changed = ctx.handle().change(ctx.command(Op::ChangeSet { id: id.clone(), action }), ctx.deadline).await?;

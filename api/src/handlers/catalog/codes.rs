@@ -85,7 +85,7 @@ async fn import(ctx: Arc<RequestContext>) -> HandlerResult {
 
     let name = format!("Add codes to {}", abbreviate(&pool.body.name, 80));
     let changes = vec![Change { codes: Some(hash), ..Change::of(&Subject::Entity(EntityKind::CodePool, id)) }].into();
-    let (link, changed) = change_sets::store(&ctx, SetAction::Create { name, changes, after: None }).await?;
+    let (link, changed) = change_sets::store(&ctx, SetAction::Propose { name, changes }).await?;
     let drafted = ImportedCodes { added: 0, total: stored, change_set: Some(link) };
     Ok(at_revision(json(StatusCode::ACCEPTED, &drafted), changed.revision))
 }

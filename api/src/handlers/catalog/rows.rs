@@ -75,7 +75,7 @@ impl SharedWrite {
         let name = format!("Rows of {}", abbreviate(&schema.body.name, 80));
         let changes = changes.into();
         SharedWrite::Set(if catalog.rows_need_approval(&schema.id) {
-            SetAction::Create { name, changes, after: None }
+            SetAction::Propose { name, changes }
         } else {
             SetAction::Apply { name, changes, with_history: Vec::new() }
         })
@@ -86,7 +86,7 @@ impl SharedWrite {
         let changed = match self {
             SharedWrite::Direct(op) => ctx.handle().change(ctx.command(op), ctx.deadline).await?,
             SharedWrite::Set(action) => {
-                let is_draft = matches!(action, SetAction::Create { .. });
+                let is_draft = matches!(action, SetAction::Propose { .. });
                 let (link, changed) = change_sets::store(ctx, action).await?;
                 if is_draft {
                     return Ok((changed.revision, Some(link)));
@@ -113,7 +113,7 @@ pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
 
         if dry_run
             && !lines.is_empty()
-            && let Rows::Shared(SharedWrite::Set(draft @ SetAction::Create { .. })) = &rows
+            && let Rows::Shared(SharedWrite::Set(draft @ SetAction::Propose { .. })) = &rows
         {
             change_sets::try_storing(ctx, draft.clone(), pace)?;
         }

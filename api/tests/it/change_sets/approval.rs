@@ -78,7 +78,7 @@ async fn no_writing_route_changes_the_catalog_without_approval() {
             _ => shop.by(Role::Admin, route.method, &format!("{path}{query}"), body).await,
         };
         if path.starts_with("import") {
-            assert_eq!((reply.status.as_u16(), &reply.json()["changeSet"]["status"]), (202, &json!("draft")));
+            assert_eq!((reply.status.as_u16(), &reply.json()["changeSet"]["status"]), (202, &json!("inReview")));
         } else if reply.status != 403 || !reply.json().to_string().contains("requires approval") {
             others.push(format!("{} {path}: {}", route.method, reply.status));
         }

@@ -36,6 +36,7 @@ async fn upload(shop: &Shop, path: &str, lines: &str) -> Reply {
 
 async fn draft_of(shop: &Shop, reply: Reply) -> Value {
     assert_eq!(reply.status, 202, "{}", reply.json());
+    assert_eq!(reply.json()["changeSet"]["status"], "inReview");
     shop.get(&path(&reply.json()["changeSet"])).await
 }
 

@@ -27,7 +27,7 @@ async fn draft_by_import(shop: &Shop, file: Value) -> Value {
     assert_eq!(reply.status, 202, "{answer}");
 
     let link = &answer["changeSet"];
-    assert_eq!(link["status"], "draft");
+    assert_eq!(link["status"], "inReview");
     assert!(text(link, "url").contains(text(link, "id")), "{link}");
 
     let set = shop.get(&path(link)).await;
@@ -74,7 +74,7 @@ async fn an_import_of_150_offers_is_one_set_to_approve() {
     assert!(dry_run.json()["changeSet"].is_null());
 
     let set = draft_by_import(&shop, offers(150, 1)).await;
-    assert_eq!(all_items(&shop.node, "change-sets?status=draft").await.len(), 1);
+    assert_eq!(all_items(&shop.node, "change-sets?status=inReview").await.len(), 1);
     assert!(shop.try_action(Role::Editor, &set, "publish", Value::Null).await.status.is_client_error());
     assert_eq!(stored_offers(&shop).await.len(), 1);
 

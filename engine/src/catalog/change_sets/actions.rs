@@ -77,7 +77,11 @@ impl TenantCatalog {
         // Drafting leaves no audit entries, so that a drafter cannot push other entries out of the trail.
         let is_drafting = matches!(
             action,
-            SetAction::Create { .. } | SetAction::Edit { .. } | SetAction::Submit | SetAction::Discard
+            SetAction::Create { .. }
+                | SetAction::Propose { .. }
+                | SetAction::Edit { .. }
+                | SetAction::Submit
+                | SetAction::Discard
         );
         let is_audited =
             !is_drafting || stored.is_some_and(|stored| stored.approval.is_some() || stored.schedule.is_some());
@@ -180,6 +184,11 @@ impl Runner<'_> {
                     return Err(Refusal::invalid("/after", "must be the id of an unpublished change set"));
                 }
                 check_request(name, Some(changes))?;
+                return self.save(set, &|actor| self.run_of(changes, actor, false), ran);
+            }
+            SetAction::Propose { name, changes } => {
+                check_request(name, Some(changes))?;
+                let set = ChangeSet { is_submitted: true, ..self.new_set(id, name)? };
                 return self.save(set, &|actor| self.run_of(changes, actor, false), ran);
             }
             SetAction::Apply { name, changes, with_history } => {

@@ -185,13 +185,22 @@ pub enum SetAction {
         /// As in [`SetAction::Publish`].
         with_history: Vec<Subject>,
     },
+    /// Creates the set and asks for approval at once, as an import does if the tenant requires approval.
+    Propose {
+        /// Display name.
+        name: String,
+        /// The changes, or their first piece.
+        changes: Piece,
+    },
 }
 
 impl SetAction {
     /// Returns the changes that the action carries.
     pub fn piece_mut(&mut self) -> Option<&mut Piece> {
         match self {
-            SetAction::Create { changes, .. } | SetAction::Apply { changes, .. } => Some(changes),
+            SetAction::Create { changes, .. }
+            | SetAction::Apply { changes, .. }
+            | SetAction::Propose { changes, .. } => Some(changes),
             SetAction::Edit { changes, .. } => changes.as_mut(),
             _ => None,
         }

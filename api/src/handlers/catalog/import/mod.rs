@@ -151,7 +151,7 @@ fn check(
     if plan.dry_run
         && let CatalogWrite::Draft(changes) = &write
     {
-        try_storing(ctx, SetAction::Create { name: SET_NAME.to_owned(), changes: changes.clone(), after: None }, pace)?;
+        try_storing(ctx, SetAction::Propose { name: SET_NAME.to_owned(), changes: changes.clone() }, pace)?;
     }
     Ok((write, (plan.dry_run && live.has_schedule()).then(|| Arc::new(trial.after))))
 }

@@ -205,7 +205,7 @@ impl Plan {
                 let with_history = ctx.handle().with_history(&ctx.view, &self.pruned, ctx.deadline).await?;
                 SetAction::Apply { name, changes, with_history }
             }
-            CatalogWrite::Draft(changes) => SetAction::Create { name, changes, after: None },
+            CatalogWrite::Draft(changes) => SetAction::Propose { name, changes },
         };
 
         let (link, changed) = store(ctx, action).await?;
