@@ -50,6 +50,13 @@ pub struct ChangeSetLink {
     pub url: String,
 }
 
+impl ChangeSetLink {
+    pub(crate) fn of(set: &ChangeSet) -> Self {
+        let url = format!("/console#/changes?id={}", set.id);
+        ChangeSetLink { id: set.id.clone(), status: set.status().as_str().to_owned(), hash: set.hash.clone(), url }
+    }
+}
+
 record! {
     /// A new change set.
     pub struct NewChangeSet {
@@ -724,8 +731,7 @@ pub(crate) async fn store(ctx: &RequestContext, action: SetAction) -> Result<(Ch
         });
     };
 
-    let url = format!("/console#/changes?id={id}");
-    Ok((ChangeSetLink { id, status: set.status().as_str().to_owned(), hash: set.hash.clone(), url }, changed))
+    Ok((ChangeSetLink::of(&set), changed))
 }
 
 /// Tries [`store`] on a copy of the catalog, so that a dry run also finds a full quota.

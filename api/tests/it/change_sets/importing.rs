@@ -84,6 +84,21 @@ async fn an_import_of_150_offers_is_one_set_to_approve() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_repeated_import_returns_its_draft_until_the_file_or_the_entities_change() {
+    let shop = Shop::open().await;
+    shop.require_approval().await;
+    let file = |priority: u32| json!({"offers": [{"name": "A", "priority": priority}, {"name": "B"}, {"name": "C"}]});
+
+    let set = draft_by_import(&shop, file(1)).await;
+    assert_eq!(set["name"], "Import: add 2 offers, edit 1 offer");
+    assert_eq!(draft_by_import(&shop, file(1)).await["id"], set["id"]);
+    assert_ne!(draft_by_import(&shop, file(2)).await["id"], set["id"]);
+
+    shop.put("offers/a", json!({"emergencyExcluded": true})).await;
+    assert_ne!(draft_by_import(&shop, file(1)).await["id"], set["id"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_custom_field_can_be_removed_only_together_with_its_reader() {
     let node = node_with_every_kind().await;
     let before = Export::of(&node).await;
@@ -238,8 +253,8 @@ async fn a_dry_run_finds_that_the_draft_has_no_room() {
     let shop = Shop::open().await;
     shop.operate("PUT", "tenants/default/quotas", json!({"changeSetBytes": 256 << 10})).await;
     shop.require_approval().await;
-    for _ in 0..2 {
-        draft_by_import(&shop, offers(1, 1)).await;
+    for priority in [2, 3, 3] {
+        draft_by_import(&shop, offers(1, priority)).await;
     }
 
     for url in ["import?dryRun=true", "import"] {

@@ -10,6 +10,7 @@
 //! | `entities`, `matching`, `patch`, `flows`, `settings`, `reference_rows`, `prune` | Turning lines into changes |
 //! | `faults`, `report` | The errors, counts and warnings that follow from the trial |
 //! | `customers`, `profile_lines`, `history` | Customer data, which is no part of the set |
+//! | `sets` | The name of the set, and the draft of an equal import |
 //! | `storing` | The writes, in a safe order |
 
 mod answer;
@@ -26,6 +27,7 @@ mod profile_lines;
 mod prune;
 mod reference_rows;
 mod report;
+mod sets;
 mod settings;
 mod storing;
 
@@ -44,7 +46,7 @@ pub use self::body::{SETTINGS, whole};
 pub use self::entities::CREATION_ORDER;
 pub use self::flows::PUBLISHED_CONFIG;
 use self::plan::Plan;
-use self::storing::{CatalogWrite, SET_NAME};
+use self::storing::CatalogWrite;
 use super::change_sets::try_storing;
 use crate::context::request::{Accepted, HandlerResult, RequestContext};
 use crate::handlers::pausing::run_with_pauses;
@@ -133,11 +135,13 @@ fn check(
     pace: &dyn Fn(),
 ) -> Result<(CatalogWrite, Option<Arc<TenantCatalog>>), Problem> {
     let live = &*ctx.view.catalog;
-    let entries = std::mem::take(&mut plan.entries);
+    let mut entries = std::mem::take(&mut plan.entries);
     if entries.is_empty() {
         plan.check_customers(ctx, live, pace)?;
         return Ok((CatalogWrite::Nothing, None));
     }
+
+    entries.iter_mut().zip(0_u32..).for_each(|(entry, place)| entry.place = place);
 
     // A draft is tried as a publication too, so that nobody reviews a set that cannot be published.
     let changes = Piece::from(entries.iter().map(|entry| entry.change.clone()).collect::<Vec<_>>());
@@ -147,11 +151,11 @@ fn check(
     conflict?;
 
     let effective = plan.report(ctx, &entries, &trial, pace);
-    let write = plan.choose_write(ctx, &effective, &trial.content);
+    let write = plan.choose_write(ctx, &trial.content, &effective, pace);
     if plan.dry_run
-        && let CatalogWrite::Draft(changes) = &write
+        && let CatalogWrite::Draft(name, changes) = &write
     {
-        try_storing(ctx, SetAction::Propose { name: SET_NAME.to_owned(), changes: changes.clone() }, pace)?;
+        try_storing(ctx, SetAction::Propose { name: name.clone(), changes: changes.clone() }, pace)?;
     }
     Ok((write, (plan.dry_run && live.has_schedule()).then(|| Arc::new(trial.after))))
 }

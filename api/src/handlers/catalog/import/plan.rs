@@ -45,6 +45,8 @@ pub(super) struct Plan {
 /// One change, with its source in the body.
 pub(super) struct Entry {
     pub(super) change: EncodedChange,
+    /// The place of the change in the trial, once that has begun.
+    pub(super) place: u32,
     /// The place of the batch in [`Plan::results`].
     pub(super) batch: usize,
     /// The line number; 0 for a deletion.
@@ -77,6 +79,7 @@ impl Entry {
         let encoded = EncodedChange::from(&change);
         Entry {
             change: encoded,
+            place: 0,
             batch,
             line,
             purpose,

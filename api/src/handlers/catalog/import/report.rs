@@ -38,7 +38,7 @@ impl Plan {
         let mut effective = Vec::new();
         let mut imported = vec![Vec::<&Write>::new(); self.results.len()];
         let mut stale = vec![BTreeSet::<String>::new(); self.results.len()];
-        for ((entry, write), place) in entries.iter().zip(writes).zip(0_u32..) {
+        for (entry, write) in entries.iter().zip(writes) {
             pace();
             let write = write.expect("every change of a successful trial has a write");
             let result = &mut self.results[entry.batch];
@@ -55,11 +55,11 @@ impl Plan {
                 {
                     result.count(entry, write, &|| (patch.clone(), patch.clone()));
                     self.repeated.push(Op::Update { kind, id: entry.id.clone(), patch: patch.clone(), expected: None });
-                } else if write.changes.first() == Some(&place) {
+                } else if write.changes.first() == Some(&entry.place) {
                     imported[entry.batch].push(write);
                 }
                 continue;
-            } else if write.changes.first() == Some(&place) {
+            } else if write.changes.first() == Some(&entry.place) {
                 result.count(entry, write, &|| shown_difference(after, write));
                 imported[entry.batch].push(write);
             }

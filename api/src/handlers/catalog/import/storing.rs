@@ -10,23 +10,25 @@ use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::value::Value;
 
 use super::plan::{Entry, Plan, Purpose};
+use super::sets::{equal_draft, name_of};
 use crate::auth::access::{WRITE, allows};
 use crate::context::request::RequestContext;
 use crate::gate::wait_everywhere;
-use crate::handlers::catalog::change_sets::store;
+use crate::handlers::catalog::change_sets::{ChangeSetLink, store};
 use crate::limits::IMPORT_CALLS_IN_FLIGHT;
 use crate::problem::Problem;
-
-/// The name of an import's change set. The Studio's inbox finds such a draft by its name.
-pub(super) const SET_NAME: &str = "Import";
 
 /// The way in which an import changes the catalog.
 pub(super) enum CatalogWrite {
     Nothing,
     /// Direct exclusions and revocations, which wait neither for approval nor behind a large set.
     Revocations(Vec<Op>),
-    Publication(Piece),
-    Draft(Piece),
+    /// A set to publish, with its name.
+    Publication(String, Piece),
+    /// A set to submit for approval, with its name.
+    Draft(String, Piece),
+    /// The draft that an equal import has saved.
+    Drafted(ChangeSetLink),
 }
 
 impl Plan {
@@ -34,8 +36,9 @@ impl Plan {
     pub(super) fn choose_write(
         &mut self,
         ctx: &RequestContext,
-        effective: &[(&Entry, &Write)],
         tried: &Content,
+        effective: &[(&Entry, &Write)],
+        pace: &dyn Fn(),
     ) -> CatalogWrite {
         let live = &ctx.view.catalog;
         self.reference_rows.retain(|rows| effective.iter().any(|(entry, _)| entry.batch == rows.batch));
@@ -50,17 +53,18 @@ impl Plan {
             return CatalogWrite::Revocations(ops);
         }
 
+        let name = name_of(tried);
         let changes = self.changes_of(effective, tried);
         if !live.settings().require_approval {
-            return CatalogWrite::Publication(changes);
+            return CatalogWrite::Publication(name, changes);
         }
 
         let is_exempt = |id: &str| live.schemas().by_id(id).is_some_and(|schema| schema.body.approval_exempt);
         if may_write && effective.iter().all(|(entry, _)| entry.purpose == Purpose::Row && is_exempt(&entry.id)) {
-            return CatalogWrite::Publication(changes);
+            return CatalogWrite::Publication(name, changes);
         }
         self.hold_for_approval(effective);
-        CatalogWrite::Draft(changes)
+        equal_draft(ctx, tried, effective, pace).map_or(CatalogWrite::Draft(name, changes), CatalogWrite::Drafted)
     }
 
     /// Returns the changes of the set. A new category that opt-outs name is created under its id in the trial,
@@ -124,7 +128,7 @@ impl Plan {
     pub(super) async fn write(&mut self, ctx: &RequestContext, write: CatalogWrite) -> Result<(), Problem> {
         let of_customers: usize = self.customers.iter().map(|data| data.lines.len()).sum();
         let asked = of_customers + self.changed_count();
-        let publishes_rows = matches!(write, CatalogWrite::Publication(_)) && !self.reference_rows.is_empty();
+        let publishes_rows = matches!(write, CatalogWrite::Publication(..)) && !self.reference_rows.is_empty();
         let has_later_writes = self.customers.iter().any(|data| data.needs_set)
             || !self.repeated.is_empty() && !matches!(write, CatalogWrite::Nothing);
         let mut applied = 0;
@@ -181,7 +185,6 @@ impl Plan {
         write: CatalogWrite,
         applied: &mut usize,
     ) -> Result<(), Problem> {
-        let name = SET_NAME.to_owned();
         let action = match write {
             CatalogWrite::Nothing => return Ok(()),
             CatalogWrite::Revocations(ops) => {
@@ -200,12 +203,16 @@ impl Plan {
                 }
                 return Ok(());
             }
-            CatalogWrite::Publication(changes) => {
+            CatalogWrite::Publication(name, changes) => {
                 // Customers may have opted out during the trial and the writes of customer data.
                 let with_history = ctx.handle().with_history(&ctx.view, &self.pruned, ctx.deadline).await?;
                 SetAction::Apply { name, changes, with_history }
             }
-            CatalogWrite::Draft(changes) => SetAction::Propose { name, changes },
+            CatalogWrite::Drafted(link) => {
+                self.change_set = Some(link);
+                return Ok(());
+            }
+            CatalogWrite::Draft(name, changes) => SetAction::Propose { name, changes },
         };
 
         let (link, changed) = store(ctx, action).await?;
