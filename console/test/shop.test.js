@@ -72,9 +72,7 @@ test("the demo's Studio leads to the shop, and shows steady results, a currency 
   await inspect(page, "demo-welcome");
 
   const trends = await page.locator(".trend").allTextContents();
-  // A week has only about ten conversions, so their number and their revenue can double by chance.
-  for (const trend of trends.splice(3, 2)) assert.match(trend, /^[+−]?[12]?\d\d?%$/);
-  assert.ok(trends.length >= 8 && trends.every((trend) => /^[+−]?\d\d?%$/.test(trend)), trends.join(" "));
+  assert.ok(trends.length >= 10 && trends.every((trend) => /^[+−]?\d\d?%$/.test(trend)), trends.join(" "));
 
   // One budget is too small on purpose, and the weakest offers do lose every ranking.
   const { items } = await api(origin, "/api/v1/troubles");

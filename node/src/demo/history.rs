@@ -10,7 +10,7 @@ use proffer_engine::time::{DAY_MS, Timestamp};
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::{retrying, visitors};
+use super::visitors;
 use crate::adapters::clock::SystemClock;
 use crate::client::{Client, Target};
 use crate::limits::{DEMO_DAILY_VISITS, DEMO_DAYS, DEMO_VISITS_AT_ONCE};
@@ -67,9 +67,8 @@ pub async fn replay(client: &Client, clock: &LateClock, on_day: impl Fn()) -> an
         clock.skipped_days.store(day, Ordering::SeqCst);
         let count = visits_on(day, clock.wall());
 
-        let visit = |number| retrying(async move || visitors::visit(client, number).await);
         stream::iter(visits..visits + count)
-            .map(visit)
+            .map(|number| visitors::visit_with_retries(client, number))
             .buffer_unordered(DEMO_VISITS_AT_ONCE)
             .try_collect::<()>()
             .await?;

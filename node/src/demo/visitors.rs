@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use anyhow::Context;
 use proffer_api::wire::value::Json;
@@ -24,8 +24,16 @@ const SEED: u64 = 11;
 const FAVORITE: &str = "Weekend brunch for two";
 /// The budget of that offer. It is too small to last until the offer ends.
 const FAVORITE_IMPRESSIONS: u32 = 750;
-/// Number of an offer's clicks for each of its purchases.
-const CLICKS_PER_PURCHASE: u64 = 4;
+/// The offer that visitors buy unprompted. Everyone qualifies for it, so a holdout is the reason why they don't see it.
+const STAPLE: &str = "Cold brew, buy one get one";
+/// The impression of an offer that gets its first click. A full interval would leave the first week short of clicks.
+const FIRST_CLICK: u64 = 10;
+/// Number of impressions, of all offers together, for each purchase.
+const IMPRESSIONS_PER_PURCHASE: u64 = 56;
+/// Smallest number of an offer's clicks for each of its purchases.
+const CLICKS_PER_PURCHASE_MIN: u64 = 3;
+/// The values of successive purchases, in euros.
+const PURCHASE_EUROS: [u64; 5] = [14, 11, 18, 13, 17];
 /// Number of visits without an offer for each purchase during such a visit.
 const VISITS_PER_UNPROMPTED_PURCHASE: u64 = 100;
 
@@ -88,23 +96,77 @@ pub async fn run(clients: Vec<Client>) {
     }
 }
 
-/// Counts an impression of `offer`, and returns the offer's total.
-fn count_impression(offer: &str) -> u64 {
-    static IMPRESSIONS: Mutex<BTreeMap<String, u64>> = Mutex::new(BTreeMap::new());
-
-    let mut impressions = IMPRESSIONS.lock().unwrap_or_else(PoisonError::into_inner);
-    let total = impressions.entry(offer.to_owned()).or_default();
-    *total += 1;
-    *total
+/// The events of one offer.
+#[derive(Default)]
+struct Counts {
+    impressions: u64,
+    clicks: u64,
+    purchases: u64,
 }
 
-/// Returns the number of impressions of `offer` for each click. Random clicks would give rare offers absurd rates.
-fn impressions_per_click(offer: &str) -> u64 {
-    if offer == FAVORITE { 12 } else { 13 + coffee::draw(SEED, 0, offer) % 6 }
+/// The counts that space clicks and purchases evenly. With so few visits, random ones would give absurd trends.
+#[derive(Default)]
+struct Tally {
+    offers: BTreeMap<String, Counts>,
+    visits_without_offer: u64,
 }
 
-/// Simulates one visit. A visitor who sees an offer buys only after a click.
+impl Tally {
+    /// Counts an impression of `offer`, and returns true if the visitor clicks.
+    fn count_impression(&mut self, offer: &str) -> bool {
+        let counts = self.offers.entry(offer.to_owned()).or_default();
+        counts.impressions += 1;
+
+        let per_click = if offer == FAVORITE { 12 } else { 13 + coffee::draw(SEED, 0, offer) % 6 };
+        counts.impressions % per_click == FIRST_CLICK
+    }
+
+    /// Counts a click on `offer`, and returns the euros that the visitor spends, if a purchase is due.
+    ///
+    /// All offers share one schedule, because most of them sell only about once a week.
+    fn count_click(&mut self, offer: &str) -> Option<u64> {
+        let impressions: u64 = self.offers.values().map(|counts| counts.impressions).sum();
+        let purchases: u64 = self.offers.values().map(|counts| counts.purchases).sum();
+        let is_due = purchases * IMPRESSIONS_PER_PURCHASE < impressions;
+
+        let counts = self.offers.get_mut(offer)?;
+        counts.clicks += 1;
+        if !is_due || counts.purchases >= counts.clicks / CLICKS_PER_PURCHASE_MIN {
+            return None;
+        }
+
+        counts.purchases += 1;
+        Some(PURCHASE_EUROS[purchases as usize % PURCHASE_EUROS.len()])
+    }
+
+    /// Counts a visit without an offer, and returns the euros that the visitor spends, if a purchase is due.
+    fn count_visit_without_offer(&mut self) -> Option<u64> {
+        self.visits_without_offer += 1;
+        let position = self.visits_without_offer % VISITS_PER_UNPROMPTED_PURCHASE;
+        (position == VISITS_PER_UNPROMPTED_PURCHASE / 3).then_some(PURCHASE_EUROS[0])
+    }
+}
+
+/// Locks the tally of this process's visits.
+fn tally() -> MutexGuard<'static, Tally> {
+    static TALLY: LazyLock<Mutex<Tally>> = LazyLock::new(Mutex::default);
+    TALLY.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Simulates one visit.
 pub(super) async fn visit(client: &Client, number: usize) -> anyhow::Result<()> {
+    let Some(purchase) = browse(client, number).await? else { return Ok(()) };
+    client.post("/respond", &purchase).await.map(drop)
+}
+
+/// Simulates one visit, with retries. The purchase is retried alone, so a busy node neither loses nor doubles it.
+pub(super) async fn visit_with_retries(client: &Client, number: usize) -> anyhow::Result<()> {
+    let Some(purchase) = retrying(async || browse(client, number).await).await? else { return Ok(()) };
+    retrying(async || client.post("/respond", &purchase).await).await.map(drop)
+}
+
+/// Simulates a visit up to its purchase, and returns that outcome. A visitor who sees an offer buys only after a click.
+async fn browse(client: &Client, number: usize) -> anyhow::Result<Option<Value>> {
     // A repeated visit gets a new decision, so its outcomes need new idempotency keys.
     static ATTEMPTS: AtomicUsize = AtomicUsize::new(0);
     let attempt = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
@@ -120,34 +182,53 @@ pub(super) async fn visit(client: &Client, number: usize) -> anyhow::Result<()> 
     let answer = client.post("/recommend", &request).await?;
     let answer = typed(&answer)?;
 
-    let euros = 6 + coffee::draw(SEED, number, "spends") % 19;
-    let mut purchase = json!({"customerId": customer, "outcome": "conversion", "conversionValue": euros,
-        "idempotencyKey": format!("bought-{attempt}")});
+    let mut purchase =
+        json!({"customerId": customer, "outcome": "conversion", "idempotencyKey": format!("bought-{attempt}")});
 
     // Two of three visitors see the first offer.
     let proposed = propositions(&answer);
     let place = number / 4 % 6;
-    let has_bought = if let Some(shown) = proposed.get(place.saturating_sub(3)).or(proposed.first()) {
+    let spent = if let Some(shown) = proposed.get(place.saturating_sub(3)).or(proposed.first()) {
         let decision = answer.recommendation_id;
         respond(client, &answer, shown.rank, "impression", &format!("shown-{attempt}")).await?;
 
-        let impressions = count_impression(shown.offer_name);
-        let per_click = impressions_per_click(shown.offer_name);
-        if impressions.is_multiple_of(per_click) {
+        let has_clicked = tally().count_impression(shown.offer_name);
+        if has_clicked {
             respond(client, &answer, shown.rank, "click", &format!("clicked-{attempt}")).await?;
         }
         client.post("/release", &json!({"customerId": customer, "recommendationId": decision})).await?;
 
         purchase["recommendationId"] = json!(decision);
         purchase["rank"] = json!(shown.rank);
-        impressions.is_multiple_of(per_click * CLICKS_PER_PURCHASE)
+        if has_clicked { tally().count_click(shown.offer_name) } else { None }
     } else {
-        purchase["offerId"] = json!(FAVORITE);
-        coffee::draw(SEED, number, "buys").is_multiple_of(VISITS_PER_UNPROMPTED_PURCHASE)
+        purchase["offerId"] = json!(STAPLE);
+        tally().count_visit_without_offer()
     };
 
-    if has_bought {
-        client.post("/respond", &purchase).await?;
+    let Some(euros) = spent else { return Ok(None) };
+    purchase["conversionValue"] = json!(euros);
+    Ok(Some(purchase))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn weeks_with_equal_traffic_have_similar_revenue_in_any_order_of_offers() {
+        let offers = [FAVORITE, FAVORITE, FAVORITE, FAVORITE, STAPLE, STAPLE, "Tea", "Beans", "Espresso"];
+        for seed in 0..20 {
+            let mut tally = Tally::default();
+            let mut revenue = [0_u64; 2];
+            for number in 0..1_000 {
+                let offer = offers[coffee::draw(seed, number, "sees") as usize % offers.len()];
+                if tally.count_impression(offer) {
+                    revenue[number / 500] += tally.count_click(offer).unwrap_or(0);
+                }
+            }
+
+            assert!(revenue[0].abs_diff(revenue[1]) < revenue[0] / 3, "seed {seed}: {revenue:?}");
+        }
     }
-    Ok(())
 }
