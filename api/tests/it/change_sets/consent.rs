@@ -79,3 +79,24 @@ async fn an_opt_out_that_a_deletion_has_missed_holds_when_the_offer_returns() {
         assert_eq!(shop.get("profiles/ann/preferences").await["optOuts"][0]["id"], exported["id"]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn opt_outs_of_several_imports_hold_whichever_draft_is_approved() {
+    let shop = Shop::open().await;
+    shop.require_approval().await;
+
+    let mut drafts = Vec::new();
+    for (customer, priority) in [("ann", 1), ("bob", 1), ("cy", 2)] {
+        let file = json!({
+            "offers": [{"name": "New", "status": "active", "priority": priority}],
+            "opt-outs": [{"customerId": customer, "scope": "offer", "id": "New"}],
+        });
+        drafts.push(shop.by(Role::Editor, "POST", "import", file).await.json()["changeSet"].take());
+    }
+
+    let approved = shop.approve(&drafts[0]).await;
+    shop.act(Role::Admin, &approved, "publish", Value::Null).await;
+    for customer in ["ann", "bob", "cy", "dee"] {
+        assert_eq!(gets_new(&shop, customer, "web").await, customer == "dee", "{customer}");
+    }
+}
