@@ -55,13 +55,18 @@ pub fn known_members<'a, const N: usize>(
     faults: &mut Faults,
 ) -> [Option<&'a Value>; N] {
     let mut values = [None; N];
+    find_members(members, known, &mut values, faults);
+    values
+}
+
+/// The part of [`known_members`] that is compiled only once, whatever the number of fields.
+fn find_members<'a>(members: &'a Members, known: &[&str], values: &mut [Option<&'a Value>], faults: &mut Faults) {
     for (name, value) in members {
         match known.iter().position(|known| *known == &**name) {
             Some(place) => values[place] = Some(value),
             None => faults.add_at_with(name, || unknown_field(known)),
         }
     }
-    values
 }
 
 /// Returns the message for a field that is not in `known`. It lists the valid fields if there are few.
@@ -75,7 +80,7 @@ fn unknown_field(known: &[&str]) -> String {
 }
 
 /// Adds a fault for a value of the wrong JSON type, and returns `None`.
-fn wrong_kind<T>(expected: &str, value: &Value, faults: &mut Faults) -> Option<T> {
+pub fn wrong_kind<T>(expected: &str, value: &Value, faults: &mut Faults) -> Option<T> {
     faults.add(format!("must be {expected}, not {}", value.kind()));
     None
 }
@@ -90,10 +95,20 @@ macro_rules! record {
         $($(#[$field_doc:meta])* pub $field:ident : $ty:ty $(as $payload:ty)? => $wire:literal $(= $default:expr)? $(; $limit:expr)*,)*
     }) => {
         $(#[$doc])*
-        #[derive(Clone, Debug, PartialEq, bincode::Encode, bincode::Decode)]
+        #[derive(Clone, Debug, PartialEq, bincode::Encode)]
         pub struct $name {
             $($(#[$field_doc])* pub $field: $ty,)*
         }
+
+        // The derive would repeat this body for `BorrowDecode`, although a record borrows nothing.
+        impl<C> bincode::Decode<C> for $name {
+            fn decode<D: bincode::de::Decoder<Context = C>>(
+                decoder: &mut D,
+            ) -> std::result::Result<Self, bincode::error::DecodeError> {
+                Ok($name { $($field: bincode::Decode::decode(decoder)?,)* })
+            }
+        }
+        bincode::impl_borrow_decode!($name);
 
         impl $crate::fields::record::Record for $name {
             const MEMBERS: &'static [&'static str] = &[$($wire),*];
@@ -117,15 +132,18 @@ macro_rules! record {
         impl $crate::fields::record::Field for $name {
             fn read(value: &$crate::value::Value, faults: &mut $crate::fields::fault::Faults) -> Option<Self> {
                 let Some(members) = value.as_map() else {
-                    faults.add(format!("must be an object, not {}", value.kind()));
+                    $crate::fields::record::wrong_kind::<()>("an object", value, faults);
                     return None;
                 };
                 let [$($field),*] = $crate::fields::record::known_members(members, &[$($wire),*], faults);
                 let before = faults.count();
                 $(let $field: Option<$ty> = $crate::fields::record::read_member(
                     $field, $wire, $crate::record!(@default $ty $(, $default)?), faults);)*
-                if faults.count() > before { return None; }
-                Some($name { $($field: $field?,)* })
+                // One pattern, because a `?` for each field would compile a drop of all fields before it.
+                match (faults.count() > before, $($field,)*) {
+                    (false, $(Some($field),)*) => Some($name { $($field,)* }),
+                    _ => None,
+                }
             }
 
             fn write(&self) -> $crate::value::Value {
