@@ -2,6 +2,7 @@
 
 use proffer_cluster::client::erasure::ErasureList;
 use proffer_engine::calendar::iso;
+use proffer_engine::collections::SortDyn;
 use proffer_engine::keys::TenantId;
 use proffer_engine::profile::apply::erasures::Erasure;
 use proffer_engine::time::Timestamp;
@@ -44,7 +45,7 @@ impl Erasures {
     /// Adds the erasures of an earlier list.
     pub fn include(&mut self, earlier: Erasures) {
         self.items.extend(earlier.items);
-        self.items.sort_unstable();
+        self.items.sort_dyn_by(Ord::cmp);
         self.items.dedup();
     }
 

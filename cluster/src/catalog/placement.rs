@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use proffer_engine::collections::CollectByInsert;
+use proffer_engine::collections::{CollectByInsert, SortDyn};
 use siphasher::sip::SipHasher13;
 use std::hash::Hasher;
 
@@ -129,7 +129,7 @@ impl Members<'_> {
         loop {
             let loads = self.loads();
             let mut by_load: Vec<(usize, u64)> = loads.iter().map(|(node, load)| (*load, *node)).collect();
-            by_load.sort_unstable();
+            by_load.sort_dyn_by(Ord::cmp);
             let pairs = by_load.iter().rev().flat_map(|full| by_load.iter().map(move |empty| (*full, *empty)));
             let mut wanted = pairs.filter(|((full, _), (empty, _))| *full > empty + 1);
             let Some((group, from, to)) = wanted.find_map(|((_, from), (_, to))| self.movable(from, to)) else {

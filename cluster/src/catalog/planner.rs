@@ -197,7 +197,7 @@ fn shards(roster: &Roster, silent: &BTreeSet<u64>) -> Wanted {
             (unfitness(record, silent.contains(&node)), most_first, node)
         })
         .collect();
-    holding.sort_unstable();
+    holding.sort_dyn_by(Ord::cmp);
 
     let needed = REPLICAS.min(holding.len());
     let chosen: BTreeSet<u64> = holding

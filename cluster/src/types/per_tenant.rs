@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use dashmap::DashMap;
+use proffer_engine::collections::SortDyn;
 use proffer_engine::keys::TenantId;
 
 /// One shared `T` for each tenant, created on first use and kept until the node stops.
@@ -32,7 +33,7 @@ impl<T> PerTenant<T> {
     pub fn sorted(&self) -> Vec<(TenantId, Arc<T>)> {
         let mut all: Vec<_> =
             self.values.iter().map(|entry| (entry.key().clone(), Arc::clone(entry.value()))).collect();
-        all.sort_unstable_by(|(left, _), (right, _)| left.cmp(right));
+        all.sort_dyn_by(|(left, _), (right, _)| left.cmp(right));
         all
     }
 }

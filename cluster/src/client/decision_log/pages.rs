@@ -224,7 +224,7 @@ impl Reader<'_> {
 
         let mut sources: Vec<_> =
             self.cursor.streams.iter().map(|(source, progress)| (progress.time, *source)).collect();
-        sources.sort_unstable();
+        sources.sort_dyn_by(Ord::cmp);
         let mut is_up_to_date = true;
         let mut is_blocked = false;
         for (_, source) in sources {

@@ -7,6 +7,7 @@ use crate::catalog::kinds::EntityKind;
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
+use crate::collections::CollectByInsert;
 use crate::keys::SchemaKey;
 use crate::limits;
 use crate::model::schema::{DataType, Schema, SchemaEntity, SchemaField};
@@ -106,7 +107,7 @@ impl Schema {
     fn check_enrichments(&self, context: &Context<'_, Self>, findings: &mut Findings) {
         let Some(before) = context.before else { return };
         let tenant = context.tenant;
-        let names: BTreeSet<&String> = self.fields.iter().map(|field| &field.name).collect();
+        let names: BTreeSet<&String> = self.fields.iter().map(|field| &field.name).collect_by_insert();
         let unique_field = self.unique_field();
         for user in tenant.index.users_of_kind(EntityRef::new(EntityKind::Schema, before.key), EntityKind::Flow) {
             let Some(version) = tenant.current_version(user.key()) else { continue };

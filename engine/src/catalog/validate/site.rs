@@ -12,6 +12,7 @@ use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
 use crate::catalog::validate::settings;
+use crate::collections::SortDyn;
 use crate::fields::fault::Faults;
 use crate::keys::{SiteRowKey, TenantId};
 use crate::limits::{SITE_ITEMS_MAX, SITE_KEY_BYTES_MAX, SITE_TEXT_CHARS_MAX};
@@ -109,7 +110,7 @@ impl Authored for Site {
     fn references(&self, tenant: &TenantCatalog) -> Vec<EntityRef> {
         let mut activities: Vec<_> =
             self.slots.iter().filter_map(|slot| entity_ref_of::<Activity>(tenant, &slot.activity_id)).collect();
-        activities.sort_unstable();
+        activities.sort_dyn_by(Ord::cmp);
         activities.dedup();
         activities
     }

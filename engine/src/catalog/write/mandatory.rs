@@ -281,7 +281,8 @@ impl<'a> Reach<'a> {
     fn add_personalized(&mut self) {
         let tenant = self.tenant;
         self.has_placeholders = true;
-        let used: BTreeSet<&Ref> = self.protected.iter().filter_map(|offer| offer.body.category_id.as_ref()).collect();
+        let used: BTreeSet<&Ref> =
+            self.protected.iter().filter_map(|offer| offer.body.category_id.as_ref()).collect_by_insert();
         let categories = used.into_iter().filter_map(|id| tenant.categories.by_id(&id.0));
         let computing = categories.filter(|row| row.body.custom_fields.iter().any(|field| field.formula.is_some()));
         self.categories.extend(computing.map(|row| row.id.clone()));
@@ -341,7 +342,8 @@ fn members<'a>(collection: &Collection, offers: &Tags<'a>) -> BTreeSet<&'a str> 
     if !collection.offer_ids.is_empty() {
         return collection.offer_ids.iter().filter_map(|id| Some(*offers.get_key_value(id.0.as_str())?.0)).collect();
     }
-    let [all_of, any_of] = [&collection.all_of, &collection.any_of].map(|tags| tags.iter().collect::<BTreeSet<_>>());
+    let [all_of, any_of] =
+        [&collection.all_of, &collection.any_of].map(|tags| tags.iter().collect_by_insert::<BTreeSet<&String>>());
     let held =
         offers.iter().filter(|(_, tags)| all_of.is_subset(tags) && (any_of.is_empty() || !any_of.is_disjoint(tags)));
     held.map(|(id, _)| *id).collect()

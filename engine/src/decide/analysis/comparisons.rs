@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bincode::{Decode, Encode};
 
 use crate::catalog::TenantCatalog;
+use crate::collections::CollectByInsert;
 use crate::decide::situation::Situation;
 use crate::expr::meter::condition_steps;
 use crate::expr::operator::Operator;
@@ -204,7 +205,7 @@ impl Probe<'_, '_, '_> {
             }
         });
 
-        let names: BTreeSet<&Name> = ast.names().take(COMPARISONS_MAX).collect();
+        let names: BTreeSet<&Name> = ast.names().take(COMPARISONS_MAX).collect_by_insert();
         let inputs = names.into_iter().map(|name| (name.clone(), self.value(name))).collect();
         Some(Comparison { test: Test::Expression(source), inputs, result, mismatch })
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::calendar::IsoDate;
-use crate::collections::CollectByInsert;
+use crate::collections::{CollectByInsert, SortDyn};
 use crate::fields::record::choice;
 use crate::keys::TenantId;
 use crate::limits::{HINT_PROFILES_MAX, HINT_VALUES_MAX, HINT_VALUES_READ_MAX, WORD_CHARS_MAX};
@@ -54,7 +54,7 @@ pub type ValueCounts = BTreeMap<String, u64>;
 /// Returns the `limit` most frequent values, most frequent first.
 pub fn most_frequent(counts: ValueCounts, limit: usize) -> Vec<(String, u64)> {
     let mut sorted: Vec<_> = counts.into_iter().collect();
-    sorted.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+    sorted.sort_dyn_by_key(|(_, count)| std::cmp::Reverse(*count));
     sorted.truncate(limit);
     sorted
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::collections::CollectByInsert;
 use proffer_engine::decide::Scratch;
 use proffer_engine::decide::analysis::counterfactual::Counterfactual;
 use proffer_engine::decide::trace::Trace;
@@ -131,7 +132,7 @@ pub async fn answer(ctx: Arc<RequestContext>) -> HandlerResult {
                 predicted_reward,
                 candidate_reward,
                 missing_features: absent
-                    .collect::<BTreeSet<_>>()
+                    .collect_by_insert::<BTreeSet<_>>()
                     .into_iter()
                     .filter(is_always)
                     .map(|(_, text)| text.to_string())
