@@ -63,7 +63,17 @@ fn two_at_a_time<T: Copy + Send + Sync>(of: &[T], each: impl Fn(T) + Sync) {
 
 #[test]
 fn a_seed_is_the_same_clean_run_in_every_process() {
-    let reports = run_clean(&[TWICE; 2], 2, &["--nodes", "3"]);
+    assert_repeatable("1");
+}
+
+#[test]
+#[ignore = "slow: ops/test-long runs it"]
+fn a_seed_of_three_nodes_is_the_same_clean_run_in_every_process() {
+    assert_repeatable("3");
+}
+
+fn assert_repeatable(nodes: &str) {
+    let reports = run_clean(&[TWICE; 2], 2, &["--nodes", nodes]);
     assert_eq!(reports[0], reports[1], "with the hash over every byte that crossed the network");
 }
 
