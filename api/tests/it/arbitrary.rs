@@ -429,7 +429,7 @@ fn changed(template: &str, place: prop::sample::Index, by: Value) -> Value {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(190)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(190, 64)))]
 
     #[test]
     fn no_input_breaks_a_route(

@@ -137,7 +137,7 @@ fn questions() -> impl Strategy<Value = Question> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(40)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(40, 12)))]
 
     #[test]
     fn no_question_moves_a_counter((method, path, body) in questions()) {

@@ -13,7 +13,7 @@ use proffer_api::server::routes::routes;
 use proffer_cluster::ports::entropy::Entropy;
 use proffer_cluster::ports::testing::SeededEntropy;
 use proffer_engine::catalog::Role;
-use proffer_fuzz::{Choices, soak};
+use proffer_fuzz::{Choices, soak_or};
 
 use crate::node::{Node, Reply, key_of};
 use crate::trees::STUMPS;
@@ -111,7 +111,7 @@ async fn no_damaged_upload_is_answered_with_a_server_error() {
         let reply = send(&node, route, parameter, &sample).await;
         assert_eq!(reply.status, 200, "{route} {parameter}: {}", reply.json());
 
-        for _ in 0..soak(40) {
+        for _ in 0..soak_or(40, 10) {
             let mut random = [0_u8; 128];
             entropy.fill(&mut random);
             let body = damaged(&sample, &mut Choices::new(&random));

@@ -219,7 +219,7 @@ async fn a_power_cut_of_all_nodes_at_any_step_of_a_handover_loses_nothing() {
     slow_down(&cluster);
     // Scaling can end while the nodes restart, so each cut gets a scaling of its own.
     let cuts = [(None, 0), (Some(false), 7), (Some(true), 0), (Some(false), 0), (Some(false), 14), (Some(true), 7)];
-    for (shards, (step, wait_ms)) in (4..).zip(cuts).take(proffer_fuzz::soak(3) as usize) {
+    for (shards, (step, wait_ms)) in (4..).zip(cuts).take(proffer_fuzz::soak_or(3, 2) as usize) {
         scale(cluster.node(1), shards).await.unwrap();
         let is_received = || Some(cluster.node(1).roster().scaled()?.handover()?.is_received);
         until("the step", || is_received() == step).await;

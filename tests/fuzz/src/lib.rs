@@ -11,7 +11,7 @@ mod choices;
 mod runner;
 
 pub use choices::Choices;
-pub use runner::{BUDGET_MS, INPUT_BYTES_MAX, run, soak};
+pub use runner::{BUDGET_MS, INPUT_BYTES_MAX, run, soak, soak_or};
 
 /// Makes a test of each target, a function of bytes in the same module: `targets!(frame, hello)` gives `frame::holds` and `hello::holds`.
 #[macro_export]

@@ -62,7 +62,12 @@ fn name_of(path: &str) -> &str {
 
 /// Returns the number of cases for a costly random test: `cases`, times the environment's `SOAK`. `ops/test-long` sets that.
 pub fn soak(cases: u32) -> u32 {
-    cases * variable("SOAK", |times| times.parse().ok()).unwrap_or(1)
+    soak_or(cases, cases)
+}
+
+/// Returns `cases` times the environment's `SOAK`, or only `few` if that is not set.
+pub fn soak_or(cases: u32, few: u32) -> u32 {
+    variable("SOAK", |times| times.parse::<u32>().ok()).map_or(few, |times| cases * times)
 }
 
 fn variable<T>(name: &str, read: impl Fn(&str) -> Option<T>) -> Option<T> {

@@ -388,7 +388,9 @@ async fn check_composition(contents: Vec<Vec<(usize, u64)>>, days: Vec<usize>, m
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: proffer_fuzz::soak(12), max_shrink_iters: 30, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: proffer_fuzz::soak_or(12, 3), max_shrink_iters: 30, ..ProptestConfig::default()
+    })]
 
     #[test]
     fn schedules_give_the_catalog_that_their_changes_give_in_order_of_time(

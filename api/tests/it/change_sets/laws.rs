@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use proffer_engine::catalog::{NUMERIC_ID, Role};
-use proffer_fuzz::{Choices, soak};
+use proffer_fuzz::{Choices, soak, soak_or};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -69,7 +69,7 @@ async fn check_round_trip(needs_approval: bool, mut choices: Choices<'_>) {
 
 #[test]
 fn export_apply_and_export_give_the_same_file_in_any_order() {
-    for seed in 0..soak(3) {
+    for seed in 0..soak_or(3, 1) {
         let bytes = random_bytes("round trip", seed);
         PausedRuntime::new().block_on(check_round_trip(false, Choices::new(&bytes)));
     }
@@ -77,7 +77,7 @@ fn export_apply_and_export_give_the_same_file_in_any_order() {
 
 #[test]
 fn export_apply_and_export_give_the_same_file_under_approval() {
-    for seed in 0..soak(3) {
+    for seed in 0..soak_or(3, 1) {
         let bytes = random_bytes("approval", seed);
         PausedRuntime::new().block_on(check_round_trip(true, Choices::new(&bytes)));
     }
@@ -297,6 +297,9 @@ fn an_import_and_its_revert_restore_all_definitions_and_lift_no_exclusion() {
     for seed in 0..soak(5) {
         let bytes = random_bytes("import", seed);
         reverted += u32::from(PausedRuntime::new().block_on(check_revert_of_import(Choices::new(&bytes))));
+        if reverted == soak_or(5, 1) {
+            break;
+        }
     }
     assert!(reverted >= soak(1), "only {reverted} imports were revertible");
 }

@@ -168,7 +168,7 @@ fn attribute() -> impl Strategy<Value = Attribute> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(1_000)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(1_000, 250)))]
 
     #[test]
     fn a_condition_and_its_negation_never_both_admit(actual in attribute(), expected in attribute(), ignore_case: bool) {

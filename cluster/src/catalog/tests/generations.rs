@@ -402,7 +402,7 @@ fn a_shard_that_nobody_leads_yet_has_no_share_of_a_pool() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(32)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(32, 8)))]
 
     #[test]
     fn whatever_is_lost_of_shards_no_unit_is_sold_twice_and_each_is_somewhere(

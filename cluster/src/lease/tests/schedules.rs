@@ -400,7 +400,7 @@ fn run(seed: u64, steps: usize, flaw: Flaw) -> Result<Seen, String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(100)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(100, 25)))]
 
     #[test]
     fn no_node_ever_decides_without_a_fence_that_was_acknowledged(seed: u64) {

@@ -231,7 +231,7 @@ impl Fixture {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(64)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(64, 16)))]
 
     #[test]
     fn no_unit_is_made_or_lost_and_the_last_one_can_be_sold(

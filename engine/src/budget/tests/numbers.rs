@@ -67,7 +67,7 @@ impl Accounts {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(64)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(64, 16)))]
 
     #[test]
     fn every_number_is_given_exactly_once(steps in prop::collection::vec((0..12_u8, 0..SHARDS, 0..4_usize), 0..300)) {

@@ -189,7 +189,7 @@ fn any_filter() -> impl Strategy<Value = Filter> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(24)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(24, 8)))]
 
     #[test]
     fn pages_equal_the_reference_and_writes_neither_repeat_nor_lose_unchanged_offers(

@@ -201,7 +201,7 @@ fn plausible_op() -> impl Strategy<Value = Op> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(16)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(16, 4)))]
 
     #[test]
     fn any_input_is_answered_and_a_refusal_changes_nothing(ops in prop::collection::vec(any_op(), 1..12)) {

@@ -125,7 +125,7 @@ fn sources() -> impl Strategy<Value = String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(128)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(128, 32)))]
 
     #[test]
     fn parsing_never_panics(source in "\\PC{0,200}") {

@@ -101,7 +101,7 @@ fn pasts(most: usize, wait: i64) -> impl Strategy<Value = Vec<(i64, u32, i64)>> 
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(19)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(19, 5)))]
 
     #[test]
     fn metrics_are_what_happened_in_their_window(

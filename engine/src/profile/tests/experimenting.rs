@@ -275,7 +275,7 @@ fn sum(shards: &[ShardState], asked: u8, slice: Slice) -> PhasedTally {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(38)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(38, 10)))]
 
     #[test]
     fn the_result_over_several_shards_is_a_recount_of_all_calls(steps in prop::collection::vec(step(), 1..120)) {

@@ -451,7 +451,7 @@ prop_compose! {
 const CAP_LIMIT: u64 = 3;
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(3)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(3, 1)))]
 
     #[test]
     fn nothing_refuses_a_busy_customer_and_caps_stay_exact(
@@ -553,7 +553,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(3)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(3, 1)))]
 
     #[test]
     fn impressions_counted_together_are_never_too_few_and_hardly_too_old(

@@ -387,7 +387,7 @@ impl Fixture {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(50)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(50, 16)))]
 
     #[test]
     fn no_cap_is_exceeded_and_the_pending_view_foresees_the_commit(

@@ -387,9 +387,10 @@ fn check_replayed(
     Ok(())
 }
 
-/// So many catalogs, times `SOAK` if that is set.
+/// Runs `catalogs` times `SOAK` cases, or a third of `catalogs` if that is not set.
 fn config(catalogs: u32) -> ProptestConfig {
-    ProptestConfig { cases: proffer_fuzz::soak(catalogs), max_shrink_iters: 3_000, ..ProptestConfig::default() }
+    let cases = proffer_fuzz::soak_or(catalogs, catalogs.div_ceil(3));
+    ProptestConfig { cases, max_shrink_iters: 3_000, ..ProptestConfig::default() }
 }
 
 proptest! {

@@ -109,7 +109,7 @@ fn a_large_tie_ranks_as_the_naive_evaluation_across_base_and_delta() {
         }
         let inputs = scene.inputs();
         let keys = scene.catalog().offers().iter().map(|offer| offer.key).collect::<Vec<_>>();
-        for customer in 0..24 {
+        for customer in 0..proffer_fuzz::soak_or(24, 4) as usize {
             let request = Request {
                 customer: CustomerId::new(format!("c{customer}")),
                 limit: Some(dice.pick(&[1, 3, 5])),

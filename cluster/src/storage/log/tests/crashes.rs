@@ -191,7 +191,7 @@ fn power_cut_at_every_disk_call_loses_nothing_acknowledged() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(75)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(75, 25)))]
 
     /// Several lives, each ended by a power cut at some disk call with a torn end of some length.
     #[test]

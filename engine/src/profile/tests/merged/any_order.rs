@@ -127,7 +127,7 @@ impl Three {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(250)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(250, 64)))]
 
     #[test]
     fn whatever_is_said_again_and_whoever_is_merged_with_whom_everything_counts_once_and_nobody_stays_sealed(

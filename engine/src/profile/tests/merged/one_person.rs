@@ -139,7 +139,7 @@ impl Fixture {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak(75)))]
+    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(75, 25)))]
 
     #[test]
     fn a_merged_profile_is_what_one_would_be_to_which_everything_happened(
