@@ -73,12 +73,13 @@ impl Shop {
 
     /// Waits until a set is no longer scheduled.
     async fn after_schedule(&self, set: &Value) -> Value {
-        for _ in 0..600 {
+        for _ in 0..60 {
             let set = self.get(&path(set)).await;
             if set["status"] != "scheduled" {
                 return set;
             }
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            // Each read rehearses all schedules, and the node looks for due sets only once a second.
+            tokio::time::sleep(Duration::from_millis(500)).await;
         }
         panic!("the set stays scheduled");
     }
