@@ -162,6 +162,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: ops/test-long runs it"]
     fn a_ledger_larger_than_anything_that_is_read_at_once_is_stored_in_pieces() {
         let state = spread_out(256, 240_000);
         let whole: Vec<_> = state.ledger().accounts().map(|(id, account)| (id, account.clone())).collect();

@@ -358,7 +358,16 @@ async fn a_restore_keeps_every_opt_out_and_no_erased_data_whenever_ids_were_merg
 
 #[tokio::test(start_paused = true)]
 async fn an_erasure_covers_a_former_alias_until_the_alias_ended() {
-    let cluster = Cluster::of("former-alias", 3).await;
+    check_former_alias(Cluster::of("former-alias-alone", 1).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow: ops/test-long runs it"]
+async fn an_erasure_covers_a_former_alias_on_three_nodes() {
+    check_former_alias(Cluster::of("former-alias", 3).await).await;
+}
+
+async fn check_former_alias(cluster: Cluster) {
     let node = cluster.node(1);
     change(node, command(Op::CreateTenant)).await;
     let (source, target) = pair(&cluster, 0);

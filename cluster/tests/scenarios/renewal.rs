@@ -171,6 +171,7 @@ async fn a_rotten_log_costs_its_node_what_is_hurt_and_nobody_a_write() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn an_older_copy_of_a_disk_is_let_in_by_nobody_who_knows_better_and_the_newest_one_is() {
     let mut cluster = Cluster::of("copy", 3).await;
     change(cluster.node(1), command(Op::CreateTenant)).await;

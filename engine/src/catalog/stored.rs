@@ -378,6 +378,7 @@ mod tests {
     use crate::model::offer::Offer;
 
     #[test]
+    #[ignore = "slow: ops/test-long runs it"]
     fn every_id_that_ever_was_fits_records() {
         let mut catalog = Catalog::new();
         let mut tenant = TenantCatalog::default();

@@ -142,6 +142,7 @@ async fn an_import_swaps_two_names_and_its_revert_swaps_them_back() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn a_large_import_is_reviewed_in_pages_published_beside_other_writes_and_reverted() {
     let shop = Shop::open().await;
     shop.import(offers(8, 10)).await;

@@ -182,6 +182,7 @@ async fn customers_stay_in_their_phase_through_later_orders_a_rollback_and_a_mer
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: ops/test-long runs it"]
 async fn the_sequential_test_calls_165_of_608_against_13_of_253_a_win() {
     let shop = Shop::open().await;
     hold_out(&shop, 30).await;

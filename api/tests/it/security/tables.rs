@@ -84,8 +84,18 @@ async fn retries_are_recognized_from_before_and_after_a_merge() {
 
 #[tokio::test(start_paused = true)]
 async fn names_that_nobody_has_are_forgotten() {
+    check_forgotten_names(3).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow: ops/test-long runs it"]
+async fn more_than_100_000_names_come_and_go() {
+    check_forgotten_names(102).await;
+}
+
+async fn check_forgotten_names(rounds: u32) {
     let shop = Shop::open().await;
-    for round in 0..102 {
+    for round in 0..rounds {
         let attributes: Map<String, Value> =
             (0..1_000).map(|number| (format!("n{round}_{number}"), json!(1))).collect();
         shop.put("profiles/ann", json!({"attributes": attributes})).await;
