@@ -9,7 +9,7 @@ use proffer_engine::catalog::Role;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::node::Node;
+use crate::node::{Node, in_batches};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -109,8 +109,22 @@ async fn serve_first_day() -> [Node; 2] {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_paced_budget_goes_to_the_keen_lasts_the_day_and_is_certified_the_day_after() {
-    serve_first_day().await;
+async fn a_paced_budget_is_certified_the_day_after() {
+    let node = Node::start().await;
+    pass(&node, 11 * HOUR).await;
+    shop(&node, 40, "value").await;
+
+    // A certificate needs a sample, and only one decision in a hundred is sampled.
+    let calls = (100..600).map(async |number| {
+        node.ok("POST", "/api/v1/recommend", &request(number, 0.05).to_string()).await;
+    });
+    in_batches(calls).await;
+    let takers = visit(&node, 1).await;
+
+    let yesterday = &budgets(&node).await["yesterday"];
+    assert_eq!(json!([yesterday["decisions"], yesterday["atLeast"]]), json!([600, true]));
+    let earned = takers.iter().map(|keen| keen - 0.1).sum::<f64>() + 60.0;
+    assert!((yesterday["earned"].as_f64().unwrap() - earned).abs() < 1e-6, "{earned}: {yesterday}");
 }
 
 #[tokio::test(start_paused = true)]
