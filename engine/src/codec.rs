@@ -97,6 +97,11 @@ impl Writer for Output<'_> {
 /// An unreadable snapshot would stop the node at its next start, while without a snapshot the log is kept.
 pub fn encode_stored<T: Encode + Decode<()>>(what: &'static str, value: &T) -> Vec<u8> {
     let bytes = encode(value);
+    // At full width, no number takes more than this many times its encoded bytes.
+    if bytes.len() <= MAX_ENCODED_BYTES / ITEM_GROWTH_MAX / size_of::<u128>() {
+        return bytes;
+    }
+
     let size = decoded_size(value);
     assert!(size <= MAX_ENCODED_BYTES, "{what} of {size} bytes is too large to be read back; report this as a bug");
     if size > MAX_ENCODED_BYTES / ITEM_GROWTH_MAX

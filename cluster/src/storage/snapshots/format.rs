@@ -18,6 +18,8 @@ const HASH_BYTES: usize = 16;
 /// The maximum size of the header: the caller's metadata plus the fixed fields.
 const HEADER_BYTES_MAX: usize = SNAPSHOT_META_BYTES_MAX + 64;
 const READ_BYTES: usize = 1024 * 1024;
+/// The size at which gathered chunks are written. A catalog has a chunk for each entity.
+const WRITE_BYTES: usize = 64 * 1024;
 
 /// The header that identifies a snapshot file's contents.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -34,11 +36,13 @@ pub(super) struct Hashing {
     hash: Xxh3,
     chunks: u64,
     bytes: u64,
+    /// The chunks that are not written yet.
+    gathered: Vec<u8>,
 }
 
 impl Hashing {
     pub(super) fn begin(disk: Arc<dyn Disk>, name: String, header: &Header) -> Result<Hashing, SnapshotError> {
-        let mut file = Hashing { disk, name, hash: Xxh3::new(), chunks: 0, bytes: 0 };
+        let mut file = Hashing { disk, name, hash: Xxh3::new(), chunks: 0, bytes: 0, gathered: Vec::new() };
         file.append(&MAGIC)?;
         file.append(&prefixed(&codec::encode(header)))?;
         Ok(file)
@@ -51,11 +55,23 @@ impl Hashing {
             return Ok(());
         }
         self.chunks += 1;
-        self.append(&prefixed(chunk))
+        if chunk.len() >= WRITE_BYTES {
+            self.flush()?;
+            return self.append(&prefixed(chunk));
+        }
+
+        self.gathered.extend_from_slice(&prefixed(chunk));
+        if self.gathered.len() >= WRITE_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    fn flush(&mut self) -> Result<(), SnapshotError> {
+        let gathered = std::mem::take(&mut self.gathered);
+        if gathered.is_empty() { Ok(()) } else { self.append(&gathered) }
     }
 
     /// Writes the footer, and returns the file's length.
     pub(super) fn finish(mut self) -> Result<u64, SnapshotError> {
+        self.flush()?;
         self.append(&[&[0; 4][..], &self.chunks.to_le_bytes()].concat())?;
         let hash = self.hash.digest128().to_le_bytes();
         self.append(&hash)?;
@@ -185,6 +201,25 @@ mod tests {
         let bytes = file.finish().unwrap();
         let hex: String = read_all(&*disk, "a", bytes).unwrap().iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, GOLDEN.concat().replace(' ', ""));
+    }
+
+    #[test]
+    fn small_chunks_are_written_together_and_keep_their_order() {
+        let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new());
+        disk.create("a").unwrap();
+        let header = Header { group: 3, last_index: 500, meta: Vec::new() };
+        let mut file = Hashing::begin(Arc::clone(&disk), "a".to_owned(), &header).unwrap();
+        let chunks = [1, WRITE_BYTES, 2, WRITE_BYTES - 1, 3].map(|length| vec![7; length]);
+
+        let is_written = chunks.each_ref().map(|chunk| {
+            let before = disk.len("a").unwrap();
+            file.push(chunk).unwrap();
+            disk.len("a").unwrap() > before
+        });
+        file.finish().unwrap();
+
+        assert_eq!(is_written, [false, true, false, true, false]);
+        assert!(open(&disk, "a").unwrap().1.map(Result::unwrap).eq(chunks));
     }
 
     const GOLDEN: [&str; 3] = [
