@@ -197,12 +197,15 @@ impl Write {
             }
         }
 
+        if !self.old.exists() {
+            return Ok(Vec::from_iter(self.remove(removal, tenant, &set.content)));
+        }
+
         let mut changes = match self.difference() {
             (Value::Map(before), Value::Map(after)) => {
                 self.restore(&before, &after, removal == Removal::Pause && set.has_creation())
             }
-            (before @ Value::Map(_), _) => self.recreate(before),
-            _ => return Ok(Vec::from_iter(self.remove(removal, tenant, &set.content))),
+            (before, _) => self.recreate(before),
         };
         changes.extend(self.free_name(removal, tenant, &set.content));
         Ok(changes)
