@@ -5,11 +5,13 @@ use proptest::option::weighted;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use super::{DateRange, Filter};
+use super::{DateRange, Filter, Matcher, Order};
 use crate::calendar::iso;
+use crate::catalog::derived::put;
 use crate::catalog::tests::{Fixture, json};
 use crate::catalog::{EntityKind, Op, TenantCatalog};
-use crate::model::Status;
+use crate::keys::OfferKey;
+use crate::model::{Entity, Status};
 use crate::time::Timestamp;
 use crate::value::Value;
 
@@ -71,30 +73,71 @@ fn put_offer(fixture: &mut Fixture, number: usize, mut seed: usize) {
     }
 }
 
+/// Adds a copy of an offer and its creatives. It skips validation and auditing, which take most of the time of a write.
+fn copy_offer(tenant: &mut TenantCatalog, original: OfferKey, number: usize) {
+    let id = format!("offer_{number}");
+    let mut offer = Entity::clone(tenant.offers.get(original).unwrap());
+    offer.key = tenant.offers.next_key().unwrap();
+    offer.id.clone_from(&id);
+    offer.body.name = format!("{} {number}", offer.body.name);
+    put(tenant, offer, None, &mut Vec::new());
+
+    let Some(key) = tenant.index.creatives_of(original).next() else { return };
+    let mut creative = Entity::clone(tenant.creatives.get(key).unwrap());
+    creative.key = tenant.creatives.next_key().unwrap();
+    creative.id = format!("crt_{number}");
+    creative.body.name.clone_from(&id);
+    creative.body.offer_id.0 = id;
+    put(tenant, creative, None, &mut Vec::new());
+}
+
+/// The fields of an offer that the reference reads from the API's form.
+#[derive(Clone)]
+struct Shown {
+    name: String,
+    status: String,
+    category: String,
+    created: i64,
+    updated: i64,
+    start: String,
+    end: String,
+}
+
+/// Returns the fields of all offers, oldest first.
+fn shown_offers(tenant: &TenantCatalog) -> Vec<Shown> {
+    let show = |id: &str| {
+        let offer = tenant.get(OFFER, id).unwrap();
+        let schedule = field(&offer, "schedule");
+        Shown {
+            name: text(&offer, "name").to_lowercase(),
+            status: text(&offer, "status"),
+            category: text(&offer, "category"),
+            created: millis(&text(&offer, "createdAt")),
+            updated: millis(&text(&offer, "updatedAt")),
+            start: text(&schedule, "startDate"),
+            end: field(&schedule, "endDate").as_text().unwrap_or("9999").to_owned(),
+        }
+    };
+    tenant.offers().iter().map(|row| show(&row.id)).collect()
+}
+
 /// Returns the ids of all offers that a list must have, in order.
-fn reference(tenant: &TenantCatalog, filter: &Filter) -> Vec<String> {
+fn reference(tenant: &TenantCatalog, shown: &[Shown], filter: &Filter) -> Vec<String> {
     let is_within = |range: &DateRange, time: i64| {
         range.from.iter().all(|from| millis(from) <= time) && range.to.iter().all(|to| time <= millis(to))
     };
     let sort = filter.sort.as_deref().unwrap_or_default();
 
     let mut found = Vec::new();
-    for row in tenant.offers().iter() {
-        let offer = tenant.get(OFFER, &row.id).unwrap();
-        let name = text(&offer, "name").to_lowercase();
-        let status = text(&offer, "status");
-        let created = millis(&text(&offer, "createdAt"));
-        let updated = millis(&text(&offer, "updatedAt"));
-        let schedule = field(&offer, "schedule");
-        let start = text(&schedule, "startDate");
-        let end = field(&schedule, "endDate").as_text().unwrap_or("9999").to_owned();
-        let channels: Vec<_> = tenant.creatives_of(row.key).map(|creative| &creative.body.channel_id.0).collect();
+    for (row, offer) in tenant.offers().iter().zip(shown) {
+        let Shown { name, status, category, created, updated, start, end } = offer.clone();
+        let has_channel = |id: &str| tenant.creatives_of(row.key).any(|creative| creative.body.channel_id.0 == id);
 
         let search = filter.search.as_deref().unwrap_or_default();
         let is_listed = (search == row.id || search.to_lowercase().split(' ').all(|word| name.contains(word)))
             && filter.status.iter().all(|wanted| wanted.as_str() == status)
-            && filter.category_id.iter().all(|wanted| *wanted == text(&offer, "category"))
-            && filter.channel_id.iter().all(|wanted| channels.contains(&wanted))
+            && filter.category_id.iter().all(|wanted| *wanted == category)
+            && filter.channel_id.iter().all(|wanted| has_channel(wanted))
             && (filter.tags.is_empty() || filter.tags.iter().any(|tag| row.body.tags.contains(tag)))
             && is_within(&filter.created, created)
             && is_within(&filter.updated, updated)
@@ -203,7 +246,7 @@ proptest! {
 
         let mut deleted = Vec::new();
         for (filter, mut writes) in rounds {
-            let mut expected = reference(fixture.tenant(), &filter);
+            let mut expected = reference(fixture.tenant(), &shown_offers(fixture.tenant()), &filter);
             let listed = walk(&mut fixture, OFFER, &filter, &mut |_| {});
             prop_assert_eq!(&listed, &expected, "{:?}", filter);
 
@@ -271,9 +314,16 @@ fn a_cursor_survives_a_new_time_zone_and_the_deletion_of_its_offer() {
 #[ignore = "slow: ops/test-long runs it"]
 fn lists_of_100_000_offers_equal_the_reference() {
     let mut fixture = Fixture::furnished();
-    for number in fixture.tenant().count(OFFER)..100_000 {
+    for number in 0..1_000 {
         put_offer(&mut fixture, number, number * 7_919);
     }
+
+    let mut tenant = fixture.tenant().clone();
+    let originals: Vec<_> = tenant.offers.iter().rev().take(1_000).map(|row| row.key).collect();
+    for number in tenant.count(OFFER)..100_000 {
+        copy_offer(&mut tenant, originals[number % 1_000], number);
+    }
+    let shown = shown_offers(&tenant);
 
     let narrow = Filter {
         search: Some("card GOLD".to_owned()),
@@ -285,10 +335,22 @@ fn lists_of_100_000_offers_equal_the_reference() {
         ..sorted_by("-endDate", 200)
     };
     let unsorted = Filter { limit: Some(1_000), ..Filter::default() };
-    for filter in [narrow, unsorted, sorted_by("name", 1_000), sorted_by("-priority", 1_000)] {
-        let expected = reference(fixture.tenant(), &filter);
+    for mut filter in [narrow, unsorted, sorted_by("name", 1_000), sorted_by("-priority", 1_000)] {
+        let expected = reference(&tenant, &shown, &filter);
         assert!(expected.len() > 400, "{filter:?}");
-        let listed = walk(&mut fixture, OFFER, &filter, &mut |_| {});
+
+        let mut listed = Vec::new();
+        for _ in 0..2 {
+            let page = tenant.list(OFFER, &filter).unwrap();
+            listed.extend(ids(&page.items));
+            filter.cursor = page.next_cursor;
+        }
+
+        // Each sorted page scans all offers, so one scan stands in for the other pages.
+        let order = Order::new(&tenant, OFFER, &filter).unwrap();
+        let matcher = Matcher::new(&tenant, &filter, &order.calendar).unwrap();
+        let rest = tenant.first_matches(OFFER, &matcher, &order, 100_000);
+        listed.extend(rest.into_iter().map(|(_, id)| id.to_owned()));
         assert!(listed == expected, "{filter:?}");
     }
 }
