@@ -190,10 +190,18 @@ impl Case<'_> {
     }
 
     fn has_opted_out(&self, offer: &OfferRow, slot: &Slot) -> bool {
-        self.profile.opt_outs().iter().any(|opt_out| match opt_out {
-            OptOut::Offer(key) => *key == offer.key,
-            OptOut::Category(category) => self.category_of(&offer.body) == Some(*category),
-            OptOut::Channel(channel) => *channel == slot.channel || slot.channel == ChannelKey::NONE,
+        // An opt-out belongs to an id, so it holds under every key that the id has had.
+        let means = |stored: OptOut, current: OptOut| {
+            let target = self.catalog.target_of(current);
+            stored == current || target.is_some_and(|(kind, id)| self.catalog.scopes_of(kind, id).contains(&stored))
+        };
+
+        self.profile.opt_outs().iter().any(|&stored| match stored {
+            OptOut::Offer(_) => means(stored, OptOut::Offer(offer.key)),
+            OptOut::Category(_) => {
+                self.category_of(&offer.body).is_some_and(|key| means(stored, OptOut::Category(key)))
+            }
+            OptOut::Channel(_) => slot.channel == ChannelKey::NONE || means(stored, OptOut::Channel(slot.channel)),
             OptOut::All => true,
         })
     }
