@@ -30,14 +30,11 @@ pub struct ExportedOptOut {
 }
 
 impl ExportedOptOut {
-    /// Returns the opt-out with its target resolved in `catalog`; `None` if the catalog lacks the target.
+    /// Returns the opt-out with its target resolved in `catalog`; `None` if the catalog has no key for its id.
     pub(crate) fn resolve(&self, catalog: &TenantCatalog) -> Option<OptOut> {
         match &self.target {
             None => Some(OptOut::All),
-            Some((EntityKind::Channel, id)) => catalog.channels().key_of(id).map(OptOut::Channel),
-            Some((EntityKind::Category, id)) => catalog.categories().key_of(id).map(OptOut::Category),
-            Some((EntityKind::Offer, id)) => catalog.offers().key_of(id).map(OptOut::Offer),
-            Some(_) => None,
+            Some((kind, id)) => catalog.scopes_of(*kind, id).first().copied(),
         }
     }
 }

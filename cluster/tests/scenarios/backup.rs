@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use proffer_engine::catalog::Op;
+use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::CustomerId;
 use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::command::patch::ProfilePatch;
@@ -214,6 +214,23 @@ async fn export_opt_outs(node: &Handle) -> Vec<ExportedOptOut> {
         next = page.next;
     }
     lines
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_keeps_an_exported_opt_out_of_an_offer_that_was_only_drafted() {
+    let cluster = Cluster::of("drafted", 1).await;
+    let node = cluster.node(1);
+    change(node, command(Op::CreateTenant)).await;
+    change(node, command(Op::ReserveKeys { kind: EntityKind::Offer, ids: vec!["new".to_owned()] })).await;
+    let (file, _) = take(node).await;
+
+    let target = Some((EntityKind::Offer, "new".to_owned()));
+    let line = ExportedOptOut { tenant: tenant(), customer: customer(1), target, exported_at: node.time().unwrap() };
+    let disk = Arc::new(MemoryDisk::new());
+    let (ports, _) = ports(Arc::clone(&disk) as _, 93);
+    restore(ports, Cursor::new(file), None, vec![line], None).await.unwrap();
+
+    assert_eq!(export_opt_outs(&begin("drafted-again", &disk).await).await.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
