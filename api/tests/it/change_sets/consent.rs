@@ -100,3 +100,28 @@ async fn opt_outs_of_several_imports_hold_whichever_draft_is_approved() {
         assert_eq!(gets_new(&shop, customer, "web").await, customer == "dee", "{customer}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_import_reuses_only_a_draft_in_which_its_opt_outs_hold() {
+    for scope in ["offer", "category"] {
+        let shop = Shop::open().await;
+        shop.require_approval().await;
+        let offer = json!({"name": "New", "status": "active", "category": "New"});
+        let by_hand = shop.draft(Role::Editor, json!([{"kind": "offers", "set": offer}])).await;
+        shop.act(Role::Editor, &by_hand, "submit", Value::Null).await;
+
+        let mut drafts = Vec::new();
+        for customer in ["ann", "bob"] {
+            let file = json!({"offers": [offer], "opt-outs": [{"customerId": customer, "scope": scope, "id": "New"}]});
+            drafts.push(shop.by(Role::Editor, "POST", "import", file).await.json()["changeSet"].take());
+        }
+        assert_ne!(drafts[0]["id"], by_hand["id"], "{scope}");
+        assert_eq!(drafts[0]["id"], drafts[1]["id"], "{scope}");
+
+        let approved = shop.approve(&drafts[1]).await;
+        shop.act(Role::Admin, &approved, "publish", Value::Null).await;
+        for customer in ["ann", "bob", "cy"] {
+            assert_eq!(gets_new(&shop, customer, "web").await, customer == "cy", "{scope}, {customer}");
+        }
+    }
+}

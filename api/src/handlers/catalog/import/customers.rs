@@ -5,6 +5,7 @@ use std::mem::take;
 
 use proffer_cluster::Error;
 use proffer_cluster::types::task::join_all;
+use proffer_engine::catalog::change_sets::Subject;
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::keys::CustomerId;
 use proffer_engine::profile::command::patch::ProfilePatch;
@@ -175,15 +176,14 @@ impl Plan {
         Ok(())
     }
 
-    /// Returns the ids of the new categories that opt-outs name.
-    pub(super) fn opted_out_categories(&self) -> BTreeSet<&str> {
-        let mut ids = BTreeSet::new();
+    /// Returns the new entities that opt-outs name.
+    pub(super) fn opted_out_creations(&self) -> BTreeSet<Subject> {
+        let mut subjects = BTreeSet::new();
         for data in &self.customers {
             let Writes::OptOuts(opt_outs) = &data.writes else { continue };
-            let categories = opt_outs.created.values().filter(|(kind, _)| *kind == EntityKind::Category);
-            ids.extend(categories.map(|(_, id)| id.as_str()));
+            subjects.extend(opt_outs.created.values().map(|(kind, id)| Subject::Entity(*kind, id.clone())));
         }
-        ids
+        subjects
     }
 
     /// Refuses the lines whose customer id was merged into another, which only the shards know.

@@ -56,25 +56,24 @@ impl Plan {
         let name = name_of(tried);
         let changes = self.changes_of(effective, tried);
         if !live.settings().require_approval {
-            return CatalogWrite::Publication(name, changes);
+            return CatalogWrite::Publication(name, changes.into());
         }
 
         let is_exempt = |id: &str| live.schemas().by_id(id).is_some_and(|schema| schema.body.approval_exempt);
         if may_write && effective.iter().all(|(entry, _)| entry.purpose == Purpose::Row && is_exempt(&entry.id)) {
-            return CatalogWrite::Publication(name, changes);
+            return CatalogWrite::Publication(name, changes.into());
         }
         self.hold_for_approval(effective);
-        equal_draft(ctx, tried, effective, pace).map_or(CatalogWrite::Draft(name, changes), CatalogWrite::Drafted)
+
+        let equal = equal_draft(ctx, tried, effective, &changes, &self.opted_out_creations(), pace);
+        equal.map_or(CatalogWrite::Draft(name, changes.into()), CatalogWrite::Drafted)
     }
 
     /// Returns the changes of the set. A new category that opt-outs name is created under its id in the trial,
     /// because another write could change the id that follows from its name.
-    fn changes_of(&self, effective: &[(&Entry, &Write)], tried: &Content) -> Piece {
-        let pinned = self.opted_out_categories();
-        let is_pinned = |write: &Write| match &write.subject {
-            Subject::Entity(EntityKind::Category, id) => pinned.contains(id.as_str()),
-            _ => false,
-        };
+    fn changes_of(&self, effective: &[(&Entry, &Write)], tried: &Content) -> Vec<EncodedChange> {
+        let pinned = self.opted_out_creations();
+        let is_pinned = |write: &Write| pinned.contains(&write.subject);
 
         let mut changes = Vec::with_capacity(effective.len());
         for write in tried.writes_of(EntityKind::Category) {
@@ -88,7 +87,7 @@ impl Plan {
             let with_id = place.and_then(|place| tried.change(*place));
             changes.push(with_id.as_ref().map_or_else(|| entry.change.clone(), EncodedChange::from));
         }
-        Piece::from(changes)
+        changes
     }
 
     /// Reports what waits for the draft, and drops the customer data that depends on it.
