@@ -13,6 +13,9 @@ use proffer_engine::fields::fault::{Fault, Faults};
 use proffer_engine::profile::apply::refunds::OrderError;
 use serde::{Deserialize, Serialize};
 
+/// The words that precede the revision in the detail of a catalog write that is applied, but not in force everywhere.
+pub const SAVED_AS_REVISION: &str = "saved as revision";
+
 /// The reason why a request failed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Problem {
