@@ -29,6 +29,9 @@ pub trait Record: Field {
 
     /// Returns the record's name, documentation and fields.
     fn declaration() -> Declaration;
+
+    /// Returns one field of what [`Field::write`] returns; `None` if no field has this wire name.
+    fn write_member(&self, name: &str) -> Option<Value>;
 }
 
 /// Reads the `value` of field `name`. If it is absent or null, returns `default`, or adds a fault if there is no default.
@@ -125,6 +128,15 @@ macro_rules! record {
                         payload: $crate::record!(@payload $($payload)?),
                         limits: vec![$($limit),*],
                     }),*],
+                }
+            }
+
+            // Inline, so that no code is generated for the many records that never use it.
+            #[inline]
+            fn write_member(&self, name: &str) -> Option<$crate::value::Value> {
+                match name {
+                    $($wire => Some($crate::fields::record::Field::write(&self.$field)),)*
+                    _ => None,
                 }
             }
         }

@@ -381,3 +381,19 @@ impl Field for Money {
         Shape::number(0.0, 1e9)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fields::record::Record;
+
+    #[test]
+    fn a_single_field_is_written_as_in_the_whole_offer() {
+        let body = Value::map([("name", Value::text("Bike")), ("margin", Value::Number(7.0))]);
+        let offer = Offer::read(&body, &mut Faults::new()).unwrap();
+
+        let members = Offer::MEMBERS.iter().map(|name| (*name, offer.write_member(name).unwrap()));
+        assert_eq!(Value::map(members), offer.write());
+        assert_eq!(offer.write_member("rate"), None);
+    }
+}

@@ -8,7 +8,7 @@ use super::columns::PlanColumns;
 use super::rule_columns::{rule_columns, test_columns, wide_columns};
 use super::schedule::Schedules;
 use crate::catalog::TenantCatalog;
-use crate::fields::record::Field as _;
+use crate::fields::record::Record as _;
 use crate::keys::CategoryKey;
 use crate::model::Status;
 use crate::model::collection::Collection;
@@ -156,10 +156,8 @@ impl OfferBlock {
         }
 
         let mut columns = vec![vec![Cell::Stored(Value::Null); self.len]; stale.len()];
-        let built_in = stale.iter().any(|(_, field)| field.built_in);
         let readings: Vec<_> = stale.iter().map(|(_, field)| field.metric.clone().map(Arc::new)).collect();
         for (position, offer) in self.by_key() {
-            let written = if built_in { offer.body.write() } else { Value::Null };
             let category = self.categories[position as usize];
             let computed = category.and_then(|category| shared.computed_of.get(&category));
             let computed = computed.map_or(&[][..], Vec::as_slice);
@@ -174,7 +172,7 @@ impl OfferBlock {
                     "id" => Some(Value::text(&offer.id)),
                     // Taken by writes in place of the id, and not stored: a category may be renamed.
                     CATEGORY => Some(category_name(shared, category)),
-                    name => written.as_map().and_then(|members| members.get(name)).cloned(),
+                    name => offer.body.write_member(name),
                 };
                 let custom =
                     || match computed.iter().find(|number| shared.computed[**number as usize].name == field.name) {
