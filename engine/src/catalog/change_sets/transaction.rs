@@ -180,9 +180,9 @@ impl Catalog {
         let live = runner.live;
         let stored = live.change_set(id).map(|set| &**set);
         let only_revokes = match action {
-            SetAction::Create { changes, .. } | SetAction::Edit { changes: Some(changes), .. } => {
-                changes.only_revokes()
-            }
+            SetAction::Create { changes, .. }
+            | SetAction::Propose { changes, .. }
+            | SetAction::Edit { changes: Some(changes), .. } => changes.only_revokes(),
             _ => stored.is_some_and(ChangeSet::only_revokes),
         };
         let is_urgent = only_revokes && runs.len() == 1;

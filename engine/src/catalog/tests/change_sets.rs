@@ -233,6 +233,11 @@ fn a_long_set_of_exclusions_overtakes_open_transactions_which_then_finish() {
     let publishing = begin(&mut fixture, op);
     let saving = begin(&mut fixture, draft("other", r#"{"priority": 3}"#));
 
+    let exclusions = changes(r#"{"emergencyExcluded": true}"#).into();
+    let action = SetAction::Propose { name: "Proposal".to_owned(), changes: exclusions };
+    let step = begin(&mut fixture, Op::ChangeSet { id: "proposal".to_owned(), action });
+    finish(&mut fixture, step);
+
     let step = begin(&mut fixture, draft("stop", r#"{"emergencyExcluded": true}"#));
     finish(&mut fixture, step);
     finish(&mut fixture, saving);
