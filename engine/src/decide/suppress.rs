@@ -61,13 +61,14 @@ fn is_opted_out_of_channel(ctx: &DecisionContext<'_>, slot_scope: SlotScope) -> 
             .opt_outs()
             .iter()
             .map(|stored| ctx.snapshot.successors.current(*stored))
-            .any(|opt_out| matches!(opt_out, OptOut::Channel(channel) if may_go_to(slot_scope, channel)))
+            .any(|opt_out| matches!(opt_out, OptOut::Channel(channel) if may_go_to(ctx, slot_scope, channel)))
     })
 }
 
-/// Returns true if a slot may be shown on `channel`. A request that names no channel may be for any channel.
-fn may_go_to(slot_scope: SlotScope, channel: ChannelKey) -> bool {
-    slot_scope.channel == channel || slot_scope.channel == ChannelKey::NONE
+/// Returns true if a slot may be shown on `channel`. A request that names no channel may be for any that exists.
+fn may_go_to(ctx: &DecisionContext<'_>, slot_scope: SlotScope, channel: ChannelKey) -> bool {
+    slot_scope.channel == channel
+        || slot_scope.channel == ChannelKey::NONE && ctx.snapshot.shared.channels.contains_key(&channel)
 }
 
 /// Finds the offers that opt-outs, the request's exclusions and profile caps suppress.
@@ -256,7 +257,7 @@ pub(crate) fn is_opted_out(ctx: &DecisionContext<'_>, offer_index: u32, slot_sco
         profile.opt_outs().iter().any(|opt_out| match &ctx.snapshot.successors.current(*opt_out) {
             OptOut::Offer(barred) => *barred == ctx.offer(offer_index),
             OptOut::Category(category) => ctx.category(offer_index) == Some(*category),
-            OptOut::Channel(channel) => may_go_to(slot_scope, *channel),
+            OptOut::Channel(channel) => may_go_to(ctx, slot_scope, *channel),
             OptOut::All => true,
         })
     })

@@ -201,7 +201,10 @@ impl Case<'_> {
             OptOut::Category(_) => {
                 self.category_of(&offer.body).is_some_and(|key| means(stored, OptOut::Category(key)))
             }
-            OptOut::Channel(_) => slot.channel == ChannelKey::NONE || means(stored, OptOut::Channel(slot.channel)),
+            OptOut::Channel(_) if slot.channel == ChannelKey::NONE => {
+                self.catalog.channels().iter().any(|channel| means(stored, OptOut::Channel(channel.key)))
+            }
+            OptOut::Channel(_) => means(stored, OptOut::Channel(slot.channel)),
             OptOut::All => true,
         })
     }

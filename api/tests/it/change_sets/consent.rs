@@ -125,3 +125,18 @@ async fn an_import_reuses_only_a_draft_in_which_its_opt_outs_hold() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_opt_out_of_a_channel_has_no_effect_until_the_channel_exists() {
+    let shop = Shop::open().await;
+    shop.post("offers", json!({"name": "New", "status": "active"})).await;
+    shop.require_approval().await;
+    let opt_out = json!({"customerId": "ann", "scope": "channel", "id": "fax"});
+    let file = json!({"channels": [{"name": "fax"}], "opt-outs": [opt_out]});
+    let answer = shop.by(Role::Editor, "POST", "import", file).await.json();
+    assert!(!names(&shop.post("simulate", json!({"customerId": "ann"})).await).is_empty());
+
+    let approved = shop.approve(&answer["changeSet"]).await;
+    shop.act(Role::Admin, &approved, "publish", Value::Null).await;
+    assert!(names(&shop.post("simulate", json!({"customerId": "ann"})).await).is_empty());
+}
