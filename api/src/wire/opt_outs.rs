@@ -17,6 +17,9 @@ pub struct ExportedLine {
     pub(crate) scope: String,
     /// The id of the channel, category or offer.
     pub(crate) id: Option<String>,
+    /// True if the entity is deleted, or exists only in a draft. Omitted otherwise.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) absent: Option<bool>,
     /// The tenant that the opt-out was exported from.
     pub(crate) exported_from: String,
     /// The time of the export.

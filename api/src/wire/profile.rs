@@ -91,6 +91,8 @@ record! {
         pub scope: OptOutScope => "scope" = OptOutScope::All,
         /// The channel, category or offer, by id or name.
         pub id: Option<Name> => "id" = None,
+        /// If true, `id` is an id that need not exist. The opt-out applies once an entity has that id.
+        pub absent: bool => "absent" = false,
         /// If false, the line is skipped. An import never removes an opt-out.
         pub opted_out: bool => "optedOut" = true,
         /// The tenant that the line was exported from. Only a backup restore uses this field.

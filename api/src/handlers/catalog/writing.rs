@@ -21,13 +21,15 @@ pub(super) struct OptOuts {
     pub(super) patches: Vec<(CustomerId, ProfilePatch)>,
     /// The kind and id of each named entity that the import creates, by its key in the trial.
     pub(super) created: BTreeMap<OptOut, (EntityKind, String)>,
+    /// The places of the patches that still lack their opt-out, by the kind and id that has no key yet.
+    pub(super) absent: BTreeMap<(EntityKind, String), Vec<usize>>,
 }
 
 impl OptOuts {
     /// Returns the patches, with reserved keys instead of the trial's keys, which other entities may get.
     async fn reserve_keys(mut self, ctx: &RequestContext) -> Result<Vec<(CustomerId, ProfilePatch)>, Problem> {
         let mut by_kind = BTreeMap::<EntityKind, Vec<String>>::new();
-        for (kind, id) in self.created.values() {
+        for (kind, id) in self.created.values().chain(self.absent.keys()) {
             by_kind.entry(*kind).or_default().push(id.clone());
         }
         for (kind, ids) in by_kind {
@@ -42,6 +44,12 @@ impl OptOuts {
         for scope in self.patches.iter_mut().flat_map(|(_, patch)| &mut patch.opt_outs.add) {
             if let Some((kind, id)) = self.created.get(&*scope) {
                 *scope = view.catalog.scopes_of(*kind, id).first().copied().ok_or(proffer_cluster::Error::Unknown)?;
+            }
+        }
+        for ((kind, id), places) in &self.absent {
+            let scope = view.catalog.scopes_of(*kind, id).first().copied().ok_or(proffer_cluster::Error::Unknown)?;
+            for place in places {
+                self.patches[*place].1.opt_outs.add.push(scope);
             }
         }
         Ok(self.patches)

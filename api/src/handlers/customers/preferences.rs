@@ -7,7 +7,7 @@ use axum::response::Response;
 use proffer_cluster::client::opt_outs::ListedOptOuts;
 use proffer_cluster::requests::{Found, Listing};
 use proffer_engine::calendar::iso;
-use proffer_engine::catalog::TenantCatalog;
+use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::keys::CustomerId;
@@ -39,7 +39,7 @@ struct Preferences<'a> {
 #[derive(schemars::JsonSchema, serde::Serialize)]
 pub(super) struct OptOutPage(PageOf<ExportedLine>);
 
-/// `GET /opt-outs`: lists a page of all opt-outs. Omits opt-outs of deleted entities, which an import would refuse.
+/// `GET /opt-outs`: lists a page of all opt-outs, including those of entities that may go live or return.
 pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let handle = ctx.handle();
     let tenant = ctx.tenant();
@@ -58,11 +58,16 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     // A profile may store one opt-out under several keys of its entity.
     let mut listed = BTreeSet::new();
     let items = opt_outs.iter().filter_map(|(customer, opt_out)| {
-        let OptOutEntry { scope, id } = Some(describe_opt_out(*opt_out, &view.catalog)).filter(is_named)?;
+        let entry = describe_opt_out(*opt_out, &view.catalog);
+        let is_absent = !is_named(&entry);
+        let scope = entry.scope;
+        let id = if is_absent { Some(view.catalog.id_of_scope(*opt_out)?) } else { entry.id };
+
         listed.insert((&*customer.0, scope, id)).then(|| ExportedLine {
             customer_id: customer.0.to_string(),
             scope: scope.to_owned(),
             id: id.map(str::to_owned),
+            absent: is_absent.then_some(true),
             exported_from: tenant.0.to_string(),
             exported_at: exported_at.clone(),
         })
@@ -165,17 +170,40 @@ fn resolve(catalog: &TenantCatalog, preference: &Preference, faults: &mut Faults
     }
 }
 
+/// The target of an imported opt-out.
+pub enum Target {
+    /// A scope that the catalog has a key for.
+    Known(OptOut),
+    /// An id that needs a reserved key.
+    Absent(EntityKind, String),
+}
+
 /// Parses one line of an opt-out import. `optedOut: false` changes nothing, because the file may predate an opt-out.
-pub fn read_line(catalog: &TenantCatalog, line: &Value, faults: &mut Faults) -> Option<(CustomerId, ProfilePatch)> {
-    let OptOutLine { customer_id, scope, id, opted_out, exported_at, .. } = Field::read(line, faults)?;
+pub fn read_line(catalog: &TenantCatalog, line: &Value, faults: &mut Faults) -> Option<(CustomerId, Option<Target>)> {
+    let OptOutLine { customer_id, scope, id, absent, opted_out, exported_at, .. } = Field::read(line, faults)?;
     if exported_at.is_some_and(|text| parse_time(&text).is_none()) {
         faults.add_at("exportedAt", "must be a time with an offset, such as 2026-06-01T12:00:00Z");
         return None;
     }
-    let opt_out = resolve(catalog, &Preference { scope, id }, faults)?;
-    let mut patch = ProfilePatch::default();
-    patch.opt_outs.add.extend(opted_out.then_some(opt_out));
-    Some((CustomerId(customer_id.0), patch))
+
+    let target = match (scope, id) {
+        (OptOutScope::Channel, Some(id)) if absent => resolve_id(catalog, EntityKind::Channel, &id.0, faults),
+        (OptOutScope::Category, Some(id)) if absent => resolve_id(catalog, EntityKind::Category, &id.0, faults),
+        (OptOutScope::Offer, Some(id)) if absent => resolve_id(catalog, EntityKind::Offer, &id.0, faults),
+        (scope, id) => resolve(catalog, &Preference { scope, id }, faults).map(Target::Known),
+    }?;
+    Some((CustomerId(customer_id.0), opted_out.then_some(target)))
+}
+
+fn resolve_id(catalog: &TenantCatalog, kind: EntityKind, id: &str, faults: &mut Faults) -> Option<Target> {
+    match catalog.scopes_of(kind, id).first() {
+        Some(scope) => Some(Target::Known(*scope)),
+        None if TenantCatalog::is_reservable(id) => Some(Target::Absent(kind, id.to_owned())),
+        None => {
+            faults.add_at("id", "is not a valid id; to give a name, leave out absent");
+            None
+        }
+    }
 }
 
 /// Returns the warnings about the lines of an import of opt-outs.

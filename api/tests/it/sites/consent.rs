@@ -63,11 +63,19 @@ async fn an_export_has_every_kind_of_opt_out_and_imports_as_it_is() {
     shop.opt_out("bob", "channel", Some("fax")).await;
     shop.node.ok("DELETE", "/api/v1/channels/fax?force=true&wait=all", "").await;
     let lines = shop.exported().await;
-    let expected =
-        ["ann all", "ann category", "ann channel", "ann offer", "new offer", "old offer", "visitor:stream:42 channel"];
+    let expected = [
+        "ann all",
+        "ann category",
+        "ann channel",
+        "ann offer",
+        "bob channel",
+        "new offer",
+        "old offer",
+        "visitor:stream:42 channel",
+    ];
     assert_eq!(Vec::from_iter(summary(&lines)), expected);
 
-    for customer in ["ann", "new"] {
+    for customer in ["ann", "bob", "new"] {
         shop.node.ok("DELETE", &format!("/api/v1/profiles/{customer}/opt-outs"), "").await;
     }
     shop.post(SET_CONSENT, choice("42", general("in"))).await;
@@ -79,6 +87,18 @@ async fn an_export_has_every_kind_of_opt_out_and_imports_as_it_is() {
         let refused = shop.node.call("GET", &format!("/api/v1/opt-outs?cursor={cursor}"), "").await;
         assert_eq!(refused.pointers(), ["/query/cursor"]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_opt_out_of_an_absent_entity_is_imported_and_exported_by_its_id() {
+    let shop = Shop::plain().await;
+    shop.import_opt_outs(&[json!({"customerId": "ann", "scope": "channel", "id": "c9", "absent": true})]).await;
+    let lines = shop.exported().await;
+    assert_eq!(json!([lines[0]["id"], lines[0]["absent"]]), json!(["c9", true]));
+
+    shop.node.ok("POST", "/api/v1/import/channels?wait=all", r#"{"id": "c9", "name": "fax"}"#).await;
+    let lines = shop.exported().await;
+    assert_eq!(json!([lines[0]["id"], lines[0]["absent"]]), json!(["c9", null]));
 }
 
 #[tokio::test(start_paused = true)]

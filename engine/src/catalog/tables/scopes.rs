@@ -54,6 +54,21 @@ impl TenantCatalog {
         }
     }
 
+    /// Returns the id that a stored opt-out belongs to, even if no entity has that id now.
+    pub fn id_of_scope(&self, scope: OptOut) -> Option<&str> {
+        match scope {
+            OptOut::Offer(key) => self.offers.owner_of(key),
+            OptOut::Category(key) => self.categories.owner_of(key),
+            OptOut::Channel(key) => self.channels.owner_of(key),
+            OptOut::All => None,
+        }
+    }
+
+    /// Returns true if `id` is well formed, so that a key can be reserved for it.
+    pub fn is_reservable(id: &str) -> bool {
+        text::check_id(id).is_ok()
+    }
+
     /// Returns every form in which a profile can store an opt-out of `id`. The current key, if any, comes first.
     pub fn scopes_of(&self, kind: EntityKind, id: &str) -> Vec<OptOut> {
         match kind {

@@ -316,6 +316,11 @@ impl<K: TableKey, T> Table<K, T> {
         self.key_of(id).into_iter().chain(earlier_keys(&self.earlier, id).into_iter().filter_map(K::from_index))
     }
 
+    /// Returns the id that a current, retired or reserved key belongs to.
+    pub(crate) fn owner_of(&self, key: K) -> Option<&str> {
+        self.id_ever(key).or_else(|| self.reserved.get(&key.index()).map(String::as_str))
+    }
+
     pub(crate) fn reserved(&self) -> &SharedMap<u32, String> {
         &self.reserved
     }

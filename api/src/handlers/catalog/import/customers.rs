@@ -14,11 +14,11 @@ use super::body::Kind;
 use super::history;
 use super::plan::Plan;
 use super::profile_lines::{read_profile, read_profiles};
-use crate::auth::access::{LOAD, allows, check_imports_customers};
+use crate::auth::access::{LOAD, WRITE, allows, check_imports_customers};
 use crate::context::request::RequestContext;
 use crate::handlers::catalog::rows::{self, Rows};
 use crate::handlers::catalog::writing::{OptOuts, part_written, write_opt_outs, write_rows};
-use crate::handlers::customers::preferences;
+use crate::handlers::customers::preferences::{self, Target};
 use crate::limits::IMPORT_CALLS_IN_FLIGHT;
 use crate::problem::Problem;
 use crate::wire::lines::{BadLines, Line};
@@ -151,6 +151,12 @@ impl Plan {
             }
             Kind::OptOuts => {
                 let opt_outs = read_opt_outs(live, after, &data.lines, bad, pace);
+                // A reserved key takes room in the catalog forever.
+                if !opt_outs.absent.is_empty() && !allows(WRITE, &ctx.identity.roles) {
+                    let message = "importing opt-outs of ids that this tenant never had needs the role editor or admin";
+                    return Err(Problem::Forbidden(message.to_owned()));
+                }
+
                 self.results[data.batch].all_warnings = preferences::warnings_of(&data.lines);
                 Writes::OptOuts(opt_outs)
             }
@@ -245,7 +251,16 @@ fn read_opt_outs(
     for line in lines {
         pace();
         let read = bad.check(line.number, |faults| preferences::read_line(after, &line.value, faults));
-        let Some((customer, patch)) = read else { continue };
+        let Some((customer, target)) = read else { continue };
+
+        let mut patch = ProfilePatch::default();
+        match target {
+            Some(Target::Known(scope)) => patch.opt_outs.add.push(scope),
+            Some(Target::Absent(kind, id)) => {
+                opt_outs.absent.entry((kind, id)).or_default().push(opt_outs.patches.len());
+            }
+            None => {}
+        }
 
         for scope in &patch.opt_outs.add {
             if let (None, Some((kind, id))) = (live.target_of(*scope), after.target_of(*scope)) {
