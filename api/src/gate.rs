@@ -33,7 +33,7 @@ use crate::limits::{
     CATALOG_BODY_BYTES_MAX, IMPORT_TIMEOUT, KEY_CHECK_FRESH, LAST_WORD, LOST_RETRY_AFTER_MS, MODEL_FORM_BYTES_MAX,
     PARSED_BYTES_MAX, SMALL_ANSWER_BYTES,
 };
-use crate::problem::{Problem, SAVED_AS_REVISION};
+use crate::problem::Problem;
 use crate::response::{CATALOG_REVISION, FailedRoute, Pause};
 use crate::wire::resolve;
 use crate::wire::value::fits_when_parsed;
@@ -455,7 +455,7 @@ pub async fn wait_everywhere(
     }
     Err(Problem::Unavailable {
         message: format!(
-            "the change is {SAVED_AS_REVISION} {revision}, but is not yet in force on every node; \
+            "the change is saved as revision {revision}, but is not yet in force on every node; \
              the remaining nodes catch up automatically, so do not send the change again"
         ),
         retry_after_ms: LOST_RETRY_AFTER_MS,

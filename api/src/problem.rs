@@ -13,9 +13,6 @@ use proffer_engine::fields::fault::{Fault, Faults};
 use proffer_engine::profile::apply::refunds::OrderError;
 use serde::{Deserialize, Serialize};
 
-/// The words that precede the revision in the detail of a catalog write that is applied, but not in force everywhere.
-pub const SAVED_AS_REVISION: &str = "saved as revision";
-
 /// The reason why a request failed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Problem {
@@ -455,9 +452,11 @@ impl From<Refusal> for Problem {
             Refusal::NotFound(what) => Problem::not_found(what),
             Refusal::Conflict { message, faults } => Problem::Conflict { message, faults },
             mismatch @ Refusal::RevisionMismatch { .. } => Problem::RevisionMismatch(mismatch.to_string()),
-            busy @ Refusal::Busy => {
-                Problem::Unavailable { message: busy.to_string(), retry_after_ms: 1_000, outcome: Outcome::NotApplied }
-            }
+            passing @ (Refusal::Busy | Refusal::Stale) => Problem::Unavailable {
+                message: passing.to_string(),
+                retry_after_ms: 1_000,
+                outcome: Outcome::NotApplied,
+            },
         }
     }
 }

@@ -42,6 +42,9 @@ pub enum Refusal {
     /// The write must wait until another transaction of the tenant has ended (503).
     #[error("another large change to the catalog is in progress, so nothing was changed; retry shortly")]
     Busy,
+    /// An import was computed without a write that it would repeat (503).
+    #[error("another write has just made some of the same changes, so this import was not saved; send it again")]
+    Stale,
 }
 
 fn sentence(faults: &[Fault]) -> String {
@@ -59,7 +62,9 @@ impl Refusal {
         match self {
             Refusal::Forbidden(reason) | Refusal::Conflict { message: reason, .. } => reason.clone(),
             Refusal::Invalid(faults) => sentence(faults),
-            Refusal::NotFound(_) | Refusal::RevisionMismatch { .. } | Refusal::Busy => self.to_string(),
+            Refusal::NotFound(_) | Refusal::RevisionMismatch { .. } | Refusal::Busy | Refusal::Stale => {
+                self.to_string()
+            }
         }
     }
 

@@ -31,7 +31,7 @@ use crate::ids::entity_id;
 use crate::limits::{
     LAST_WORD, LISTED_BYTES_MAX, LOST_RETRY_AFTER_MS, PAGE_DEFAULT, SET_CHANGES_LISTED, SMALL_BODY_BYTES,
 };
-use crate::problem::{Problem, SAVED_AS_REVISION};
+use crate::problem::Problem;
 use crate::response::{at_revision, json_ok, no_content};
 use crate::wire::value::Json;
 
@@ -725,10 +725,7 @@ pub(crate) async fn store(ctx: &RequestContext, action: SetAction) -> Result<(Ch
     let _ = ctx.handle().wait_for_revision(ctx.tenant(), changed.revision, ctx.deadline - LAST_WORD).await;
     let Some(set) = ctx.handle().tenant(ctx.tenant()).and_then(|view| view.catalog.change_set(&id).cloned()) else {
         return Err(Problem::Unavailable {
-            message: format!(
-                "the change set {id} is {SAVED_AS_REVISION} {}, but this node cannot read it; do not send it again",
-                changed.revision
-            ),
+            message: format!("the change set {id} is saved, but this node cannot read it; do not send it again"),
             retry_after_ms: LOST_RETRY_AFTER_MS,
             outcome: Outcome::Applied,
         });

@@ -11,6 +11,7 @@ use bincode::{BorrowDecode, Decode, Encode};
 
 use super::{Change, Subject, revokes};
 use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
+use crate::catalog::refusal::Refusal;
 use crate::catalog::tables::by_key::ByKey;
 use crate::catalog::tables::table::SharedMap;
 use crate::catalog::tenant::{Stored, TenantCatalog};
@@ -55,11 +56,20 @@ pub struct Piece {
     /// The number of changes in the whole set.
     pub(super) total: u32,
     pub(super) changes: Vec<EncodedChange>,
+    basis: Option<Arc<Basis>>,
+}
+
+/// The state of the catalog that an import has matched its lines to.
+#[derive(Debug, PartialEq, Encode, Decode)]
+struct Basis {
+    revision: Revision,
+    /// The number of the next key of each kind, in the order of [`EntityKind::ALL`].
+    next: Vec<u32>,
 }
 
 impl From<Vec<EncodedChange>> for Piece {
     fn from(changes: Vec<EncodedChange>) -> Self {
-        Piece { offset: 0, total: changes.len() as u32, changes }
+        Piece { offset: 0, total: changes.len() as u32, changes, basis: None }
     }
 }
 
@@ -70,6 +80,36 @@ impl From<Vec<Change>> for Piece {
 }
 
 impl Piece {
+    /// Records that the changes were computed from `catalog`, so that they are refused if they repeat a later write.
+    #[must_use]
+    pub fn based_on(self, catalog: &TenantCatalog) -> Self {
+        let basis = Basis { revision: catalog.revision(), next: catalog.counters().next };
+        Piece { basis: Some(Arc::new(basis)), ..self }
+    }
+
+    /// Returns true if the changes were computed from a catalog that lacked `revision`.
+    pub(super) fn predates(&self, revision: Revision) -> bool {
+        self.basis.as_ref().is_some_and(|basis| basis.revision < revision)
+    }
+
+    /// Refuses the changes if a write after their basis has made one of their creations, by name, or deletions.
+    pub(super) fn check_basis(&self, live: &TenantCatalog) -> Result<(), Refusal> {
+        let Some(basis) = self.basis.as_ref().filter(|_| self.predates(live.revision())) else { return Ok(()) };
+        let is_repeated = |change: &EncodedChange| {
+            let change = change.decoded()?;
+            let kind = EntityKind::parse(&change.kind)?;
+            if change.delete {
+                let id = change.id?;
+                return Some(!live.has_id(kind, &id) && live.is_id_used(kind, &id));
+            }
+
+            let name = change.set.as_map()?.get("name")?.as_text()?;
+            let first = *basis.next.get(EntityKind::ALL.iter().position(|other| *other == kind)?)?;
+            Some(change.create && for_kind!(kind, Body => Body::table(live).is_name_taken_since(name, first)))
+        };
+        if self.changes.iter().any(|change| is_repeated(change) == Some(true)) { Err(Refusal::Stale) } else { Ok(()) }
+    }
+
     /// Returns the entities that the changes delete by id, each with its `force`.
     pub fn deletions(&self) -> impl Iterator<Item = (Subject, bool)> {
         /// A longer change has a body, so it need not be decoded.
@@ -95,7 +135,7 @@ impl Piece {
         let mut bytes = 0;
         for (change, offset) in std::mem::take(&mut self.changes).into_iter().zip(self.offset..) {
             if bytes >= CHANGE_PIECE_BYTES {
-                later.push(Piece { offset, total: self.total, changes: Vec::new() });
+                later.push(Piece { offset, total: self.total, changes: Vec::new(), basis: self.basis.clone() });
                 bytes = 0;
             }
             bytes += change.0.len();

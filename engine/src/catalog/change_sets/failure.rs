@@ -63,7 +63,7 @@ impl Failure {
                 Refusal::invalid(&format!("/changes/{place}/id"), format!("{what} does not exist"))
             }
             Refusal::Forbidden(reason) => Refusal::Forbidden(format!("{subject}: {reason}")),
-            Refusal::RevisionMismatch { .. } | Refusal::Busy => refusal,
+            Refusal::RevisionMismatch { .. } | Refusal::Busy | Refusal::Stale => refusal,
         }
     }
 }

@@ -190,6 +190,16 @@ impl Catalog {
             live.check_not_busy(stamp.at)?;
         }
 
+        if let SetAction::Apply { changes, .. } | SetAction::Propose { changes, .. } = action {
+            changes.check_basis(live)?;
+        }
+        if let SetAction::Propose { name, changes } = action {
+            let mut unseen = live.change_sets().filter(|set| changes.predates(set.revision));
+            if unseen.any(|set| set.name == *name && set.authors.contains(stamp.actor)) {
+                return Err(Refusal::Stale);
+            }
+        }
+
         let read = stored.into_iter().chain(runs.iter().filter_map(|run| run.origin(live)));
         let sets = read.map(|set| (set.id.clone(), set.revision)).collect();
         let mut action = action.clone();
@@ -254,6 +264,7 @@ impl Catalog {
 
         transaction.at = stamp.at;
         tenant.check_turn(&transaction)?;
+        piece.iter().try_for_each(|piece| piece.check_basis(tenant))?;
         piece.iter().for_each(|piece| transaction.runs[0].receive(piece));
         self.advance(tenant_id, transaction, false, stamp)
     }

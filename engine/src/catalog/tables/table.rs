@@ -188,6 +188,11 @@ impl<K: TableKey, T> Table<K, T> {
         self.keys_named(name).any(|key| Some(key) != except)
     }
 
+    /// Returns true if a row whose key number is `first` or greater has this name. O(log n).
+    pub(crate) fn is_name_taken_since(&self, name: &str, first: u32) -> bool {
+        self.names.range((name.to_owned(), first)..=(name.to_owned(), u32::MAX)).next().is_some()
+    }
+
     /// Returns the name of a row that differs from `name` only in case or white space.
     pub(crate) fn other_spelling(&self, name: &str, name_of: impl Fn(&T) -> &str) -> Option<&str> {
         for number in spelled_like(&self.spellings, name) {

@@ -1,7 +1,7 @@
 //! Change sets in stored catalogs. `api/tests/it/change_sets` has their behavior.
 
 use super::{Fixture, json};
-use crate::catalog::change_sets::{Change, ChangeSetStatus, Depth, SetAction, Step, Subject, When};
+use crate::catalog::change_sets::{Change, ChangeSetStatus, Depth, Piece, SetAction, Step, Subject, When};
 use crate::catalog::{Actor, Catalog, Command, EntityKind, NewApiKey, Op, Refusal, Role, TenantCatalog};
 use crate::codec;
 use crate::fields::record::Field;
@@ -300,4 +300,29 @@ fn a_huge_change_is_refused_by_a_command_that_replicas_can_read() {
 
     let refusal = Fixture::empty().apply(codec::decode("an operation", &bytes).unwrap()).unwrap_err();
     assert!(refusal.faults()[0].message.contains("is too large"), "{refusal}");
+}
+
+#[test]
+fn an_import_from_a_stale_view_is_refused_only_if_it_repeats_a_later_write() {
+    for is_draft in [false, true] {
+        let mut fixture = Fixture::empty();
+        let stale = TenantCatalog::clone(fixture.tenant());
+        let import = |id: &str, name: &str| {
+            let set = Value::map([("name", Value::text(name))]);
+            let change = Change { create: true, set, ..Change::of(&Subject::Entity(EntityKind::Offer, id.to_owned())) };
+            let changes = Piece::from(vec![change]).based_on(&stale);
+
+            let name = name.to_owned();
+            let action = if is_draft {
+                SetAction::Propose { name, changes }
+            } else {
+                SetAction::Apply { name, changes, with_history: Vec::new() }
+            };
+            Op::ChangeSet { id: id.to_owned(), action }
+        };
+
+        fixture.apply(import("first", "Card")).unwrap();
+        assert_eq!(fixture.apply(import("second", "Card")), Err(Refusal::Stale));
+        fixture.apply(import("third", "Loan")).unwrap();
+    }
 }

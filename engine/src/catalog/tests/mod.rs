@@ -120,6 +120,7 @@ pub(super) fn summary(refusal: &Refusal) -> (&'static str, Vec<String>) {
         Refusal::Forbidden(_) => ("forbidden", Vec::new()),
         Refusal::NotFound(_) => ("not found", Vec::new()),
         Refusal::Conflict { faults, .. } => ("conflict", pointers(faults)),
+        Refusal::Stale => ("stale", Vec::new()),
         Refusal::Busy => ("busy", Vec::new()),
         Refusal::RevisionMismatch { .. } => ("revision mismatch", Vec::new()),
     }

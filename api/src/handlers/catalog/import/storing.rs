@@ -205,13 +205,15 @@ impl Plan {
             CatalogWrite::Publication(name, changes) => {
                 // Customers may have opted out during the trial and the writes of customer data.
                 let with_history = ctx.handle().with_history(&ctx.view, &self.pruned, ctx.deadline).await?;
-                SetAction::Apply { name, changes, with_history }
+                SetAction::Apply { name, changes: changes.based_on(&ctx.view.catalog), with_history }
             }
             CatalogWrite::Drafted(link) => {
                 self.change_set = Some(link);
                 return Ok(());
             }
-            CatalogWrite::Draft(name, changes) => SetAction::Propose { name, changes },
+            CatalogWrite::Draft(name, changes) => {
+                SetAction::Propose { name, changes: changes.based_on(&ctx.view.catalog) }
+            }
         };
 
         let (link, changed) = store(ctx, action).await?;
