@@ -3,7 +3,6 @@
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use proffer_cluster::ports::entropy::Entropy;
 use proffer_engine::time::Timestamp;
-use sha2::{Digest as _, Sha256};
 
 use crate::limits::REQUEST_ID_BYTES_MAX;
 
@@ -14,16 +13,7 @@ pub const DIGITS: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
 pub fn entity_id(prefix: &str, now: Timestamp, entropy: &dyn Entropy) -> String {
     let mut chance = [0; 16];
     entropy.fill(&mut chance[6..]);
-    format_id(prefix, (now.0.max(0) as u128) << 80 | u128::from_be_bytes(chance))
-}
-
-/// Returns an id in the form of [`entity_id`] that depends only on `source`.
-pub(crate) fn derived_id(prefix: &str, source: &str) -> String {
-    let hash = Sha256::digest(source.as_bytes());
-    format_id(prefix, u128::from_be_bytes(std::array::from_fn(|place| hash[place])))
-}
-
-fn format_id(prefix: &str, bits: u128) -> String {
+    let bits = (now.0.max(0) as u128) << 80 | u128::from_be_bytes(chance);
     let digits = (0..26).rev().map(|place| char::from(DIGITS[(bits >> (place * 5)) as usize & 31]));
     prefix.chars().chain(digits).collect()
 }

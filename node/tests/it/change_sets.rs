@@ -61,25 +61,32 @@ async fn a_drafter_compares_and_applies_a_file_under_approval() {
 }
 
 #[tokio::test]
-async fn opt_outs_of_a_drafted_entity_hold_as_soon_as_it_is_published() {
+async fn opt_outs_of_a_drafted_entity_are_refused_until_it_is_published() {
     let shop = Shop::offering_if("age", "not_exists", Value::Null).await;
     let command = format!("proffer import channels.csv opt-outs.csv --key {}", key(&shop, "editor").await);
     shop.node.client().put("/settings", &json!({"requireApproval": true})).await.unwrap();
     shop.write("channels.csv", "name\nsms\n");
-    shop.write("opt-outs.csv", "customerId,scope,id\nann,channel,web\nbob,channel,sms\n");
+    let opt_outs = "customerId,scope,id\nann,channel,web\nbob,channel,sms\n";
+    shop.write("opt-outs.csv", opt_outs);
 
+    let refusal = shop.run(&command).unwrap_err();
+    assert!(refusal.contains("cannot name the channel \"sms\""), "{refusal}");
+    assert!(shop.offers_to("ann").await);
+
+    shop.write("opt-outs.csv", "customerId,scope,id\nann,channel,web\n");
     let output = shop.run(&command).unwrap();
-    assert!(output.contains("channels drafted: 1") && output.contains("opt-outs written: 2"), "{output}");
+    assert!(output.contains("channels drafted: 1") && output.contains("opt-outs written: 1"), "{output}");
     assert!(!output.contains("will save"), "{output}");
     assert!(!shop.offers_to("ann").await && shop.offers_to("bob").await);
 
     publish(&shop, &output).await;
-    let sms = shop.node.client().get("/channels/sms").await.unwrap();
-    assert_eq!(shop.profile("bob").await["optOuts"][0]["id"], sms["id"]);
-
+    shop.write("opt-outs.csv", opt_outs);
     let output = shop.run(&command).unwrap();
     assert!(output.contains("opt-outs written: 2") && !output.contains("change set"), "{output}");
     assert!(output.contains("channels unchanged: 1"), "{output}");
+
+    let sms = shop.node.client().get("/channels/sms").await.unwrap();
+    assert_eq!(shop.profile("bob").await["optOuts"][0]["id"], sms["id"]);
 }
 
 #[tokio::test]

@@ -30,6 +30,12 @@ async fn opt_outs_of_new_entities_are_stored_before_the_set_and_can_be_lifted() 
         if needs_approval {
             shop.require_approval().await;
             file["categories"] = json!([{"name": "New"}]);
+            for (kind, place) in [("offers", 0), ("categories", 1), ("channels", 2)] {
+                file[kind][0]["id"] = json!("n1");
+                file["opt-outs"][place]["id"] = json!("n1");
+                file["opt-outs"][place]["absent"] = json!(true);
+            }
+
             let answer = shop.by(Role::Editor, "POST", "import", file.clone()).await.json();
             let approved = shop.approve(&answer["changeSet"]).await;
             shop.act(Role::Admin, &approved, "publish", Value::Null).await;
@@ -81,48 +87,27 @@ async fn an_opt_out_that_a_deletion_has_missed_holds_when_the_offer_returns() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn opt_outs_of_several_imports_hold_whichever_draft_is_approved() {
+async fn an_import_is_refused_if_an_opt_out_names_what_only_its_draft_creates() {
     let shop = Shop::open().await;
     shop.require_approval().await;
+    let entities = json!({"offers": [{"name": "New", "category": "New"}], "channels": [{"name": "New"}]});
 
-    let mut drafts = Vec::new();
-    for (customer, priority) in [("ann", 1), ("bob", 1), ("cy", 2)] {
-        let file = json!({
-            "offers": [{"name": "New", "status": "active", "priority": priority}],
-            "opt-outs": [{"customerId": customer, "scope": "offer", "id": "New"}],
-        });
-        drafts.push(shop.by(Role::Editor, "POST", "import", file).await.json()["changeSet"].take());
-    }
-
-    let approved = shop.approve(&drafts[0]).await;
-    shop.act(Role::Admin, &approved, "publish", Value::Null).await;
-    for customer in ["ann", "bob", "cy", "dee"] {
-        assert_eq!(gets_new(&shop, customer, "web").await, customer == "dee", "{customer}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_import_reuses_only_a_draft_in_which_its_opt_outs_hold() {
-    for scope in ["offer", "category"] {
-        let shop = Shop::open().await;
-        shop.require_approval().await;
-        let offer = json!({"name": "New", "status": "active", "category": "New"});
-        let by_hand = shop.draft(Role::Editor, json!([{"kind": "offers", "set": offer}])).await;
-        shop.act(Role::Editor, &by_hand, "submit", Value::Null).await;
-
-        let mut drafts = Vec::new();
-        for customer in ["ann", "bob"] {
-            let file = json!({"offers": [offer], "opt-outs": [{"customerId": customer, "scope": scope, "id": "New"}]});
-            drafts.push(shop.by(Role::Editor, "POST", "import", file).await.json()["changeSet"].take());
+    for has_equal_draft in [false, true] {
+        if has_equal_draft {
+            assert_eq!(shop.by(Role::Editor, "POST", "import", entities.clone()).await.status, 202);
         }
-        assert_ne!(drafts[0]["id"], by_hand["id"], "{scope}");
-        assert_eq!(drafts[0]["id"], drafts[1]["id"], "{scope}");
+        let sets = shop.get("change-sets").await;
 
-        let approved = shop.approve(&drafts[1]).await;
-        shop.act(Role::Admin, &approved, "publish", Value::Null).await;
-        for customer in ["ann", "bob", "cy"] {
-            assert_eq!(gets_new(&shop, customer, "web").await, customer == "cy", "{scope}, {customer}");
+        for scope in ["offer", "category", "channel"] {
+            let mut file = entities.clone();
+            file["opt-outs"] = json!([{"customerId": "ann"}, {"customerId": "ann", "scope": scope, "id": "New"}]);
+            for path in ["import?dryRun=true", "import"] {
+                let reply = shop.by(Role::Editor, "POST", path, file.clone()).await;
+                assert_refused(&reply, 400, &format!("cannot name the {scope} \"New\""));
+            }
         }
+        assert_eq!(shop.get("change-sets").await, sets);
+        assert_eq!(shop.by(Role::Admin, "GET", "profiles/ann", Value::Null).await.status, 404);
     }
 }
 
@@ -131,8 +116,8 @@ async fn an_opt_out_of_a_channel_has_no_effect_until_the_channel_exists() {
     let shop = Shop::open().await;
     shop.post("offers", json!({"name": "New", "status": "active"})).await;
     shop.require_approval().await;
-    let opt_out = json!({"customerId": "ann", "scope": "channel", "id": "fax"});
-    let file = json!({"channels": [{"name": "fax"}], "opt-outs": [opt_out]});
+    let opt_out = json!({"customerId": "ann", "scope": "channel", "id": "c9", "absent": true});
+    let file = json!({"channels": [{"id": "c9", "name": "fax"}], "opt-outs": [opt_out]});
     let answer = shop.by(Role::Editor, "POST", "import", file).await.json();
     assert!(!names(&shop.post("simulate", json!({"customerId": "ann"})).await).is_empty());
 

@@ -9,6 +9,7 @@ use proffer_engine::catalog::change_sets::Subject;
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::keys::CustomerId;
 use proffer_engine::profile::command::patch::ProfilePatch;
+use proffer_engine::value::Value;
 
 use super::body::Kind;
 use super::history;
@@ -190,6 +191,31 @@ impl Plan {
             subjects.extend(opt_outs.created.values().map(|(kind, id)| Subject::Entity(*kind, id.clone())));
         }
         subjects
+    }
+
+    /// Refuses opt-outs of entities that only the import's draft creates, unless their lines are marked `absent`.
+    /// They would be lost if the draft were redone under other ids.
+    pub(super) fn refuse_drafted_opt_outs(&self) -> Result<(), Problem> {
+        for data in &self.customers {
+            let Writes::OptOuts(opt_outs) = &data.writes else { continue };
+            for (line, (_, patch)) in data.lines.iter().zip(&opt_outs.patches) {
+                let created = patch.opt_outs.add.first().and_then(|scope| opt_outs.created.get(scope));
+                let Some((kind, id)) = created else { continue };
+                if line.members().get("absent") == Some(&Value::Bool(true)) {
+                    continue;
+                }
+
+                let name = line.members().get("id").and_then(Value::as_text).unwrap_or(id.as_str());
+                let message = format!(
+                    "cannot name the {} {name:?}, because it does not exist until this import is approved; have it \
+                     approved first, with the offers as draft or paused, then import the opt-outs, and then activate \
+                     the offers",
+                    kind.noun()
+                );
+                return Err(Problem::invalid("/opt-outs", message));
+            }
+        }
+        Ok(())
     }
 
     /// Refuses the lines whose customer id was merged into another, which only the shards know.

@@ -16,7 +16,6 @@ use super::patch::make_patch;
 use super::plan::{Entry, Plan, Purpose};
 use crate::context::request::RequestContext;
 use crate::handlers::catalog::entities::new_id;
-use crate::ids::derived_id;
 use crate::wire::lines::{self, Line};
 
 /// The field by which an export numbers the entities whose order of creation can affect a decision.
@@ -25,22 +24,6 @@ pub const CREATION_ORDER: &str = "creationOrder";
 /// The fields of a line that warnings and pruning read.
 const REMEMBERED: [&str; 8] =
     ["id", "name", "category", "categoryId", "subCategoryId", "emergencyExcluded", "trustClaimedIds", "tokenVersion"];
-
-/// Returns the id for a new entity whose line has none.
-///
-/// Opt-outs are bound to that id while the draft waits. So all drafts give the same id to an offer or a channel of the
-/// same name, and it does not matter which of them is approved.
-fn id_for_new(ctx: &RequestContext, kind: EntityKind, fields: &Members) -> String {
-    let live = &ctx.view.catalog;
-    let is_shared = live.settings().require_approval && matches!(kind, EntityKind::Offer | EntityKind::Channel);
-    let Some(name) = text(fields, "name").filter(|_| is_shared) else { return new_id(ctx, kind) };
-
-    let mut id = derived_id(kind.id_prefix(), &format!("{}/{name}", ctx.tenant().0));
-    while live.is_id_used(kind, &id) {
-        id = derived_id(kind.id_prefix(), &id);
-    }
-    id
-}
 
 impl Plan {
     /// Adds a change for each line: first the updates, and then the new entities by numeric id or creation order.
@@ -78,7 +61,7 @@ impl Plan {
                 }
                 Ok(None) => {
                     let number = take_number(live, kind, &mut fields, &mut numbers, result);
-                    let id = text(&fields, "id").map_or_else(|| id_for_new(ctx, kind, &fields), str::to_owned);
+                    let id = text(&fields, "id").map_or_else(|| new_id(ctx, kind), str::to_owned);
                     if live.is_id_used(kind, &id) {
                         result.all_warnings.insert(format!(
                             "the {} {id:?} was deleted, and is created again; remove its line if it should stay deleted",

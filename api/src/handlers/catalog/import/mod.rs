@@ -152,6 +152,10 @@ fn check(
 
     let effective = plan.report(ctx, &entries, &trial, pace);
     let write = plan.choose_write(ctx, &trial.content, &effective, pace);
+    if matches!(write, CatalogWrite::Draft(..) | CatalogWrite::Drafted(_)) {
+        plan.refuse_drafted_opt_outs()?;
+    }
+
     if plan.dry_run
         && let CatalogWrite::Draft(name, changes) = &write
     {

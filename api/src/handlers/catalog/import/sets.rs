@@ -1,9 +1,9 @@
 //! Names an import's change set, and finds the draft that the same import has saved before.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use proffer_engine::catalog::change_sets::{Change, ChangeSetStatus, Content, EncodedChange, Subject, Write};
+use proffer_engine::catalog::change_sets::{Change, ChangeSetStatus, Content, Subject, Write};
 use proffer_engine::collections::SortDyn;
 
 use super::plan::Entry;
@@ -46,14 +46,11 @@ fn verb_of(write: &Write) -> &'static str {
     }
 }
 
-/// Returns the caller's waiting set that has an import's `changes`, unless it conflicts with the catalog.
-/// The set must create the entities in `opted_out` under the same ids, because opt-outs are bound to those.
+/// Returns the caller's waiting set that has an import's `effective` changes, unless it conflicts with the catalog.
 pub(super) fn equal_draft(
     ctx: &RequestContext,
     tried: &Content,
     effective: &[(&Entry, &Write)],
-    changes: &[EncodedChange],
-    opted_out: &BTreeSet<Subject>,
     pace: &dyn Fn(),
 ) -> Option<ChangeSetLink> {
     let live = &ctx.view.catalog;
@@ -63,26 +60,21 @@ pub(super) fn equal_draft(
         true
     };
 
-    // Categories that opt-outs name come first, unless they have a line.
-    let implied = &changes[..changes.len() - effective.len()];
     let found = live.change_sets().rfind(|set| {
         matches!(set.status(), ChangeSetStatus::InReview | ChangeSetStatus::Approved | ChangeSetStatus::Scheduled)
             && set.authors == authors
             && set.after.is_none()
-            && set.content.change_count() as usize == changes.len()
-            && opted_out.iter().all(|subject| set.content.write(subject).is_some_and(Write::is_creation))
-            && implied.iter().zip(0_u32..).all(|(change, place)| set.content.change(place) == change.decoded())
+            && set.content.change_count() as usize == effective.len()
             && has_changes(&set.content, tried, effective, pace)
             && live.preview(ctx.tenant(), set, ctx.now(), &is_wanted).is_ok()
     })?;
     Some(ChangeSetLink::of(found))
 }
 
-/// Returns true if `saved` ends with the `effective` changes of a trial, apart from the generated ids of new entities.
+/// Returns true if `saved` has the `effective` changes of a trial, apart from the generated ids of new entities.
 fn has_changes(saved: &Content, tried: &Content, effective: &[(&Entry, &Write)], pace: &dyn Fn()) -> bool {
     let mut saved_ids: BTreeMap<Option<String>, Option<String>> = BTreeMap::new();
-    let first = saved.change_count() - effective.len() as u32;
-    effective.iter().zip(first..).all(|((entry, _), place)| {
+    effective.iter().zip(0_u32..).all(|((entry, _), place)| {
         pace();
         let Some((old, new)) = saved.change(place).zip(tried.change(entry.place)) else { return false };
         // An id that a line chooses is also in `set`, where it is compared.

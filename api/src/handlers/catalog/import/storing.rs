@@ -54,22 +54,22 @@ impl Plan {
         }
 
         let name = name_of(tried);
-        let changes = self.changes_of(effective, tried);
         if !live.settings().require_approval {
-            return CatalogWrite::Publication(name, changes.into());
+            return CatalogWrite::Publication(name, self.changes_of(effective, tried).into());
         }
 
+        let changes: Vec<_> = effective.iter().map(|(entry, _)| entry.change.clone()).collect();
         let is_exempt = |id: &str| live.schemas().by_id(id).is_some_and(|schema| schema.body.approval_exempt);
         if may_write && effective.iter().all(|(entry, _)| entry.purpose == Purpose::Row && is_exempt(&entry.id)) {
             return CatalogWrite::Publication(name, changes.into());
         }
         self.hold_for_approval(effective);
 
-        let equal = equal_draft(ctx, tried, effective, &changes, &self.opted_out_creations(), pace);
+        let equal = equal_draft(ctx, tried, effective, pace);
         equal.map_or(CatalogWrite::Draft(name, changes.into()), CatalogWrite::Drafted)
     }
 
-    /// Returns the changes of the set. A new category that opt-outs name is created under its id in the trial,
+    /// Returns the changes to publish. A new category that opt-outs name is created under its id in the trial,
     /// because another write could change the id that follows from its name.
     fn changes_of(&self, effective: &[(&Entry, &Write)], tried: &Content) -> Vec<EncodedChange> {
         let pinned = self.opted_out_creations();
