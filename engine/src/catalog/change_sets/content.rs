@@ -262,7 +262,8 @@ impl Write {
         differing(self.with_code_count(self.old.fields(), old), self.with_code_count(self.new.fields(), new))
     }
 
-    pub(super) fn describe(&self) -> String {
+    /// Returns the kind and name of the subject, for a message.
+    pub fn describe(&self) -> String {
         self.subject.describe(self.name())
     }
 }

@@ -38,6 +38,15 @@ impl Write {
         self.drops_count && !self.is_deletion()
     }
 
+    /// Returns warnings about the counts that an existing offer restarts or loses. They do not name the offer.
+    pub fn count_warnings(&self) -> Vec<String> {
+        let mut found: Vec<_> = self.new_caps.iter().map(|cap| format!("its cap {cap} starts counting at 0")).collect();
+        if self.removes_counted_cap() {
+            found.push("loses the count of a removed cap, so a revert needs ?force=true".to_owned());
+        }
+        found
+    }
+
     /// Returns true if the write creates an entity whose rows, counts or learned data the shards keep.
     pub fn collects_data(&self) -> bool {
         let (Version::Absent, Version::Entity(entity, _)) = (&self.old, &self.new) else { return false };

@@ -205,10 +205,7 @@ impl Run {
 
         self.work += WRITE_WORK_BYTES / 2;
         let mut found = self.copy.warnings(*kind, id, &write.difference().1, runner.stamp.at);
-        found.extend(write.new_caps.iter().map(|cap| format!("its cap {cap} starts counting at 0")));
-        if write.removes_counted_cap() {
-            found.push("loses the count of a removed cap, so a revert needs ?force=true".to_owned());
-        }
+        found.extend(write.count_warnings());
         if self.restores_draft(runner.live, self.origin(runner.live), &write.subject) {
             found.push(
                 "returns as a draft, because its budget and caps restart at 0; check their limits, and activate it"

@@ -120,6 +120,15 @@ impl Imported {
         } else if self.kind == EntityKind::Offer.as_str() {
             let implied = trial.content.writes_of(EntityKind::Category).filter(|write| write.changes.is_empty());
             self.all_warnings.extend(implied.filter_map(|write| warnings::of_category(live, write.name())));
+
+            // These are truncated separately, so that other warnings cannot hide a restarted budget.
+            let mut of_counts = BTreeSet::new();
+            for write in trial.content.writes_of(EntityKind::Offer) {
+                for warning in write.count_warnings() {
+                    of_counts.insert(format!("{}: {warning}", write.describe()));
+                }
+            }
+            self.warnings.extend(warnings::first_of(of_counts));
         }
 
         if self.has_other_numbers && trial.after.sites().iter().any(|site| site.body.kind == SiteKind::Kevel) {
