@@ -115,6 +115,12 @@ pub fn effective_key(cap: &Cap) -> String {
     })
 }
 
+/// Returns true if an offer has a budget, a global cap or a cap on decisions, whose counts no profile's history has.
+pub(crate) fn counts_outside_history(offer: &Offer) -> bool {
+    from_budget(offer).next().is_some()
+        || offer.caps.iter().any(|cap| cap.scope == CapScope::Global || cap.count_on == CountOn::Decision)
+}
+
 impl TenantCatalog {
     /// Normalizes the caps of a stored offer. A cap that matches a previous cap keeps that cap's id, and others get new ids.
     pub(crate) fn define_caps(&mut self, key: OfferKey, is_new_offer: bool) {

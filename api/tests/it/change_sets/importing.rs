@@ -305,3 +305,19 @@ async fn an_import_warns_of_the_counts_that_it_restarts() {
         assert!(warnings.contains("loses the count of a removed cap"), "{warnings}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_offer_that_lost_its_cap_before_its_deletion_returns_only_as_a_draft() {
+    let shop = Shop::open().await;
+    let caps = json!([{"scope": "global", "limit": 1}]);
+    shop.import(json!({"offers": [{"id": "x", "name": "X", "status": "active", "caps": caps}]})).await;
+    let mut file = json!({"offers": [shop.get("offers/x").await]});
+    shop.put("offers/x", json!({"caps": []})).await;
+    shop.publish(json!([{"kind": "offers", "id": "x", "delete": true}])).await;
+
+    assert_refused(&shop.by(Role::Admin, "POST", "import", file.clone()).await, 400, "would restart at 0");
+
+    file["offers"][0]["status"] = json!("draft");
+    shop.import(file).await;
+    assert_eq!(shop.get("offers/x").await["status"], "draft");
+}

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::catalog::Catalog;
-use crate::catalog::caps::CapDefinition;
+use crate::catalog::caps::{CapDefinition, counts_outside_history};
 use crate::catalog::change_sets::Step;
 use crate::catalog::command::{Actor, Command, Op, Stamp};
 use crate::catalog::derived::put;
 use crate::catalog::entity::{Authored, Context, Findings, NewCategory};
-use crate::catalog::kinds::{EntityKind, for_kind};
+use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
 use crate::catalog::refusal::{Changed, Refusal, Touched};
 use crate::catalog::slug::slug;
 use crate::catalog::tenant::TenantCatalog;
@@ -289,7 +289,26 @@ fn create<T: Authored>(
     }
 
     let row = Entity { key, id, created_at: stamp.at, updated_at: stamp.at, revision: stamp.revision, body };
+    if T::KIND == EntityKind::Offer && !stamp.is_revert && tenant.offers.is_id_used(&row.id) {
+        check_return(&T::to_any(&Arc::new(row.clone())))?;
+    }
     Ok(store(tenant, row, None, new_category, stamp))
+}
+
+/// Refuses a deleted offer that returns with restarted counts, unless it is a draft. Its deletion cannot decide this,
+/// because the offer may have lost its caps or become a draft before it.
+fn check_return(entity: &AnyEntity) -> Result<(), Refusal> {
+    if let AnyEntity::Offer(row) = entity
+        && row.body.status != Status::Draft
+        && counts_outside_history(&row.body)
+    {
+        return Err(Refusal::conflict(format!(
+            "the id {:?} belonged to a deleted offer, whose budget and caps would restart at 0; \
+             check their limits, and import the offer as a draft or without its id",
+            row.id
+        )));
+    }
+    Ok(())
 }
 
 fn update<T: Authored>(
