@@ -321,3 +321,12 @@ async fn an_offer_that_lost_its_cap_before_its_deletion_returns_only_as_a_draft(
     shop.import(file).await;
     assert_eq!(shop.get("offers/x").await["status"], "draft");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_line_that_only_excludes_creates_no_offer() {
+    let shop = Shop::open().await;
+    for field in ["id", "name"] {
+        let body = json!({"offers": [{field: "Typo", "emergencyExcluded": true}]});
+        assert_refused(&shop.by(Role::Editor, "POST", "import", body).await, 400, "cannot exclude \"Typo\"");
+    }
+}

@@ -99,7 +99,7 @@ async fn an_older_list_lifts_no_opt_out() {
 #[tokio::test(start_paused = true)]
 async fn only_a_forced_deletion_takes_opt_outs_or_an_exclusion_with_it() {
     let shop = Shop::plain().await;
-    let stopped = json!({"name": "Stopped", "emergencyExcluded": true});
+    let stopped = json!({"name": "Stopped", "status": "draft", "emergencyExcluded": true});
     let more =
         json!({"offers": [{"name": "Loan"}, stopped], "categories": [{"name": "Wine"}], "channels": [{"name": "sms"}]});
     call(&shop, "POST", "import", &more).await;

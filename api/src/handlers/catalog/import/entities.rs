@@ -59,6 +59,15 @@ impl Plan {
                     make_patch(live, kind, &id, &mut fields, self.replace);
                     (id, None)
                 }
+                Ok(None) if kind == EntityKind::Offer && revocation.is_some() => {
+                    let message = format!(
+                        "cannot exclude {:?}, because no offer has this id or name; \
+                         correct it, or add a status to create the offer",
+                        text(&fields, "id").or(name).unwrap_or_default()
+                    );
+                    self.bad.add(line, vec![whole(&message)]);
+                    continue;
+                }
                 Ok(None) => {
                     let number = take_number(live, kind, &mut fields, &mut numbers, result);
                     let id = text(&fields, "id").map_or_else(|| new_id(ctx, kind), str::to_owned);
