@@ -330,3 +330,19 @@ async fn a_line_that_only_excludes_creates_no_offer() {
         assert_refused(&shop.by(Role::Editor, "POST", "import", body).await, 400, "cannot exclude \"Typo\"");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_id_cannot_capture_the_name_of_another_offer_or_category() {
+    let shop = Shop::open().await;
+    for kind in ["offers", "categories"] {
+        shop.import(json!({kind: [{"id": "first", "name": "gold"}, {"id": "second", "name": "second"}]})).await;
+        for (id, name, words) in
+            [("gold", "Other", "is the name of"), ("new", "first", "is the id of"), ("second", "first", "is the id of")]
+        {
+            let body = json!({kind: [{"id": id, "name": name}]});
+            assert_refused(&shop.by(Role::Editor, "POST", "import", body).await, 400, words);
+        }
+
+        shop.import(json!({kind: [{"id": "gold", "name": "Other"}, {"id": "first", "name": "Old"}]})).await;
+    }
+}

@@ -253,7 +253,7 @@ async fn a_rule_that_came_back_and_was_renamed_is_a_conflict_for_the_revert() {
 async fn an_excluded_offer_keeps_its_former_names_until_the_exclusion_is_lifted() {
     let shop = Shop::open().await;
     shop.post("offers", json!({"name": "Other"})).await;
-    let similar = shop.post("offers", json!({"name": "a"})).await;
+    let similar = shop.post("offers", json!({"name": "a "})).await;
     shop.put("offers/a", json!({"name": "Stopped", "emergencyExcluded": true})).await;
     assert_eq!(shop.put("offers/a", json!({"formerNames": []})).await["formerNames"], json!(["A"]));
     shop.put("offers", json!({"id": similar["id"], "priority": 1})).await;
@@ -361,9 +361,9 @@ async fn one_way_edits_are_reverted() {
 async fn swapped_names_return_and_later_exclusions_stay() {
     for excluded in ["offers/a", "offers/other", "offers/new"] {
         let shop = Shop::open().await;
-        shop.publish(json!([creation("offers", "other", json!({}))])).await;
+        shop.import(json!({"offers": [{"id": "other", "name": "Other"}]})).await;
         let changes = json!([
-            {"kind": "offers", "id": "a", "set": {"name": "other"}},
+            {"kind": "offers", "id": "a", "set": {"name": "Other"}},
             {"kind": "offers", "id": "other", "set": {"name": "A"}},
             creation("offers", "new", json!({"status": "active"})),
         ]);
@@ -372,7 +372,7 @@ async fn swapped_names_return_and_later_exclusions_stay() {
 
         shop.revert(&set).await;
         assert_eq!(shop.get(excluded).await["emergencyExcluded"], true);
-        for (path, name) in [("offers/a", "A"), ("offers/other", "other")] {
+        for (path, name) in [("offers/a", "A"), ("offers/other", "Other")] {
             assert_eq!(shop.put(path, json!({"priority": 1})).await["name"], name);
         }
     }

@@ -256,11 +256,11 @@ fn create<T: Authored>(
         ));
     };
     let key = wanted_key.unwrap_or(key);
-    if selects_channel(T::KIND) && table.is_name_taken(id, None) {
-        return Err(Refusal::conflict(format!(
-            "the id {id:?} is the name of another {}; choose a different id",
-            T::KIND.noun()
-        )));
+
+    // An export may bring both entities of a clash that its source has.
+    let is_copied = is_restored && stamp.base.is_some_and(|base| check_shadowing(base, id, None, &body).is_ok());
+    if selects_channel(T::KIND) || !(stamp.is_lenient || stamp.is_revert || is_copied) {
+        check_shadowing(tenant, id, None, &body)?;
     }
 
     let category_slug = (T::KIND == EntityKind::Category && id.is_empty()).then(|| slug(body.name(), '_'));
@@ -347,6 +347,9 @@ fn update<T: Authored>(
     }?;
 
     mandatory::check_write(tenant, stamp, id, Some(&before.body), Some(&body))?;
+    if selects_channel(T::KIND) || !(stamp.is_lenient || stamp.is_revert) {
+        check_shadowing(tenant, id, Some(&before.body), &body)?;
+    }
     if decoded_size(&body) > decoded_size(&before.body) {
         tenant.check_room()?;
     }
@@ -452,8 +455,13 @@ pub(crate) fn check_settled<T: Authored>(
     after: &TenantCatalog,
     id: &str,
     actor: &Actor,
+    is_revert: bool,
 ) -> Result<(), Refusal> {
     let Some(row) = T::table(after).by_id(id) else { return Ok(()) };
+    if !is_revert {
+        check_shadowing(after, id, T::table(before).by_id(id).map(|old| &old.body), &row.body)?;
+    }
+
     let old = T::table(before).get(row.key).unwrap_or(row);
     // A revert defers the most conflicts, and none of them may remain after any set.
     let context = Context { tenant: after, actor, before: Some(&**old), is_exported: false, is_revert: true };
@@ -478,15 +486,30 @@ fn read_valid_parts<T: Authored>(value: &Value, faults: &[Fault]) -> Option<(T, 
 }
 
 fn check_name<T: Authored>(body: &T, context: &Context<'_, T>, findings: &mut Findings) {
-    let shadowing = T::table(context.tenant).key_of(body.name()).filter(|key| Some(*key) != context.key());
-    if selects_channel(T::KIND) && shadowing.is_some() {
-        findings
-            .conflicts
-            .add_at("name", format!("the name is the id of another {}; choose a different name", T::KIND.noun()));
-    } else if T::UNIQUE_NAME && T::table(context.tenant).is_name_taken(body.name(), context.key()) {
+    if T::UNIQUE_NAME && T::table(context.tenant).is_name_taken(body.name(), context.key()) {
         let message = format!("another {} is named {:?}; choose a different name", T::KIND.noun(), body.name());
         findings.dependent.add_at("name", message);
     }
+}
+
+/// Refuses a new id that is another entity's name, and a new name that is another entity's id. Ids match first, so
+/// requests, opt-outs and exclusions by that name would reach the wrong entity. O(log n).
+fn check_shadowing<T: Authored>(tenant: &TenantCatalog, id: &str, before: Option<&T>, body: &T) -> Result<(), Refusal> {
+    if !selects_channel(T::KIND) && !matches!(T::KIND, EntityKind::Offer | EntityKind::Category) {
+        return Ok(());
+    }
+
+    let table = T::table(tenant);
+    let noun = T::KIND.noun();
+    let name = body.name();
+    let mut faults = Faults::new();
+    if before.is_none() && table.is_name_taken(id, table.key_of(id)) {
+        faults.add_at("id", format!("the id {id:?} is the name of another {noun}; choose a different id"));
+    }
+    if name != id && before.is_none_or(|old| old.name() != name) && table.key_of(name).is_some() {
+        faults.add_at("name", format!("the name is the id of another {noun}; choose a different name"));
+    }
+    Refusal::from_conflicts(faults.into_vec())
 }
 
 /// Stores a checked body. Cannot fail.
@@ -517,12 +540,12 @@ fn make_category(tenant: &mut TenantCatalog, new: NewCategory, stamp: &Stamp<'_>
     put(tenant, row, None, effect);
 }
 
-/// Returns the id of a new category: `cat_` and the slug, with a number appended if that id was ever used.
+/// Returns the id of a new category: `cat_` and the slug, with a number appended if that id is a name or was ever used.
 pub(crate) fn derive_category_id(tenant: &TenantCatalog, slug: &str) -> String {
     let mut number = tenant.state.category_slugs.get(slug).copied().unwrap_or(0) + 1;
     loop {
         let id = if number == 1 { format!("cat_{slug}") } else { format!("cat_{slug}_{number}") };
-        if !tenant.categories.is_id_used(&id) {
+        if !tenant.categories.is_id_used(&id) && !tenant.categories.is_name_taken(&id, None) {
             return id;
         }
         number += 1;
@@ -533,8 +556,7 @@ fn count_slug(tenant: &mut TenantCatalog, slug: String) {
     *tenant.state.category_slugs.entry(slug).or_insert(0) += 1;
 }
 
-/// Returns true for the entity kinds that determine a request's channel. Their ids must not equal another entity's
-/// name: ids match first, so requests would move to another channel and bypass the original channel's opt-outs.
+/// Returns true for the kinds that determine a request's channel. [`check_shadowing`] has no exceptions for them.
 fn selects_channel(kind: EntityKind) -> bool {
     matches!(kind, EntityKind::Channel | EntityKind::Placement)
 }

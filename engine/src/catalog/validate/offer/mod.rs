@@ -317,6 +317,9 @@ impl Offer {
                         );
                     }
                 }
+                (None, None) if tenant.categories.key_of(&name).is_some() => {
+                    faults.add_at("category", "is the id of a category; send it as categoryId, or send the name");
+                }
                 (None, None) => {
                     text::check_name("category", &name, faults);
                     if tenant.categories.len() >= CATEGORIES_MAX {
