@@ -346,3 +346,11 @@ async fn an_id_cannot_capture_the_name_of_another_offer_or_category() {
         shop.import(json!({kind: [{"id": "gold", "name": "Other"}, {"id": "first", "name": "Old"}]})).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reference_to_a_line_that_matched_by_name_explains_the_clash() {
+    let shop = Shop::open().await;
+    let creative = json!({"name": "Banner", "offerId": "a", "channelId": "theirs"});
+    let body = json!({"channels": [{"id": "theirs", "name": "web"}], "creatives": [creative]});
+    assert_refused(&shop.by(Role::Editor, "POST", "import", body).await, 400, "already has the channel \"web\"");
+}

@@ -40,7 +40,11 @@ impl Plan {
         }
 
         let mut by_line = BTreeMap::<(usize, usize), Vec<Fault>>::new();
-        for (entry, fault) in of_lines {
+        let namesakes = if of_lines.is_empty() { BTreeMap::new() } else { namesakes(entries, pace) };
+        for (entry, mut fault) in of_lines {
+            if let Some(explanation) = namesakes.get(&fault.message) {
+                fault.message.push_str(explanation);
+            }
             by_line.entry((entry.batch, entry.line)).or_default().push(fault);
         }
         for ((batch, line), faults) in by_line {
@@ -53,6 +57,26 @@ impl Plan {
         };
         Err(Problem::Conflict { message: first.message.clone(), faults: others })
     }
+}
+
+/// Explains each line that has matched an entity with another id. The key is the fault of a reference to the line's id.
+fn namesakes(entries: &[Entry], pace: &dyn Fn()) -> BTreeMap<String, String> {
+    let mut found = BTreeMap::new();
+    for entry in entries {
+        pace();
+        let Purpose::Entity(kind) = entry.purpose else { continue };
+        let Some(id) = entry.text("id").filter(|id| *id != entry.id) else { continue };
+
+        let noun = kind.noun();
+        let explanation = format!(
+            ", because the tenant already has the {noun} {:?} with the id {:?}; \
+             use that id throughout the import, or delete the tenant's {noun} first",
+            entry.text("name").unwrap_or_default(),
+            entry.id
+        );
+        found.insert(format!("no {noun} has the id or name {id:?}"), explanation);
+    }
+    found
 }
 
 fn of_deletion(live: &TenantCatalog, kind: EntityKind, id: &str, fault: &Fault) -> Fault {
