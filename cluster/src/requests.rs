@@ -12,13 +12,13 @@ use bincode::{Decode, Encode};
 use proffer_engine::budget::pacing::Pacer;
 use proffer_engine::decide::analysis::comparisons::Comparison;
 use proffer_engine::keys::{
-    CapKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OutcomeKey, PlacementKey, Revision, SchemaKey, ShardId,
-    TenantId,
+    CapKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OptOut, OutcomeKey, PlacementKey, Revision, SchemaKey,
+    ShardId, TenantId,
 };
 use proffer_engine::model::settings::currency::Amount;
 use proffer_engine::profile::command::decision::{Decision, RemovalReason};
 use proffer_engine::profile::command::trust::Trust;
-use proffer_engine::profile::command::{DecisionId, OptOut, Position};
+use proffer_engine::profile::command::{DecisionId, Position};
 use proffer_engine::profile::records::LoggedDecision;
 use proffer_engine::profile::slots::{SLOTS, Slot};
 use proffer_engine::profile::state::codes::PersonalCode;

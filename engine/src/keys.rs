@@ -115,3 +115,16 @@ impl CustomerId {
 /// Money as fixed-point micro-units (1.50 = 1,500,000), never a float.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Micros(pub i64);
+
+/// The scope that an opt-out blocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub enum OptOut {
+    /// One offer.
+    Offer(OfferKey),
+    /// All offers of a category.
+    Category(CategoryKey),
+    /// All offers on one channel.
+    Channel(ChannelKey),
+    /// All offers on all channels.
+    All,
+}

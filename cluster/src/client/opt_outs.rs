@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
-use proffer_engine::keys::{CustomerId, TenantId};
+use proffer_engine::keys::{CustomerId, OptOut, TenantId};
 use proffer_engine::profile::apply::erasures::Erasure;
-use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::slots::SlotKey;
 use proffer_engine::time::Timestamp;
 use tokio::time::Instant;

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use proffer_engine::catalog::{EntityKind, Op};
-use proffer_engine::keys::CustomerId;
-use proffer_engine::profile::command::OptOut;
+use proffer_engine::keys::{CustomerId, OptOut};
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;

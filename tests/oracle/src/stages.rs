@@ -6,14 +6,13 @@ use super::creatives::CreativeRow;
 use super::policies::Proposed;
 use super::scoring::Scored;
 use super::slots::Slot;
-use proffer_engine::keys::ChannelKey;
+use proffer_engine::keys::{ChannelKey, OptOut};
 use proffer_engine::model::Status;
 use proffer_engine::model::flow::{Inventory, InventoryScope};
 use proffer_engine::model::guardrail::GuardrailMode;
 use proffer_engine::model::offer::OfferKind;
 use proffer_engine::primitives::schedule::{LocalHours, OpenHours};
 use proffer_engine::primitives::score;
-use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::command::decision::{PacedScore, RemovalReason};
 
 /// The standing of an offer in a slot, before anything is chosen.

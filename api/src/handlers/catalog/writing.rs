@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use proffer_engine::catalog::{EntityKind, Op};
-use proffer_engine::keys::CustomerId;
+use proffer_engine::keys::{CustomerId, OptOut};
 use proffer_engine::limits::{CHANGE_PIECE_BYTES, ID_BYTES_MAX};
-use proffer_engine::profile::command::OptOut;
 use proffer_engine::profile::command::patch::ProfilePatch;
 
 use crate::context::request::RequestContext;

@@ -10,8 +10,7 @@ use proffer_engine::calendar::iso;
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
-use proffer_engine::keys::CustomerId;
-use proffer_engine::profile::command::OptOut;
+use proffer_engine::keys::{CustomerId, OptOut};
 use proffer_engine::profile::command::patch::{ProfilePatch, SetPatch};
 use proffer_engine::value::Value;
 

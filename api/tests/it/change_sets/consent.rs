@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use proffer_engine::catalog::Role;
-use proffer_engine::keys::{CustomerId, TenantId};
-use proffer_engine::profile::command::OptOut;
+use proffer_engine::keys::{CustomerId, OptOut, TenantId};
 use proffer_engine::profile::command::patch::ProfilePatch;
 use serde_json::{Value, json};
 use tokio::time::Instant;

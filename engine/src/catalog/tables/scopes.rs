@@ -7,8 +7,7 @@ use crate::catalog::refusal::{Changed, Refusal};
 use crate::catalog::tables::table::{SharedMap, TableKey};
 use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::catalog::validate::common::text;
-use crate::keys::ChannelKey;
-use crate::profile::command::OptOut;
+use crate::keys::{ChannelKey, OptOut};
 
 /// The latest key of each offer, category and channel, by its earlier keys.
 #[derive(Clone, Debug)]

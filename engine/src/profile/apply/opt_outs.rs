@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use crate::collections::CollectByInsert;
-use crate::keys::{CustomerId, TenantId};
+use crate::keys::{CustomerId, OptOut, TenantId};
 use crate::model::settings::quotas::Quotas;
 use crate::profile::apply::draft::Draft;
+use crate::profile::command::ShardOp;
 use crate::profile::command::trust::Caller;
-use crate::profile::command::{OptOut, ShardOp};
 use crate::profile::slots::Slot;
 use crate::profile::state::Profile;
 use crate::profile::state::merges::{Away, Leaving, Merges, unlink};

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use crate::budget::message::AccountId;
 use crate::catalog::outcomes::{IMPRESSION, REDEMPTION};
-use crate::keys::{CapKey, Micros, OfferKey, OutcomeKey};
+use crate::keys::{CapKey, Micros, OfferKey, OptOut, OutcomeKey};
 use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
 use crate::profile::apply::draft::{Charge, Draft};
 use crate::profile::apply::refunds::OrderError;
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::trust::Trust;
-use crate::profile::command::{CountEvent, OptOut, Respond, TakeAccount};
+use crate::profile::command::{CountEvent, Respond, TakeAccount};
 use crate::profile::records::{Dimensions, LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::metrics::Trigger;
 use crate::profile::state::orders::{Counter, Entry, Order, Source};

@@ -19,8 +19,8 @@ pub use self::merge::{Merge, MergeStep, ProfileTransfer};
 use crate::budget::message::{AccountId, EscrowMessage};
 use crate::codec::decoded_size;
 use crate::keys::{
-    CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OutcomeKey, PlacementKey, Revision,
-    SchemaKey, TenantId,
+    CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, Micros, OfferKey, OptOut, OutcomeKey, PlacementKey,
+    Revision, SchemaKey, TenantId,
 };
 use crate::level::Level;
 use crate::limits::KEPT_ANSWER_BYTES;
@@ -534,19 +534,6 @@ pub struct Event {
     pub metrics: MetricUpdates,
     /// The time at which metrics count the event; `None` for log time. A refund always counts at log time.
     pub at: Option<Timestamp>,
-}
-
-/// The scope that an opt-out blocks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub enum OptOut {
-    /// One offer.
-    Offer(OfferKey),
-    /// All offers of a category.
-    Category(CategoryKey),
-    /// All offers on one channel.
-    Channel(ChannelKey),
-    /// All offers on all channels.
-    All,
 }
 
 /// Releases the units reserved for propositions that were not shown.

@@ -5,8 +5,9 @@ use std::ops::Deref;
 use bincode::{Decode, Encode};
 
 use crate::codec::{self, DecodeError};
+use crate::keys::OptOut;
 use crate::limits::ATTRIBUTE_BYTES;
-use crate::profile::command::{Idempotency, OptOut};
+use crate::profile::command::Idempotency;
 use crate::time::Timestamp;
 use crate::value::{Members, Scalar, Value};
 

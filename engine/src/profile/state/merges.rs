@@ -4,9 +4,8 @@ use bincode::de::Decoder;
 use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 
-use crate::keys::CustomerId;
+use crate::keys::{CustomerId, OptOut};
 use crate::limits::{MERGED_MS, MERGES_PER_PROFILE};
-use crate::profile::command::OptOut;
 use crate::profile::command::trust::Trust;
 use crate::profile::state::{InteractionHistory, Profile, Reservation};
 use crate::time::Timestamp;

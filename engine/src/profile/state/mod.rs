@@ -29,11 +29,12 @@ use bincode::{Decode, Encode};
 
 use crate::catalog::outcomes::REDEMPTION;
 use crate::keys::{
-    CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OutcomeKey, PlacementKey, SchemaKey, Symbol,
+    CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, OfferKey, OptOut, OutcomeKey, PlacementKey, SchemaKey,
+    Symbol,
 };
 use crate::model::settings::currency::Amount;
 use crate::profile::command::decision::Ghost;
-use crate::profile::command::{CountEvent, Counted, DecisionId, OptOut, TakeAccount};
+use crate::profile::command::{CountEvent, Counted, DecisionId, TakeAccount};
 use crate::profile::state::by_cap::{ByCap, OfCap};
 use crate::profile::state::codes::PersonalCode;
 use crate::profile::state::keyed::KeyedCalls;

@@ -1,8 +1,8 @@
 //! The questions that a decision asks of a profile: impressions, fatigue and the use of caps.
 
-use crate::keys::{CapKey, OfferKey, SchemaKey};
+use crate::keys::{CapKey, OfferKey, OptOut, SchemaKey};
 use crate::primitives::counting::Window;
-use crate::profile::command::{Counted, OptOut, TakeAccount};
+use crate::profile::command::{Counted, TakeAccount};
 use crate::profile::state::metrics::Metrics;
 use crate::profile::state::{Answer, Exposure, InteractionHistory, Named, OutcomeRecord, Profile, Used};
 use crate::profile::tallies::experiments::Experiments;

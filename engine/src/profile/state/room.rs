@@ -8,13 +8,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::keys::{CapKey, OfferKey};
+use crate::keys::{CapKey, OfferKey, OptOut};
 use crate::limits::{
     ANSWERS_PER_PROFILE, CODES_PER_PROFILE, EXPOSURES_PER_PROFILE, INTERACTIONS_PER_PROFILE, OLDER_PER_PROFILE,
     ROLLING_TIMES_PER_PROFILE,
 };
 use crate::primitives::counting::Window;
-use crate::profile::command::{Counted, DecisionId, OptOut};
+use crate::profile::command::{Counted, DecisionId};
 use crate::profile::state::{Exposure, InteractionHistory, OutcomeRecord, Profile, Used};
 use crate::time::Timestamp;
 

@@ -4,7 +4,7 @@
 //! list item weighs its size in memory plus the weight of the data that it owns.
 
 use crate::codec::MAX_ENCODED_BYTES;
-use crate::keys::{OfferKey, Symbol};
+use crate::keys::{OfferKey, OptOut, Symbol};
 use crate::limits::{
     ANSWERS_PER_PROFILE, ATTRIBUTES_PER_PROFILE, CODES_PER_PROFILE, EXPERIMENTS_PER_PROFILE, EXPOSURES_PER_PROFILE,
     INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, MERGES_PER_PROFILE,
@@ -12,8 +12,8 @@ use crate::limits::{
     OUTCOMES_PER_EXPERIMENT, PAST_RECORDS_PER_PROFILE, REACTIONS_PER_EXPERIMENT, ROLLING_TIMES_PER_PROFILE,
     ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE, WRITE_TIMES_PER_PROFILE,
 };
+use crate::profile::command::Counted;
 use crate::profile::command::decision::Ghost;
-use crate::profile::command::{Counted, OptOut};
 use crate::profile::state::codes::PersonalCode;
 use crate::profile::state::merges::Arrival;
 use crate::profile::state::metrics::{Series, Tally};

@@ -9,8 +9,8 @@ use proffer_engine::budget::worth::{Quote, Worth};
 use proffer_engine::calendar::Calendar;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::keys::{
-    CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, ModelKey, OfferKey, OutcomeKey, PlacementKey, Revision,
-    Symbol, TenantId,
+    CapKey, CategoryKey, ChannelKey, CreativeKey, CustomerId, ModelKey, OfferKey, OptOut, OutcomeKey, PlacementKey,
+    Revision, Symbol, TenantId,
 };
 use proffer_engine::learn::{Learned, Tallies};
 use proffer_engine::model::Entity;
@@ -20,7 +20,7 @@ use proffer_engine::primitives::counting::Window;
 use proffer_engine::profile::apply::{Outcome, Refusal, apply};
 use proffer_engine::profile::command::measuring::{EventRequest, measure_event};
 use proffer_engine::profile::command::{
-    CountEvent, Counted, DecisionId, Idempotency, Leader, OptOut, Position, ShardCommand, ShardOp, Take, TakeAccount,
+    CountEvent, Counted, DecisionId, Idempotency, Leader, Position, ShardCommand, ShardOp, Take, TakeAccount,
 };
 use proffer_engine::profile::state::metrics::Metrics;
 use proffer_engine::profile::state::view::{EscrowView, Free, Instant};

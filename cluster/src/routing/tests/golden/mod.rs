@@ -21,8 +21,8 @@ use proffer_engine::decide::analysis::comparisons::{Comparison, Test};
 use proffer_engine::decide::request::Request;
 use proffer_engine::expr::{Name, Namespace};
 use proffer_engine::keys::{
-    CapKey, ChannelKey, CreativeKey, CustomerId, ModelKey, OfferKey, OutcomeKey, PlacementKey, Revision, ShardId,
-    TenantId,
+    CapKey, ChannelKey, CreativeKey, CustomerId, ModelKey, OfferKey, OptOut, OutcomeKey, PlacementKey, Revision,
+    ShardId, TenantId,
 };
 use proffer_engine::level::Level;
 use proffer_engine::model::rule::RuleType;
@@ -31,7 +31,7 @@ use proffer_engine::profile::apply::erasures::Erasure;
 use proffer_engine::profile::command::decision::{Decision, FlowChoice, RemovalReason};
 use proffer_engine::profile::command::measuring::EventRequest;
 use proffer_engine::profile::command::trust::Trust;
-use proffer_engine::profile::command::{DecisionId, Leader, OptOut, Position, ShardOp};
+use proffer_engine::profile::command::{DecisionId, Leader, Position, ShardOp};
 use proffer_engine::profile::slots::{Slot, Slots};
 use proffer_engine::profile::state::merges::{Arriving, LoggedId, MergeId};
 use proffer_engine::profile::store::attributes::AttributeType;

@@ -65,7 +65,7 @@ fn a_source_is_listed_until_its_merge_is_complete() {
 
 #[test]
 fn an_alias_that_ends_keeps_only_its_own_opt_outs() {
-    use crate::profile::command::OptOut;
+    use crate::keys::OptOut;
     let mut state = ShardState::new();
     for (who, opt_out) in [("anonymous", OptOut::Offer(crate::keys::OfferKey(1))), ("ann", OptOut::All)] {
         let ProfileId { tenant, customer } = id(who);
