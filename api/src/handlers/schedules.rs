@@ -77,7 +77,9 @@ pub(super) async fn check(ctx: &RequestContext, command: &Command) -> Result<(),
     let may_break = match action {
         SetAction::Publish { when, .. } => !own.only_revokes() && (*when != When::Now || catalog.has_schedule()),
         SetAction::Revert { .. } => catalog.has_schedule(),
-        SetAction::Edit { .. } | SetAction::Unschedule => own.schedule.is_some(),
+        // A suspended set holds back a scheduled one that changes nothing in the same fields.
+        SetAction::Edit { .. } => own.schedule.is_some() || own.suspension.is_some() && catalog.has_schedule(),
+        SetAction::Unschedule => own.schedule.is_some(),
         SetAction::Create { .. }
         | SetAction::Apply { .. }
         | SetAction::Propose { .. }

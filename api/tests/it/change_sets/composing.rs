@@ -408,6 +408,11 @@ proptest! {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_edit_of_a_suspended_set_breaks_no_schedule() {
+    check_no_silent_failure(vec![(7, 0, 4), (3, 2, 2), (5, 2, 2)]).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn two_edits_of_an_offer_cannot_each_remove_the_rule_that_the_other_keeps() {
     let shop = Shop::open().await;
     let config = json!({"expression": "customer.age > 17"});
