@@ -260,6 +260,8 @@ pub(crate) fn new_fault(
         return None;
     } else if !is_revert && let Some(fault) = lost_column(before, after, reader) {
         fault
+    } else if reader.kind == EntityKind::Creative && has_lost_category(before, after, reader) {
+        return None;
     } else {
         first_new(before, after, Definition::of_entity(before, reader), &Definition::of_entity(after, reader)?)?
     };
@@ -287,6 +289,13 @@ fn is_retired(tenant: &TenantCatalog, reader: EntityRef, status: Status) -> bool
         return true;
     }
     status == Status::Archived
+}
+
+/// Returns true if a creative's offer has no category because that was deleted. Creatives never block that deletion.
+fn has_lost_category(before: &TenantCatalog, after: &TenantCatalog, creative: EntityRef) -> bool {
+    let Some(row) = after.creatives.get(creative.key()) else { return false };
+    let [old, new] = [before, after].map(|tenant| tenant.offers.by_id(&row.body.offer_id.0)?.body.category_id.as_ref());
+    new.is_none() && old.is_some_and(|category| after.categories.key_of(&category.0).is_none())
 }
 
 /// Returns the fault of an activity without a fallback creative. No catalog and no export may have such an activity.
