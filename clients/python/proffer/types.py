@@ -1218,6 +1218,7 @@ ExportedCap = TypedDict(
 
 
 class ExportedLine(TypedDict):
+    absent: NotRequired[bool | None]
     customerId: str
     exportedAt: str
     exportedFrom: str

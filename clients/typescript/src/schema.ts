@@ -4500,6 +4500,7 @@ export interface components {
             outcomes: components["schemas"]["Reaction"][];
         };
         ExportedLine: {
+            absent?: boolean | null;
             customerId: string;
             exportedAt: string;
             exportedFrom: string;
@@ -9487,6 +9488,7 @@ export interface operations {
     postChangeSetsIdRevert: {
         parameters: {
             query?: {
+                force?: boolean;
                 wait?: "all";
             };
             header?: never;
