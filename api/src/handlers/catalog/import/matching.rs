@@ -93,7 +93,14 @@ fn existing(
     if kind == EntityKind::Flow {
         return Ok(catalog.flow_by_key(name).map(|flow| flow.id.clone()));
     }
+
+    let has_name = |found: &str| {
+        let stored = catalog.get(kind, found).unwrap_or_default();
+        stored.as_map().and_then(|fields| fields.get("name")?.as_text()) == Some(name)
+    };
     match catalog.resolve(kind, &Ref(name.to_owned())) {
+        // The line has its own id, so its name does not stand for another id.
+        Resolved::Found(found) if id.is_some() && found == name && !has_name(found) => Ok(None),
         Resolved::Found(found) => Ok(Some(found.to_owned())),
         // A new id makes a new entity even where the name is not unique.
         Resolved::Ambiguous if id.is_none() => {
