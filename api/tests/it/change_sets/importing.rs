@@ -317,6 +317,19 @@ async fn an_offer_that_lost_its_cap_before_its_deletion_returns_only_as_a_draft(
 
     assert_refused(&shop.by(Role::Admin, "POST", "import", file.clone()).await, 400, "would restart at 0");
 
+    for (field, harmless) in [("status", json!("draft")), ("caps", json!([]))] {
+        let mut offer = file["offers"][0].clone();
+        offer.as_object_mut().unwrap().remove("numericId");
+        let original = std::mem::replace(&mut offer[field], harmless);
+        let changes = json!([
+            {"kind": "offers", "id": "x", "create": true, "set": offer},
+            {"kind": "offers", "id": "x", "set": {field: original}},
+        ]);
+
+        let reply = shop.by(Role::Admin, "POST", "change-sets", json!({"name": "Return", "changes": changes})).await;
+        assert_refused(&reply, 409, "would restart at 0");
+    }
+
     file["offers"][0]["status"] = json!("draft");
     shop.import(file).await;
     assert_eq!(shop.get("offers/x").await["status"], "draft");

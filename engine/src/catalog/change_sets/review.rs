@@ -8,6 +8,7 @@ use bincode::{Decode, Encode};
 use sha2::{Digest as _, Sha256};
 
 use super::claims::active_rules;
+use super::content::Version;
 use super::obstacles::may_have_spent;
 use super::run::{Run, Runner, Source};
 use super::{ChangeSet, Failure, Subject, Write, WriteCounts};
@@ -16,7 +17,7 @@ use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
 use crate::catalog::refusal::Refusal;
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::Stored;
-use crate::catalog::write::apply::check_settled;
+use crate::catalog::write::apply::{check_return, check_settled};
 use crate::catalog::write::delete::id_of;
 use crate::catalog::write::readers::{self, Readers};
 use crate::codec;
@@ -99,6 +100,8 @@ impl Run {
             return Ok(true);
         }
 
+        self.check_returned_offer(runner, &write);
+
         let write = self.completed(write);
         let conflict = match (&self.source, origin) {
             (Source::Saved(_), Some(set)) => self.conflict(runner.live, set, &write),
@@ -128,6 +131,20 @@ impl Run {
             for_kind!(*kind, Body => check_settled::<Body>(&self.base, &self.copy, id, &self.actor, is_revert));
         if let (Err(refusal), Some(change)) = (checked, self.content.change(place)) {
             self.failures.add(self.failure(place, &change, &write.subject, refusal));
+        }
+    }
+
+    /// Repeats [`check_return`] on the end state, because a later change may have activated the offer or added its caps.
+    fn check_returned_offer(&mut self, runner: &Runner<'_>, write: &Write) {
+        let Version::Entity(entity, _) = &write.new else { return };
+        let AnyEntity::Offer(offer) = entity else { return };
+        if write.is_creation()
+            && self.base.offers.is_id_used(&offer.id)
+            && !self.is_revert(runner.live)
+            && let Err(refusal) = check_return(entity)
+        {
+            let change = write.changes.last().copied();
+            self.failures.add(Failure { change, subject: write.describe(), ..refusal.into() });
         }
     }
 

@@ -297,7 +297,7 @@ fn create<T: Authored>(
 
 /// Refuses a deleted offer that returns with restarted counts, unless it is a draft. Its deletion cannot decide this,
 /// because the offer may have lost its caps or become a draft before it.
-fn check_return(entity: &AnyEntity) -> Result<(), Refusal> {
+pub(crate) fn check_return(entity: &AnyEntity) -> Result<(), Refusal> {
     if let AnyEntity::Offer(row) = entity
         && row.body.status != Status::Draft
         && counts_outside_history(&row.body)
