@@ -244,6 +244,20 @@ test("the history undoes an edit of the Studio and one of the API", async () => 
   assert.deepEqual([priority, schedule.endDate], [50, null]);
 });
 
+test("an undo that restarts the count of a cap needs a second confirmation", async () => {
+  await call("offers/tea", { caps: [{ scope: "global", limit: 5 }] }, "PUT");
+  const { changeSet } = await call("import", { offers: [{ id: "tea", name: "Tea", caps: [] }] });
+  const page = await open(`changes?id=${changeSet.id}`);
+  await click(page, "button", "Undo");
+  await confirm(page, "Undo this change");
+  await page.getByRole("dialog").getByText("would restart its count at 0.").waitFor();
+  assert.deepEqual((await call("offers/tea")).caps, []);
+
+  await confirm(page, "Undo anyway");
+  await sees(page, "The change is undone.");
+  assert.equal((await call("offers/tea")).caps[0].limit, 5);
+});
+
 test("two people who edit one offer get a conflict, and neither loses input", async () => {
   await call("import", { "qualification-rules": [rule("Adults"), rule("Gold", { config: { attribute: "tier", operator: "eq", value: "gold" } })] });
   const imports = await setCount();

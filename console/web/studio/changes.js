@@ -120,7 +120,15 @@ export async function undo(view, set) {
     isPaged(set) ? summaryTable(summary) : describeEffects(view, inverted),
   ];
   if (!(await ask("Undo this change", question))) return false;
-  const inverse = await call("post", "/api/v1/change-sets/{id}/revert", { id: set.id, query: EVERYWHERE, timeoutMs: SLOW_TIMEOUT_MS });
+
+  const revert = (/** @type {Query} */ query) => call("post", "/api/v1/change-sets/{id}/revert", { id: set.id, query, timeoutMs: SLOW_TIMEOUT_MS });
+  const inverse = await revert(EVERYWHERE).catch(async (error) => {
+    const [reason, remedy] = error.message.split("; to accept that,");
+    if (!remedy) throw error;
+    return (await ask("Undo anyway", p(withoutIds(reason), "."))) && revert({ ...EVERYWHERE, force: true });
+  });
+  if (!inverse) return false;
+
   flash(inverse.published ? notice("good", p("The change is undone.")) : notice("warn", p("Nothing is undone yet: the undo needs an approval too.")));
   go("changes", { id: inverse.id });
   return null;

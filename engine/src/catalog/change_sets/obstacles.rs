@@ -25,6 +25,8 @@ impl Content {
             0 => String::new(),
             count => format!(" and {count} more"),
         };
+
+        // The Studio recognizes this refusal by "; to accept that,".
         Err(Refusal::conflict(format!(
             "{}{others}: restoring a removed cap would restart its count at 0; to accept that, revert with ?force=true",
             first.describe()
