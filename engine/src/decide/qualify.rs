@@ -28,7 +28,7 @@ use crate::value::Value;
 /// The contact policies of a request's flow, and the offers that they block in every slot.
 #[derive(Default)]
 pub(crate) struct Contact<'a> {
-    /// The policies that the flow selects and that can bar anything, ordered by priority, then key.
+    /// The policies that the flow selects and that can bar anything, ordered by priority, then first key.
     pub(super) policies: SmallVec<[&'a Policy; 16]>,
     pub(super) blocked: LazyBitset,
     pub(super) lifted: LazyBitset,

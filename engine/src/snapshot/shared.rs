@@ -125,7 +125,7 @@ pub struct Shared {
     pub(crate) parts: Parts,
     /// Index of the scoring plan for a holdout with action `priority_only`.
     pub(crate) priority_plan: usize,
-    /// Rules with a scope wider than individual offers and creatives, sorted by priority, then key.
+    /// Rules with a scope wider than individual offers and creatives, sorted by priority, then first key.
     pub(crate) wide_rules: Vec<(Rule, Scopes)>,
     /// The source of each wide rule. The same authored rule always compiles to the same result.
     pub(crate) wide_sources: Vec<Arc<Entity<RuleKey, QualificationRule>>>,

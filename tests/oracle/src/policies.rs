@@ -29,7 +29,7 @@ pub(super) struct Proposed<'p> {
 }
 
 impl Case<'_> {
-    /// The policy that blocks: the first by priority, then key, unless an `allow_override` matches.
+    /// The policy that blocks: the first by priority, then first key, unless an `allow_override` matches.
     pub(super) fn blocking_policy(&self, proposed: &Proposed<'_>, chosen: &Choices) -> Option<PolicyKey> {
         let bind = |policy: &&PolicyRow| {
             policy.body.status == Status::Active
@@ -37,7 +37,9 @@ impl Case<'_> {
                 && !self.matching_scopes(policy, proposed).is_empty()
         };
         let mut policies: Vec<&PolicyRow> = self.catalog.policies().iter().filter(bind).collect();
-        policies.sort_by_key(|policy| (std::cmp::Reverse(policy.body.priority), policy.key));
+        policies.sort_by_key(|policy| {
+            (std::cmp::Reverse(policy.body.priority), self.catalog.policies().first_key(policy.key))
+        });
         if policies.iter().any(|policy| self.overrides(policy)) {
             return None;
         }

@@ -18,11 +18,11 @@ use proffer_engine::time::DAY_MS;
 pub(super) type RuleRow = Arc<Entity<RuleKey, QualificationRule>>;
 
 impl Case<'_> {
-    /// Active rules that the flow selects, by priority (highest first), then key.
+    /// Active rules that the flow selects, by priority (highest first), then first key.
     pub(super) fn rules(&self) -> Vec<RuleRow> {
         let bind = |rule: &&RuleRow| rule.body.status == Status::Active && selects(&self.flow.qualify, &rule.id);
         let mut rules: Vec<RuleRow> = self.catalog.rules().iter().filter(bind).cloned().collect();
-        rules.sort_by_key(|rule| (std::cmp::Reverse(rule.body.priority), rule.key));
+        rules.sort_by_key(|rule| (std::cmp::Reverse(rule.body.priority), self.catalog.rules().first_key(rule.key)));
         rules
     }
 
@@ -91,11 +91,11 @@ impl Case<'_> {
         condition.holds(&self.value(&name, offer), &self.calendar) && !self.hides(&name, offer)
     }
 
-    /// Active guardrails of a mode, by priority (highest first), then key.
+    /// Active guardrails of a mode, by priority (highest first), then first key.
     pub(super) fn guardrails(&self, mode: GuardrailMode) -> Vec<Arc<Entity<GuardrailKey, Guardrail>>> {
         let all = self.catalog.guardrails().iter().cloned();
         let mut found: Vec<_> = all.filter(|row| row.body.status == Status::Active && row.body.mode == mode).collect();
-        found.sort_by_key(|row| (std::cmp::Reverse(row.body.priority), row.key));
+        found.sort_by_key(|row| (std::cmp::Reverse(row.body.priority), self.catalog.guardrails().first_key(row.key)));
         found
     }
 

@@ -486,3 +486,30 @@ async fn a_removed_cap_returns_without_its_count_only_with_force() {
     shop.act(Role::Admin, &set, "revert?force=true", Value::Null).await;
     assert_eq!(shop.body("offers/a").await, before);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_entity_keeps_its_position_in_lists_and_decisions() {
+    let shop = Shop::open().await;
+    shop.show(&shop.recommend("ann").await).await;
+
+    for (kind, body) in [
+        ("placements", json!({"channelId": "web"})),
+        ("qualification-rules", json!({"ruleType": "segment_required", "config": {"requiredSegments": ["gold"]}})),
+        ("contact-policies", json!({"ruleType": "cooldown", "config": {"cooldownHours": 48}})),
+        ("guardrails", json!({"expression": "offer.name != 'A'"})),
+    ] {
+        shop.publish(json!([creation(kind, "old", body.clone()), creation(kind, "new", body)])).await;
+        shop.revert(&shop.publish(json!([deletion(kind, "old")])).await).await;
+
+        let first = shop.get(&format!("{kind}?limit=1")).await;
+        let second = shop.get(&format!("{kind}?limit=1&cursor={}", first["nextCursor"].as_str().unwrap())).await;
+        assert_eq!([&first["items"][0]["id"], &second["items"][0]["id"]], ["old", "new"], "{kind}");
+
+        if kind != "placements" {
+            let why = shop.get("why-not?customerId=ann&offerId=A&channel=web").await;
+            assert_eq!(why["removed"]["ruleId"], "old", "{why}");
+        }
+
+        shop.publish(json!([deletion(kind, "old"), deletion(kind, "new")])).await;
+    }
+}

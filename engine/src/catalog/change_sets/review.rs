@@ -231,12 +231,6 @@ impl Run {
                     .to_owned(),
             );
         }
-        if self.returns_out_of_order(runner.live, write) {
-            let noun = kind.noun();
-            found.push(format!(
-                "returns after a newer {noun}, which now comes first where the order decides; check both"
-            ));
-        }
         found.into_iter().for_each(|warning| self.review.warn_about(write, &warning));
     }
 

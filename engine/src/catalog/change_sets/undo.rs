@@ -76,25 +76,6 @@ impl Run {
         self.reverted(live, origin).and_then(|set| set.content.write(subject)).is_some_and(Write::returns_as_draft)
     }
 
-    /// Returns true if `write` restores an entity whose order matters behind one that was created after it.
-    pub(super) fn returns_out_of_order(&self, live: &TenantCatalog, write: &Write) -> bool {
-        let undone = self.origin(live).and_then(|set| set.content.write(&write.subject));
-        let Some(deletion) = undone.filter(|undone| undone.is_deletion()) else { return false };
-
-        match (&deletion.old, write.is_creation()) {
-            (Version::Entity(AnyEntity::Placement(old), _), true) => {
-                self.base.placements.iter_after(Some(old.key)).any(|other| other.body.channel_id == old.body.channel_id)
-            }
-            (Version::Entity(AnyEntity::Rule(old), _), true) => {
-                self.base.rules.iter_after(Some(old.key)).next().is_some()
-            }
-            (Version::Entity(AnyEntity::Policy(old), _), true) => {
-                self.base.policies().iter_after(Some(old.key)).next().is_some()
-            }
-            _ => false,
-        }
-    }
-
     /// Starts again if the run could not delete all new entities, to pause them instead. Returns true if it has.
     pub(super) fn restart_with_pauses(&mut self) -> bool {
         let Source::Inverse(id, Inversion { removal: Removal::Delete | Removal::KeepData, .. }) = &self.source else {

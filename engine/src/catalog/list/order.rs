@@ -68,6 +68,8 @@ pub(super) struct Order<'a> {
     sort: &'a str,
     field: Option<SortField>,
     is_descending: bool,
+    /// True if first keys stand in for keys, so that restored entities keep their positions. Exports record this order.
+    uses_first_keys: bool,
     /// The position of the previous page's last entity.
     after: Option<Position>,
     /// The time zone of dates. A sorted list keeps the zone of its first page, because another would move schedules.
@@ -100,12 +102,16 @@ impl<'a> Order<'a> {
 
         // The zone of the settings is always valid.
         let calendar = Calendar::new(&zone, settings.week_start).map_err(|_| bad_cursor())?;
-        Ok(Order { sort, field, is_descending: sort.starts_with('-'), after, zone, calendar })
+
+        let keeps_order =
+            matches!(kind, EntityKind::Placement | EntityKind::Rule | EntityKind::Policy | EntityKind::Guardrail);
+        let uses_first_keys = keeps_order && for_kind!(kind, Body => Body::table(tenant).has_successors());
+        Ok(Order { sort, field, is_descending: sort.starts_with('-'), uses_first_keys, after, zone, calendar })
     }
 
     /// Returns true if the list is in the order of its table, so that a scan can stop when the page is full.
     pub(super) fn is_by_key(&self) -> bool {
-        self.field.is_none()
+        self.field.is_none() && !self.uses_first_keys
     }
 
     /// Returns the key after which the scan of the table starts; `None` to start at the first row.
@@ -116,6 +122,10 @@ impl<'a> Order<'a> {
     /// Returns the entity's position, or `None` if the entity belongs to an earlier page.
     pub(super) fn position(&self, tenant: &TenantCatalog, row: &Summary<'_>) -> Option<Position> {
         let mut position = Position { key: row.entity.index, ..Position::default() };
+        if self.uses_first_keys {
+            position.key = for_kind!(row.entity.kind, Body => Body::table(tenant).first_key(row.entity.key()).index());
+        }
+
         match self.field {
             None => {}
             Some(SortField::Name) => position.text = folded(row.name),
@@ -138,7 +148,7 @@ impl<'a> Order<'a> {
 
     /// Returns the cursor of the page that starts after `last`. A cursor needs no escaping in a URL.
     pub(super) fn cursor_after(&self, last: &Position) -> String {
-        if self.is_by_key() {
+        if self.field.is_none() {
             return last.key.to_string();
         }
         format!("{}.{}.{}.{}.{}", self.sort, last.number, to_hex(&last.text), last.key, to_hex(&self.zone))

@@ -321,6 +321,19 @@ impl<K: TableKey, T> Table<K, T> {
         self.key_of(id).into_iter().chain(earlier_keys(&self.earlier, id).into_iter().filter_map(K::from_index))
     }
 
+    /// Returns the key under which the id of the row `key` was first created. A deleted row that returns keeps its
+    /// position in the order of these keys. O(log n + keys of the id).
+    pub fn first_key(&self, key: K) -> K {
+        let id = self.id_of(key).filter(|_| self.has_successors());
+        // Reserved keys are above the keys of all rows.
+        id.and_then(|id| self.keys_of(id).min()).unwrap_or(key)
+    }
+
+    /// Returns true if a row may have had an earlier key.
+    pub(crate) fn has_successors(&self) -> bool {
+        self.successors.into_iter().next().is_some()
+    }
+
     /// Returns the id that a current, retired or reserved key belongs to.
     pub(crate) fn owner_of(&self, key: K) -> Option<&str> {
         self.id_ever(key).or_else(|| self.reserved.get(&key.index()).map(String::as_str))
@@ -399,9 +412,11 @@ mod tests {
         let retired = BTreeMap::from([(0, "a".to_owned()), (1, "a".to_owned())]);
         let mut table = Table::rebuild(vec![Arc::new(row(2))], 3, retired, String::as_str).unwrap();
         assert_eq!((table.key_of("a"), table.id_ever(0), table.ids_used()), (Some(2), Some("a"), 3));
+        assert_eq!(table.first_key(2), 0);
 
         table.put_back(Arc::new(row(1)), String::as_str);
         table.cut_off(2, String::as_str);
         assert_eq!((table.key_of("a"), table.len()), (Some(1), 1));
+        assert_eq!(table.first_key(1), 0);
     }
 }

@@ -161,7 +161,7 @@ pub(crate) fn unavailable(ctx: &DecisionContext<'_>, offer_index: u32) -> Remova
     }
 }
 
-/// Returns the first hard rule, by priority and then key, that removes the offer or its last creative.
+/// Returns the first hard rule, by priority and then first key, that removes the offer or its last creative.
 fn failing_rule(slot: &SlotContext<'_, '_>, offer_index: u32) -> Option<RuleKey> {
     let ctx = slot.ctx;
     let evaluation = slot.evaluation;

@@ -12,7 +12,7 @@ use crate::profile::command::decision::RemovalReason;
 use crate::snapshot::flows::Parts;
 use crate::snapshot::slots::Names;
 
-/// A tenant's active guardrails. Each list is sorted by priority (highest first), then key.
+/// A tenant's active guardrails. Each list is sorted by priority (highest first), then first key.
 #[derive(Clone, Debug, Default)]
 pub struct Guardrails {
     /// The hard guardrails. An offer that fails one is removed.
@@ -26,7 +26,7 @@ impl Guardrails {
     pub(crate) fn new(catalog: &TenantCatalog, names: &mut Names, parts: &mut Parts) -> Self {
         let in_force = catalog.guardrails().iter().filter(|row| row.body.status == Status::Active);
         let mut rows: Vec<_> = in_force.collect();
-        rows.sort_dyn_by_key(|row| (std::cmp::Reverse(row.body.priority), row.key));
+        rows.sort_dyn_by_key(|row| (std::cmp::Reverse(row.body.priority), catalog.guardrails().first_key(row.key)));
         let mut found = Guardrails::default();
         for row in rows {
             let predicate = lower_expression(names, &row.body.expression);

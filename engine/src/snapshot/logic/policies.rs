@@ -139,7 +139,7 @@ impl PolicyCheck {
 pub struct Policy {
     /// The key of the policy.
     pub key: PolicyKey,
-    /// The policy's priority. Policies apply highest priority first, then by key.
+    /// The policy's priority. Policies apply highest priority first, then by first key.
     pub priority: u8,
     /// True if mandatory offers bypass the policy.
     pub bypassable: bool,
@@ -174,11 +174,11 @@ impl Policy {
     }
 }
 
-/// Compiles the active policies of `catalog`, sorted by priority (highest first), then key.
+/// Compiles the active policies of `catalog`, sorted by priority (highest first), then first key.
 pub(crate) fn compile(catalog: &TenantCatalog, names: &mut Names) -> Arc<[Policy]> {
     let active = catalog.policies().iter().filter(|policy| policy.body.status == Status::Active);
     let mut policies: Vec<_> = active.filter_map(|policy| Policy::new(catalog, names, policy)).collect();
-    policies.sort_dyn_by_key(|policy| (std::cmp::Reverse(policy.priority), policy.key));
+    policies.sort_dyn_by_key(|policy| (std::cmp::Reverse(policy.priority), catalog.policies().first_key(policy.key)));
     policies.into()
 }
 

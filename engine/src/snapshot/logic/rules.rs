@@ -30,7 +30,9 @@ pub enum Effect {
 pub struct Rule {
     /// The key of the rule.
     pub key: RuleKey,
-    /// The rule's priority. Rules apply highest priority first, then by key.
+    /// The key under which the rule was first created. Unlike `key`, it survives a deletion and its revert.
+    pub first_key: RuleKey,
+    /// The rule's priority. Rules apply highest priority first, then by first key.
     pub priority: u8,
     /// The effect of the rule.
     pub effect: Effect,
@@ -52,7 +54,8 @@ impl Rule {
             RuleStage::Ranking => Effect::Ranking { boost: config.boost() },
         };
         let predicate = lower_rule(names, config);
-        Some(Rule { key: rule.key, priority: rule.body.priority.0, effect, predicate })
+        let first_key = catalog.rules().first_key(rule.key);
+        Some(Rule { key: rule.key, first_key, priority: rule.body.priority.0, effect, predicate })
     }
 
     /// Returns true for a hard rule that depends on the offer's fields or propensity.
@@ -65,9 +68,9 @@ impl Rule {
         self.effect == Effect::Hard && self.predicate.is_recency()
     }
 
-    /// Returns the sort key for applying rules: highest priority first, then key.
+    /// Returns the sort key for applying rules: highest priority first, then first key.
     pub(crate) fn order(&self) -> (std::cmp::Reverse<u8>, RuleKey) {
-        (std::cmp::Reverse(self.priority), self.key)
+        (std::cmp::Reverse(self.priority), self.first_key)
     }
 }
 
