@@ -241,3 +241,11 @@ async fn a_repeated_warning_names_only_its_first_entities() {
     assert_eq!(warnings.matches("NOT LIVE").count(), 11, "{warnings}");
     assert!(warnings.contains("further entities"), "{warnings}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_name_cannot_return_after_the_same_set_has_made_it_an_id() {
+    let shop = Shop::open().await;
+    let rename = |name: &str| update("offers", "a", json!({"name": name}));
+    let changes = json!([rename("Away"), create("offers", "A", json!({"name": "Other"})), rename("A")]);
+    assert_conflict(&shop, changes, "is the id of another offer").await;
+}

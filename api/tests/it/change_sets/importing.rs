@@ -367,3 +367,20 @@ async fn a_reference_to_a_line_that_matched_by_name_explains_the_clash() {
     let body = json!({"channels": [{"id": "theirs", "name": "web"}], "creatives": [creative]});
     assert_refused(&shop.by(Role::Editor, "POST", "import", body).await, 400, "already has the channel \"web\"");
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_export_cannot_bring_an_id_that_is_another_name() {
+    let shop = Shop::open().await;
+    let exported = shop.get("offers/a").await;
+    let [first, second] = [("first", "gold"), ("gold", "Other")].map(|(id, name)| {
+        let mut line = exported.clone();
+        line["id"] = json!(id);
+        line["name"] = json!(name);
+        line
+    });
+
+    for lines in [json!([first, second]), json!([second, first])] {
+        let reply = shop.by(Role::Admin, "POST", "import", json!({"offers": lines})).await;
+        assert_refused(&reply, 400, "of another offer");
+    }
+}

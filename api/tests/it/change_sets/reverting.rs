@@ -513,3 +513,27 @@ async fn a_restored_entity_keeps_its_position_in_lists_and_decisions() {
         shop.publish(json!([deletion(kind, "old"), deletion(kind, "new")])).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_revert_makes_no_id_equal_to_another_name() {
+    for (changes, later, words) in [
+        (json!([deletion("offers", "a")]), json!({"id": "new", "name": "a"}), "is the name of another offer"),
+        (update_a(json!({"name": "Old"})), json!({"id": "A", "name": "New"}), "is the id of another offer"),
+    ] {
+        let shop = Shop::open().await;
+        let set = shop.publish(changes).await;
+        shop.import(json!({"offers": [later]})).await;
+        assert_refused(&shop.try_action(Role::Admin, &set, "revert", Value::Null).await, 409, words);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_successor_gives_up_a_name_that_returns_as_an_id() {
+    let shop = Shop::open().await;
+    let successor = json!({"kind": "offers", "id": "new", "create": true, "set": {"name": "a", "status": "active"}});
+    let set = shop.publish(json!([deletion("offers", "a"), successor])).await;
+    shop.require_approval().await;
+
+    shop.revert_with_approval(&set).await;
+    assert_eq!([&shop.get("offers/a").await["name"], &shop.get("offers/new").await["name"]], ["A", "a (new)"]);
+}

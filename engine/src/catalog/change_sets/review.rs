@@ -90,7 +90,7 @@ impl Run {
         };
         self.review.next += 1;
         self.work += WRITE_WORK_BYTES / 8;
-        self.check_settled(runner, &write);
+        self.check_settled(&write);
         if self.review.is_partial {
             return Ok(true);
         }
@@ -121,14 +121,12 @@ impl Run {
     }
 
     /// Refuses an entity that still conflicts with another one.
-    fn check_settled(&mut self, runner: &Runner<'_>, write: &Write) {
+    fn check_settled(&mut self, write: &Write) {
         let Subject::Entity(kind, id) = &write.subject else { return };
         let Some(&place) = write.changes.iter().find(|place| self.unsettled.contains(place)) else { return };
         self.work += WRITE_WORK_BYTES;
 
-        let is_revert = self.is_revert(runner.live);
-        let checked =
-            for_kind!(*kind, Body => check_settled::<Body>(&self.base, &self.copy, id, &self.actor, is_revert));
+        let checked = for_kind!(*kind, Body => check_settled::<Body>(&self.base, &self.copy, id, &self.actor));
         if let (Err(refusal), Some(change)) = (checked, self.content.change(place)) {
             self.failures.add(self.failure(place, &change, &write.subject, refusal));
         }

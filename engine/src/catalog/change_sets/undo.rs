@@ -188,7 +188,11 @@ impl Write {
             }
             (before, _) => self.recreate(before),
         };
-        changes.extend(self.free_name(removal, tenant, &set.content));
+
+        let name = self.old.name();
+        let returning_id = self.subject.kind_and_id().1.filter(|id| self.is_deletion() && *id != name);
+        changes.extend(self.free_name(name, removal, tenant, &set.content));
+        changes.extend(returning_id.and_then(|id| self.free_name(id, removal, tenant, &set.content)));
         Ok(changes)
     }
 
@@ -265,9 +269,8 @@ impl Write {
         ]
     }
 
-    /// Returns the change that makes another entity of the set give up the name that this write's subject gets back.
-    fn free_name(&self, removal: Removal, tenant: &TenantCatalog, writes: &Content) -> Option<Change> {
-        let name = self.old.name();
+    /// Returns the change that makes another entity of the set give up `name`, which returns as a name or an id.
+    fn free_name(&self, name: &str, removal: Removal, tenant: &TenantCatalog, writes: &Content) -> Option<Change> {
         // Requests ask for a channel by name, so a rename would bypass its opt-outs.
         let kind = self.subject.kind().filter(|kind| *kind != EntityKind::Channel && name != self.new.name())?;
         let id = for_kind!(kind, Body => {

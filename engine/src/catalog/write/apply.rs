@@ -257,10 +257,8 @@ fn create<T: Authored>(
     };
     let key = wanted_key.unwrap_or(key);
 
-    // An export may bring both entities of a clash that its source has.
-    let is_copied = is_restored && stamp.base.is_some_and(|base| check_shadowing(base, id, None, &body).is_ok());
-    if selects_channel(T::KIND) || !(stamp.is_lenient || stamp.is_revert || is_copied) {
-        check_shadowing(tenant, id, None, &body)?;
+    if !stamp.is_lenient {
+        check_shadowing(tenant, id, &body)?;
     }
 
     let category_slug = (T::KIND == EntityKind::Category && id.is_empty()).then(|| slug(body.name(), '_'));
@@ -347,8 +345,8 @@ fn update<T: Authored>(
     }?;
 
     mandatory::check_write(tenant, stamp, id, Some(&before.body), Some(&body))?;
-    if selects_channel(T::KIND) || !(stamp.is_lenient || stamp.is_revert) {
-        check_shadowing(tenant, id, Some(&before.body), &body)?;
+    if !stamp.is_lenient && body.name() != before.body.name() {
+        check_shadowing(tenant, id, &body)?;
     }
     if decoded_size(&body) > decoded_size(&before.body) {
         tenant.check_room()?;
@@ -455,12 +453,9 @@ pub(crate) fn check_settled<T: Authored>(
     after: &TenantCatalog,
     id: &str,
     actor: &Actor,
-    is_revert: bool,
 ) -> Result<(), Refusal> {
     let Some(row) = T::table(after).by_id(id) else { return Ok(()) };
-    if !is_revert {
-        check_shadowing(after, id, T::table(before).by_id(id).map(|old| &old.body), &row.body)?;
-    }
+    check_shadowing(after, id, &row.body)?;
 
     let old = T::table(before).get(row.key).unwrap_or(row);
     // A revert defers the most conflicts, and none of them may remain after any set.
@@ -492,10 +487,13 @@ fn check_name<T: Authored>(body: &T, context: &Context<'_, T>, findings: &mut Fi
     }
 }
 
-/// Refuses a new id that is another entity's name, and a new name that is another entity's id. Ids match first, so
-/// requests, opt-outs and exclusions by that name would reach the wrong entity. O(log n).
-fn check_shadowing<T: Authored>(tenant: &TenantCatalog, id: &str, before: Option<&T>, body: &T) -> Result<(), Refusal> {
-    if !selects_channel(T::KIND) && !matches!(T::KIND, EntityKind::Offer | EntityKind::Category) {
+/// Refuses an id that is another entity's name, and a name that is another entity's id. Ids match first, so
+/// requests, opt-outs, exclusions and revocations by that name would reach the wrong entity. O(log n).
+fn check_shadowing<T: Authored>(tenant: &TenantCatalog, id: &str, body: &T) -> Result<(), Refusal> {
+    if !matches!(
+        T::KIND,
+        EntityKind::Channel | EntityKind::Placement | EntityKind::Offer | EntityKind::Category | EntityKind::Site
+    ) {
         return Ok(());
     }
 
@@ -503,11 +501,12 @@ fn check_shadowing<T: Authored>(tenant: &TenantCatalog, id: &str, before: Option
     let noun = T::KIND.noun();
     let name = body.name();
     let mut faults = Faults::new();
-    if before.is_none() && table.is_name_taken(id, table.key_of(id)) {
-        faults.add_at("id", format!("the id {id:?} is the name of another {noun}; choose a different id"));
+    if table.is_name_taken(id, table.key_of(id)) {
+        let message = format!("the id {id:?} is the name of another {noun}; rename that {noun}, or use a different id");
+        faults.add_at("id", message);
     }
-    if name != id && before.is_none_or(|old| old.name() != name) && table.key_of(name).is_some() {
-        faults.add_at("name", format!("the name is the id of another {noun}; choose a different name"));
+    if name != id && table.key_of(name).is_some() {
+        faults.add_at("name", format!("the name {name:?} is the id of another {noun}; choose a different name"));
     }
     Refusal::from_conflicts(faults.into_vec())
 }
@@ -554,9 +553,4 @@ pub(crate) fn derive_category_id(tenant: &TenantCatalog, slug: &str) -> String {
 
 fn count_slug(tenant: &mut TenantCatalog, slug: String) {
     *tenant.state.category_slugs.entry(slug).or_insert(0) += 1;
-}
-
-/// Returns true for the kinds that determine a request's channel. [`check_shadowing`] has no exceptions for them.
-fn selects_channel(kind: EntityKind) -> bool {
-    matches!(kind, EntityKind::Channel | EntityKind::Placement)
 }
