@@ -62,6 +62,19 @@ async fn a_column_is_removed_only_together_with_the_rule_that_reads_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_column_is_removed_only_together_with_the_training_feature_that_reads_it() {
+    let shop = Shop::open().await;
+    let key = json!({"name": "id", "dataType": "text", "isUnique": true});
+    shop.post("schemas", json!({"name": "crm", "fields": [key, {"name": "age", "dataType": "integer"}]})).await;
+    shop.put("settings", json!({"trainingData": {"features": ["customer.age"]}})).await;
+    assert_refused(&shop.by(Role::Admin, "PUT", "schemas/crm", json!({"fields": [key]})).await, 409, "trainingData");
+
+    let remove = update("schemas", "crm", json!({"fields": [key]}));
+    let unset = json!({"kind": "settings", "set": {"trainingData": null}});
+    assert_needs(&shop, remove, unset, r#"no schema has the column "customer.age""#).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn readers_other_than_creatives_block_the_deletion_of_a_category() {
     let shop = shop_with_fee().await;
     let delete = async || shop.by(Role::Admin, "DELETE", "categories/Cards?force=true", Value::Null).await;

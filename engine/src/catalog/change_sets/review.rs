@@ -85,7 +85,7 @@ impl Run {
 
         let place = self.review.next;
         let Some(write) = self.content.writes.get(place).cloned() else {
-            self.check_whole(origin);
+            self.check_whole(origin, self.reverted(runner.live, origin).is_some());
             return Ok(false);
         };
         self.review.next += 1;
@@ -180,13 +180,13 @@ impl Run {
     }
 
     /// Makes the checks that belong to no write.
-    fn check_whole(&mut self, origin: Option<&ChangeSet>) {
+    fn check_whole(&mut self, origin: Option<&ChangeSet>, is_revert: bool) {
         if self.review.is_partial {
             return;
         }
         let saved = origin.filter(|_| matches!(self.source, Source::Saved(_)));
         let missing = saved.and_then(|set| self.missing_write(set));
-        let broken = readers::new_settings_fault(&self.base, &self.copy).map(Refusal::conflict);
+        let broken = readers::new_settings_fault(&self.base, &self.copy, is_revert).map(Refusal::conflict);
         missing.into_iter().chain(broken).for_each(|refusal| self.failures.add(refusal.into()));
     }
 

@@ -27,6 +27,9 @@ use crate::value::Value;
 /// Maximum number of readers that one subject lists one by one.
 const LISTED_MAX: usize = 1_000;
 
+/// The pointer to a reader's conditions or formulas, and the names that they read.
+type Reads = (&'static str, BTreeSet<String>);
+
 /// Entities that must be validated again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Readers {
@@ -258,7 +261,7 @@ pub(crate) fn new_fault(
         missing_fallback(after, reader)?
     } else if is_retired(after, reader, status) {
         return None;
-    } else if !is_revert && let Some(fault) = lost_column(before, after, reader) {
+    } else if !is_revert && let Some(fault) = lost_column(before, after, &|tenant| names_read(tenant, reader)) {
         fault
     } else if reader.kind == EntityKind::Creative && has_lost_category(before, after, reader) {
         return None;
@@ -271,9 +274,18 @@ pub(crate) fn new_fault(
     Some(describe(&format!("{noun} {:?} ({id})", shown(name)), &fault, &format!("{verb} the {noun}")))
 }
 
-/// Describes a fault that the settings have in `after`, but did not have in `before`.
-pub(crate) fn new_settings_fault(before: &TenantCatalog, after: &TenantCatalog) -> Option<String> {
-    let fault = first_new(before, after, Definition::of_training_data(before), &Definition::of_training_data(after)?)?;
+/// Like [`new_fault`], for the settings.
+pub(crate) fn new_settings_fault(before: &TenantCatalog, after: &TenantCatalog, is_revert: bool) -> Option<String> {
+    let setting = Definition::of_training_data(after)?;
+    let reads = |tenant: &TenantCatalog| -> Option<Reads> {
+        Some(("/features", algorithm::training_names(tenant.settings().training_data.as_ref())))
+    };
+
+    let fault = if !is_revert && let Some(fault) = lost_column(before, after, &reads) {
+        fault
+    } else {
+        first_new(before, after, Definition::of_training_data(before), &setting)?
+    };
     Some(describe("setting \"trainingData\"", &fault, "change the setting"))
 }
 
@@ -310,14 +322,18 @@ fn missing_fallback(tenant: &TenantCatalog, activity: EntityRef) -> Option<Fault
 }
 
 /// Returns the fault of a reader that still reads a removed column. Its own validation allows any attribute.
-fn lost_column(before: &TenantCatalog, after: &TenantCatalog, reader: EntityRef) -> Option<Fault> {
-    let (pointer, names) = names_read(after, reader)?;
+fn lost_column(
+    before: &TenantCatalog,
+    after: &TenantCatalog,
+    reads: &dyn Fn(&TenantCatalog) -> Option<Reads>,
+) -> Option<Fault> {
+    let (pointer, names) = reads(after)?;
     let lost = names.iter().find(|text| {
         let name = Name::from(text.as_str());
         has_column(before, before, &name)
             && !has_column(after, before, &name)
             && !has_column(after, after, &name)
-            && names_read(before, reader).is_some_and(|(_, known)| known.contains(*text))
+            && reads(before).is_some_and(|(_, known)| known.contains(*text))
     })?;
     Some(Fault {
         pointer: pointer.to_owned(),
@@ -340,9 +356,9 @@ fn has_column(tenant: &TenantCatalog, loader: &TenantCatalog, name: &Name) -> bo
     })
 }
 
-/// Returns the pointer to a reader's conditions or formulas, and the names that they read.
+/// Returns the names that an entity reads.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds read no columns")]
-fn names_read(tenant: &TenantCatalog, reader: EntityRef) -> Option<(&'static str, BTreeSet<String>)> {
+fn names_read(tenant: &TenantCatalog, reader: EntityRef) -> Option<Reads> {
     Some(match reader.kind {
         EntityKind::Rule => ("/config", rule::names_read(tenant.rule_config(reader.key())?)),
         EntityKind::Guardrail => ("/expression", guardrail::names_read(&tenant.guardrails().get(reader.key())?.body)),
