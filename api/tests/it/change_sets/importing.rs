@@ -336,11 +336,14 @@ async fn an_offer_that_lost_its_cap_before_its_deletion_returns_only_as_a_draft(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_line_that_only_excludes_creates_no_offer() {
+async fn a_line_that_only_excludes_or_revokes_creates_nothing() {
     let shop = Shop::open().await;
     for field in ["id", "name"] {
         let body = json!({"offers": [{field: "Typo", "emergencyExcluded": true}]});
         assert_refused(&shop.by(Role::Editor, "POST", "import", body).await, 400, "cannot exclude \"Typo\"");
+
+        let body = json!({"sites": [{field: "Typo", "trustClaimedIds": false}]});
+        assert_refused(&shop.by(Role::Admin, "POST", "import", body).await, 400, "no site has this id or name");
     }
 }
 

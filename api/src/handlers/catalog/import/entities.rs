@@ -59,12 +59,8 @@ impl Plan {
                     make_patch(live, kind, &id, &mut fields, self.replace);
                     (id, None)
                 }
-                Ok(None) if kind == EntityKind::Offer && revocation.is_some() => {
-                    let message = format!(
-                        "cannot exclude {:?}, because no offer has this id or name; \
-                         correct it, or add a status to create the offer",
-                        text(&fields, "id").or(name).unwrap_or_default()
-                    );
+                Ok(None) if revocation.is_some() => {
+                    let message = nothing_to_revoke(kind, text(&fields, "id").or(name).unwrap_or_default());
                     self.bad.add(line, vec![whole(&message)]);
                     continue;
                 }
@@ -117,6 +113,17 @@ fn revocation_of(kind: EntityKind, fields: &Members) -> Option<Value> {
     let (name, value) = others.next()?;
     let only_revokes = others.next().is_none() && matches!(value, Value::Bool(_)) && revokes(Some(kind), name, value);
     only_revokes.then(|| Value::map([(name, value.clone())]))
+}
+
+/// Returns the fault of a line that only excludes an unknown offer, or only revokes the trust of an unknown site.
+fn nothing_to_revoke(kind: EntityKind, reference: &str) -> String {
+    let noun = kind.noun();
+    let action = if kind == EntityKind::Site { "turn off trustClaimedIds for" } else { "exclude" };
+    let missing = if kind == EntityKind::Site { "a kind and a siteKey" } else { "a status" };
+    format!(
+        "cannot {action} {reference:?}, because no {noun} has this id or name; \
+         correct it, or add {missing} to create the {noun}"
+    )
 }
 
 fn remembered(kind: EntityKind, fields: &Members) -> Vec<(Arc<str>, Value)> {
