@@ -94,6 +94,11 @@ impl MetaState {
         self.ledger.reverse_numbers();
     }
 
+    /// Returns the catalog of a backup, which a restore changes outside the log.
+    pub(crate) fn catalog_to_restore(&mut self) -> &mut Catalog {
+        &mut self.catalog
+    }
+
     /// Prepares this state for a restore into a new cluster: keeps catalog, ledger and feature level, and drops the
     /// nodes.
     pub(crate) fn in_another_cluster(mut self, founding: Founding, shards: &[ShardState]) -> Self {

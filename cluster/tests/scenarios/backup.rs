@@ -216,20 +216,22 @@ async fn export_opt_outs(node: &Handle) -> Vec<ExportedOptOut> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restore_keeps_an_exported_opt_out_of_an_offer_that_was_only_drafted() {
+async fn a_restore_keeps_the_exported_opt_outs_of_offers_that_its_backup_lacks() {
     let cluster = Cluster::of("drafted", 1).await;
     let node = cluster.node(1);
     change(node, command(Op::CreateTenant)).await;
     change(node, command(Op::ReserveKeys { kind: EntityKind::Offer, ids: vec!["new".to_owned()] })).await;
     let (file, _) = take(node).await;
 
-    let target = Some((EntityKind::Offer, "new".to_owned()));
-    let line = ExportedOptOut { tenant: tenant(), customer: customer(1), target, exported_at: node.time().unwrap() };
+    let lines = ["new", "newer"].map(|id| {
+        let target = Some((EntityKind::Offer, id.to_owned()));
+        ExportedOptOut { tenant: tenant(), customer: customer(1), target, exported_at: node.time().unwrap() }
+    });
     let disk = Arc::new(MemoryDisk::new());
     let (ports, _) = ports(Arc::clone(&disk) as _, 93);
-    restore(ports, Cursor::new(file), None, vec![line], None).await.unwrap();
+    restore(ports, Cursor::new(file), None, lines.to_vec(), None).await.unwrap();
 
-    assert_eq!(export_opt_outs(&begin("drafted-again", &disk).await).await.len(), 1);
+    assert_eq!(export_opt_outs(&begin("drafted-again", &disk).await).await.len(), 2);
 }
 
 #[tokio::test(start_paused = true)]

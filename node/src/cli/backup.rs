@@ -234,7 +234,7 @@ async fn restore(
     let (contents, replayed) = compose::restore(backup, data, list, lines, shards)
         .await
         .with_context(|| format!("cannot restore into {}", data.display()))?;
-    let Replayed { left_out, opt_outs: added, opt_outs_of_erased, opt_outs_of_unknown } = replayed;
+    let Replayed { left_out, opt_outs: added, opt_outs_of_erased, opt_outs_of_unknown, reserved_ids } = replayed;
 
     let mut consent = match exported_at {
         Some(at) => format!(
@@ -258,11 +258,19 @@ async fn restore(
         )?;
     }
 
+    if reserved_ids > 0 {
+        write!(
+            consent,
+            "\nWARNING: opt-outs name {reserved_ids} channels, categories or offers that this backup lacks. \
+             If you create these again, import them with their old ids, or their opt-outs will not apply."
+        )?;
+    }
+
     if opt_outs_of_unknown > 0 {
         write!(
             consent,
-            "\nWARNING: {opt_outs_of_unknown} opt-outs name a tenant, channel, category or offer that this backup lacks. \
-             Create these again with their ids, then run `proffer import` on {}.",
+            "\nWARNING: {opt_outs_of_unknown} opt-outs name a tenant that this backup lacks, or whose catalog is full. \
+             Create the tenant or make room, import the missing entities with their ids, then run `proffer import` on {}.",
             opt_outs.iter().map(|file| keep_copy(file)).collect::<Vec<_>>().join(", ")
         )?;
     }

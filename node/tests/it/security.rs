@@ -136,11 +136,11 @@ async fn a_restore_and_an_import_replay_exported_opt_outs_but_not_those_of_erase
 
     let output = proffer("backup restore backup --data new --erasures list --opt-outs opt-outs.ndjson");
     assert!(
-        output.contains("2 opt-outs were replayed, and 1 of erased") && output.contains("WARNING: 1 opt-outs name"),
+        output.contains("3 opt-outs were replayed, and 1 of erased") && output.contains("opt-outs name 1 channels"),
         "{output}"
     );
     let restored = serve(&root.path().join("new"), &[]);
-    for (customer, expected) in [("ann", 1), ("visitor:shop:v", 1), ("ben", 0), ("eve", 0)] {
+    for (customer, expected) in [("ann", 1), ("visitor:shop:v", 1), ("ben", 0)] {
         assert_eq!(count(&restored, customer).await, expected, "{customer}");
     }
     assert!(restored.client().get("/profiles/ann").await.unwrap()["attributes"]["mail"].is_string());
@@ -148,14 +148,23 @@ async fn a_restore_and_an_import_replay_exported_opt_outs_but_not_those_of_erase
     let mut tables = usage["items"].as_array().unwrap().iter();
     // The fullest of the two shards stands for both.
     assert_eq!(tables.find(|item| item["table"] == "visitorOptOuts").unwrap()["used"], 2);
-    std::fs::write(root.path().join("channels.ndjson"), json!({"id": sms["id"], "name": "sms"}).to_string()).unwrap();
+
+    let catalog = json!({"channels": [{"id": sms["id"], "name": "sms"}]});
+    restored.client().post("/import?wait=all", &catalog).await.unwrap();
+    assert_eq!(count(&restored, "eve").await, 1);
+
+    let file = root.path().join("opt-outs.ndjson");
+    let of_newer_tenant = std::fs::read_to_string(&file).unwrap().replace("\"default\"", "\"newer\"");
+    std::fs::write(file, of_newer_tenant).unwrap();
+    let output = proffer("backup restore backup --data partial --opt-outs opt-outs.ndjson");
+    assert!(output.contains("WARNING: 4 opt-outs name a tenant"), "{output}");
+
     // The restored cluster's first export replaces the file, so the restore names a copy.
     run(root.path(), &restored.url, "export opt-outs opt-outs.ndjson");
     let again = proffer("backup restore backup --data again --opt-outs opt-outs.ndjson");
     assert!(again.contains("an earlier restore left opt-outs in"), "{again}");
     let copy = output.split(' ').find_map(|word| word.lines().next()?.strip_suffix("opt-outs.ndjson.")).unwrap();
-    let output = run(root.path(), &restored.url, &format!("import channels.ndjson {copy}opt-outs.ndjson"));
-    assert_eq!(count(&restored, "eve").await, 1, "{output}");
+    let output = run(root.path(), &restored.url, &format!("import {copy}opt-outs.ndjson"));
     assert!(output.contains("opt-outs written: 3") && output.contains("erased after the export: 1"), "{output}");
     assert!(restored.client().get("/profiles/ben").await.is_err());
     assert_eq!(run(root.path(), &restored.url, "export opt-outs").lines().count(), 3);

@@ -38,8 +38,10 @@ pub struct Replayed {
     pub opt_outs: usize,
     /// Number of exported opt-outs that were skipped because their customer was erased after the export.
     pub opt_outs_of_erased: usize,
-    /// Number of exported opt-outs skipped because the backup lacks their tenant, channel, category or offer.
+    /// Number of exported opt-outs skipped because the backup lacks their tenant, or has no room for their id.
     pub opt_outs_of_unknown: usize,
+    /// Number of channels, categories and offers that the backup lacks, and whose opt-outs wait under a reserved key.
+    pub reserved_ids: usize,
 }
 
 /// The shards of a backup, while a restore applies later erasures and opt-outs to them.
@@ -176,8 +178,9 @@ pub async fn restore(
     }
 
     let erasures = erased.map(|list| list.erasures).unwrap_or_default();
-    let mut replay =
-        Replay { states: &mut states, map: &map, catalog: catalog.catalog(), key, counts: Replayed::default() };
+    let reserved_ids = reserve_keys(catalog.catalog_to_restore(), &opt_outs);
+    let counts = Replayed { reserved_ids, ..Replayed::default() };
+    let mut replay = Replay { states: &mut states, map: &map, catalog: catalog.catalog(), key, counts };
     replay.erase(&erasures, taken_at);
     replay.add_opt_outs(opt_outs, erasures);
     let replayed = replay.counts;
@@ -204,6 +207,17 @@ pub async fn restore(
     let disk = Arc::clone(&ports.disk);
     offload::try_call(&*ports.offload, move || identity::remember(&*disk, &identity)).await.map_err(disk_error)?;
     Ok((contents, replayed))
+}
+
+/// Reserves a key for each id that `lines` name and that `catalog` lacks. Returns the number of new keys.
+fn reserve_keys(catalog: &mut Catalog, lines: &[ExportedOptOut]) -> usize {
+    let mut count = 0;
+    for line in lines {
+        if let Some((kind, id)) = &line.target {
+            count += usize::from(catalog.reserve_for_restore(&line.tenant, *kind, id));
+        }
+    }
+    count
 }
 
 /// Reads and checks a whole backup. Returns its contents, the meta group's state and each shard's state.

@@ -1,13 +1,14 @@
 //! Binds opt-outs to the id of their entity, although profiles store keys (docs/adr/0078).
 //!
-//! An id has several keys if its entity has returned after a deletion, or if an import has reserved a key for it.
+//! An id has several keys if its entity has returned after a deletion, or if a key was reserved for it.
 
+use crate::catalog::Catalog;
 use crate::catalog::kinds::{EntityKind, for_kind};
 use crate::catalog::refusal::{Changed, Refusal};
 use crate::catalog::tables::table::{SharedMap, TableKey};
 use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::catalog::validate::common::text;
-use crate::keys::{ChannelKey, OptOut};
+use crate::keys::{ChannelKey, OptOut, TenantId};
 
 /// The latest key of each offer, category and channel, by its earlier keys.
 #[derive(Clone, Debug)]
@@ -31,6 +32,20 @@ impl Successors {
 
 fn follow<K: TableKey>(successors: &SharedMap<u32, u32>, key: K) -> K {
     successors.get(&key.index()).copied().and_then(K::from_index).unwrap_or(key)
+}
+
+impl Catalog {
+    /// Reserves a key for `id` in a backup that is being restored. Returns false if it has one, or cannot get one.
+    pub fn reserve_for_restore(&mut self, tenant: &TenantId, kind: EntityKind, id: &str) -> bool {
+        let Ok(tenant) = self.tenant_mut(tenant) else { return false };
+        if !tenant.scopes_of(kind, id).is_empty() {
+            return false;
+        }
+
+        // The copy of an open transaction lacks the key, so it must never be published.
+        tenant.transactions.clear();
+        tenant.reserve_keys(kind, &[id.to_owned()]).is_ok()
+    }
 }
 
 impl TenantCatalog {
@@ -120,9 +135,8 @@ impl TenantCatalog {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::catalog::Op;
     use crate::catalog::tests::{Fixture, json};
-    use crate::catalog::{Catalog, Op};
-    use crate::keys::TenantId;
 
     #[test]
     fn every_key_of_an_id_leads_to_its_entity_after_a_restart_and_in_a_replay() {
