@@ -602,6 +602,29 @@ pub(crate) mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_large_exclusion_is_refused_only_if_it_would_wait_for_other_imports() {
+        let app = app(Duration::from_secs(3)).await;
+        let import = async |delay: u64, excludes: bool| {
+            let route = Route { writes_catalog: true, ..bulk("POST", "/api/v1/import", LOAD) };
+            let routes = Routes::default().on(route, |_| async {
+                tokio::time::sleep(Duration::from_secs(3)).await;
+                Ok(StatusCode::NO_CONTENT.into_response())
+            });
+            let router = routes.router.with_state(Arc::clone(&app));
+
+            let padding = " ".repeat(BODY_BYTES_MAX);
+            let body = format!(r#"{{"offers": [{{"id": "a", "emergencyExcluded": {excludes}}}{padding}]}}"#);
+            let request = Request::builder().method("POST").uri(route.path).header("X-API-Key", "key");
+
+            tokio::time::sleep(Duration::from_secs(delay)).await;
+            router.oneshot(request.body(Body::from(body)).unwrap()).await.unwrap().status().as_u16()
+        };
+
+        let statuses = tokio::join!(import(0, false), import(0, true), import(1, true), import(2, false));
+        assert_eq!(statuses, (204, 204, 409, 204));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn bulk_requests_beyond_the_places_are_refused_before_their_body_is_read_and_leave_theirs_when_done() {
         let app = app(Duration::from_secs(3)).await;
         let answer = |length: usize| {

@@ -57,6 +57,10 @@ impl Pool {
         self.size - self.free.available_permits()
     }
 
+    fn is_full(&self) -> bool {
+        self.free.available_permits() == 0
+    }
+
     fn try_take(&self, count: usize) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.free).try_acquire_many_owned(count.try_into().ok()?).ok()
     }
@@ -307,9 +311,15 @@ impl Fairness {
         throttle.switch(quotas.throttled);
 
         if route.weight == Weight::Bulk && !is_urgent(route, ctx) {
+            let is_throttled = activity.is_contended(ctx.view.number) && quotas.throttled;
+            let awaits_turn = is_throttled && share.throttled_bulk.try_lock().is_err();
+            if awaits_turn || share.bulk.is_full() || self.bulk.is_full() {
+                refuse_large_exclusion(route, ctx)?;
+            }
+
             ticket.is_background = true;
             ticket.places.push(share.bulk.take().await);
-            if activity.is_contended(ctx.view.number) && quotas.throttled {
+            if is_throttled {
                 // A throttled import takes long. One at a time leaves the node's other places to other tenants.
                 ticket.turn = Some(Arc::clone(&share.throttled_bulk).lock_owned().await);
             }
@@ -432,10 +442,35 @@ pub async fn run_on<T: Send + 'static>(
 
 /// Returns true for an import or a change set of ordinary size that only excludes offers. It waits for no bulk call.
 fn is_urgent(route: &Route, ctx: &RequestContext) -> bool {
-    route.writes_catalog
+    may_only_exclude(route, ctx)
         && ctx.body.len() <= BODY_BYTES_MAX
-        && ctx.query.get("prune").is_none()
         && std::str::from_utf8(&ctx.body).is_ok_and(has_only_exclusions)
+}
+
+fn may_only_exclude(route: &Route, ctx: &RequestContext) -> bool {
+    route.writes_catalog && ctx.query.get("prune").is_none()
+}
+
+/// Refuses exclusions that are too large to overtake bulk calls. The error is not retryable, because retries would hide it.
+fn refuse_large_exclusion(route: &Route, ctx: &RequestContext) -> Result<(), Problem> {
+    if may_only_exclude(route, ctx) && ctx.body.len() > BODY_BYTES_MAX && starts_with_exclusions(&ctx.body) {
+        let message = format!(
+            "no offer was excluded, because a body of this size would wait for other bulk requests; \
+             send only the exclusions, in requests of at most {} MiB, which do not wait",
+            BODY_BYTES_MAX >> 20
+        );
+        return Err(Problem::Conflict { message, faults: Vec::new() });
+    }
+    Ok(())
+}
+
+/// Reads only the start of `body`, because a call without a bulk permit has no memory for parsing all of it.
+fn starts_with_exclusions(body: &[u8]) -> bool {
+    let start = String::from_utf8_lossy(&body[..body.len().min(SMALL_BODY_BYTES)]);
+    let Some((items, _)) = start.rsplit_once('}') else { return false };
+
+    // The last brace ends a line, an item of a list, or the `set` of a change.
+    ["}", "}]}", "}}]}"].iter().any(|end| has_only_exclusions(&format!("{items}{end}")))
 }
 
 fn has_only_exclusions(body: &str) -> bool {
@@ -459,7 +494,17 @@ fn only_excludes(value: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::has_only_exclusions;
+    use super::{has_only_exclusions, starts_with_exclusions};
+
+    #[test]
+    fn the_start_of_a_body_shows_its_exclusions() {
+        for start in ["{X}\n{", r#"{"offers": [{X}, {"id"#, r#"{"changes": [{"set": {X}, "id"#] {
+            for excludes in [true, false] {
+                let body = start.replace('X', &format!(r#""emergencyExcluded": {excludes}"#));
+                assert_eq!(starts_with_exclusions(body.as_bytes()), excludes, "{body}");
+            }
+        }
+    }
 
     #[test]
     fn only_a_body_of_exclusions_overtakes_bulk_calls() {
