@@ -275,6 +275,8 @@ pub struct Content {
     pub(crate) writes: ByKey<u32, Arc<Write>>,
     /// The place of each subject in `writes`.
     places: SharedMap<Subject, u32>,
+    /// The total size of `changes`.
+    pub(super) change_bytes: u64,
 }
 
 impl PartialEq for Content {
@@ -323,7 +325,15 @@ impl Content {
     }
 
     pub(crate) fn push_change(&mut self, change: EncodedChange) {
-        self.changes.insert(self.change_count(), change);
+        self.put_change(self.change_count(), change);
+    }
+
+    /// Adds or replaces the change at `place`.
+    pub(super) fn put_change(&mut self, place: u32, change: EncodedChange) {
+        self.change_bytes += change.0.len() as u64;
+        if let Some(replaced) = self.changes.insert(place, change) {
+            self.change_bytes -= replaced.0.len() as u64;
+        }
     }
 
     /// Adds a write, or replaces the write of the same subject.

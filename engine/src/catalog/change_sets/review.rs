@@ -71,7 +71,7 @@ impl Review {
 
 impl Run {
     /// Reviews the next reader or write. Returns false if none was left. `origin` is as in [`Run::origin`].
-    pub(super) fn review_next(&mut self, runner: &Runner<'_>, origin: Option<&ChangeSet>) -> Result<bool, Refusal> {
+    pub(super) fn review_next(&mut self, runner: &Runner<'_>, origin: Option<&ChangeSet>) -> bool {
         if self.review.next == 0 {
             self.review.is_partial = !self.failures.is_empty();
         }
@@ -80,24 +80,24 @@ impl Run {
                 self.review.readers.push((kind, keys));
                 self.check_reader(EntityRef { kind, index }, self.reverted(runner.live, origin));
             }
-            return Ok(true);
+            return true;
         }
 
         let place = self.review.next;
         let Some(write) = self.content.writes.get(place).cloned() else {
             self.check_whole(origin, self.reverted(runner.live, origin).is_some());
-            return Ok(false);
+            return false;
         };
         self.review.next += 1;
         self.work += WRITE_WORK_BYTES / 8;
         self.check_settled(&write);
         if self.review.is_partial {
-            return Ok(true);
+            return true;
         }
 
         self.add_readers(&write.subject);
         if self.source == Source::Direct {
-            return Ok(true);
+            return true;
         }
 
         self.check_returned_offer(runner, &write);
@@ -114,10 +114,7 @@ impl Run {
         self.warn_of(runner, &write);
         self.sum_up(&write);
         self.content.writes.insert(place, write);
-        if self.review.bytes > runner.live.quotas().catalog_bytes.max(runner.live.quotas().change_set_bytes) {
-            return Err(Refusal::conflict("the change set is larger than the quota catalogBytes; split it"));
-        }
-        Ok(true)
+        true
     }
 
     /// Refuses an entity that still conflicts with another one.

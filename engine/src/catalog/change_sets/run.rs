@@ -130,6 +130,7 @@ impl Run {
     /// Returns the run with the changes of a stored set.
     pub(super) fn with_changes_of(mut self, set: &ChangeSet) -> Self {
         self.content.changes = set.content.changes.clone();
+        self.content.change_bytes = set.content.change_bytes;
         self.total = set.content.change_count();
         self
     }
@@ -163,6 +164,7 @@ impl Run {
         self.work = 0;
         let mut is_complete = false;
         while self.work < work_max && !is_complete {
+            self.check_size(runner.live)?;
             if self.invert_next(origin)? {
                 continue;
             }
@@ -170,7 +172,7 @@ impl Run {
                 self.try_change(runner, origin, place);
             } else if self.next < self.total {
                 break;
-            } else if !self.review_next(runner, origin)? {
+            } else if !self.review_next(runner, origin) {
                 is_complete = self.failures.is_empty();
                 if !is_complete && !self.restart_with_pauses() {
                     return Err(std::mem::take(&mut self.failures));
@@ -180,6 +182,15 @@ impl Run {
 
         self.changed.effect = Touched::normalize(std::mem::take(&mut self.changed.effect));
         Ok(is_complete)
+    }
+
+    /// Refuses a run that holds more than any set may. Changes count from their arrival, even if they are refused.
+    fn check_size(&self, live: &TenantCatalog) -> Result<(), Refusal> {
+        let room = live.quotas().catalog_bytes.max(live.quotas().change_set_bytes);
+        if self.content.change_bytes.max(self.review.bytes) > room {
+            return Err(Refusal::conflict("the change set is larger than the quota catalogBytes; split it"));
+        }
+        Ok(())
     }
 
     fn next_change(&mut self) -> Option<u32> {
@@ -284,7 +295,7 @@ impl Run {
         if !is_saved && (!change.create || change.id.as_deref() != id) {
             let mut resolved = Change { id: id.map(str::to_owned), revision, ..change.clone() };
             resolved.drop_repeated_switches(&self.base, &subject);
-            self.content.changes.insert(place, (&resolved).into());
+            self.content.put_change(place, (&resolved).into());
         }
         Ok(())
     }

@@ -266,6 +266,24 @@ fn a_publication_loses_no_category_that_an_exclusion_has_created() {
 }
 
 #[test]
+fn refused_changes_count_against_the_quota_as_they_arrive() {
+    let mut replicas = Replicas { now: LATER, ..Replicas::default() };
+    replicas.apply("author", Op::CreateTenant).unwrap();
+    let patch = json(r#"{"catalogBytes": 200000, "changeSetBytes": 200000}"#);
+    replicas.apply("operator", Op::UpdateQuotas { patch }).unwrap();
+
+    let set = Value::map([("name", Value::text("x".repeat(150_000)))]);
+    let change = Change { set, ..Change::of(&Subject::Entity(EntityKind::Offer, "missing".to_owned())) };
+    let mut changes = Piece::from(vec![change; 3]);
+    let second = changes.split().remove(0);
+
+    let action = SetAction::Create { name: "Large".to_owned(), changes, after: None };
+    let id = replicas.apply("author", Op::ChangeSet { id: "set".to_owned(), action }).unwrap().unwrap();
+    let refusal = replicas.apply("author", Op::Transaction { id, step: Step::Continue(Some(second)) }).unwrap_err();
+    assert!(refusal.reason().contains("catalogBytes"), "{refusal}");
+}
+
+#[test]
 fn a_restore_drops_an_open_transaction() {
     let mut fixture = Fixture::empty();
     fixture.apply(long_import()).unwrap().open.unwrap();
