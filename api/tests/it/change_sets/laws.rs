@@ -1,9 +1,12 @@
 //! The laws of catalog transactions (docs/adr/0078). A failing test prints its seed and its writes.
 
 use std::cell::Cell;
+use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use proffer_engine::catalog::{NUMERIC_ID, Role};
+use proffer_engine::limits::{FLOW_PUBLICATION_WORK_BYTES, STEP_WORK_BYTES};
 use proffer_fuzz::{Choices, soak, soak_or};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
@@ -26,17 +29,25 @@ fn action(set: &Value, name: &str) -> String {
     format!("/api/v1/{}/{name}", path(set))
 }
 
-/// Returns two states of a random catalog, which are `distance` writes apart.
-async fn two_states(distance: usize, choices: &mut Choices<'_>) -> [Export; 2] {
+/// Returns two states of a random catalog, which are `distance` writes apart. Each also has its file of `fixed` lines.
+async fn two_states(distance: usize, fixed: Option<[Value; 2]>, choices: &mut Choices<'_>) -> [Export; 2] {
     let source = node_with_every_kind().await;
+    if let Some([file, _]) = &fixed {
+        source.ok("POST", APPLY, &file.to_string()).await;
+    }
     let earlier = evolve(&source, 10, choices).await;
+
+    if let Some([_, file]) = &fixed {
+        source.ok("POST", APPLY, &file.to_string()).await;
+    }
     let later = evolve(&source, distance, choices).await;
+
     source.stop().await;
     [earlier, later]
 }
 
 async fn check_round_trip(needs_approval: bool, mut choices: Choices<'_>) {
-    let [mut earlier, mut later] = two_states(20, &mut choices).await;
+    let [mut earlier, mut later] = two_states(20, None, &mut choices).await;
     let empty = Node::start().await;
     if needs_approval {
         empty.ok("PUT", "/api/v1/settings", r#"{"requireApproval": true}"#).await;
@@ -111,18 +122,49 @@ async fn an_uncalled_flow_keeps_its_published_config_with_any_status() {
     }
 }
 
+fn plain_flow(key: &str) -> Value {
+    let nodes = json!([{"id": "i", "type": "inventory", "phase": 1, "position": 0}]);
+    json!({"id": key, "key": key, "name": key, "draftConfig": {"version": 2, "nodes": nodes}})
+}
+
+/// Returns flows whose publication takes a whole step, so that their transaction needs a second command.
+fn flows_of_one_step() -> Vec<Value> {
+    let count = STEP_WORK_BYTES.div_ceil(FLOW_PUBLICATION_WORK_BYTES);
+    (0..count).map(|number| plain_flow(&format!("step{number}"))).collect()
+}
+
+/// Returns two files of entities that no random write touches. Their offer is in every decision of [`observe`].
+fn probes() -> [Value; 2] {
+    let earlier = json!({
+        "channels": [{"id": "probe", "name": "probe"}],
+        "offers": [{"id": "probe", "name": "Old probe", "status": "active", "mandatory": true,
+            "mandatoryReason": "law", "mandatoryApprovedBy": "jane", "mandatoryExpiresAt": "2099-01-01T00:00:00Z"}],
+        "creatives": [{"id": "probe", "name": "Probe", "offerId": "probe", "channelId": "web",
+            "status": "active", "content": "P"}],
+        "contact-policies": [{"id": "probe", "name": "Probe", "ruleType": "frequency_cap",
+            "scope": "channel", "scopeId": "probe", "config": {"maxPerDay": 3}}],
+        "guardrails": [{"id": "probe", "name": "Probe", "expression": "offer.priority > 0"}],
+        "decision-flows": [plain_flow("probe")],
+    });
+    let later = json!({"offers": [{"id": "probe", "name": "New probe"}], "decision-flows": flows_of_one_step()});
+    [earlier, later]
+}
+
 /// Returns a decision and the list of offers. Each is one read of the catalog.
 async fn observe(node: &Node) -> [Value; 2] {
-    let request = r#"{"customerId": "ann", "channel": "web", "limit": 50}"#;
-    let answer = node.call("POST", "/api/v1/simulate", request).await.json();
-    let decisions = answer["decisions"].as_array().into_iter().flatten();
+    let request = r#"{"customerId": "ann", "channelId": "web", "decisionFlowKey": "probe", "limit": 50}"#;
+    let answer = node.ok("POST", "/api/v1/simulate", request).await;
+    let decisions = answer["decisions"].as_array().unwrap();
+    assert!(decisions.iter().any(|one| one["offerId"] == "probe"), "{answer}");
+
     // Scores and the choice among creatives may be random.
     let by_id: serde_json::Map<String, Value> = decisions
+        .iter()
         .map(|one| (one["offerId"].to_string(), json!([one["offerName"], one["priority"], one["promotion"]])))
         .collect();
 
     let offers = node.ok("GET", "/api/v1/offers", "").await["items"].take();
-    [json!([answer["status"], by_id]), offers]
+    [Value::Object(by_id), offers]
 }
 
 /// Imports a file. Checks that a dry run gives the same verdict, and that a reader sees only the old or the new state.
@@ -159,15 +201,61 @@ async fn import_observed(node: &Node, url: &str, file: &Value) -> Reply {
     reply
 }
 
-async fn check_atomicity(fault: u32, mut choices: Choices<'_>) {
-    let [earlier, later] = two_states(15, &mut choices).await;
+/// Dooms a saved set and the import of `file` after the node has checked them, so that only their transactions can
+/// refuse them. Both delete the channel `sms` and the category `extra`.
+async fn fail_in_transactions(node: &Node, file: &Value, is_in_end_state: bool) {
+    let (url, field, value, words) = if is_in_end_state {
+        ("/api/v1/guardrails/probe", "expression", "offer.bonus < 9", r#"the guardrail "Probe""#)
+    } else {
+        ("/api/v1/contact-policies/probe", "scopeId", "sms", "refers to")
+    };
+    let original = node.ok("GET", url, "").await[field].take();
+
+    let mut changes = vec![json!({"kind": "offers", "id": "probe", "set": {"name": "Drafted probe"}})];
+    for mut flow in flows_of_one_step() {
+        let id = flow.as_object_mut().unwrap().remove("id");
+        changes.push(json!({"kind": "decision-flows", "id": id, "create": true, "set": flow, "publish": true}));
+    }
+    changes.push(json!({"kind": "channels", "id": "sms", "delete": true}));
+    changes.push(json!({"kind": "categories", "id": "extra", "delete": true}));
+    let set = node.ok("POST", "/api/v1/change-sets", &json!({"name": "Doomed", "changes": changes}).to_string()).await;
+
+    // In its first poll, the import takes its view of the catalog. It sends no command before the shards have answered.
+    let import_url = pruning();
+    let body = file.to_string();
+    let mut import = pin!(node.call("POST", &import_url, &body));
+    assert!(import.as_mut().now_or_never().is_none());
+
+    node.ok("PUT", url, &json!({field: value}).to_string()).await;
+    assert_refused(&import.await, 409, words);
+    assert_refused(&node.call("POST", &action(&set, "publish"), "").await, 409, words);
+
+    // A transaction that stayed open would block this write. The new view shows whatever the refusals have left.
+    node.ok("PUT", url, &json!({field: original}).to_string()).await;
+    node.ok("DELETE", &format!("/api/v1/{}", path(&set)), "").await;
+}
+
+async fn check_atomicity(seed: u32, mut choices: Choices<'_>) {
+    let [earlier, later] = two_states(15, Some(probes()), &mut choices).await;
     let node = node_with(&earlier.shuffled(&mut choices)).await;
     // Test nodes generate the same ids, so a generated one may be in the files.
-    node.ok("POST", "/api/v1/import/channels", r#"{"id": "sms", "name": "sms"}"#).await;
+    let pruned = json!({
+        "channels": [{"id": "sms", "name": "sms"}],
+        "categories": [{"id": "extra", "name": "Extra", "customFields": [{"name": "bonus", "type": "number"}]}],
+    });
+    node.ok("POST", APPLY, &pruned.to_string()).await;
     node.ok("PUT", "/api/v1/profiles/ann", r#"{"attributes": {"age": 41}}"#).await;
 
+    let before = Export::of(&node).await;
+    let sets = node.ok("GET", "/api/v1/change-sets", "").await;
+    let old = observe(&node).await;
+
     let mut file = later.shuffled(&mut choices);
-    let (status, words) = match fault {
+    fail_in_transactions(&node, &file, seed.is_multiple_of(2)).await;
+    assert_eq!(observe(&node).await, old);
+
+    // The node finds these faults before it sends a command.
+    let (status, words) = match seed % 3 {
         0 => {
             let lines: Vec<_> = file.as_object_mut().unwrap().values_mut().filter_map(Value::as_array_mut).collect();
             let line = lines.into_iter().flatten().nth(choices.below(later.entities.len())).unwrap();
@@ -187,8 +275,6 @@ async fn check_atomicity(fault: u32, mut choices: Choices<'_>) {
         }
     };
 
-    let before = Export::of(&node).await;
-    let sets = node.ok("GET", "/api/v1/change-sets", "").await;
     assert_refused(&import_observed(&node, &pruning(), &file).await, status, words);
     Export::of(&node).await.assert_equals(&before);
     assert_eq!(node.ok("GET", "/api/v1/change-sets", "").await, sets);
@@ -197,13 +283,14 @@ async fn check_atomicity(fault: u32, mut choices: Choices<'_>) {
     let corrected = import_observed(&node, &pruning(), &later.shuffled(&mut choices)).await;
     assert_eq!(corrected.status, 200, "{}", corrected.json());
     Export::of(&node).await.assert_equals(&later);
+    assert_ne!(observe(&node).await[0], old[0]);
 }
 
 #[test]
 fn a_failed_import_changes_nothing_and_readers_see_the_old_catalog_or_the_new() {
     for seed in 0..soak(3) {
         let bytes = random_bytes("atomicity", seed);
-        PausedRuntime::new().block_on(check_atomicity(seed % 3, Choices::new(&bytes)));
+        PausedRuntime::new().block_on(check_atomicity(seed, Choices::new(&bytes)));
     }
 }
 
@@ -281,7 +368,7 @@ fn a_set_and_its_revert_restore_all_definitions_and_lift_no_exclusion() {
 }
 
 async fn check_revert_of_import(mut choices: Choices<'_>) -> bool {
-    let [earlier, later] = two_states(4, &mut choices).await;
+    let [earlier, later] = two_states(4, None, &mut choices).await;
     let node = node_with(&earlier.shuffled(&mut choices)).await;
 
     // Random writes may change nothing, and such an import leaves no set.
