@@ -1,6 +1,7 @@
 //! The laws of catalog transactions (docs/adr/0078). A failing test prints its seed and its writes.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use proffer_fuzz::{Choices, soak, soak_or};
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::catalogs::{APPLY, Export, evolve, node_with, node_with_every_kind, random_change};
+use super::catalogs::{APPLY, Export, evolve, node_with, node_with_every_kind, random_change, text};
 use super::{assert_refused, path};
 use crate::node::{Node, PausedRuntime, Reply};
 
@@ -294,6 +295,58 @@ fn a_failed_import_changes_nothing_and_readers_see_the_old_catalog_or_the_new() 
     }
 }
 
+/// Returns a file with the offers `x0` to `x{last}`, which no random write touches. Only `x0` is excluded.
+fn offers_to_exclude(last: u32) -> Value {
+    let mut offers = Vec::new();
+    for number in 0..=last {
+        let id = format!("x{number}");
+        let name = format!("Offer {number}");
+        offers.push(json!({"id": id, "name": name, "status": "active", "emergencyExcluded": number == 0}));
+    }
+    json!({"offers": offers})
+}
+
+/// Returns the lines that edit the excluded offer `x{round}`, and edit and exclude the next one.
+fn exclusion_lines(round: u32) -> [Value; 2] {
+    [
+        json!({"id": format!("x{round}"), "name": format!("Edited {round}"), "priority": 7}),
+        json!({"id": format!("x{}", round + 1), "name": format!("Stopped {round}"), "emergencyExcluded": true}),
+    ]
+}
+
+/// Checks that both offers of [`exclusion_lines`] are excluded.
+async fn assert_excluded(node: &Node, round: u32) {
+    for number in [round, round + 1] {
+        let offer = node.ok("GET", &format!("/api/v1/offers/x{number}"), "").await;
+        assert_eq!(offer["emergencyExcluded"], true, "{offer}");
+    }
+}
+
+/// Returns true if the step from `before` to `after` discards data. Knows only the changes that these tests make.
+fn discards_data(before: &Export, after: &Export) -> bool {
+    before.entities.iter().any(|(key, old)| match (key.0, after.entities.get(key)) {
+        ("schemas" | "algorithm-models" | "behavioral-metrics", None) => true,
+        ("behavioral-metrics", Some(new)) => old["outcomes"] != new["outcomes"],
+        // Only `force` deletes an excluded offer.
+        ("offers", None) => old["emergencyExcluded"] == true,
+        _ => false,
+    })
+}
+
+/// Returns the former names of an excluded `offer` after a revert: all its names that no offer has in `restored`.
+fn former_names(offer: &Value, restored: &Export) -> Value {
+    let former = offer["formerNames"].as_array().into_iter().flatten();
+    let mut names: BTreeSet<&str> = former.filter_map(Value::as_str).collect();
+    names.insert(text(offer, "name"));
+
+    for ((kind, _), entity) in &restored.entities {
+        if *kind == "offers" {
+            names.remove(text(entity, "name"));
+        }
+    }
+    json!(names)
+}
+
 /// Excludes an offer and reverts `set`, which was published on top of `before`. Returns false if it is not revertible.
 async fn check_revert(node: &Node, set: &Value, before: Export, choices: &mut Choices<'_>) -> bool {
     let offer = format!("/api/v1/offers/{}", choices.pick(&["a", "b", "c"]));
@@ -304,6 +357,7 @@ async fn check_revert(node: &Node, set: &Value, before: Export, choices: &mut Ch
     let set = node.ok("GET", &format!("/api/v1/{}", path(set)), "").await;
     let reply = node.call("POST", &action(&set, "revert?force=true"), "").await;
     let after = Export::of(node).await;
+    assert_eq!(set["revertible"], !discards_data(&before, &between), "{}", set["warnings"]);
     if set["revertible"] == false {
         assert_eq!(reply.status, 409, "{}", reply.json());
         after.assert_equals(&between);
@@ -311,12 +365,12 @@ async fn check_revert(node: &Node, set: &Value, before: Export, choices: &mut Ch
     }
     assert_eq!(reply.status, 200, "{}", reply.json());
 
-    let mut expected = before.without_used_numbers();
+    let mut expected = before.clone().without_used_numbers();
     for (key, entity) in &mut expected.entities {
         if let Some(changed) = between.entities.get(key) {
             if changed["emergencyExcluded"] == true {
                 entity["emergencyExcluded"] = json!(true);
-                entity["formerNames"] = after.entities[key]["formerNames"].clone();
+                entity["formerNames"] = former_names(changed, &before);
             }
             if entity["status"] == "draft" && changed["status"] != "draft" {
                 entity["status"] = json!("paused");
@@ -329,22 +383,37 @@ async fn check_revert(node: &Node, set: &Value, before: Export, choices: &mut Ch
     true
 }
 
-/// Publishes and reverts four random sets. Returns the number of those that were revertible.
+/// Publishes and reverts four random sets, and the deletion of an excluded offer. Returns the number of reverted sets.
 async fn check_reverts_of_sets(mut choices: Choices<'_>) -> u32 {
     let node = node_with_every_kind().await;
+    node.ok("POST", APPLY, &offers_to_exclude(4).to_string()).await;
+
     let mut reverted = 0;
-    for _ in 0..4 {
+    for round in 0..4 {
         let before = evolve(&node, 2, &mut choices).await;
-        let set = random_draft(&node, &mut choices).await;
+        let set = random_draft(&node, round, &mut choices).await;
         node.ok("POST", &action(&set, "publish"), "").await;
         reverted += u32::from(check_revert(&node, &set, before, &mut choices).await);
+        assert_excluded(&node, round).await;
     }
-    reverted
+
+    let before = Export::of(&node).await;
+    let deletion =
+        json!({"name": "Deletion", "changes": [{"kind": "offers", "id": "x1", "delete": true, "force": true}]});
+    let set = node.ok("POST", "/api/v1/change-sets", &deletion.to_string()).await;
+    node.ok("POST", &action(&set, "publish"), "").await;
+    reverted + u32::from(check_revert(&node, &set, before, &mut choices).await)
 }
 
-async fn random_draft(node: &Node, choices: &mut Choices<'_>) -> Value {
+/// Saves a set of random changes and the [`exclusion_lines`] of `round`.
+async fn random_draft(node: &Node, round: u32, choices: &mut Choices<'_>) -> Value {
     for _ in 0..60 {
-        let changes: Vec<_> = (0..2 + choices.below(4)).map(|_| random_change(choices)).collect();
+        let mut changes: Vec<_> = (0..2 + choices.below(4)).map(|_| random_change(choices)).collect();
+        for mut line in exclusion_lines(round) {
+            let id = line.as_object_mut().unwrap().remove("id");
+            changes.push(json!({"kind": "offers", "id": id, "set": line}));
+        }
+
         let body = json!({"name": "Random", "changes": changes}).to_string();
         let reply = node.call("POST", "/api/v1/change-sets", &body).await;
         eprintln!("{}: {body}", reply.status);
@@ -368,14 +437,17 @@ fn a_set_and_its_revert_restore_all_definitions_and_lift_no_exclusion() {
 }
 
 async fn check_revert_of_import(mut choices: Choices<'_>) -> bool {
-    let [earlier, later] = two_states(4, None, &mut choices).await;
+    let fixed = [offers_to_exclude(1), json!({"offers": exclusion_lines(0)})];
+    let [earlier, later] = two_states(4, Some(fixed), &mut choices).await;
     let node = node_with(&earlier.shuffled(&mut choices)).await;
 
-    // Random writes may change nothing, and such an import leaves no set.
     let mut file = later.shuffled(&mut choices);
     file["settings"]["maxSlots"] = json!(5);
     let answer = node.ok("POST", &pruning(), &file.to_string()).await;
-    check_revert(&node, &answer["changeSet"], earlier, &mut choices).await
+
+    let is_reverted = check_revert(&node, &answer["changeSet"], earlier, &mut choices).await;
+    assert_excluded(&node, 0).await;
+    is_reverted
 }
 
 #[test]
