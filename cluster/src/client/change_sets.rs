@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use proffer_engine::catalog::change_sets::{ChangeSet, Piece, SetAction, Subject, When, Write};
-use proffer_engine::catalog::{Actor, Command, Op, TenantCatalog};
+use proffer_engine::catalog::{Actor, Command, EntityKind, Op, TenantCatalog};
 use proffer_engine::keys::TenantId;
+use proffer_engine::model::schema::SchemaEntity;
 use tokio::task::{AbortHandle, JoinSet, yield_now};
 use tokio::time::{Instant, sleep};
 
 use crate::catalog::view::TenantView;
 use crate::client::handle::{Handle, Inner};
-use crate::inbox::shard_request::{Scan, ShardAnswer};
+use crate::inbox::shard_request::{HistoryScope, Scan, ShardAnswer};
 use crate::routing::soon;
 use crate::types::error::Error;
 use crate::types::limits::{HISTORIES_LISTED_MAX, PART_TIMEOUT};
@@ -29,7 +30,7 @@ const LOOKUPS_PER_TURN: usize = 1_024;
 
 impl Handle {
     /// Returns true if profiles hold a history that should stop an entity's deletion: an opt-out or, without `force`,
-    /// an impression or outcome.
+    /// an impression, an outcome, a schema's row or a metric's count.
     ///
     /// # Errors
     /// A shard did not answer.
@@ -63,10 +64,15 @@ impl Handle {
                     continue;
                 }
 
+                if !is_forced && let Some(scope) = collected_by(&view.catalog, *kind, id) {
+                    subjects.push(subject);
+                    scopes.push(scope);
+                }
+
                 // Of an entity's earlier keys, only the opt-outs count.
                 for (place, scope) in view.catalog.scopes_of(*kind, id).into_iter().enumerate() {
                     subjects.push(subject);
-                    scopes.push((scope, !is_forced && place == 0));
+                    scopes.push(HistoryScope::OptOut(scope, !is_forced && place == 0));
                     if scopes.len().is_multiple_of(LOOKUPS_PER_TURN) {
                         yield_now().await;
                     }
@@ -169,6 +175,20 @@ impl Handle {
     }
 }
 
+/// Returns the scope of the data that the shards collect for a customer schema, a metric or a model that learns.
+fn collected_by(catalog: &TenantCatalog, kind: EntityKind, id: &str) -> Option<HistoryScope> {
+    if kind == EntityKind::Schema {
+        let schema = catalog.schemas().by_id(id)?;
+        (schema.body.entity_type == SchemaEntity::Customer).then_some(HistoryScope::Rows(schema.key))
+    } else if kind == EntityKind::Metric {
+        catalog.metrics().key_of(id).map(HistoryScope::Counts)
+    } else if kind == EntityKind::Model {
+        catalog.models().by_id(id)?.body.keeps_learned_data().then_some(HistoryScope::AnyOffer)
+    } else {
+        None
+    }
+}
+
 /// Returns the subjects that the changes of a set delete, each with its `force`.
 fn deletions(set: &ChangeSet) -> Vec<(Subject, bool)> {
     let mut deleted = Vec::new();
@@ -179,9 +199,11 @@ fn deletions(set: &ChangeSet) -> Vec<(Subject, bool)> {
     deleted
 }
 
-/// Returns the subjects that a set has created, as the deletions of its revert.
+/// Returns the subjects that a set has created, as the deletions of its revert. Omits those that collect data, because
+/// a revert keeps them without pausing the others.
 fn creations(set: &ChangeSet) -> Vec<(Subject, bool)> {
-    set.content.writes().filter(|write| write.is_creation()).map(|write| (write.subject.clone(), false)).collect()
+    let created = set.content.writes().filter(|write| write.is_creation() && !write.collects_data());
+    created.map(|write| (write.subject.clone(), false)).collect()
 }
 
 /// Repeats the search for histories while a publication takes long, because customers can opt out meanwhile.
@@ -212,7 +234,7 @@ impl DeletionWatch {
 
         let Some(Subject::Entity(_, id)) = found.first() else { return Ok(()) };
         Err(Error::unavailable(format!(
-            "nothing was changed, because a customer saw or opted out of {id:?} while it was being deleted; \
+            "nothing was changed, because a customer saw, opted out of or got data in {id:?} while it was being deleted; \
              repeat the call, or archive it instead"
         )))
     }

@@ -9,7 +9,7 @@ use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::catalog::write::probes::Probe;
 use proffer_engine::decide::analysis::audience::{AudienceCount, AudienceRule};
 use proffer_engine::decide::request::Request;
-use proffer_engine::keys::{CustomerId, OfferKey, OptOut, Revision, TenantId};
+use proffer_engine::keys::{CustomerId, MetricKey, OfferKey, OptOut, Revision, SchemaKey, TenantId};
 use proffer_engine::profile::apply::erasures::Erasure;
 use proffer_engine::profile::command::handover::ParcelPart;
 use proffer_engine::profile::command::measuring::EventRequest;
@@ -290,8 +290,8 @@ pub(crate) struct HandoverProgress {
 /// A long read of a shard's state, which runs on a background thread.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) enum Scan {
-    /// Finds the scopes that a customer has opted out of. For a scope with `true`, having seen its offer counts too.
-    History { tenant: TenantId, scopes: Vec<(OptOut, bool)> },
+    /// Finds the scopes in which a profile has data.
+    History { tenant: TenantId, scopes: Vec<HistoryScope> },
     /// Lists a page of the tenant's customers.
     Customers { tenant: TenantId, segment: Option<String>, include_visitors: bool },
     /// Sums the results of an experiment, or of a slice of it. `contest` compares a challenger model with the rest.
@@ -310,6 +310,19 @@ pub(crate) enum Scan {
     Audience { tenant: TenantId, revision: Revision, rules: Vec<AudienceRule>, include_visitors: bool, now: Timestamp },
     /// Counts the most frequent values of an attribute, or the segments, in a sample of the tenant's customers.
     Values { tenant: TenantId, attribute: Option<String> },
+}
+
+/// The data in profiles that stops the deletion of an entity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub(crate) enum HistoryScope {
+    /// An opt-out. With `true`, having seen its offer counts too.
+    OptOut(OptOut, bool),
+    /// A row of a customer schema.
+    Rows(SchemaKey),
+    /// A count of a behavioral metric.
+    Counts(MetricKey),
+    /// Any impression or outcome, from which a model may have learned.
+    AnyOffer,
 }
 
 /// The answer to a [`ShardRequest`].

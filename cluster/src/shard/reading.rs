@@ -21,7 +21,7 @@ use proffer_engine::value::Value;
 use crate::catalog::view::InForce;
 use crate::inbox::dry_run::Inputs;
 use crate::inbox::pending::{CallStage, Served};
-use crate::inbox::shard_request::{HandoverProgress, Held, LogHead, Lookup, Scan, ShardAnswer};
+use crate::inbox::shard_request::{HandoverProgress, Held, HistoryScope, LogHead, Lookup, Scan, ShardAnswer};
 use crate::requests::ProfileView;
 use crate::shard::leader::{ShardLeader, Step, refused};
 use crate::shard::recording::was_erased_after;
@@ -229,29 +229,39 @@ pub(crate) fn run_scan(state: &ShardState, scan: Scan, views: &InForce, is_wante
 }
 
 /// Answers [`Scan::History`]. O((profiles + scopes) · log scopes).
-fn find_histories(state: &ShardState, tenant: &TenantId, scopes: &[(OptOut, bool)]) -> Vec<u32> {
-    let mut unseen = BTreeSet::new();
-    for scope in scopes {
-        if let (OptOut::Offer(offer), true) = *scope {
-            unseen.insert(offer);
-        }
-    }
+fn find_histories(state: &ShardState, tenant: &TenantId, scopes: &[HistoryScope]) -> Vec<u32> {
+    let needs_profiles = |scope: &HistoryScope| match *scope {
+        HistoryScope::OptOut(target, counts_outcomes) => counts_outcomes && matches!(target, OptOut::Offer(_)),
+        HistoryScope::Rows(_) | HistoryScope::Counts(_) | HistoryScope::AnyOffer => true,
+    };
+    let mut unseen = BTreeSet::<HistoryScope>::new();
+    unseen.extend(scopes.iter().copied().filter(needs_profiles));
+
     for (_, profile) in state.profiles_of(tenant) {
         if unseen.is_empty() {
             break;
         }
-        for offer in seen_offers(profile) {
-            unseen.remove(&offer);
+        for scope in scopes_with_data(profile) {
+            unseen.remove(&scope);
         }
     }
 
     let opted_out = state.opt_out_scopes(tenant);
-    let has_history = |&(scope, counts_outcomes): &(OptOut, bool)| {
-        opted_out.contains(&scope)
-            || matches!(scope, OptOut::Offer(offer) if counts_outcomes && !unseen.contains(&offer))
+    let has_history = |scope: &HistoryScope| {
+        matches!(scope, HistoryScope::OptOut(target, _) if opted_out.contains(target))
+            || needs_profiles(scope) && !unseen.contains(scope)
     };
     let found = scopes.iter().zip(0..).filter(|&(scope, _)| has_history(scope));
     found.map(|(_, place)| place).take(HISTORIES_LISTED_MAX).collect()
+}
+
+/// Returns the scopes in which a profile has other data than opt-outs.
+fn scopes_with_data(profile: &Profile) -> impl Iterator<Item = HistoryScope> {
+    let offers = seen_offers(profile).map(|offer| HistoryScope::OptOut(OptOut::Offer(offer), true));
+    let any_offer = seen_offers(profile).next().map(|_| HistoryScope::AnyOffer);
+    let rows = profile.rows.iter().map(|(schema, _)| HistoryScope::Rows(*schema));
+    let series = profile.metrics().into_iter().flat_map(|metrics| metrics.series());
+    offers.chain(any_offer).chain(rows).chain(series.map(|series| HistoryScope::Counts(series.metric)))
 }
 
 /// Returns the offer of each impression and outcome of a profile, including old ones kept only as a count.

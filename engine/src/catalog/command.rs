@@ -110,7 +110,7 @@ pub enum Op {
         id: String,
         /// True to also delete or unlink the entities that depend on this one.
         force: bool,
-        /// True if a profile has an opt-out of the entity or, without `force`, an impression or outcome of it. The
+        /// True if a profile has an opt-out of the entity or, without `force`, any other data of it. The
         /// caller asks the shards before it proposes the command.
         has_history: bool,
     },

@@ -134,7 +134,7 @@ async fn rows_are_validated_conflict_and_are_reverted() {
     shop.act(Role::Editor, &set, "revert", Value::Null).await;
     assert_eq!(shop.get(ROWS).await, before);
 
-    let deletion = shop.publish(json!([{"kind": "schemas", "id": "rates", "delete": true}])).await;
+    let deletion = shop.publish(json!([{"kind": "schemas", "id": "rates", "delete": true, "force": true}])).await;
     assert_eq!(deletion["revertible"], false);
 }
 

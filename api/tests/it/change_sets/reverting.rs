@@ -537,3 +537,22 @@ async fn a_paused_successor_gives_up_a_name_that_returns_as_an_id() {
     shop.revert_with_approval(&set).await;
     assert_eq!([&shop.get("offers/a").await["name"], &shop.get("offers/new").await["name"]], ["A", "a (new)"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_prune_discards_no_rows_or_counts_and_an_empty_schema_returns() {
+    let shop = Shop::open().await;
+    let schema = json!({"fields": [{"name": "customerId", "dataType": "text", "isUnique": true}]});
+    shop.publish(json!([creation("schemas", "crm", schema)])).await;
+    let file = json!({"channels": [{"name": "web"}], "offers": [{"name": "A"}]});
+    let pruned = shop.post("import?prune=true", file.clone()).await;
+    shop.revert(&pruned["changeSet"]).await;
+
+    shop.post("schemas/crm/rows", json!({"customerId": "ann"})).await;
+    shop.post("behavioral-metrics", json!({"name": "views", "outcomes": ["impression"]})).await;
+    shop.show(&shop.recommend("ann").await).await;
+
+    let reply = shop.by(Role::Admin, "POST", "import?prune=true", file).await;
+    assert_refused(&reply, 409, "remove its rows");
+    assert_refused(&reply, 409, "remove its counts");
+    assert_eq!(shop.by(Role::Editor, "DELETE", "schemas/crm?force=true", Value::Null).await.status, 204);
+}

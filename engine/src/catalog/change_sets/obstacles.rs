@@ -54,7 +54,7 @@ impl Write {
         let (Version::Absent, Version::Entity(entity, _)) = (&self.old, &self.new) else { return false };
         matches!(entity, AnyEntity::Metric(_))
             || matches!(entity, AnyEntity::Schema(row) if row.body.entity_type == SchemaEntity::Customer)
-            || matches!(entity, AnyEntity::Model(row) if learns(&row.body))
+            || matches!(entity, AnyEntity::Model(row) if row.body.keeps_learned_data())
     }
 
     /// Returns true if the write deletes an offer together with counts. A revert must not put that offer back in use.
@@ -84,8 +84,11 @@ impl Write {
     }
 }
 
-fn learns(model: &AlgorithmModel) -> bool {
-    matches!(model.model_type, ModelType::Uplift | ModelType::OnlineLearner) || model.calibrated_version().is_some()
+impl AlgorithmModel {
+    /// Returns true if the shards keep data that only this model has learned.
+    pub fn keeps_learned_data(&self) -> bool {
+        matches!(self.model_type, ModelType::Uplift | ModelType::OnlineLearner) || self.calibrated_version().is_some()
+    }
 }
 
 /// Returns true if an offer may have counts although no profile has a history with it. Histories lack decisions, and
@@ -108,10 +111,10 @@ pub(crate) fn loss_of_deletion(before: &TenantCatalog, entity: &AnyEntity, is_fo
         AnyEntity::Offer(row) => may_have_spent(before, row.key).then_some("its budget or caps would restart at 0"),
         AnyEntity::Schema(row) => {
             let may_have_rows =
-                row.body.entity_type != SchemaEntity::Reference || before.reference.contains_key(&row.key);
+                is_forced && row.body.entity_type == SchemaEntity::Customer || before.reference.contains_key(&row.key);
             may_have_rows.then_some("its rows are gone")
         }
-        AnyEntity::Model(row) => learns(&row.body).then_some("its learned data is gone"),
+        AnyEntity::Model(row) => row.body.keeps_learned_data().then_some("its learned data is gone"),
         AnyEntity::Metric(_) => Some("its counts are gone"),
         AnyEntity::CodePool(row) => (row.body.kind != PoolKind::Shared).then_some("its personal codes are gone"),
         AnyEntity::Category(_)

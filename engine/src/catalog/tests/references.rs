@@ -109,7 +109,8 @@ fn rows_go_with_their_schema() {
     fixture.apply(put(&[r#"["bonn",3,null]"#, r#"["ulm",3,null]"#])).unwrap();
     fixture.apply(Op::DeleteRows { schema: "cities".to_owned(), name: Some("ulm".to_owned()) }).unwrap();
     assert_eq!(names(&fixture), ["bonn"]);
-    fixture.delete(EntityKind::Schema, "cities", false).unwrap();
+    fixture.delete(EntityKind::Schema, "cities", false).unwrap_err();
+    fixture.delete(EntityKind::Schema, "cities", true).unwrap();
     assert!(fixture.tenant().reference.is_empty());
 }
 

@@ -196,13 +196,23 @@ fn check_target<T: Authored>(
 ) -> Result<Faults, Refusal> {
     let mut findings = Findings::default();
     let conflicts = &mut findings.conflicts;
-    // A new entity of the same name would start without the opt-outs.
-    if options.has_history && !options.force && T::KIND == EntityKind::Offer {
+    if let Some(data) = collected_data(T::KIND) {
+        let has_rows = T::KIND == EntityKind::Schema
+            && tenant.schemas.key_of(&row.id).is_some_and(|key| tenant.reference.contains_key(&key));
+        if (options.has_history || has_rows) && !options.force {
+            let noun = T::KIND.noun();
+            conflicts.add_at(
+                "force",
+                format!("deleting the {noun} would permanently remove {data}; keep it, or delete it with ?force=true"),
+            );
+        }
+    } else if options.has_history && !options.force && T::KIND == EntityKind::Offer {
         conflicts.add_at(
             "force",
             "the offer has impressions, outcomes or opt-outs; archive it, or delete it with ?force=true",
         );
     } else if options.has_history && !(options.force && stamp.actor.admin) {
+        // A new entity of the same name would start without the opt-outs.
         let noun = T::KIND.noun();
         conflicts.add_at(
             "force",
@@ -212,6 +222,13 @@ fn check_target<T: Authored>(
     T::check_deletion(row, &Deletion { tenant, actor: stamp.actor, force: options.force }, &mut findings);
     Refusal::from_findings(findings.faults, Faults::new())?;
     findings.forbidden.map_or(Ok(findings.conflicts), |reason| Err(Refusal::Forbidden(reason)))
+}
+
+/// Names the data that entities of `kind` collect, for a message.
+fn collected_data(kind: EntityKind) -> Option<&'static str> {
+    use EntityKind::{Metric, Model, Schema};
+    let names = [(Schema, "its rows"), (Metric, "its counts"), (Model, "any data that it has learned")];
+    names.into_iter().find(|(owner, _)| *owner == kind).map(|(_, name)| name)
 }
 
 pub(crate) fn id_of(tenant: &TenantCatalog, entity: EntityRef) -> String {

@@ -48,8 +48,8 @@ use crate::catalog::roster::{Configured, Members, NodeInfo, Recover};
 use crate::catalog::view::TenantSet;
 use crate::inbox::meta_request::{LedgerRow, MetaAnswer, MetaRequest};
 use crate::inbox::shard_request::{
-    CustomerEvent, DecideRequest, HandoverProgress, Held, Lookup, Notice, Portion, RecordRequest, Scan, ShardAnswer,
-    ShardRequest, TrafficClass,
+    CustomerEvent, DecideRequest, HandoverProgress, Held, HistoryScope, Lookup, Notice, Portion, RecordRequest, Scan,
+    ShardAnswer, ShardRequest, TrafficClass,
 };
 use crate::learning::Mark;
 use crate::lease::{Grant, Renew, Report};
@@ -200,7 +200,7 @@ pub(crate) fn messages() -> Vec<Message> {
         lookup(Lookup::Merged(vec![customer("c")])),
         lookup(Lookup::Erasure { customer: customer("c"), at: Timestamp(5), trust: Trust::Token }),
         lookup(Lookup::Evidence(Some(OfferKey(6)))),
-        scan(Scan::History { tenant: tenant(), scopes: vec![(OptOut::Offer(OfferKey(6)), true)] }),
+        scan(Scan::History { tenant: tenant(), scopes: vec![HistoryScope::OptOut(OptOut::Offer(OfferKey(6)), true)] }),
         scan(Scan::Customers { tenant: tenant(), segment: Some("s".to_owned()), include_visitors: true }),
         scan(Scan::Experiment { tenant: tenant(), experiment: ExperimentId(9), slice, contest }),
         scan(Scan::Attributes { tenant: tenant(), after: "age".to_owned() }),
