@@ -117,8 +117,12 @@ pub fn effective_key(cap: &Cap) -> String {
 
 /// Returns true if an offer has a budget, a global cap or a cap on decisions, whose counts no profile's history has.
 pub(crate) fn counts_outside_history(offer: &Offer) -> bool {
-    from_budget(offer).next().is_some()
-        || offer.caps.iter().any(|cap| cap.scope == CapScope::Global || cap.count_on == CountOn::Decision)
+    has_global_cap(offer) || offer.caps.iter().any(|cap| cap.count_on == CountOn::Decision)
+}
+
+/// Returns true if an offer has a budget or a global cap.
+pub(crate) fn has_global_cap(offer: &Offer) -> bool {
+    from_budget(offer).next().is_some() || offer.caps.iter().any(|cap| cap.scope == CapScope::Global)
 }
 
 impl TenantCatalog {

@@ -556,3 +556,23 @@ async fn a_prune_discards_no_rows_or_counts_and_an_empty_schema_returns() {
     assert_refused(&reply, 409, "remove its counts");
     assert_eq!(shop.by(Role::Editor, "DELETE", "schemas/crm?force=true", Value::Null).await.status, 204);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_archived_offer_with_a_global_cap_blocks_neither_a_revert_nor_an_older_file() {
+    for by_file in [false, true] {
+        let shop = Shop::with_cap(json!({"scope": "global", "limit": 5000})).await;
+        let before = shop.get("offers/a").await;
+        let bad = shop.post("import", json!({"offers": [{"id": "a", "status": "archived", "priority": 99}]})).await;
+        assert!(bad.to_string().contains("stays archived"), "{bad}");
+
+        let answer = if by_file {
+            shop.post("import", json!({"offers": [before]})).await
+        } else {
+            shop.revert(&bad["changeSet"]).await
+        };
+        assert!(answer.to_string().contains("stays archived"), "{answer}");
+
+        let after = shop.get("offers/a").await;
+        assert_eq!([&after["status"], &after["priority"]], [&json!("archived"), &before["priority"]]);
+    }
+}

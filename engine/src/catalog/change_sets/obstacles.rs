@@ -2,7 +2,7 @@
 
 use super::content::Version;
 use super::{Content, Write};
-use crate::catalog::caps::CapDefinition;
+use crate::catalog::caps::{CapDefinition, has_global_cap};
 use crate::catalog::kinds::{AnyEntity, EntityKind};
 use crate::catalog::refusal::Refusal;
 use crate::catalog::tenant::TenantCatalog;
@@ -12,6 +12,10 @@ use crate::model::algorithm::{AlgorithmModel, ModelType};
 use crate::model::code_pool::PoolKind;
 use crate::model::offer::{CapScope, CountOn};
 use crate::model::schema::SchemaEntity;
+
+/// The warning about an offer that [stays archived](Write::stays_archived).
+pub(super) const STAYS_ARCHIVED: &str = "stays archived after a revert, because archiving discards the counts of its \
+                                         budget, global caps and personal codes; to run it again, create a new offer";
 
 impl Content {
     /// Checks that a revert of these writes needs no `force`. O(written offers).
@@ -40,11 +44,22 @@ impl Write {
         self.drops_count && !self.is_deletion()
     }
 
+    /// Returns true if the write archives an offer together with counts. A revert must not put that offer back in use.
+    pub(super) fn stays_archived(&self, after: &TenantCatalog) -> bool {
+        let Version::Entity(AnyEntity::Offer(old), _) = &self.old else { return false };
+        let Version::Entity(AnyEntity::Offer(new), _) = &self.new else { return false };
+        let archives = old.body.status != Status::Archived && new.body.status == Status::Archived;
+        archives && (has_global_cap(&old.body) || after.personal_codes(old.key).is_some())
+    }
+
     /// Returns warnings about the counts that an existing offer restarts or loses. They do not name the offer.
-    pub fn count_warnings(&self) -> Vec<String> {
+    pub fn count_warnings(&self, after: &TenantCatalog) -> Vec<String> {
         let mut found: Vec<_> = self.new_caps.iter().map(|cap| format!("its cap {cap} starts counting at 0")).collect();
         if self.removes_counted_cap() {
             found.push("loses the count of a removed cap, so a revert needs ?force=true".to_owned());
+        }
+        if self.stays_archived(after) {
+            found.push(STAYS_ARCHIVED.to_owned());
         }
         found
     }
@@ -135,11 +150,6 @@ pub(crate) fn loss_of_deletion(before: &TenantCatalog, entity: &AnyEntity, is_fo
 /// Returns the reason why an update cannot be taken back, with the remedy.
 fn of_update(before: &TenantCatalog, old: &AnyEntity, new: &AnyEntity) -> Option<&'static str> {
     match (old, new) {
-        (AnyEntity::Offer(old), AnyEntity::Offer(new)) => {
-            let archives = old.body.status != Status::Archived && new.body.status == Status::Archived;
-            (archives && before.caps(old.key).iter().any(|cap| cap.scope == CapScope::Global))
-                .then_some("an archived offer loses the counts of its budget and global caps; create a new offer")
-        }
         (AnyEntity::Metric(old), AnyEntity::Metric(new)) => {
             let stops = old.body.status == Status::Active && new.body.status != Status::Active;
             (stops || old.body.generation != new.body.generation).then_some(

@@ -52,7 +52,7 @@ pub(super) struct Review {
 }
 
 impl Review {
-    fn warn_about(&mut self, write: &Write, warning: &str) {
+    pub(super) fn warn_about(&mut self, write: &Write, warning: &str) {
         match self.warnings.iter().filter(|known| known.ends_with(warning)).count() {
             0..SAME_WARNINGS_MAX => self.warn(format!("{}: {warning}", write.describe())),
             SAME_WARNINGS_MAX => self.warn(format!("further entities have the same warning: {warning}")),
@@ -219,7 +219,7 @@ impl Run {
 
         self.work += WRITE_WORK_BYTES / 2;
         let mut found = self.copy.warnings(*kind, id, &write.difference().1, runner.stamp.at);
-        found.extend(write.count_warnings());
+        found.extend(write.count_warnings(&self.copy));
         if self.restores_draft(runner.live, self.origin(runner.live), &write.subject) {
             found.push(
                 "returns as a draft, because its budget and caps restart at 0; check their limits, and activate it"

@@ -12,7 +12,7 @@ use super::answer::Imported;
 use super::body::{stays_parsed, whole};
 use super::flows::{PUBLISHED_CONFIG, defer_activation};
 use super::matching::Matcher;
-use super::patch::make_patch;
+use super::patch::{keep_archived, make_patch};
 use super::plan::{Entry, Plan, Purpose};
 use crate::context::request::RequestContext;
 use crate::handlers::catalog::entities::new_id;
@@ -57,6 +57,7 @@ impl Plan {
                     let stored = live.numeric_id(kind, &id).map(f64::from);
                     result.has_other_numbers |= wanted_number(kind, &fields).is_some_and(|of| of.as_number() != stored);
                     make_patch(live, kind, &id, &mut fields, self.replace);
+                    result.all_warnings.extend(keep_archived(live, kind, &id, &mut fields));
                     (id, None)
                 }
                 Ok(None) if revocation.is_some() => {

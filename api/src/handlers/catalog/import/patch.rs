@@ -66,6 +66,22 @@ fn mergeable_body(live: &TenantCatalog, kind: EntityKind, id: &str, fields: &Mem
     }
 }
 
+/// Removes a status that would take an offer out of the archive, and returns the warning about that.
+pub(super) fn keep_archived(live: &TenantCatalog, kind: EntityKind, id: &str, fields: &mut Members) -> Option<String> {
+    let offer = &live.offers().by_id(id).filter(|_| kind == EntityKind::Offer)?.body;
+    let sent = Status::parse(fields.get("status")?.as_text()?)?;
+    if offer.status != Status::Archived || sent == Status::Archived {
+        return None;
+    }
+
+    fields.remove("status");
+    Some(format!(
+        "status was not changed: the offer {:?} stays archived, and is NOT LIVE; \
+         create a new offer or, if it has no budget, global cap or personal codes, revert its archiving",
+        offer.name
+    ))
+}
+
 /// Removes the values that could only lift an exclusion or a revocation, including one that is made during the import.
 fn drop_lifts(live: &TenantCatalog, kind: EntityKind, id: &str, fields: &mut Members) {
     let site = live.sites().by_id(id).filter(|_| kind == EntityKind::Site);
