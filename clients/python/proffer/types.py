@@ -471,6 +471,7 @@ class ChangeSetEvent(TypedDict):
 class ChangeSetLink(TypedDict):
     hash: str
     id: str
+    revertible: bool
     status: str
     url: str
 

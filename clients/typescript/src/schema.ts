@@ -3438,6 +3438,7 @@ export interface components {
         ChangeSetLink: {
             hash: string;
             id: string;
+            revertible: boolean;
             status: string;
             url: string;
         };

@@ -8,7 +8,7 @@ const EXPORT: &str = "proffer catalog export";
 
 /// Returns the id of the change set that a command has printed.
 fn set_in(output: &str) -> &str {
-    let (_, rest) = output.split_once("the change set ").expect(output);
+    let (_, rest) = output.split_once("ed the change set ").expect(output);
     rest.split([' ', '.']).next().expect("an id")
 }
 
@@ -27,6 +27,18 @@ async fn publish(shop: &Shop, output: &str) {
     let body = json!({"hash": client.get(&path).await.expect("the draft")["hash"]});
     client.post(&format!("{path}/approve"), &body).await.expect("approved");
     client.post(&format!("{path}/publish?wait=all"), &body).await.expect("published");
+}
+
+#[tokio::test]
+async fn a_file_that_cannot_be_reverted_says_so_beforehand() {
+    let shop = Shop::offering_if("age", "gte", json!(18)).await;
+    shop.node.client().post("/behavioral-metrics", &json!({"name": "visits", "events": ["visit"]})).await.unwrap();
+    shop.write("catalog.json", r#"{"behavioral-metrics": [{"name": "visits", "events": ["login"]}]}"#);
+
+    for command in ["diff", "apply"] {
+        let output = shop.run(&format!("proffer catalog {command} catalog.json")).unwrap();
+        assert!(output.contains("cannot be reverted") && !output.contains("To revert it"), "{output}");
+    }
 }
 
 #[tokio::test]

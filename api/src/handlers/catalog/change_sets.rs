@@ -48,12 +48,20 @@ pub struct ChangeSetLink {
     pub hash: String,
     /// The path of the set's page in the Studio.
     pub url: String,
+    /// False if the set cannot be reverted.
+    pub revertible: bool,
 }
 
 impl ChangeSetLink {
     pub(crate) fn of(set: &ChangeSet) -> Self {
         let url = format!("/console#/changes?id={}", set.id);
-        ChangeSetLink { id: set.id.clone(), status: set.status().as_str().to_owned(), hash: set.hash.clone(), url }
+        ChangeSetLink {
+            id: set.id.clone(),
+            status: set.status().as_str().to_owned(),
+            hash: set.hash.clone(),
+            url,
+            revertible: set.is_revertible,
+        }
     }
 }
 

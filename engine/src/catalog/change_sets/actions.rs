@@ -340,8 +340,30 @@ impl Runner<'_> {
         let obstacle = if is_too_early { None } else { review.obstacle.clone().or_else(|| self.try_revert(set, run)) };
         set.is_revertible = obstacle.is_none();
         set.warnings.retain(|warning| !warning.starts_with(NOT_REVERTIBLE));
-        set.warnings.extend(obstacle.map(|refusal| format!("{NOT_REVERTIBLE}: {}", refusal.reason())));
+        set.warnings.extend(obstacle.as_ref().map(not_revertible));
         set.bytes = (review.bytes + codec::encoded_len(set) as u64).max(CHANGE_SET_BYTES_MIN as u64);
+    }
+
+    /// Returns the warning that a set with the effective changes of a complete `run` gets if it cannot be reverted.
+    pub(super) fn revert_warning(&self, run: &Run, pause: &dyn Fn()) -> Option<String> {
+        let review = &run.review;
+        let mut set = ChangeSet {
+            summary: review.summary.clone(),
+            has_change: review.has_change,
+            has_edit: review.has_edit,
+            ..ChangeSet::default()
+        };
+
+        let effective = run.content.writes.values().filter(|write| {
+            pause();
+            write.is_change()
+        });
+        for write in effective.take(TRIAL_WRITES_MAX + 1) {
+            set.content.put_write(Arc::clone(write));
+        }
+
+        let obstacle = review.obstacle.clone().or_else(|| self.try_revert(&set, run));
+        obstacle.as_ref().map(not_revertible)
     }
 
     /// Returns the refusal of the set's revert after `run`, if a few steps of work find one.
@@ -493,6 +515,10 @@ impl ChangeSet {
     fn has_only_admins(&self) -> bool {
         self.authors.iter().all(|author| author.admin)
     }
+}
+
+fn not_revertible(obstacle: &Refusal) -> String {
+    format!("{NOT_REVERTIBLE}: {}", obstacle.reason())
 }
 
 /// Checks a set's name, and the number of its new `changes`.

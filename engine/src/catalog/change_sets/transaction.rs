@@ -61,6 +61,8 @@ pub struct Trial {
     pub content: Content,
     /// The failures. If there are any, `after` has only the changes that could be applied.
     pub failures: Failures,
+    /// The warning that the publication of the changes cannot be reverted.
+    pub revert_warning: Option<String>,
 }
 
 fn interrupted(cause: &str) -> Refusal {
@@ -443,7 +445,10 @@ impl TenantCatalog {
                 ended => break ended.err().unwrap_or_default(),
             }
         };
-        Trial { content: take(&mut run.content.0), failures, after: self.after(run, &stamp) }
+
+        let would_publish = run.publishes && run.review.has_change && failures.is_empty();
+        let revert_warning = if would_publish { runner.revert_warning(&run, pause) } else { None };
+        Trial { content: take(&mut run.content.0), failures, revert_warning, after: self.after(run, &stamp) }
     }
 
     fn after(&self, run: Run, stamp: &Stamp<'_>) -> TenantCatalog {

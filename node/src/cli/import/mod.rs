@@ -165,7 +165,11 @@ pub(super) fn print_change_set(client: &Client, set: &ChangeSetLink) {
     let address = format!("{}{}", client.target().url.trim_end_matches('/'), set.url);
     if is_live(set) {
         eprintln!("Published the change set {id}.");
-        eprintln!("To revert it, call POST /api/v1/change-sets/{id}/revert, or open {address}");
+        if set.revertible {
+            eprintln!("To revert it, call POST /api/v1/change-sets/{id}/revert, or open {address}");
+        } else {
+            eprintln!("It CANNOT be reverted. To see its changes, open {address}");
+        }
     } else {
         eprintln!(
             "Saved the change set {id} as a draft. Nothing in it is live yet, because this tenant requires approval."

@@ -156,6 +156,12 @@ fn check(
         plan.refuse_drafted_opt_outs()?;
     }
 
+    if let Some((entry, _)) = effective.first()
+        && !matches!(write, CatalogWrite::Revocations(_))
+    {
+        plan.results[entry.batch].warnings.extend(trial.revert_warning.clone());
+    }
+
     if plan.dry_run
         && let CatalogWrite::Draft(name, changes) = &write
     {
