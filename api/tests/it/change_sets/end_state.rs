@@ -262,3 +262,14 @@ async fn a_name_cannot_return_after_the_same_set_has_made_it_an_id() {
     let changes = json!([rename("Away"), create("offers", "A", json!({"name": "Other"})), rename("A")]);
     assert_conflict(&shop, changes, "is the id of another offer").await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pool_whose_code_a_creative_shows_can_only_be_replaced() {
+    let shop = Shop::open().await;
+    shop.post("code-pools", json!({"name": "Old", "offerId": "A", "kind": "shared", "code": "SALE"})).await;
+    shop.creative("banner", "Use {{promotion.code}}").await;
+    assert_refused(&shop.by(Role::Admin, "DELETE", "code-pools/Old", Value::Null).await, 409, "no code pool");
+
+    let successor = json!({"kind": "code-pools", "set": {"name": "New", "offerId": "A", "kind": "generated"}});
+    shop.publish(json!([{"kind": "code-pools", "id": "Old", "delete": true}, successor])).await;
+}

@@ -21,6 +21,7 @@ use crate::expr::{Name, Namespace};
 use crate::fields::fault::Fault;
 use crate::model::Status;
 use crate::model::category::CustomFieldType;
+use crate::model::creative::template;
 use crate::model::schema::SchemaEntity;
 use crate::value::Value;
 
@@ -62,7 +63,7 @@ pub(crate) fn may_have_readers(tenant: &TenantCatalog, op: &Op) -> bool {
     matches!(
         op,
         Op::Create { kind: EntityKind::Schema, .. }
-            | Op::Delete { kind: EntityKind::Category | EntityKind::Schema, .. }
+            | Op::Delete { kind: EntityKind::Category | EntityKind::Schema | EntityKind::CodePool, .. }
     )
 }
 
@@ -94,6 +95,7 @@ pub(crate) fn readers_of(before: &TenantCatalog, after: &TenantCatalog, subject:
         EntityKind::Activity => of_activity(before, after, id),
         EntityKind::Schema => Some(of_schema(before, after, id)),
         EntityKind::Flow => of_flow(before, after, id),
+        EntityKind::CodePool => of_pool(before, after, id),
         EntityKind::SubCategory
         | EntityKind::Channel
         | EntityKind::Collection
@@ -102,8 +104,7 @@ pub(crate) fn readers_of(before: &TenantCatalog, after: &TenantCatalog, subject:
         | EntityKind::Guardrail
         | EntityKind::Metric
         | EntityKind::Model
-        | EntityKind::Site
-        | EntityKind::CodePool => None,
+        | EntityKind::Site => None,
     };
     readers.unwrap_or_default()
 }
@@ -172,6 +173,12 @@ fn of_offer(before: &TenantCatalog, after: &TenantCatalog, id: &str) -> Option<V
         None => after.categories.key_of(&category.0).is_some(),
     };
     has_moved.then(|| users(after, EntityRef::new(EntityKind::Offer, old.key), EntityKind::Creative))
+}
+
+/// Returns the creatives of an offer that has lost its code pool.
+fn of_pool(before: &TenantCatalog, after: &TenantCatalog, id: &str) -> Option<Vec<Readers>> {
+    let offer = after.offers.key_of(&before.code_pools.by_id(id)?.body.offer_id.0)?;
+    after.pool_of(offer).is_none().then(|| users(after, EntityRef::new(EntityKind::Offer, offer), EntityKind::Creative))
 }
 
 /// Returns the activities that may have lost the creative as their fallback.
@@ -246,7 +253,7 @@ fn listed(entities: impl Iterator<Item = EntityRef>) -> Vec<Readers> {
 
 /// Describes a fault that `reader` has in `after`, but did not have in `before`.
 ///
-/// A revert may remove a column that is read, because its readers can be older than the column.
+/// A revert may remove a column or a code pool that is read, because its readers can be older.
 pub(crate) fn new_fault(
     before: &TenantCatalog,
     after: &TenantCatalog,
@@ -262,6 +269,8 @@ pub(crate) fn new_fault(
     } else if is_retired(after, reader, status) {
         return None;
     } else if !is_revert && let Some(fault) = lost_column(before, after, &|tenant| names_read(tenant, reader)) {
+        fault
+    } else if !is_revert && let Some(fault) = lost_pool(before, after, reader) {
         fault
     } else if reader.kind == EntityKind::Creative && has_lost_category(before, after, reader) {
         return None;
@@ -318,6 +327,21 @@ fn missing_fallback(tenant: &TenantCatalog, activity: EntityRef) -> Option<Fault
     (!fallback::is_served(tenant, offer, placement)).then(|| Fault {
         pointer: "/fallbackOfferId".to_owned(),
         message: "the fallback offer has no active creative for the activity's placement".to_owned(),
+    })
+}
+
+/// Returns the fault of a creative that still shows the code of a deleted pool. Its own validation needs no pool.
+fn lost_pool(before: &TenantCatalog, after: &TenantCatalog, reader: EntityRef) -> Option<Fault> {
+    if reader.kind != EntityKind::Creative {
+        return None;
+    }
+
+    let creative = &after.creatives.get(reader.key())?.body;
+    let offer = after.offers.key_of(&creative.offer_id.0)?;
+    let is_lost = before.pool_of(offer).is_some() && after.pool_of(offer).is_none();
+    (is_lost && template::placeholders(&creative.content).contains(template::PROMOTION_CODE)).then(|| Fault {
+        pointer: "/content".to_owned(),
+        message: "it shows {{promotion.code}}, but its offer has no code pool any longer".to_owned(),
     })
 }
 
