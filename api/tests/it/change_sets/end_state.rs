@@ -273,3 +273,16 @@ async fn a_pool_whose_code_a_creative_shows_can_only_be_replaced() {
     let successor = json!({"kind": "code-pools", "set": {"name": "New", "offerId": "A", "kind": "generated"}});
     shop.publish(json!([{"kind": "code-pools", "id": "Old", "delete": true}, successor])).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_exported_offer_cannot_clear_only_one_field_of_its_category() {
+    let shop = Shop::open().await;
+    shop.put("offers/a", json!({"category": "Shoes"})).await;
+
+    for field in ["category", "categoryId"] {
+        let mut line = shop.get("offers/a").await;
+        line[field] = Value::Null;
+        assert_refused(&shop.by(Role::Admin, "POST", "import", json!({"offers": [line]})).await, 400, "only one");
+        assert_refused(&shop.by(Role::Admin, "PUT", "offers/a", line).await, 400, "only one");
+    }
+}

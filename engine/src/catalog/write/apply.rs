@@ -217,6 +217,16 @@ impl EntityKind {
             |name: &&str| sent.contains_key(*name) || ["formerNames", "approvalExempt", "generation"].contains(name);
         has(&"id") && for_kind!(self, Body => <Body as Record>::MEMBERS).iter().all(has)
     }
+
+    /// Returns the fault of an exported offer that clears only one of the two fields of its category.
+    pub fn category_mismatch(self, sent: &Members) -> Option<Fault> {
+        let differs = sent.get("category")?.is_null() != sent.get("categoryId")?.is_null();
+        (self == EntityKind::Offer && differs && self.is_exported(sent)).then(|| Fault {
+            pointer: "/category".to_owned(),
+            message: "differs from categoryId, because only one of them is null; send only one of the two fields"
+                .to_owned(),
+        })
+    }
 }
 
 /// Returns true if a new entity keeps the id in its `body`. Otherwise the body may be a copy of another entity.
@@ -319,6 +329,10 @@ fn update<T: Authored>(
     let before = Arc::clone(T::table(tenant).by_id(id).ok_or_else(|| Refusal::not_found(T::KIND, id))?);
     if let Some(expected) = expected.filter(|expected| *expected != before.revision) {
         return Err(Refusal::RevisionMismatch { expected, actual: before.revision });
+    }
+
+    if let Some(fault) = patch.as_map().and_then(|sent| T::KIND.category_mismatch(sent)) {
+        return Err(Refusal::Invalid(vec![fault]));
     }
 
     // An archived reader has not kept others from removing what it reads.

@@ -46,6 +46,12 @@ impl Plan {
                 continue;
             };
             let mut fields = Arc::unwrap_or_clone(fields);
+            if let Some(fault) = kind.category_mismatch(&fields) {
+                self.bad.add(line, vec![fault]);
+                // The line stays in the trial, so that its offer is neither pruned nor missing for other lines.
+                fields.remove("category");
+            }
+
             let sent = remembered(kind, &fields);
             let order = take_order(&mut fields);
             let revocation = revocation_of(kind, &fields);
