@@ -113,18 +113,36 @@ impl Handle {
         when: When,
         deadline: Instant,
     ) -> Result<SetAction, Error> {
-        let with_history = self.with_history(view, &deletions(set), deadline).await?;
+        let mut searched = deletions(set);
+        searched.extend(replacements(&view.catalog, set.reverts.as_deref()));
+
+        let with_history = self.with_history(view, &searched, deadline).await?;
         Ok(SetAction::Publish { hash: set.hash.clone(), when, with_history })
     }
 
     /// Returns the action that reverts `set` by a new set with the id `id`. An entity counts as having a history if the
-    /// shards do not deny it within half of the time left. The revert then pauses the entities, which is always safe.
-    pub async fn reversal(&self, view: &TenantView, set: &ChangeSet, id: String, deadline: Instant) -> SetAction {
+    /// shards do not deny it within half of the time left. The revert then pauses the entities.
+    ///
+    /// # Errors
+    /// A name would return from a replacement that has opt-outs, or a shard did not say whether it has any.
+    pub async fn reversal(
+        &self,
+        view: &TenantView,
+        set: &ChangeSet,
+        id: String,
+        deadline: Instant,
+    ) -> Result<SetAction, Error> {
+        let searched = replacements(&view.catalog, Some(set.id.as_str()));
+        let with_opt_outs = self.with_history(view, &searched, deadline).await?;
+        if let Some(replacement) = with_opt_outs.first() {
+            return Err(replacement.opt_out_conflict(&view.catalog).into());
+        }
+
         let patience = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
         let is_unused = self.with_history(view, &creations(set), patience).await.is_ok_and(|found| found.is_empty());
         let collects_data = is_unused && set.content.writes().any(Write::collects_data);
         let may_have_data = collects_data && self.may_have_profiles(&view.tenant, patience).await;
-        SetAction::Revert { id, has_history: !is_unused, may_have_data }
+        Ok(SetAction::Revert { id, has_history: !is_unused, may_have_data })
     }
 
     /// Returns false if every shard answers that it has no profile of the tenant.
@@ -206,6 +224,12 @@ fn creations(set: &ChangeSet) -> Vec<(Subject, bool)> {
     created.map(|write| (write.subject.clone(), false)).collect()
 }
 
+/// Returns the replacements in the set with the id `reverted`. Each has `force`, because only opt-outs stop the revert.
+fn replacements(catalog: &TenantCatalog, reverted: Option<&str>) -> Vec<(Subject, bool)> {
+    let Some(set) = reverted.and_then(|id| catalog.change_set(id)) else { return Vec::new() };
+    set.content.replacements(catalog).into_iter().map(|subject| (subject, true)).collect()
+}
+
 /// Repeats the search for histories while a publication takes long, because customers can opt out meanwhile.
 pub(super) struct DeletionWatch {
     next: Instant,
@@ -240,7 +264,7 @@ impl DeletionWatch {
     }
 }
 
-/// Returns the deletions of a publication that a new history would stop.
+/// Returns the deletions and replacements of a publication that a new history would stop.
 fn watched(catalog: &TenantCatalog, first: &Command, pieces: &[Piece]) -> Vec<(Subject, bool)> {
     let Op::ChangeSet { id, action } = &first.op else { return Vec::new() };
     let (mut deleted, known): (Vec<(Subject, bool)>, _) = match action {
@@ -250,8 +274,9 @@ fn watched(catalog: &TenantCatalog, first: &Command, pieces: &[Piece]) -> Vec<(S
         SetAction::Publish { with_history, .. } => {
             (catalog.change_set(id).map(|set| deletions(set)).unwrap_or_default(), with_history)
         }
-        SetAction::Revert { has_history: false, .. } if !catalog.settings().require_approval => {
-            return catalog.change_set(id).map(|set| creations(set)).unwrap_or_default();
+        SetAction::Revert { has_history, .. } if !catalog.settings().require_approval => {
+            let created = catalog.change_set(id).filter(|_| !*has_history).map(|set| creations(set));
+            return [created.unwrap_or_default(), replacements(catalog, Some(id.as_str()))].concat();
         }
         _ => return Vec::new(),
     };
@@ -259,6 +284,9 @@ fn watched(catalog: &TenantCatalog, first: &Command, pieces: &[Piece]) -> Vec<(S
     // With a known history, the set either fails anyway, or has the right to force all its deletions.
     let may_force = first.actor.admin || !known.is_empty();
     deleted.retain(|(_, force)| !(*force && may_force));
+
+    let reverted = catalog.change_set(id).and_then(|set| set.reverts.as_deref());
+    deleted.extend(replacements(catalog, reverted));
     if deleted.iter().any(|(subject, _)| known.first() == Some(subject)) { Vec::new() } else { deleted }
 }
 

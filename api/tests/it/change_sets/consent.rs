@@ -124,3 +124,29 @@ async fn an_opt_out_of_a_channel_has_no_effect_until_the_channel_exists() {
     shop.act(Role::Admin, &approved, "publish", Value::Null).await;
     assert!(names(&shop.post("simulate", json!({"customerId": "ann"})).await).is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_revert_takes_a_name_from_a_replacement_that_has_opt_outs() {
+    for (kind, scope) in [("offers", "offer"), ("categories", "category")] {
+        let shop = Shop::open().await;
+        let body = json!({"name": "New", "status": "active"});
+        shop.post(kind, body.clone()).await;
+        let set = shop.publish(json!([{"kind": kind, "id": "New", "delete": true}, {"kind": kind, "set": body}])).await;
+
+        let preferences = "profiles/ann/preferences";
+        let scopes = json!([{"scope": scope, "id": "New"}]);
+        shop.call("PATCH", preferences, json!({"optOut": scopes})).await;
+        assert_refused(&shop.try_action(Role::Editor, &set, "revert", Value::Null).await, 409, "has opt-outs");
+
+        shop.call("PATCH", preferences, json!({"optIn": scopes})).await;
+        shop.require_approval().await;
+        let inverse = shop.act(Role::Editor, &set, "revert", Value::Null).await;
+        shop.approve(&inverse).await;
+
+        shop.call("PATCH", preferences, json!({"optOut": scopes})).await;
+        assert_refused(&shop.try_action(Role::Admin, &inverse, "publish", Value::Null).await, 409, "has opt-outs");
+
+        shop.call("PATCH", preferences, json!({"optIn": scopes})).await;
+        shop.act(Role::Admin, &inverse, "publish", Value::Null).await;
+    }
+}

@@ -1,11 +1,12 @@
 //! Finds the writes that discard counts, consent or data, which a revert cannot bring back.
 
+use super::claims::field;
 use super::content::Version;
-use super::{Content, Write};
+use super::{Content, Subject, Write};
 use crate::catalog::caps::{CapDefinition, has_global_cap};
-use crate::catalog::kinds::{AnyEntity, EntityKind};
+use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
 use crate::catalog::refusal::Refusal;
-use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::keys::OfferKey;
 use crate::model::Status;
 use crate::model::algorithm::{AlgorithmModel, ModelType};
@@ -35,6 +36,37 @@ impl Content {
             "{}{others}: restoring a removed cap would restart its count at 0; to accept that, revert with ?force=true",
             first.describe()
         )))
+    }
+
+    /// Returns the entities that have replaced another one under its name, and whose opt-outs a revert would bypass.
+    pub fn replacements(&self, live: &TenantCatalog) -> Vec<Subject> {
+        let kinds = [EntityKind::Channel, EntityKind::Category, EntityKind::Offer];
+        let writes = kinds.into_iter().flat_map(|kind| self.writes_of(kind));
+        writes.filter_map(|write| self.replacement_of(write, live)).collect()
+    }
+
+    fn replacement_of(&self, original: &Write, live: &TenantCatalog) -> Option<Subject> {
+        let name = original.old.name();
+        let kind = original.subject.kind().filter(|_| original.old.exists() && name != original.new.name())?;
+        let id = for_kind!(kind, Body => Body::table(live).by_name(name).map(|row| row.id.clone()))?;
+        let holder = self.write(&Subject::Entity(kind, id)).filter(|holder| holder.subject != original.subject)?;
+
+        // Existing entities that only trade names do not replace each other.
+        let status = |version: &Version| field(&version.fields(), "status");
+        let is_replaced =
+            holder.is_creation() || original.is_deletion() || status(&original.old) != status(&original.new);
+        is_replaced.then(|| holder.subject.clone())
+    }
+}
+
+impl Subject {
+    /// Returns the refusal of a revert, for one of the [replacements](Content::replacements) that has opt-outs.
+    pub fn opt_out_conflict(&self, live: &TenantCatalog) -> Refusal {
+        Refusal::conflict(format!(
+            "{}: has opt-outs, which would not apply to the entity that returns under its name; \
+             edit it in a new change set instead of reverting",
+            self.describe(Version::of(live, self).name())
+        ))
     }
 }
 

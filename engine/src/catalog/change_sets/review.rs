@@ -104,6 +104,9 @@ impl Run {
 
         let write = self.completed(write);
         let conflict = match (&self.source, origin) {
+            (Source::Saved(_), Some(set)) if set.reverts.is_some() && self.with_history.contains(&write.subject) => {
+                Some(write.subject.opt_out_conflict(runner.live))
+            }
             (Source::Saved(_), Some(set)) => self.conflict(runner.live, set, &write),
             (Source::Inverse(_, inversion), Some(set)) => inversion.conflict(set, &write),
             _ => None,

@@ -58,8 +58,8 @@ pub(crate) struct Run {
     pub(super) actor: Actor,
     /// True if the copy is to replace the live catalog. Otherwise, lacking rights are only a warning.
     pub(super) publishes: bool,
-    /// The deleted entities that have a history in profiles.
-    with_history: Vec<Subject>,
+    /// The deleted entities that have a history in profiles, and the replacements that have opt-outs.
+    pub(super) with_history: Vec<Subject>,
     /// The catalog before the changes.
     pub(crate) base: Separate<Arc<TenantCatalog>>,
     /// The catalog after the changes so far. Its history and audit trail hold only those changes.
