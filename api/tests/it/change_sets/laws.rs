@@ -333,9 +333,9 @@ fn discards_data(before: &Export, after: &Export) -> bool {
     })
 }
 
-/// Returns the former names of an excluded `offer` after a revert: all its names that no offer has in `restored`.
-fn former_names(offer: &Value, restored: &Export) -> Value {
-    let former = offer["formerNames"].as_array().into_iter().flatten();
+/// Returns the former names of an excluded `offer` after a revert to `original`: all its names that no offer has in `restored`.
+fn former_names(offer: &Value, original: &Value, restored: &Export) -> Value {
+    let former = [offer, original].into_iter().filter_map(|version| version["formerNames"].as_array()).flatten();
     let mut names: BTreeSet<&str> = former.filter_map(Value::as_str).collect();
     names.insert(text(offer, "name"));
 
@@ -368,9 +368,9 @@ async fn check_revert(node: &Node, set: &Value, before: Export, choices: &mut Ch
     let mut expected = before.clone().without_used_numbers();
     for (key, entity) in &mut expected.entities {
         if let Some(changed) = between.entities.get(key) {
-            if changed["emergencyExcluded"] == true {
+            if changed["emergencyExcluded"] == true || entity["emergencyExcluded"] == true {
                 entity["emergencyExcluded"] = json!(true);
-                entity["formerNames"] = former_names(changed, &before);
+                entity["formerNames"] = former_names(changed, entity, &before);
             }
             if entity["status"] == "draft" && changed["status"] != "draft" {
                 entity["status"] = json!("paused");

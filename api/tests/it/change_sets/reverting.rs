@@ -277,6 +277,18 @@ async fn an_excluded_offer_keeps_its_former_names_until_the_exclusion_is_lifted(
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_revert_of_a_lifted_exclusion_restores_the_former_names() {
+    let shop = Shop::open().await;
+    shop.put("offers/a", json!({"name": "Stopped", "emergencyExcluded": true})).await;
+
+    let lift = json!({"kind": "offers", "id": "a", "set": {"emergencyExcluded": false}});
+    for changes in [json!([lift]), json!([{"kind": "offers", "set": {"name": "A"}}, lift])] {
+        shop.revert(&shop.publish(changes).await).await;
+        assert_eq!(shop.get("offers/a").await["formerNames"], json!(["A"]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_full_list_of_former_names_stops_a_rename_but_no_revert() {
     let shop = Shop::open().await;
     let names: Vec<_> = (0..15).map(|number| format!("Old {number}")).collect();

@@ -139,6 +139,12 @@ pub(super) fn nothing_to_revert(set: &ChangeSet) -> Refusal {
     })
 }
 
+/// Returns true if the list `old` has an item that the list `new` lacks.
+fn has_lost_items(old: &Value, new: &Value) -> bool {
+    let kept = new.as_list().unwrap_or_default();
+    old.as_list().unwrap_or_default().iter().any(|item| !kept.contains(item))
+}
+
 /// Returns the patches that restore the settings. Entities and settings refer to each other, so a first patch releases
 /// the entities that are to go, and adds the outcomes that returning entities need.
 fn settings_patches(mut patch: Members, after: &Members, keeps_entities: bool) -> [Members; 2] {
@@ -217,6 +223,8 @@ impl Write {
         for name in before.keys().chain(after.keys()).filter(|name| !FLOW_VERSION.contains(&&***name)) {
             let [old, new] = [before, after].map(|members| members.get(name).cloned().unwrap_or_default());
             let value = match (&**name, old) {
+                // A write only adds former names, so this frees none.
+                ("formerNames", old) if has_lost_items(&old, &new) => old,
                 ("emergencyExcluded", Value::Bool(false))
                 | ("trustClaimedIds", Value::Bool(true))
                 | ("tokenVersion" | "formerNames" | "requireApproval", _) => continue,
