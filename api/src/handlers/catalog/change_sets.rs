@@ -742,7 +742,7 @@ pub(crate) async fn store(ctx: &RequestContext, action: SetAction) -> Result<(Ch
     Ok((ChangeSetLink::of(&set), changed))
 }
 
-/// Tries [`store`] on a copy of the catalog, so that a dry run also finds a full quota.
+/// Tries [`store`] on a copy of the catalog, to find a full quota without writing anything.
 pub(crate) fn try_storing(ctx: &RequestContext, action: SetAction, pace: &dyn Fn()) -> Result<(), Problem> {
     let mut copy = Catalog::of_tenant(ctx.tenant().clone(), TenantCatalog::clone(&ctx.view.catalog));
     let command = ctx.command(Op::ChangeSet { id: new_set_id(ctx), action });

@@ -162,7 +162,8 @@ fn check(
         plan.results[entry.batch].warnings.extend(trial.revert_warning.clone());
     }
 
-    if plan.dry_run
+    // Customer data is written before the draft, so a refusal of the draft would come too late.
+    if (plan.dry_run || !plan.customers.is_empty())
         && let CatalogWrite::Draft(name, changes) = &write
     {
         try_storing(ctx, SetAction::Propose { name: name.clone(), changes: changes.clone() }, pace)?;
