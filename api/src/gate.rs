@@ -606,8 +606,9 @@ pub(crate) mod tests {
         let app = app(Duration::from_secs(3)).await;
         let import = async |delay: u64, excludes: bool| {
             let route = Route { writes_catalog: true, ..bulk("POST", "/api/v1/import", LOAD) };
-            let routes = Routes::default().on(route, |_| async {
+            let routes = Routes::default().on(route, |ctx| async move {
                 tokio::time::sleep(Duration::from_secs(3)).await;
+                assert!(ctx.ticket.is_some());
                 Ok(StatusCode::NO_CONTENT.into_response())
             });
             let router = routes.router.with_state(Arc::clone(&app));
