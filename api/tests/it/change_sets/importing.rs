@@ -252,6 +252,7 @@ async fn a_creation_that_waits_for_a_later_change_keeps_its_numeric_id() {
 #[tokio::test(start_paused = true)]
 async fn an_import_whose_draft_has_no_room_stores_nothing_as_its_dry_run_predicts() {
     let shop = Shop::open().await;
+    let editor = shop.node.reader(Role::Editor).await;
     shop.operate("PUT", "tenants/default/quotas", json!({"changeSetBytes": 256 << 10})).await;
     shop.require_approval().await;
     for priority in [2, 3, 3] {
@@ -262,10 +263,12 @@ async fn an_import_whose_draft_has_no_room_stores_nothing_as_its_dry_run_predict
         assert_refused(&shop.by(Role::Drafter, "POST", url, offers(1, 1)).await, 409, "changeSetBytes");
     }
 
-    shop.draft(Role::Editor, update_a(json!({"priority": 2}))).await;
-    shop.draft(Role::Editor, update_a(json!({"priority": 3}))).await;
+    let import = async |file: Value| shop.node.call_with(&editor, "POST", "/api/v1/import", &file.to_string()).await;
+    for priority in [2, 3] {
+        assert!(import(offers(1, priority)).await.status.is_success());
+    }
     let file = json!({"offers": [{"name": "New"}], "profiles": [{"customerId": "ann", "attributes": {"age": 30}}]});
-    assert_refused(&shop.by(Role::Editor, "POST", "import", file).await, 409, "changeSetBytes");
+    assert_refused(&import(file).await, 409, "changeSetBytes");
     assert_eq!(shop.by(Role::Admin, "GET", "profiles/ann", Value::Null).await.status, 404);
 }
 
