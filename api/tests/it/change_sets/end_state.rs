@@ -286,3 +286,12 @@ async fn an_exported_offer_cannot_clear_only_one_field_of_its_category() {
         assert_refused(&shop.by(Role::Admin, "PUT", "offers/a", line).await, 400, "only one");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_line_that_has_an_id_as_its_name_renames_nothing() {
+    let shop = Shop::open().await;
+    shop.import(json!({"offers": [{"name": "a", "priority": 7}]})).await;
+
+    let offer = shop.get("offers/a").await;
+    assert_eq!((&offer["name"], &offer["priority"]), (&json!("A"), &json!(7)));
+}

@@ -12,6 +12,13 @@ pub(super) fn make_patch(live: &TenantCatalog, kind: EntityKind, id: &str, field
     let is_exported_offer = kind == EntityKind::Offer && kind.is_exported(fields);
     fields.remove(FROM_EXPORT);
     drop_lifts(live, kind, id, fields);
+
+    // A line without an id may identify its entity with the id in `name`. That is no renaming.
+    let has_id = fields.get("id").is_some_and(|sent| !sent.is_null());
+    if !has_id && kind != EntityKind::Flow && fields.get("name").and_then(Value::as_text) == Some(id) {
+        fields.remove("name");
+    }
+
     let Some(Value::Map(stored)) = mergeable_body(live, kind, id, fields) else { return };
 
     let differs = |name: &str| stored.get(name) != fields.get(name);
