@@ -13,6 +13,9 @@ use crate::fields::record::Record;
 use crate::model::{Entity, Ref};
 use crate::value::{Members, Value};
 
+/// The end of a message about a deletion that needs `force`.
+pub(crate) const FORCE_REMEDY: &str = r#"delete it with ?force=true (in a change set, with "force": true)"#;
+
 /// The behavior of an entity kind: how its body is checked, what it references, and what a change makes stale.
 /// A simple kind needs only the two limits and [`Authored::check`].
 pub(crate) trait Authored: Stored + Record + bincode::Encode + Clone + PartialEq {

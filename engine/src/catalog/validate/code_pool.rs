@@ -1,6 +1,6 @@
 //! Validates code pools.
 
-use crate::catalog::entity::{Authored, Context, Deletion, Findings, entity_ref_of, resolve};
+use crate::catalog::entity::{Authored, Context, Deletion, FORCE_REMEDY, Findings, entity_ref_of, resolve};
 use crate::catalog::refusal::Touched;
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
@@ -106,8 +106,9 @@ impl Authored for CodePool {
 
     fn check_deletion(row: &Entity<PoolKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
         if row.body.kind != PoolKind::Shared && !deletion.force {
-            let message = "deleting the pool would permanently remove customers' personal codes; \
-                           pause the pool, or delete it with ?force=true";
+            let message = format!(
+                "deleting the pool would permanently remove customers' personal codes; pause the pool, or {FORCE_REMEDY}"
+            );
             findings.conflicts.add_at("force", message);
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::catalog::change_sets::loss_of_deletion;
 use crate::catalog::command::Stamp;
 use crate::catalog::derived::put;
-use crate::catalog::entity::{Authored, Deletion, Findings};
+use crate::catalog::entity::{Authored, Deletion, FORCE_REMEDY, Findings};
 use crate::catalog::kinds::{EntityKind, for_kind};
 use crate::catalog::refusal::{Changed, Refusal, Touched, shown};
 use crate::catalog::tables::history::Replaced;
@@ -203,21 +203,16 @@ fn check_target<T: Authored>(
             let noun = T::KIND.noun();
             conflicts.add_at(
                 "force",
-                format!("deleting the {noun} would permanently remove {data}; keep it, or delete it with ?force=true"),
+                format!("deleting the {noun} would permanently remove {data}; keep it, or {FORCE_REMEDY}"),
             );
         }
     } else if options.has_history && !options.force && T::KIND == EntityKind::Offer {
-        conflicts.add_at(
-            "force",
-            "the offer has impressions, outcomes or opt-outs; archive it, or delete it with ?force=true",
-        );
+        conflicts
+            .add_at("force", format!("the offer has impressions, outcomes or opt-outs; archive it, or {FORCE_REMEDY}"));
     } else if options.has_history && !(options.force && stamp.actor.admin) {
         // A new entity of the same name would start without the opt-outs.
         let noun = T::KIND.noun();
-        conflicts.add_at(
-            "force",
-            format!("the {noun} has opt-outs; archive it, or have an admin delete it with ?force=true"),
-        );
+        conflicts.add_at("force", format!("the {noun} has opt-outs; archive it, or have an admin {FORCE_REMEDY}"));
     }
     T::check_deletion(row, &Deletion { tenant, actor: stamp.actor, force: options.force }, &mut findings);
     Refusal::from_findings(findings.faults, Faults::new())?;

@@ -9,7 +9,9 @@ use std::collections::BTreeSet;
 
 use crate::calendar::Calendar;
 use crate::catalog::caps;
-use crate::catalog::entity::{Authored, Context, Deletion, Findings, NewCategory, entity_ref_of, resolve};
+use crate::catalog::entity::{
+    Authored, Context, Deletion, FORCE_REMEDY, Findings, NewCategory, entity_ref_of, resolve,
+};
 use crate::catalog::refusal::Touched;
 use crate::catalog::slug::slug;
 use crate::catalog::tables::index::EntityRef;
@@ -134,7 +136,7 @@ impl Authored for Offer {
         if row.body.emergency_excluded && !deletion.force {
             findings
                 .conflicts
-                .add_at("force", "the offer has an emergency exclusion; archive it, or delete it with ?force=true");
+                .add_at("force", format!("the offer has an emergency exclusion; archive it, or {FORCE_REMEDY}"));
         }
     }
 
