@@ -295,3 +295,15 @@ async fn a_line_that_has_an_id_as_its_name_renames_nothing() {
     let offer = shop.get("offers/a").await;
     assert_eq!((&offer["name"], &offer["priority"]), (&json!("A"), &json!(7)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_revert_only_pauses_a_pool_that_a_newer_creative_shows_and_warns_about_it() {
+    let shop = Shop::open().await;
+    let pool = json!({"name": "Sale", "offerId": "A", "kind": "shared", "code": "SALE"});
+    let set = shop.publish(json!([{"kind": "code-pools", "set": pool}])).await;
+    shop.creative("banner", "Use {{promotion.code}}").await;
+
+    let inverse = shop.act(Role::Admin, &set, "revert", Value::Null).await;
+    assert!(inverse["warnings"].to_string().contains("EMPTY CODE"), "{inverse}");
+    assert_eq!(shop.get("code-pools/Sale").await["status"], "paused");
+}

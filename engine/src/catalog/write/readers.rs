@@ -253,7 +253,7 @@ fn listed(entities: impl Iterator<Item = EntityRef>) -> Vec<Readers> {
 
 /// Describes a fault that `reader` has in `after`, but did not have in `before`.
 ///
-/// A revert may remove a column or a code pool that is read, because its readers can be older.
+/// A revert may remove a column that is read, because its readers can be older than the column.
 pub(crate) fn new_fault(
     before: &TenantCatalog,
     after: &TenantCatalog,
@@ -270,7 +270,7 @@ pub(crate) fn new_fault(
         return None;
     } else if !is_revert && let Some(fault) = lost_column(before, after, &|tenant| names_read(tenant, reader)) {
         fault
-    } else if !is_revert && let Some(fault) = lost_pool(before, after, reader) {
+    } else if let Some(fault) = lost_pool(before, after, reader, is_revert) {
         fault
     } else if reader.kind == EntityKind::Creative && has_lost_category(before, after, reader) {
         return None;
@@ -331,18 +331,24 @@ fn missing_fallback(tenant: &TenantCatalog, activity: EntityRef) -> Option<Fault
 }
 
 /// Returns the fault of a creative that still shows the code of a deleted pool. Its own validation needs no pool.
-fn lost_pool(before: &TenantCatalog, after: &TenantCatalog, reader: EntityRef) -> Option<Fault> {
+/// A revert may delete the pool, unless the creative was written after it.
+fn lost_pool(before: &TenantCatalog, after: &TenantCatalog, reader: EntityRef, is_revert: bool) -> Option<Fault> {
     if reader.kind != EntityKind::Creative {
         return None;
     }
 
     let creative = &after.creatives.get(reader.key())?.body;
     let offer = after.offers.key_of(&creative.offer_id.0)?;
-    let is_lost = before.pool_of(offer).is_some() && after.pool_of(offer).is_none();
-    (is_lost && template::placeholders(&creative.content).contains(template::PROMOTION_CODE)).then(|| Fault {
-        pointer: "/content".to_owned(),
-        message: "it shows {{promotion.code}}, but its offer has no code pool any longer".to_owned(),
-    })
+    let pool = before.pool_of(offer)?;
+    if is_revert && before.creatives.get(reader.key())?.revision <= pool.revision {
+        return None;
+    }
+
+    (after.pool_of(offer).is_none() && template::placeholders(&creative.content).contains(template::PROMOTION_CODE))
+        .then(|| Fault {
+            pointer: "/content".to_owned(),
+            message: "it shows {{promotion.code}}, but its offer has no code pool any longer".to_owned(),
+        })
 }
 
 /// Returns the fault of a reader that still reads a removed column. Its own validation allows any attribute.
