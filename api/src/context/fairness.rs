@@ -311,15 +311,15 @@ impl Fairness {
         throttle.switch(quotas.throttled);
 
         if route.weight == Weight::Bulk && !is_urgent(route, ctx) {
-            let is_throttled = activity.is_contended(ctx.view.number) && quotas.throttled;
-            let awaits_turn = is_throttled && share.throttled_bulk.try_lock().is_err();
+            let is_throttled = || activity.is_contended(ctx.view.number) && quotas.throttled;
+            let awaits_turn = is_throttled() && share.throttled_bulk.try_lock().is_err();
             if awaits_turn || share.bulk.is_full() || self.bulk.is_full() {
                 refuse_large_exclusion(route, ctx)?;
             }
 
             ticket.is_background = true;
             ticket.places.push(share.bulk.take().await);
-            if is_throttled {
+            if is_throttled() {
                 // A throttled import takes long. One at a time leaves the node's other places to other tenants.
                 ticket.turn = Some(Arc::clone(&share.throttled_bulk).lock_owned().await);
             }
