@@ -42,8 +42,6 @@ impl Catalog {
             return false;
         }
 
-        // The copy of an open transaction lacks the key, so it must never be published.
-        tenant.transactions.clear();
         tenant.reserve_keys(kind, &[id.to_owned()]).is_ok()
     }
 }
