@@ -55,14 +55,19 @@ impl Situation<'_> {
         (catalog, secret): (&TenantCatalog, &SlotKey),
         binding: &mut Binding,
     ) -> Result<(Accepted, Option<ShardOp>), Obstacle> {
-        let blocked = call.blocked_until.map(Rejection::TooManyTries);
-        let (offer, pool) =
-            self.find_code(&call.code, catalog, secret)?.ok_or(blocked.unwrap_or(Rejection::UnknownCode))?;
-
         let at = self.snapshot.customer_instant(self.subject, self.at.now).unwrap_or(*self.at);
+        let cart = DecisionId(xxh3_64(call.cart.as_bytes()));
+        let is_in_checkout = |offer: OfferKey| {
+            self.held(offer).any(|held| held.decision == cart)
+                || self.known_order(&self.redemption(catalog, offer, &call.step, &at)).is_some()
+        };
+
+        let blocked = call.blocked_until.map(Rejection::TooManyTries);
+        let found = self.find_code(&call.code, catalog, secret, &is_in_checkout)?;
+        let (offer, pool) = found.ok_or(blocked.unwrap_or(Rejection::UnknownCode))?;
+
         let respond = self.redemption(catalog, offer, &call.step, &at);
         let order = self.known_order(&respond);
-        let cart = DecisionId(xxh3_64(call.cart.as_bytes()));
         if let Some(blocked) = blocked.filter(|_| order.is_none() && self.held(offer).next().is_none()) {
             return Err(blocked.into());
         }
@@ -121,26 +126,30 @@ impl Situation<'_> {
     }
 
     /// Returns the offer and the pool of a code: one of the customer's own, or else a shared one.
+    /// A checkout that began with the shared code keeps it, even if the customer has got an equal code since.
     fn find_code<'c>(
         &self,
         code: &str,
         catalog: &'c TenantCatalog,
         secret: &SlotKey,
+        is_in_checkout: &dyn Fn(OfferKey) -> bool,
     ) -> Result<Option<(OfferKey, &'c CodePool)>, Obstacle> {
+        let shared = catalog.shared_pool(code);
+        let shared = shared.and_then(|pool| Some((catalog.offers().key_of(&pool.body.offer_id.0)?, &pool.body)));
+
         let mut is_behind = false;
         for own in self.subject.profile.map_or(&[][..], Profile::codes) {
             match own.text(catalog, &self.request.tenant, secret) {
                 Some(text) if text.eq_ignore_ascii_case(code) => {
-                    return Ok(catalog.pool_of(own.offer).map(|pool| (own.offer, &pool.body)));
+                    let begun = shared.filter(|(offer, _)| is_in_checkout(*offer) && !is_in_checkout(own.offer));
+                    return Ok(begun.or_else(|| catalog.pool_of(own.offer).map(|pool| (own.offer, &pool.body))));
                 }
                 Some(_) => {}
                 None => is_behind |= own.is_newer_than(catalog),
             }
         }
-        match catalog.shared_pool(code) {
-            None if is_behind => Err(Obstacle::CatalogBehind),
-            shared => Ok(shared.and_then(|pool| Some((catalog.offers().key_of(&pool.body.offer_id.0)?, &pool.body)))),
-        }
+
+        if shared.is_none() && is_behind { Err(Obstacle::CatalogBehind) } else { Ok(shared) }
     }
 
     /// Returns the outcome that would redeem or refund the offer's code, with one unit of each cap on redemptions.

@@ -26,9 +26,6 @@ use crate::limits::{
 };
 use crate::value::Value;
 
-/// The bytes of imported codes whose search counts as one byte of work.
-const CODE_BYTES_PER_WORK_BYTE: usize = 64;
-
 /// The state that one command sees.
 #[derive(Clone, Copy)]
 pub(super) struct Runner<'a> {
@@ -367,10 +364,6 @@ impl Run {
     pub(super) fn apply_op(&mut self, runner: &Runner<'_>, op: &Op, is_lenient: bool) -> Result<Changed, Refusal> {
         if op.publishes_flow() {
             self.work += FLOW_PUBLICATION_WORK_BYTES;
-        }
-        // A shared code is compared with all imported codes.
-        if matches!(op, Op::Create { kind: EntityKind::CodePool, .. } | Op::Update { kind: EntityKind::CodePool, .. }) {
-            self.work += self.copy.code_bytes() / CODE_BYTES_PER_WORK_BYTE;
         }
         if self.actor.admin {
             site::check_names_are_free(runner.catalog, runner.tenant, op)?;

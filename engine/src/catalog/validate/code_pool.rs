@@ -61,13 +61,6 @@ impl Authored for CodePool {
                         format!("the code is already used by the pool {:?}; choose a different code", other.body.name),
                     );
                 }
-
-                let is_new = context.before.is_none_or(|row| row.body.code != self.code);
-                if is_new && tenant.has_imported_code(code) {
-                    findings
-                        .conflicts
-                        .add_at("code", "the code is already imported as a personal code; choose a different code");
-                }
             }
             (PoolKind::Generated | PoolKind::Imported, Some(_)) => {
                 faults.add_at("code", "is allowed only for a shared pool; remove it, or set kind to shared")

@@ -94,17 +94,6 @@ impl CodeRun {
         Some(self.text.get(start..)?.get(..self.width.into())?.trim_end())
     }
 
-    fn codes(&self) -> impl Iterator<Item = &str> {
-        (0..self.len()).filter_map(move |index| self.get(index))
-    }
-
-    /// Returns true if the run has `code`, in any case.
-    fn contains(&self, code: &str) -> bool {
-        let width = usize::from(self.width).max(1);
-        let padded = format!("{code:width$}");
-        self.text.as_bytes().chunks_exact(width).any(|stored| stored.eq_ignore_ascii_case(padded.as_bytes()))
-    }
-
     /// Returns the hash of a list that has this run after the runs with the hash `previous`.
     fn hash_after(&self, previous: &str) -> String {
         sha256(&[previous.as_bytes(), &[self.width], self.text.as_bytes()])
@@ -145,7 +134,7 @@ impl CodeList {
     }
 
     fn codes(&self) -> impl Iterator<Item = &str> {
-        self.runs().flat_map(CodeRun::codes)
+        self.runs().flat_map(|run| (0..run.len()).filter_map(move |index| run.get(index)))
     }
 
     pub(crate) fn push(&mut self, run: CodeRun) {
@@ -198,13 +187,6 @@ impl TenantCatalog {
         drafted.flat_map(|staged| staged.list.codes().map(move |code| (staged.pool, code)))
     }
 
-    /// Returns true if `code` is an imported or staged code of any pool, in any case. O(codes).
-    pub(crate) fn has_imported_code(&self, code: &str) -> bool {
-        let staged = self.staged_codes.values().filter(|staged| self.code_pools.get(staged.pool).is_some());
-        let lists = self.code_lists.values().chain(staged.map(|staged| &staged.list.0));
-        lists.flat_map(|list| list.runs()).any(|run| run.contains(code))
-    }
-
     /// Returns the bytes of all lists of codes, which count against the quota `catalogBytes`.
     pub(crate) fn code_bytes(&self) -> usize {
         let staged = self.staged_codes.values().map(|staged| staged.list.bytes);
@@ -243,11 +225,6 @@ impl TenantCatalog {
         if stored < piece.index as usize || piece.generation != self.state.code_generation {
             return Err(Refusal::conflict(
                 "another import of codes ran at the same time, so none of these codes were stored; import them again",
-            ));
-        }
-        if piece.run.codes().any(|code| self.shared_pool(code).is_some()) {
-            return Err(Refusal::conflict(
-                "one of these codes has just become a shared code, so none were stored; import them again to find its line",
             ));
         }
         self.check_room()?;
@@ -346,23 +323,6 @@ mod tests {
         assert_eq!(tenant.code_bytes(), 68);
         tenant.sweep_staged_codes(Timestamp(1_800_000_000_000));
         assert_eq!(tenant.code_bytes(), 0);
-    }
-
-    #[test]
-    fn a_code_is_never_both_shared_and_imported() {
-        let mut fixture = pools();
-        fixture.create(EntityKind::Offer, "s", json(r#"{"name":"s"}"#)).unwrap();
-        let shared = |code: &str| json(&format!(r#"{{"name":"s","offerId":"s","kind":"shared","code":"{code}"}}"#));
-
-        let personal = piece(&fixture, "MINE-1", 1);
-        for op in [stage("p", &personal), add("p", &personal)] {
-            fixture.apply(op).unwrap();
-            assert!(fixture.create(EntityKind::CodePool, "s", shared("mine-1")).is_err());
-        }
-
-        let racing = piece(&fixture, "MINE", 2);
-        fixture.create(EntityKind::CodePool, "s", shared("mine")).unwrap();
-        assert!(fixture.apply(stage("p", &racing)).is_err());
     }
 
     #[test]
