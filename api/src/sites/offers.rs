@@ -326,7 +326,8 @@ fn fallback(view: &TenantView, activity: ActivityKey, slot: u16, blocked: &[Crea
     let channel = catalog.channels().by_id(&placement.body.channel_id.0)?;
 
     let statuses = [body.status, placement.body.status, channel.body.status, offer.body.status];
-    if statuses != [Status::Active; 4] || view.snapshot.is_excluded(offer.key) {
+    let lacks_code = catalog.creative_without_code(offer.key).is_some();
+    if statuses != [Status::Active; 4] || view.snapshot.is_excluded(offer.key) || lacks_code {
         return None;
     }
 

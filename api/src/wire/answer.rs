@@ -530,6 +530,9 @@ impl<'a> Words<'a> {
     /// Renders a removed offer; `None` if the offer was deleted since the decision.
     pub fn removed_entry(self, removed: &Removed) -> Option<RemovedEntry<'a>> {
         let (stage, rule_id, detail): (_, Option<&'a str>, Cow<'a, str>) = match removed.reason {
+            RemovalReason::Status if self.catalog.creative_without_code(removed.offer).is_some() => {
+                ("status", None, "a creative shows a promotion code, but the offer has no active code pool".into())
+            }
             RemovalReason::Status => ("status", None, "the offer or its category is not active".into()),
             RemovalReason::Schedule => ("schedule", None, "outside its dates, days or hours".into()),
             RemovalReason::EmergencyExcluded => ("emergency_exclusion", None, "excluded in an emergency".into()),

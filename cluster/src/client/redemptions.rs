@@ -148,15 +148,14 @@ impl Handle {
         let late = |_| Error::unavailable("this node has not received the latest promotion codes yet; retry shortly");
         timeout_at(call.deadline, local.views.wait_until(has_codes)).await.map_err(late)?;
 
-        let catalog = &self.known(tenant)?.catalog;
+        let latest = self.known(tenant)?;
         for proposition in &mut decided.decision.propositions {
-            let Some(pool) = catalog.pool_of(proposition.offer).filter(|pool| pool.body.status == Status::Active)
-            else {
-                continue;
-            };
-            let mut own = codes.iter().filter(|code| code.offer == proposition.offer);
-            let text =
-                pool.body.code.clone().or_else(|| own.find_map(|code| code.text(catalog, tenant, &local.slot_key)));
+            // The pool may have been paused or deleted since the decision.
+            let text = [&latest.catalog, &decided.view.catalog].into_iter().find_map(|catalog| {
+                let pool = catalog.pool_of(proposition.offer).filter(|pool| pool.body.status == Status::Active)?;
+                let mut own = codes.iter().filter(|code| code.offer == proposition.offer);
+                pool.body.code.clone().or_else(|| own.find_map(|code| code.text(catalog, tenant, &local.slot_key)))
+            });
             proposition.computed.extend(text.map(|text| (CODE, Value::text(text))));
         }
         Ok(())

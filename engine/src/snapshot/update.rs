@@ -140,7 +140,8 @@ impl Snapshot {
         let Some(place) = self.place(key) else { return };
         let Some(offer) = catalog.offers().get(key) else { return };
         let part = &mut self.parts[place.part];
-        put(&mut part.live.0, place.position, is_live(catalog, &offer.body));
+        let contents = part.block.contents.of(place.position);
+        put(&mut part.live.0, place.position, is_live(catalog, offer, contents));
         put(&mut part.excluded.0, place.position, offer.body.emergency_excluded);
     }
 }
@@ -163,7 +164,7 @@ impl Part {
         switched.for_each(|members| members.or_into(&mut stale));
         for position in ones(&stale).filter(|position| has(&present.0, *position)) {
             let offer = catalog.offers().get(block.keys[position as usize]);
-            put(&mut live.0, position, offer.is_some_and(|offer| is_live(catalog, &offer.body)));
+            put(&mut live.0, position, offer.is_some_and(|offer| is_live(catalog, offer, block.contents.of(position))));
         }
     }
 }

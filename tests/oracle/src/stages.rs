@@ -8,6 +8,7 @@ use super::scoring::Scored;
 use super::slots::Slot;
 use proffer_engine::keys::{ChannelKey, OptOut};
 use proffer_engine::model::Status;
+use proffer_engine::model::creative::template;
 use proffer_engine::model::flow::{Inventory, InventoryScope};
 use proffer_engine::model::guardrail::GuardrailMode;
 use proffer_engine::model::offer::OfferKind;
@@ -102,13 +103,22 @@ impl Case<'_> {
         Ok(())
     }
 
-    /// Active, in an active category and sub-category (if in any).
+    /// Active, in an active category and sub-category (if in any), and with a code if it shows one.
     pub(super) fn is_live(&self, offer: &OfferRow) -> bool {
         let category = self.category_of(&offer.body).and_then(|key| self.catalog.categories().get(key));
         let sub_category = self.sub_category_of(&offer.body).and_then(|key| self.catalog.sub_categories().get(key));
+        let pool = self.catalog.pool_of(offer.key);
         offer.body.status == Status::Active
             && category.is_none_or(|category| category.body.status == Status::Active)
             && sub_category.is_none_or(|sub_category| sub_category.body.status == Status::Active)
+            && (!self.shows_code(offer) || pool.is_some_and(|pool| pool.body.status == Status::Active))
+    }
+
+    fn shows_code(&self, offer: &OfferRow) -> bool {
+        self.creatives.get(&offer.id).into_iter().flatten().any(|creative| {
+            creative.body.status == Status::Active
+                && template::placeholders(&creative.body.content).contains(template::PROMOTION_CODE)
+        })
     }
 
     fn hours(&self, offer: &OfferRow) -> OpenHours {

@@ -246,9 +246,12 @@ fn removal_sentence(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReaso
     let cap = |cap| cap_of(cap).map(describe_cap);
 
     Some(match reason {
-        RemovalReason::Status if offer.status == Status::Active => {
-            "The offer's category or sub-category is not active. Both must be active.".to_owned()
-        }
+        RemovalReason::Status if offer.status == Status::Active => match catalog.creative_without_code(key) {
+            Some(creative) => {
+                format!("Its creative {:?} shows a code, which needs an active code pool.", creative.name)
+            }
+            None => "The offer's category or sub-category is not active. Both must be active.".to_owned(),
+        },
         RemovalReason::Status => format!("Its status is {}. Only active offers are shown.", offer.status.as_str()),
         RemovalReason::Schedule => format!("It runs only {}.", describe_schedule(&offer.schedule)),
         RemovalReason::Creative => NO_CREATIVE.to_owned(),

@@ -304,6 +304,6 @@ async fn a_revert_only_pauses_a_pool_that_a_newer_creative_shows_and_warns_about
     shop.creative("banner", "Use {{promotion.code}}").await;
 
     let inverse = shop.act(Role::Admin, &set, "revert", Value::Null).await;
-    assert!(inverse["warnings"].to_string().contains("EMPTY CODE"), "{inverse}");
+    assert!(inverse["warnings"].to_string().contains("no active code pool"), "{inverse}");
     assert_eq!(shop.get("code-pools/Sale").await["status"], "paused");
 }

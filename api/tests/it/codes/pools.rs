@@ -177,3 +177,24 @@ async fn a_shared_code_that_equals_a_personal_one_reveals_nothing_and_changes_no
         assert_eq!(shop.code(step, "ann", "early", Value::Null).await["offerId"], other["id"], "{step}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_offer_is_not_proposed_while_a_creative_would_lack_its_code() {
+    let shop = Shop::open().await;
+    shop.creative("banner", "Use {{promotion.code}}").await;
+    assert_eq!(shop.shown("ann").await, None);
+
+    shop.post("code-pools", json!({"name": "P", "offerId": "A", "kind": "shared", "code": "SPRING"})).await;
+    assert_eq!(shop.shown("ann").await.as_deref(), Some("SPRING"));
+
+    shop.put("code-pools/P", json!({"status": "paused"})).await;
+    for status in ["paused", "active"] {
+        shop.put("offers/A", json!({"status": status})).await;
+        assert_eq!(shop.shown("ann").await, None);
+    }
+    let explained = shop.post("recommend?explain", json!({"customerId": "ann", "channel": "web"})).await;
+    assert!(explained.to_string().contains("no active code pool"), "{explained}");
+
+    shop.creative("banner", "No code needed").await;
+    assert_eq!(shop.recommend("ann").await["decisions"][0]["offerId"], "a");
+}

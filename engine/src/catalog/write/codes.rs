@@ -16,8 +16,9 @@ use crate::catalog::tables::history::Replaced;
 use crate::catalog::tenant::TenantCatalog;
 use crate::keys::{OfferKey, PoolKey};
 use crate::limits::{CODE_PIECE_BYTES, CODE_UPLOAD_GRACE_MS, GENERATED_CODES_MAX, IMPORTED_CODES_MAX};
-use crate::model::Entity;
 use crate::model::code_pool::{CodePool, PoolKind};
+use crate::model::creative::{Creative, template};
+use crate::model::{Entity, Status};
 use crate::time::Timestamp;
 
 /// Neighboring codes of a list. Spaces pad each code to the same width.
@@ -147,6 +148,18 @@ impl TenantCatalog {
     /// Returns the offer's code pool, whatever its status.
     pub fn pool_of(&self, offer: OfferKey) -> Option<&Arc<Entity<PoolKey, CodePool>>> {
         self.code_pools.get(*self.index.pools.get(&offer)?)
+    }
+
+    /// Returns true if an active `creative` of the offer shows a code, but the offer has no active pool.
+    pub(crate) fn lacks_code(&self, offer: OfferKey, creative: &Creative) -> bool {
+        creative.status == Status::Active
+            && template::placeholders(&creative.content).contains(template::PROMOTION_CODE)
+            && self.pool_of(offer).is_none_or(|pool| pool.body.status != Status::Active)
+    }
+
+    /// Returns a creative that keeps the offer from being live, because its code is missing. O(the offer's creatives).
+    pub fn creative_without_code(&self, offer: OfferKey) -> Option<&Creative> {
+        self.creatives_of(offer).map(|row| &row.body).find(|creative| self.lacks_code(offer, creative))
     }
 
     /// Returns the pool whose shared code is `code`, in any case.

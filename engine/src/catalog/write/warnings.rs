@@ -2,17 +2,15 @@
 
 use crate::calendar::Calendar;
 use crate::catalog::kinds::{EntityKind, for_kind};
-use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::catalog::write::probes::CustomerReads;
 use crate::catalog::write::revocations::Kept;
 use crate::model::Status;
-use crate::model::creative::template::{PROMOTION_CODE, placeholders};
 use crate::model::site::{Site, SiteSlot};
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// Maximum number of entities that the write of a site or a code pool checks.
+/// Maximum number of entities that the write of a site checks for hidden data.
 const READERS_CHECKED_MAX: usize = 2_000;
 
 impl TenantCatalog {
@@ -73,16 +71,7 @@ impl TenantCatalog {
             ));
         }
 
-        if kind == EntityKind::CodePool
-            && status != Status::Active
-            && let Some(creative) = self.creative_showing_code(id)
-        {
-            warnings.push(format!(
-                "the creative {creative:?} shows an EMPTY CODE while the pool {name:?} is not active; \
-                 pause the creative or its offer too"
-            ));
-        }
-
+        warnings.extend(self.missing_code_warning(kind, id));
         warnings.extend(self.claimed_id_warning(kind, id, sent));
 
         let Some(sent) = sent.as_map() else { return warnings };
@@ -105,17 +94,25 @@ impl TenantCatalog {
         warnings
     }
 
-    /// Returns the name of a live creative that shows the codes of a pool.
-    fn creative_showing_code(&self, pool_id: &str) -> Option<&str> {
-        let pool = self.code_pools().by_id(pool_id)?;
-        let offer = self.offers().by_id(&pool.body.offer_id.0).filter(|row| row.body.status == Status::Active)?;
+    /// Returns a warning if a missing code stops an offer, or the offer of a pool or a creative.
+    fn missing_code_warning(&self, kind: EntityKind, id: &str) -> Option<String> {
+        let offer = if kind == EntityKind::Offer {
+            self.offers().by_id(id)?
+        } else if kind == EntityKind::CodePool {
+            self.offers().by_id(&self.code_pools().by_id(id)?.body.offer_id.0)?
+        } else if kind == EntityKind::Creative {
+            let creative = &self.creatives().by_id(id)?.body;
+            self.offers().by_id(&creative.offer_id.0).filter(|offer| self.lacks_code(offer.key, creative))?
+        } else {
+            return None;
+        };
 
-        let users = self.index.users_of_kind(EntityRef::new(EntityKind::Offer, offer.key), EntityKind::Creative);
-        let creatives = users.take(READERS_CHECKED_MAX).filter_map(|user| self.creatives().get(user.key()));
-        creatives
-            .filter(|row| row.body.status == Status::Active)
-            .find(|row| placeholders(&row.body.content).contains(PROMOTION_CODE))
-            .map(|row| row.body.name())
+        let creative = self.creative_without_code(offer.key).filter(|_| offer.body.status == Status::Active)?;
+        Some(format!(
+            "the offer {:?} is NOT LIVE while it has no active code pool, because its creative {:?} shows a code; \
+             activate a pool, or pause the creative",
+            offer.body.name, creative.name
+        ))
     }
 
     /// Returns a warning if a condition reads data that a site hides from claimed ids.

@@ -282,7 +282,7 @@ pub struct Removed {
 /// The first step that removed an offer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum RemovalReason {
-    /// The offer or its category is not active.
+    /// The offer or its category is not active, or a creative shows a code without an active pool.
     Status,
     /// The time is outside the offer's dates, days or hours.
     Schedule,

@@ -37,7 +37,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
     let order = in_score_order(shared, rows, &homes);
     let positions = inverse(&order);
 
-    let facts = Facts::new(catalog, names, rows, &positions);
+    let facts = Facts::new(names, rows, &positions);
     let keys: Vec<OfferKey> = rows.iter().map(|row| row.key).collect();
     let standings: Vec<Standing> = rows.iter().map(|row| Standing::of(&row.body)).collect();
 
@@ -45,6 +45,11 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
     let contents = contents.arrange(&order);
     let content_of = places(&contents, |content| Some(content.key));
     let (rules, rules_of_content) = rules_of_contents(catalog, names, rules, &content_of, contents.items().len());
+
+    let mut live = Bits::none(len);
+    for (row, position) in rows.iter().zip(&positions) {
+        put(&mut live.0, *position, is_live(catalog, row, contents.of(*position)));
+    }
 
     let caps = caps(catalog, &keys).arrange(&order);
     let categories: Arc<[_]> = order.iter().map(|row| homes[*row as usize].0).collect();
@@ -71,7 +76,7 @@ pub(crate) fn compile(catalog: &TenantCatalog, shared: &Shared, names: &mut Name
         categories,
         sub_categories,
         general: Arc::new(facts.general),
-        live: Arc::new(facts.live),
+        live: Arc::new(live),
         excluded: Arc::new(facts.excluded),
         tagged: Arc::new(facts.tagged),
         schedules: Arc::new(Schedules::new(&[])),
@@ -155,7 +160,6 @@ fn inverse(order: &[u32]) -> Vec<u32> {
 /// The columns built from the offers' own fields.
 struct Facts {
     general: Bits,
-    live: Bits,
     excluded: Bits,
     tagged: HashMap<Box<str>, Members>,
     eligibility: Collected<Predicate>,
@@ -163,10 +167,9 @@ struct Facts {
 }
 
 impl Facts {
-    fn new(catalog: &TenantCatalog, names: &mut Names, rows: &[OfferRow], positions: &[u32]) -> Self {
+    fn new(names: &mut Names, rows: &[OfferRow], positions: &[u32]) -> Self {
         let len = rows.len();
         let mut general = Bits::none(len);
-        let mut live = Bits::none(len);
         let mut excluded = Bits::none(len);
         let mut numbers = HashMap::<&str, usize>::new();
         let mut tags = Vec::<(&str, Vec<u32>)>::new();
@@ -176,7 +179,6 @@ impl Facts {
         for ((row, offer), position) in rows.iter().enumerate().zip(positions) {
             let offer = &offer.body;
             put(&mut general.0, *position, offer.kind == OfferKind::General);
-            put(&mut live.0, *position, is_live(catalog, offer));
             put(&mut excluded.0, *position, offer.emergency_excluded);
             for tag in &offer.tags {
                 let number = *numbers.entry(tag.as_str()).or_insert_with(|| {
@@ -190,7 +192,7 @@ impl Facts {
         }
 
         let tagged = tags.into_iter().map(|(tag, positions)| (Box::from(tag), Members::new(len, positions))).collect();
-        Facts { general, live, excluded, tagged, eligibility, preferred }
+        Facts { general, excluded, tagged, eligibility, preferred }
     }
 }
 
@@ -202,13 +204,15 @@ fn sub_category(catalog: &TenantCatalog, offer: &Offer) -> Option<SubCategoryKey
     catalog.sub_categories().key_of(&offer.sub_category_id.as_ref()?.0)
 }
 
-/// Returns true if an offer, its category and its sub-category are active.
-pub(crate) fn is_live(catalog: &TenantCatalog, offer: &Offer) -> bool {
+/// Returns true if an offer, its category and its sub-category are active, and none of its `contents` lacks its code.
+pub(crate) fn is_live(catalog: &TenantCatalog, row: &OfferRow, contents: &[Content]) -> bool {
+    let offer = &row.body;
     let category = category(catalog, offer).and_then(|key| catalog.categories().get(key));
     let sub_category = sub_category(catalog, offer).and_then(|key| catalog.sub_categories().get(key));
     offer.status == Status::Active
         && category.is_none_or(|category| category.body.status == Status::Active)
         && sub_category.is_none_or(|sub_category| sub_category.body.status == Status::Active)
+        && !contents.iter().any(|content| catalog.lacks_code(row.key, &content.entity.body))
 }
 
 fn members_by<K: Ord + Copy>(len: usize, column: &[Option<K>]) -> BTreeMap<K, Members> {

@@ -215,6 +215,7 @@ pub(super) fn edit_offer(known: &Known, dice: &mut Dice) -> Op {
 pub(super) fn create_creative(known: &Known, dice: &mut Dice) -> Op {
     let channel = dice.below(CHANNELS.len());
     let id = format!("crt_{}", dice.below(24));
+    let simple = if id.ends_with('0') { "{{promotion.code}}" } else { "plain" };
     let mut members = vec![
         ("name", text(&id)),
         ("offerId", text(&one_of(dice, &known.offers))),
@@ -224,7 +225,7 @@ pub(super) fn create_creative(known: &Known, dice: &mut Dice) -> Op {
         ("split", number(dice, &[0.0, 1.0, 1.0, 3.0])),
         (
             "content",
-            text(dice.pick(&["plain", "{{customer.tier|you}}", "{{offer.priority + context.stock}} {{today()}}"])),
+            text(dice.pick(&[simple, "{{customer.tier|you}}", "{{offer.priority + context.stock}} {{today()}}"])),
         ),
     ];
     if dice.chance(50) {
