@@ -275,15 +275,20 @@ async fn a_pool_whose_code_a_creative_shows_can_only_be_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_exported_offer_cannot_clear_only_one_field_of_its_category() {
+async fn a_write_cannot_clear_only_one_field_of_its_category() {
     let shop = Shop::open().await;
     shop.put("offers/a", json!({"category": "Shoes"})).await;
 
-    for field in ["category", "categoryId"] {
-        let mut line = shop.get("offers/a").await;
-        line[field] = Value::Null;
-        assert_refused(&shop.by(Role::Admin, "POST", "import", json!({"offers": [line]})).await, 400, "only one");
-        assert_refused(&shop.by(Role::Admin, "PUT", "offers/a", line).await, 400, "only one");
+    let whole = shop.get("offers/a").await;
+    let partial = json!({"name": "A", "category": "Shoes", "categoryId": whole["categoryId"]});
+    for body in [whole, partial] {
+        for field in ["category", "categoryId"] {
+            let mut line = body.clone();
+            line[field] = Value::Null;
+            assert_refused(&shop.by(Role::Admin, "POST", "import", json!({"offers": [line]})).await, 400, "only one");
+            assert_refused(&shop.by(Role::Admin, "PUT", "offers/a", line).await, 400, "only one");
+        }
+        assert_eq!(shop.put("offers/a", body).await["category"], "Shoes");
     }
 }
 

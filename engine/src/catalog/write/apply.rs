@@ -218,10 +218,10 @@ impl EntityKind {
         has(&"id") && for_kind!(self, Body => <Body as Record>::MEMBERS).iter().all(has)
     }
 
-    /// Returns the fault of an exported offer that clears only one of the two fields of its category.
+    /// Returns the fault of a write that clears one field of an offer's category, and sets the other.
     pub fn category_mismatch(self, sent: &Members) -> Option<Fault> {
         let differs = sent.get("category")?.is_null() != sent.get("categoryId")?.is_null();
-        (self == EntityKind::Offer && differs && self.is_exported(sent)).then(|| Fault {
+        (self == EntityKind::Offer && differs).then(|| Fault {
             pointer: "/category".to_owned(),
             message: "differs from categoryId, because only one of them is null; send only one of the two fields"
                 .to_owned(),
