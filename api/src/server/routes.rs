@@ -107,7 +107,7 @@ mod tests {
             count += 1;
             waited += usize::from(route.writes_catalog);
         }
-        assert_eq!((count, waited), (5 * 15 + 5 + 5 + 4, count));
+        assert_eq!((count, waited), (5 * 15 + 5 + 5 + 3, count));
         assert!(routes().iter().all(|route| !(route.writes_catalog && route.method == "GET")));
     }
 

@@ -1,6 +1,6 @@
 // A code pool's own fields, its usage, and the import of codes.
 
-import { SLOW_TIMEOUT_MS, WRITE, call } from "../lib/api.js";
+import { ADMIN, SLOW_TIMEOUT_MS, call } from "../lib/api.js";
 import { choice, entityChoice, labeled, redrawable, textInput, watched } from "../lib/controls.js";
 import { card, field, figures, h, hint, link, notice, p, row } from "../lib/dom.js";
 import { CODES, count, number, time } from "../lib/format.js";
@@ -73,7 +73,7 @@ function importForm(id, reload) {
     await reload();
     return notice("good", p(`Imported ${count(added, "code")}.`));
   };
-  return [row(field("List of codes", input), action("Import codes", WRITE, out, send)), hint("One code on each line."), out];
+  return [row(field("List of codes", input), action("Import codes", ADMIN, out, send)), hint("One code on each line."), out];
 }
 
 /** @type {(view: View, pool: Entity) => Child} */

@@ -11,7 +11,7 @@ use proffer_engine::fields::fault::{Faults, abbreviate};
 use proffer_engine::limits::IMPORTED_CODES_MAX;
 use proffer_engine::model::code_pool::{PoolKind, check_code};
 
-use crate::auth::access::{Content, Route, Takes, WRITE, bulk};
+use crate::auth::access::{ADMIN, Content, Route, Takes, bulk};
 use crate::auth::tags;
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::gate::Routes;
@@ -22,8 +22,9 @@ use crate::problem::Problem;
 use crate::response::{at_revision, json, json_ok, schema_of};
 
 pub(super) fn routes(routes: Routes) -> Routes {
+    // The refusal of a duplicate confirms a personal code, which an editor can neither read nor check.
     routes.tag(tags::entities(EntityKind::CodePool)).on(
-        Route { writes_catalog: true, ..bulk("POST", "/api/v1/code-pools/{id}/codes", WRITE) }
+        Route { writes_catalog: true, ..bulk("POST", "/api/v1/code-pools/{id}/codes", ADMIN) }
             .summary("Import codes")
             .description(
                 "Adds codes to a pool of the kind `imported`, one for each line. If a code is invalid or is a duplicate, the \

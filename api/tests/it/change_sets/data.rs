@@ -142,8 +142,9 @@ async fn rows_are_validated_conflict_and_are_reverted() {
 async fn a_pool_grows_only_by_approved_lists_that_share_no_code() {
     let shop = Shop::open().await;
     shop.post("code-pools", json!({"name": "P", "offerId": "A", "kind": "imported"})).await;
-    let import = async |codes: &str| upload(&shop, "code-pools/P/codes", codes).await;
+    let import = async |codes: &str| shop.node.call_as(Role::Admin, "POST", "/api/v1/code-pools/P/codes", codes).await;
     import("OLD-1\nOLD-2").await;
+    assert_eq!(upload(&shop, "code-pools/P/codes", "OLD-1").await.status, 403, "an editor cannot test a guess");
     shop.require_approval().await;
 
     let codes: Vec<_> = (0..1_000).map(|number| format!("SECRET-{number}")).collect();
@@ -155,7 +156,7 @@ async fn a_pool_grows_only_by_approved_lists_that_share_no_code() {
     assert_refused(&import("secret-7").await, 400, "unpublished change set");
 
     let discarded = draft_of(&shop, import("MORE-1").await).await;
-    shop.by(Role::Editor, "DELETE", &path(&discarded), Value::Null).await;
+    shop.by(Role::Admin, "DELETE", &path(&discarded), Value::Null).await;
     let second = draft_of(&shop, import("MORE-1").await).await;
     assert_ne!(second["changes"][0]["codes"], discarded["changes"][0]["codes"]);
 
