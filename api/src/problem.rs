@@ -97,6 +97,8 @@ pub enum Problem {
         asked: usize,
         /// The first refused lines, each with its errors.
         lines: Vec<BadLine>,
+        /// The parts of an import that were stored completely, such as its opt-outs.
+        stored: Vec<String>,
     },
     /// The request exceeded its time limit.
     Timeout,
@@ -264,12 +266,13 @@ impl Problem {
                 format!("the body's format is not supported; the header {header} must be {accepted}")
             }
             Problem::Busy { message, .. } | Problem::Unavailable { message, .. } => message.clone(),
-            Problem::Partial { cause, applied, asked, .. } => {
+            Problem::Partial { cause, applied, asked, stored, .. } => {
                 let rest = match cause.retryable() {
                     true => "a retry of the whole request applies the rest",
                     false => "once that is resolved, send the request again to apply the rest",
                 };
-                format!("{applied} of {asked} applied: {} ({rest})", cause.detail())
+                let detail = format!("{applied} of {asked} applied: {} ({rest})", cause.detail());
+                if stored.is_empty() { detail } else { format!("{detail}; stored completely: {}", stored.join(", ")) }
             }
             Problem::Timeout => "the request timed out, and may or may not have taken effect; retry it, with the same \
                 idempotency key if it had one"
@@ -485,9 +488,13 @@ impl From<Error> for Problem {
             | Error::WrongShard { .. }
             | Error::Expired
             | Error::Unknown => Problem::Unavailable { message, retry_after_ms: retry, outcome },
-            Error::Partial { applied, asked, cause, .. } => {
-                Problem::Partial { cause: Box::new((*cause).into()), applied, asked, lines: Vec::new() }
-            }
+            Error::Partial { applied, asked, cause, .. } => Problem::Partial {
+                cause: Box::new((*cause).into()),
+                applied,
+                asked,
+                lines: Vec::new(),
+                stored: Vec::new(),
+            },
             Error::Moved { .. } | Error::Unmergeable(_) => Problem::Conflict { message, faults: Vec::new() },
             Error::Poisonous => {
                 tracing::error!("a write was rejected because applying it caused a panic; report this bug");

@@ -116,5 +116,5 @@ pub fn part_written(error: proffer_cluster::Error, kind: Option<&str>, lines: &[
     for (index, error) in refused {
         bad.add(lines.get(index).map_or(index + 1, |line| line.number), Problem::from(error).into_faults());
     }
-    Problem::Partial { cause: Box::new((*cause).into()), applied, asked, lines: bad.into_listed() }
+    Problem::Partial { cause: Box::new((*cause).into()), applied, asked, lines: bad.into_listed(), stored: Vec::new() }
 }

@@ -129,7 +129,13 @@ impl Sender<'_> {
         }
         let applied = messages.len() - failures.len();
         unfinished.keep(id, failures);
-        Err(Problem::Partial { cause: Box::new(problem), applied, asked: messages.len(), lines: Vec::new() })
+        Err(Problem::Partial {
+            cause: Box::new(problem),
+            applied,
+            asked: messages.len(),
+            lines: Vec::new(),
+            stored: Vec::new(),
+        })
     }
 
     /// Identifies a batch by the fields that the SDKs leave unchanged in a retry.

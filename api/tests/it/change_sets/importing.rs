@@ -396,3 +396,17 @@ async fn an_export_cannot_bring_an_id_that_is_another_name() {
         assert_refused(&reply, 400, "of another offer");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn profiles_follow_a_draft_and_an_error_names_what_was_stored() {
+    let shop = Shop::open().await;
+    shop.put("profiles/ann", json!({"attributes": {"age": 30}})).await;
+    shop.operate("PUT", "tenants/default/quotas", json!({"profiles": 0})).await;
+    shop.require_approval().await;
+
+    let mut file = offers(1, 1);
+    file["profiles"] = json!([{"customerId": "bob", "attributes": {"age": 30}}]);
+    file["opt-outs"] = json!([{"customerId": "ann"}]);
+    let reply = shop.by(Role::Admin, "POST", "import", file).await;
+    assert_refused(&reply, 409, "stored completely: opt-outs, the change set");
+}

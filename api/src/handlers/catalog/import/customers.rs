@@ -44,6 +44,10 @@ enum Writes {
 }
 
 impl CustomerData {
+    pub(super) fn is_opt_outs(&self) -> bool {
+        matches!(self.writes, Writes::OptOuts(_))
+    }
+
     /// Returns the number and the customer of each line that a merged id would fail. An opt-out follows the merge.
     fn customers(&self) -> Vec<(usize, CustomerId)> {
         let customer = |place: usize, line: &Line| match &self.writes {

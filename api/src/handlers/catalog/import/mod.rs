@@ -43,6 +43,7 @@ pub use self::answer::{Change, Imported, ImportedCatalog};
 pub(crate) use self::body::read_catalog;
 use self::body::{Batch, Kind, within_memory};
 pub use self::body::{SETTINGS, whole};
+use self::customers::CustomerData;
 pub use self::entities::CREATION_ORDER;
 pub use self::flows::PUBLISHED_CONFIG;
 use self::plan::Plan;
@@ -162,8 +163,8 @@ fn check(
         plan.results[entry.batch].warnings.extend(trial.revert_warning.clone());
     }
 
-    // Customer data is written before the draft, so a refusal of the draft would come too late.
-    if (plan.dry_run || !plan.customers.is_empty())
+    // Opt-outs are written before the draft, so a refusal of the draft would come too late.
+    if (plan.dry_run || plan.customers.iter().any(CustomerData::is_opt_outs))
         && let CatalogWrite::Draft(name, changes) = &write
     {
         try_storing(ctx, SetAction::Propose { name: name.clone(), changes: changes.clone() }, pace)?;

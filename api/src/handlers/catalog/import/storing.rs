@@ -9,6 +9,7 @@ use proffer_engine::catalog::change_sets::{Change, Content, EncodedChange, Piece
 use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::value::Value;
 
+use super::customers::CustomerData;
 use super::plan::{Entry, Plan, Purpose};
 use super::sets::{equal_draft, name_of};
 use crate::auth::access::{WRITE, allows};
@@ -29,6 +30,14 @@ pub(super) enum CatalogWrite {
     Draft(String, Piece),
     /// The draft that an equal import has saved.
     Drafted(ChangeSetLink),
+}
+
+impl CatalogWrite {
+    /// Returns true if `data` is written first, so that no offer goes live before its restrictions.
+    /// A draft makes nothing live, so only opt-outs are written before it is stored.
+    fn follows(&self, data: &CustomerData) -> bool {
+        if matches!(self, CatalogWrite::Draft(..)) { data.is_opt_outs() } else { !data.needs_set }
+    }
 }
 
 impl Plan {
@@ -123,15 +132,16 @@ impl Plan {
         self.customers.retain(|data| !data.needs_set);
     }
 
-    /// Makes all writes. An error says how many lines were written before it.
+    /// Makes all writes. An error says what was written before it.
     pub(super) async fn write(&mut self, ctx: &RequestContext, write: CatalogWrite) -> Result<(), Problem> {
         let of_customers: usize = self.customers.iter().map(|data| data.lines.len()).sum();
         let asked = of_customers + self.changed_count();
         let publishes_rows = matches!(write, CatalogWrite::Publication(..)) && !self.reference_rows.is_empty();
-        let has_later_writes = self.customers.iter().any(|data| data.needs_set)
+        let has_later_writes = self.customers.iter().any(|data| !write.follows(data))
             || !self.repeated.is_empty() && !matches!(write, CatalogWrite::Nothing);
         let mut applied = 0;
-        let written = self.write_in_order(ctx, write, &mut applied).await;
+        let mut stored = Vec::new();
+        let written = self.write_in_order(ctx, write, &mut applied, &mut stored).await;
 
         written.map_err(|problem| match problem {
             Problem::Unavailable { outcome: Outcome::Applied, retry_after_ms, .. } if has_later_writes => {
@@ -140,9 +150,11 @@ impl Plan {
             }
             complete @ Problem::Unavailable { outcome: Outcome::Applied, .. } => complete,
             Problem::Partial { cause, applied: part, lines, .. } => {
-                Problem::Partial { cause, applied: applied + part, asked, lines }
+                Problem::Partial { cause, applied: applied + part, asked, lines, stored }
             }
-            cause if applied > 0 => Problem::Partial { cause: Box::new(cause), applied, asked, lines: Vec::new() },
+            cause if applied > 0 => {
+                Problem::Partial { cause: Box::new(cause), applied, asked, lines: Vec::new(), stored }
+            }
             problem => problem,
         })?;
 
@@ -156,24 +168,40 @@ impl Plan {
         self.results.iter().map(|result| result.ids.len()).sum()
     }
 
-    /// Writes customer data before the catalog where it can, so that no offer goes live before its restrictions.
     async fn write_in_order(
         &mut self,
         ctx: &RequestContext,
         write: CatalogWrite,
         applied: &mut usize,
+        stored: &mut Vec<String>,
     ) -> Result<(), Problem> {
-        let (later, first): (Vec<_>, Vec<_>) = take(&mut self.customers).into_iter().partition(|data| data.needs_set);
-        for data in first {
-            *applied += self.write_customers(ctx, data).await?;
-        }
+        let (first, later): (Vec<_>, Vec<_>) =
+            take(&mut self.customers).into_iter().partition(|data| write.follows(data));
+        self.write_kinds(ctx, first, applied, stored).await?;
 
         let repeated = CatalogWrite::Revocations(take(&mut self.repeated));
         self.write_catalog(ctx, repeated, &mut 0).await?;
-        self.write_catalog(ctx, write, applied).await?;
 
-        for data in later {
+        let revocations =
+            matches!(write, CatalogWrite::Revocations(_)).then(|| "exclusions and revocations".to_owned());
+        self.write_catalog(ctx, write, applied).await?;
+        stored.extend(revocations);
+        stored.extend(self.change_set.as_ref().map(|set| format!("the change set {} ({})", set.id, set.status)));
+
+        self.write_kinds(ctx, later, applied, stored).await
+    }
+
+    async fn write_kinds(
+        &mut self,
+        ctx: &RequestContext,
+        kinds: Vec<CustomerData>,
+        applied: &mut usize,
+        stored: &mut Vec<String>,
+    ) -> Result<(), Problem> {
+        for data in kinds {
+            let kind = self.results[data.batch].kind.clone();
             *applied += self.write_customers(ctx, data).await?;
+            stored.push(kind);
         }
         Ok(())
     }
