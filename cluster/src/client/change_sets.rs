@@ -5,7 +5,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use proffer_engine::catalog::change_sets::{ChangeSet, Piece, SetAction, Subject, When, Write};
+use proffer_engine::catalog::change_sets::{ChangeSet, Piece, SetAction, Subject, When};
 use proffer_engine::catalog::{Actor, Command, EntityKind, Op, TenantCatalog};
 use proffer_engine::keys::TenantId;
 use proffer_engine::model::schema::SchemaEntity;
@@ -29,7 +29,7 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 const LOOKUPS_PER_TURN: usize = 1_024;
 
 impl Handle {
-    /// Returns true if profiles hold a history that should stop an entity's deletion: an opt-out or, without `force`,
+    /// Returns true if profiles hold a history that should stop a direct deletion: an opt-out or, without `force`,
     /// an impression, an outcome, a schema's row or a metric's count.
     ///
     /// # Errors
@@ -41,10 +41,15 @@ impl Handle {
         force: bool,
         deadline: Instant,
     ) -> Result<bool, Error> {
-        Ok(!self.with_history(view, &[(subject.clone(), force)], deadline).await?.is_empty())
+        let Subject::Entity(kind, id) = subject else { return Ok(false) };
+        let found = match collected_by(&view.catalog, *kind, id).filter(|_| !force) {
+            Some(scope) => self.search_histories(view, &[subject], vec![scope], deadline).await?,
+            None => self.with_history(view, &[(subject.clone(), force)], deadline).await?,
+        };
+        Ok(!found.is_empty())
     }
 
-    /// Returns the `deleted` subjects, each given with its `force`, for which [`Handle::has_history_of`] holds. Scans
+    /// Returns the `deleted` subjects, each given with its `force`, that have an opt-out or, without `force`, were seen. Scans
     /// each shard once. Lists at most [`HISTORIES_LISTED_MAX`], and those without `force` first: any of them stops a set.
     ///
     /// # Errors
@@ -64,11 +69,6 @@ impl Handle {
                     continue;
                 }
 
-                if !is_forced && let Some(scope) = collected_by(&view.catalog, *kind, id) {
-                    subjects.push(subject);
-                    scopes.push(scope);
-                }
-
                 // Of an entity's earlier keys, only the opt-outs count.
                 for (place, scope) in view.catalog.scopes_of(*kind, id).into_iter().enumerate() {
                     subjects.push(subject);
@@ -79,6 +79,18 @@ impl Handle {
                 }
             }
         }
+
+        self.search_histories(view, &subjects, scopes, deadline).await
+    }
+
+    /// Returns the `subjects` in whose scope a profile has data. `scopes` has one item for each subject.
+    async fn search_histories(
+        &self,
+        view: &TenantView,
+        subjects: &[&Subject],
+        scopes: Vec<HistoryScope>,
+        deadline: Instant,
+    ) -> Result<Vec<Subject>, Error> {
         if scopes.is_empty() {
             return Ok(Vec::new());
         }
@@ -140,16 +152,7 @@ impl Handle {
 
         let patience = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
         let is_unused = self.with_history(view, &creations(set), patience).await.is_ok_and(|found| found.is_empty());
-        let collects_data = is_unused && set.content.writes().any(Write::collects_data);
-        let may_have_data = collects_data && self.may_have_profiles(&view.tenant, patience).await;
-        Ok(SetAction::Revert { id, has_history: !is_unused, may_have_data })
-    }
-
-    /// Returns false if every shard answers that it has no profile of the tenant.
-    async fn may_have_profiles(&self, tenant: &TenantId, deadline: Instant) -> bool {
-        let scan = Scan::Customers { tenant: tenant.clone(), segment: None, include_visitors: true };
-        let answers = self.scan_all(scan, deadline).await;
-        !answers.iter().all(|(_, answer)| matches!(answer, Ok(ShardAnswer::Customers(page, None)) if page.is_empty()))
+        Ok(SetAction::Revert { id, has_history: !is_unused })
     }
 
     /// Publishes a tenant's due change sets, earliest first. After a failure, the next search tries that set again.
@@ -217,10 +220,9 @@ fn deletions(set: &ChangeSet) -> Vec<(Subject, bool)> {
     deleted
 }
 
-/// Returns the subjects that a set has created, as the deletions of its revert. Omits those that collect data, because
-/// a revert keeps them without pausing the others.
+/// Returns the subjects that a set has created, as the deletions of its revert.
 fn creations(set: &ChangeSet) -> Vec<(Subject, bool)> {
-    let created = set.content.writes().filter(|write| write.is_creation() && !write.collects_data());
+    let created = set.content.writes().filter(|write| write.is_creation());
     created.map(|write| (write.subject.clone(), false)).collect()
 }
 
@@ -258,7 +260,7 @@ impl DeletionWatch {
 
         let Some(Subject::Entity(_, id)) = found.first() else { return Ok(()) };
         Err(Error::unavailable(format!(
-            "nothing was changed, because a customer saw, opted out of or got data in {id:?} while it was being deleted; \
+            "nothing was changed, because a customer saw or opted out of {id:?} while it was being deleted; \
              repeat the call, or archive it instead"
         )))
     }

@@ -112,6 +112,7 @@ async fn an_uncalled_flow_keeps_its_published_config_with_any_status() {
         source.ok("PUT", "/api/v1/decision-flows/main", &patch.to_string()).await;
         if patch["status"] == "archived" {
             source.ok("DELETE", "/api/v1/algorithm-models/lift", "").await;
+            older.ok("DELETE", "/api/v1/algorithm-models/lift", "").await;
         }
 
         let export = Export::of(&source).await;
@@ -325,7 +326,6 @@ async fn assert_excluded(node: &Node, round: u32) {
 /// Returns true if the step from `before` to `after` discards data. Knows only the changes that these tests make.
 fn discards_data(before: &Export, after: &Export) -> bool {
     before.entities.iter().any(|(key, old)| match (key.0, after.entities.get(key)) {
-        ("algorithm-models" | "behavioral-metrics", None) => true,
         ("behavioral-metrics", Some(new)) => old["outcomes"] != new["outcomes"],
         // Only `force` deletes an excluded offer.
         ("offers", None) => old["emergencyExcluded"] == true,
@@ -379,6 +379,18 @@ async fn check_revert(node: &Node, set: &Value, before: Export, choices: &mut Ch
             entity[NUMERIC_ID] = number.clone();
         }
     }
+
+    // New entities that collect data stay.
+    for (key, entity) in between.entities.iter().filter(|(key, _)| !before.entities.contains_key(*key)) {
+        if ["schemas", "algorithm-models", "behavioral-metrics"].contains(&key.0) {
+            let mut kept = entity.clone();
+            if key.0 != "behavioral-metrics" && kept["status"] == "active" {
+                kept["status"] = json!("paused");
+            }
+            expected.entities.insert(key.clone(), kept);
+        }
+    }
+
     after.without_used_numbers().assert_equals(&expected);
     true
 }

@@ -138,7 +138,7 @@ async fn a_set_says_beforehand_if_a_revert_would_restart_a_count() {
 
     for (changes, reason) in [
         (json!([{"kind": "behavioral-metrics", "id": "visits", "set": {"events": ["login"]}}]), "counts are gone"),
-        (json!([deletion("behavioral-metrics", "visits")]), "counts are gone"),
+        (json!([{"kind": "behavioral-metrics", "id": "visits", "delete": true, "force": true}]), "counts are gone"),
         (json!([{"kind": "offers", "id": "Ended", "set": {"status": "archived"}}]), "archived"),
         (json!([{"kind": "code-pools", "id": "Codes", "delete": true, "force": true}]), "codes are gone"),
         (json!([{"kind": "offers", "id": "A", "delete": true, "force": true}]), "opt-outs"),
@@ -409,7 +409,6 @@ async fn a_revert_keeps_the_entities_that_may_have_data_of_customers() {
         creation("offers", "unseen", json!({})),
     ]);
     let set = shop.publish(changes).await;
-    shop.put("profiles/ann", json!({"attributes": {"age": 41}})).await;
 
     shop.revert(&set).await;
     assert_eq!(shop.get("schemas/crm").await["status"], "paused");
@@ -551,21 +550,29 @@ async fn a_paused_successor_gives_up_a_name_that_returns_as_an_id() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_prune_discards_no_rows_or_counts_and_an_empty_schema_returns() {
+async fn only_a_direct_call_deletes_an_empty_schema_or_metric_without_force() {
     let shop = Shop::open().await;
     let schema = json!({"fields": [{"name": "customerId", "dataType": "text", "isUnique": true}]});
     shop.publish(json!([creation("schemas", "crm", schema)])).await;
     let file = json!({"channels": [{"name": "web"}], "offers": [{"name": "A"}]});
-    let pruned = shop.post("import?prune=true", file.clone()).await;
-    shop.revert(&pruned["changeSet"]).await;
-
-    shop.post("schemas/crm/rows", json!({"customerId": "ann"})).await;
     shop.post("behavioral-metrics", json!({"name": "views", "outcomes": ["impression"]})).await;
-    shop.show(&shop.recommend("ann").await).await;
+
+    let set = json!({"name": "Delete", "changes": [deletion("schemas", "crm")]});
+    shop.require_approval().await;
+    assert_refused(&shop.by(Role::Admin, "DELETE", "schemas/crm", Value::Null).await, 403, "/api/v1/change-sets");
+    let reply = shop.by(Role::Admin, "POST", "change-sets", set).await;
+    assert_refused(&reply, 409, "in a change set, with");
+    assert_eq!(reply.pointers(), ["/changes/0/force"]);
+    shop.put("settings", json!({"requireApproval": false})).await;
 
     let reply = shop.by(Role::Admin, "POST", "import?prune=true", file).await;
     assert_refused(&reply, 409, "remove its rows");
     assert_refused(&reply, 409, "remove its counts");
+
+    assert_eq!(shop.by(Role::Editor, "DELETE", "behavioral-metrics/views", Value::Null).await.status, 204);
+
+    shop.post("schemas/crm/rows", json!({"customerId": "ann"})).await;
+    assert_refused(&shop.by(Role::Editor, "DELETE", "schemas/crm", Value::Null).await, 409, "remove its rows");
     assert_eq!(shop.by(Role::Editor, "DELETE", "schemas/crm?force=true", Value::Null).await.status, 204);
 }
 

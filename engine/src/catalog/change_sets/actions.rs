@@ -258,8 +258,8 @@ impl Runner<'_> {
                 check_hash(&set, hash)?;
                 return self.publish_when(set, *when, with_history, ran);
             }
-            SetAction::Revert { id, has_history, may_have_data } => {
-                return self.revert(found()?, id, *has_history, *may_have_data, ran);
+            SetAction::Revert { id, has_history } => {
+                return self.revert(found()?, id, *has_history, ran);
             }
         };
         Ok(set.into())
@@ -466,14 +466,7 @@ impl Runner<'_> {
         })
     }
 
-    fn revert(
-        &self,
-        set: &ChangeSet,
-        id: &str,
-        has_history: bool,
-        may_have_data: bool,
-        ran: Ran,
-    ) -> Result<Outcome, Refusal> {
+    fn revert(&self, set: &ChangeSet, id: &str, has_history: bool, ran: Ran) -> Result<Outcome, Refusal> {
         if set.publication.is_none() || set.reverted_by.is_some() {
             return Err(Refusal::conflict(
                 "only a change set with the status published can be reverted; \
@@ -490,13 +483,7 @@ impl Runner<'_> {
         let start = |actor| {
             // While a revert waits for approval, customers can still come to see a new offer. Its deletion would then fail.
             let must_pause = has_history || needs_approval && set.may_gain_history();
-            let removal = if must_pause {
-                Removal::Pause
-            } else if may_have_data || needs_approval {
-                Removal::KeepData
-            } else {
-                Removal::Delete
-            };
+            let removal = if must_pause { Removal::Pause } else { Removal::Delete };
             Run::inverse(self.live, set, removal, actor, !needs_approval)
         };
 

@@ -173,8 +173,6 @@ pub enum SetAction {
         id: String,
         /// True if a profile has a history with an entity that the set has created.
         has_history: bool,
-        /// True if customers may have added to an entity that [collects data](Write::collects_data).
-        may_have_data: bool,
     },
     /// Creates the set and publishes it at once, as an import does. If the tenant requires approval, it is refused
     /// unless it has only rows of exempt schemas.

@@ -97,11 +97,8 @@ impl Write {
     }
 
     /// Returns true if the write creates an entity whose rows, counts or learned data the shards keep.
-    pub fn collects_data(&self) -> bool {
-        let (Version::Absent, Version::Entity(entity, _)) = (&self.old, &self.new) else { return false };
-        matches!(entity, AnyEntity::Metric(_))
-            || matches!(entity, AnyEntity::Schema(row) if row.body.entity_type == SchemaEntity::Customer)
-            || matches!(entity, AnyEntity::Model(row) if row.body.keeps_learned_data())
+    pub(super) fn collects_data(&self) -> bool {
+        matches!((&self.old, &self.new), (Version::Absent, Version::Entity(entity, _)) if entity.collects_data())
     }
 
     /// Returns true if the write deletes an offer together with counts. A revert must not put that offer back in use.
@@ -131,6 +128,15 @@ impl Write {
     }
 }
 
+impl AnyEntity {
+    /// Returns true if the shards keep rows, counts or learned data for the entity. Those can arrive at any time.
+    pub(super) fn collects_data(&self) -> bool {
+        matches!(self, AnyEntity::Metric(_))
+            || matches!(self, AnyEntity::Schema(row) if row.body.entity_type == SchemaEntity::Customer)
+            || matches!(self, AnyEntity::Model(row) if row.body.keeps_learned_data())
+    }
+}
+
 impl AlgorithmModel {
     /// Returns true if the shards keep data that only this model has learned.
     pub fn keeps_learned_data(&self) -> bool {
@@ -157,8 +163,7 @@ pub(crate) fn loss_of_deletion(before: &TenantCatalog, entity: &AnyEntity, is_fo
         }
         AnyEntity::Offer(row) => may_have_spent(before, row.key).then_some("its budget or caps would restart at 0"),
         AnyEntity::Schema(row) => {
-            let may_have_rows =
-                is_forced && row.body.entity_type == SchemaEntity::Customer || before.reference.contains_key(&row.key);
+            let may_have_rows = is_forced && entity.collects_data() || before.reference.contains_key(&row.key);
             may_have_rows.then_some("its rows are gone")
         }
         AnyEntity::Model(row) => row.body.keeps_learned_data().then_some("its learned data is gone"),

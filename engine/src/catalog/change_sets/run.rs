@@ -329,7 +329,7 @@ impl Run {
             return Ok(subject.clone());
         }
 
-        let ops = change.ops(subject, change.delete && self.with_history.contains(subject));
+        let ops = change.ops(subject, change.delete && self.may_have_history(subject));
         let checkpoint = (ops.len() > 1).then(|| self.copy.clone());
         let mut results = Vec::with_capacity(ops.len());
         for op in &ops {
@@ -358,6 +358,12 @@ impl Run {
         }
         self.record(subject.clone(), Some(place));
         Ok(subject)
+    }
+
+    /// Returns true if a subject has a history in profiles, or collects data, which can arrive until the set is published.
+    fn may_have_history(&self, subject: &Subject) -> bool {
+        self.with_history.contains(subject)
+            || matches!(Version::of(&self.base, subject), Version::Entity(entity, _) if entity.collects_data())
     }
 
     /// Applies one operation to the copy. `is_lenient` is as in [`Stamp`].

@@ -22,9 +22,8 @@ use crate::value::{Members, Value};
 /// The way in which a revert takes a new entity out of use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) enum Removal {
+    /// An entity that [collects data](Write::collects_data) is still treated as with `Pause`.
     Delete,
-    /// Like `Pause` for an entity that [collects data](Write::collects_data), and like `Delete` for the others.
-    KeepData,
     /// The entity keeps its counts and opt-outs, and can be activated again.
     Pause,
 }
@@ -79,7 +78,7 @@ impl Run {
 
     /// Starts again if the run could not delete all new entities, to pause them instead. Returns true if it has.
     pub(super) fn restart_with_pauses(&mut self) -> bool {
-        let Source::Inverse(id, Inversion { removal: Removal::Delete | Removal::KeepData, .. }) = &self.source else {
+        let Source::Inverse(id, Inversion { removal: Removal::Delete, .. }) = &self.source else {
             return false;
         };
         let source = Source::Inverse(id.clone(), Inversion { removal: Removal::Pause, done: 0 });
@@ -129,7 +128,7 @@ impl ChangeSet {
 
 pub(super) fn nothing_to_revert(set: &ChangeSet) -> Refusal {
     Refusal::conflict(if set.has_creation() {
-        "the change set has nothing to revert, because its new entities are deleted, inactive or still needed; \
+        "the change set has nothing to revert, because its new entities are deleted, inactive, needed or counting; \
          delete any that remain in a separate change"
     } else if set.has_change {
         "the change set has nothing to revert, because a revert never lifts an exclusion or a revocation, \
@@ -305,7 +304,7 @@ impl Write {
 
     /// Returns the change that takes a new entity out of use; `None` if it needs none. `writes` are those of its set.
     fn remove(&self, removal: Removal, tenant: &TenantCatalog, writes: &Content) -> Option<Change> {
-        if removal == Removal::Delete || removal == Removal::KeepData && !self.collects_data() {
+        if removal == Removal::Delete && !self.collects_data() {
             return Some(Change { delete: true, ..Change::of(&self.subject) });
         }
         let is_active = field(&self.new.fields(), "status").as_text() == Some(Status::Active.as_str());

@@ -39,9 +39,7 @@ pub(crate) fn delete<T: Authored>(
     let conflicts = check_target(tenant, &row, options, stamp)?;
     let cascade = plan(tenant, target, options, conflicts)?;
 
-    // A revert keeps the other kinds if they may have data, but it does not see the spending of an offer.
-    let may_lose = !stamp.is_revert || T::KIND == EntityKind::Offer;
-    if may_lose && loss_of_deletion(tenant, &T::to_any(&row), options.force).is_some() {
+    if loss_of_deletion(tenant, &T::to_any(&row), options.force).is_some() {
         tenant.final_ids.insert_cow((id.to_owned(), T::KIND as u32));
     }
     Ok(execute(tenant, target, id, &cascade, stamp))
@@ -194,27 +192,32 @@ fn check_target<T: Authored>(
     options: DeleteOptions,
     stamp: &Stamp<'_>,
 ) -> Result<Faults, Refusal> {
+    let data = collected_data(T::KIND);
     let mut findings = Findings::default();
     let conflicts = &mut findings.conflicts;
-    if let Some(data) = collected_data(T::KIND) {
-        let has_rows = T::KIND == EntityKind::Schema
-            && tenant.schemas.key_of(&row.id).is_some_and(|key| tenant.reference.contains_key(&key));
-        if (options.has_history || has_rows) && !options.force {
-            let noun = T::KIND.noun();
-            conflicts.add_at(
-                "force",
-                format!("deleting the {noun} would permanently remove {data}; keep it, or {FORCE_REMEDY}"),
-            );
-        }
-    } else if options.has_history && !options.force && T::KIND == EntityKind::Offer {
+    if options.has_history && !options.force && T::KIND == EntityKind::Offer {
         conflicts
             .add_at("force", format!("the offer has impressions, outcomes or opt-outs; archive it, or {FORCE_REMEDY}"));
-    } else if options.has_history && !(options.force && stamp.actor.admin) {
+    } else if options.has_history && data.is_none() && !(options.force && stamp.actor.admin) {
         // A new entity of the same name would start without the opt-outs.
         let noun = T::KIND.noun();
         conflicts.add_at("force", format!("the {noun} has opt-outs; archive it, or have an admin {FORCE_REMEDY}"));
     }
     T::check_deletion(row, &Deletion { tenant, actor: stamp.actor, force: options.force }, &mut findings);
+
+    // The entity's users come first, because `force` does not get past them.
+    if let Some(data) = data {
+        let has_rows = T::KIND == EntityKind::Schema
+            && tenant.schemas.key_of(&row.id).is_some_and(|key| tenant.reference.contains_key(&key));
+        if (options.has_history || has_rows) && !options.force {
+            let noun = T::KIND.noun();
+            findings.conflicts.add_at(
+                "force",
+                format!("deleting the {noun} would permanently remove {data}; keep it, or {FORCE_REMEDY}"),
+            );
+        }
+    }
+
     Refusal::from_findings(findings.faults, Faults::new())?;
     findings.forbidden.map_or(Ok(findings.conflicts), |reason| Err(Refusal::Forbidden(reason)))
 }
