@@ -125,34 +125,16 @@ impl Handle {
         when: When,
         deadline: Instant,
     ) -> Result<SetAction, Error> {
-        let mut searched = deletions(set);
-        searched.extend(replacements(&view.catalog, set.reverts.as_deref()));
-
-        let with_history = self.with_history(view, &searched, deadline).await?;
+        let with_history = self.with_history(view, &deletions(set), deadline).await?;
         Ok(SetAction::Publish { hash: set.hash.clone(), when, with_history })
     }
 
     /// Returns the action that reverts `set` by a new set with the id `id`. An entity counts as having a history if the
     /// shards do not deny it within half of the time left. The revert then pauses the entities.
-    ///
-    /// # Errors
-    /// A name would return from a replacement that has opt-outs, or a shard did not say whether it has any.
-    pub async fn reversal(
-        &self,
-        view: &TenantView,
-        set: &ChangeSet,
-        id: String,
-        deadline: Instant,
-    ) -> Result<SetAction, Error> {
-        let searched = replacements(&view.catalog, Some(set.id.as_str()));
-        let with_opt_outs = self.with_history(view, &searched, deadline).await?;
-        if let Some(replacement) = with_opt_outs.first() {
-            return Err(replacement.opt_out_conflict(&view.catalog).into());
-        }
-
+    pub async fn reversal(&self, view: &TenantView, set: &ChangeSet, id: String, deadline: Instant) -> SetAction {
         let patience = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
         let is_unused = self.with_history(view, &creations(set), patience).await.is_ok_and(|found| found.is_empty());
-        Ok(SetAction::Revert { id, has_history: !is_unused })
+        SetAction::Revert { id, has_history: !is_unused }
     }
 
     /// Publishes a tenant's due change sets, earliest first. After a failure, the next search tries that set again.
@@ -226,12 +208,6 @@ fn creations(set: &ChangeSet) -> Vec<(Subject, bool)> {
     created.map(|write| (write.subject.clone(), false)).collect()
 }
 
-/// Returns the replacements in the set with the id `reverted`. Each has `force`, because only opt-outs stop the revert.
-fn replacements(catalog: &TenantCatalog, reverted: Option<&str>) -> Vec<(Subject, bool)> {
-    let Some(set) = reverted.and_then(|id| catalog.change_set(id)) else { return Vec::new() };
-    set.content.replacements(catalog).into_iter().map(|subject| (subject, true)).collect()
-}
-
 /// Repeats the search for histories while a publication takes long, because customers can opt out meanwhile.
 pub(super) struct DeletionWatch {
     next: Instant,
@@ -266,7 +242,7 @@ impl DeletionWatch {
     }
 }
 
-/// Returns the deletions and replacements of a publication that a new history would stop.
+/// Returns the deletions of a publication that a new history would stop.
 fn watched(catalog: &TenantCatalog, first: &Command, pieces: &[Piece]) -> Vec<(Subject, bool)> {
     let Op::ChangeSet { id, action } = &first.op else { return Vec::new() };
     let (mut deleted, known): (Vec<(Subject, bool)>, _) = match action {
@@ -276,9 +252,8 @@ fn watched(catalog: &TenantCatalog, first: &Command, pieces: &[Piece]) -> Vec<(S
         SetAction::Publish { with_history, .. } => {
             (catalog.change_set(id).map(|set| deletions(set)).unwrap_or_default(), with_history)
         }
-        SetAction::Revert { has_history, .. } if !catalog.settings().require_approval => {
-            let created = catalog.change_set(id).filter(|_| !*has_history).map(|set| creations(set));
-            return [created.unwrap_or_default(), replacements(catalog, Some(id.as_str()))].concat();
+        SetAction::Revert { has_history: false, .. } if !catalog.settings().require_approval => {
+            return catalog.change_set(id).map(|set| creations(set)).unwrap_or_default();
         }
         _ => return Vec::new(),
     };
@@ -287,8 +262,6 @@ fn watched(catalog: &TenantCatalog, first: &Command, pieces: &[Piece]) -> Vec<(S
     let may_force = first.actor.admin || !known.is_empty();
     deleted.retain(|(_, force)| !(*force && may_force));
 
-    let reverted = catalog.change_set(id).and_then(|set| set.reverts.as_deref());
-    deleted.extend(replacements(catalog, reverted));
     if deleted.iter().any(|(subject, _)| known.first() == Some(subject)) { Vec::new() } else { deleted }
 }
 

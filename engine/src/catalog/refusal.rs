@@ -75,8 +75,13 @@ impl Refusal {
 
     /// Returns a conflict that concerns no particular field of the body.
     pub(crate) fn conflict(message: impl Into<String>) -> Self {
+        Self::conflict_at("", message)
+    }
+
+    /// Returns a conflict with one fault.
+    pub(crate) fn conflict_at(pointer: &str, message: impl Into<String>) -> Self {
         let message = message.into();
-        Refusal::Conflict { faults: vec![Fault { pointer: String::new(), message: message.clone() }], message }
+        Refusal::Conflict { faults: vec![Fault { pointer: pointer.to_owned(), message: message.clone() }], message }
     }
 
     /// Returns an `Invalid` refusal with one fault.

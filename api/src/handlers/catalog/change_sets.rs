@@ -679,7 +679,7 @@ async fn revert(ctx: Arc<RequestContext>) -> HandlerResult {
     if !ctx.query.flag("force")? && set.is_revertible && set.reverted_by.is_none() {
         set.content.check_counts_survive_revert()?;
     }
-    act(&ctx, ctx.handle().reversal(&ctx.view, set, new_set_id(&ctx), ctx.deadline).await?).await
+    act(&ctx, ctx.handle().reversal(&ctx.view, set, new_set_id(&ctx), ctx.deadline).await).await
 }
 
 fn find(ctx: &RequestContext) -> Result<&Arc<ChangeSet>, Problem> {

@@ -126,27 +126,21 @@ async fn an_opt_out_of_a_channel_has_no_effect_until_the_channel_exists() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_revert_takes_a_name_from_a_replacement_that_has_opt_outs() {
-    for (kind, scope) in [("offers", "offer"), ("categories", "category")] {
+async fn a_replacement_is_guarded_before_any_opt_out_has_arrived() {
+    for kind in ["offers", "categories", "channels"] {
         let shop = Shop::open().await;
-        let body = json!({"name": "New", "status": "active"});
-        shop.post(kind, body.clone()).await;
-        let set = shop.publish(json!([{"kind": kind, "id": "New", "delete": true}, {"kind": kind, "set": body}])).await;
+        let original = shop.post(kind, json!({"name": "New"})).await;
+        let replacement = json!({"kind": kind, "set": {"name": "New"}});
 
-        let preferences = "profiles/ann/preferences";
-        let scopes = json!([{"scope": scope, "id": "New"}]);
-        shop.call("PATCH", preferences, json!({"optOut": scopes})).await;
-        assert_refused(&shop.try_action(Role::Editor, &set, "revert", Value::Null).await, 409, "has opt-outs");
+        let deletion = json!({"kind": kind, "id": original["id"], "delete": true});
+        let body = json!({"name": "Replace", "changes": [deletion, replacement]});
+        assert_eq!(shop.by(Role::Admin, "POST", "change-sets", body).await.pointers(), ["/changes/0/force"]);
 
-        shop.call("PATCH", preferences, json!({"optIn": scopes})).await;
+        let renaming = json!({"kind": kind, "id": original["id"], "set": {"name": "Old"}});
+        let set = shop.publish(json!([renaming, replacement])).await;
+        assert_eq!(set["revertible"], false);
+
         shop.require_approval().await;
-        let inverse = shop.act(Role::Editor, &set, "revert", Value::Null).await;
-        shop.approve(&inverse).await;
-
-        shop.call("PATCH", preferences, json!({"optOut": scopes})).await;
-        assert_refused(&shop.try_action(Role::Admin, &inverse, "publish", Value::Null).await, 409, "has opt-outs");
-
-        shop.call("PATCH", preferences, json!({"optIn": scopes})).await;
-        shop.act(Role::Admin, &inverse, "publish", Value::Null).await;
+        assert_refused(&shop.try_action(Role::Admin, &set, "revert", Value::Null).await, 409, "without its opt-outs");
     }
 }

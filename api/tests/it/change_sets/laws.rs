@@ -333,6 +333,16 @@ fn discards_data(before: &Export, after: &Export) -> bool {
     })
 }
 
+/// Returns true if an entity takes the name of one that is deleted or changes its status. New entities have new names.
+fn has_replacement(before: &Export, after: &Export) -> bool {
+    before.entities.iter().any(|(key, old)| {
+        let is_retired = after.entities.get(key).is_none_or(|new| new["status"] != old["status"]);
+        let is_taken =
+            after.entities.iter().any(|(other, new)| other.0 == key.0 && other != key && new["name"] == old["name"]);
+        ["offers", "categories", "channels"].contains(&key.0) && is_retired && is_taken
+    })
+}
+
 /// Returns the former names of an excluded `offer` after a revert to `original`: all its names that no offer has in `restored`.
 fn former_names(offer: &Value, original: &Value, restored: &Export) -> Value {
     let former = [offer, original].into_iter().filter_map(|version| version["formerNames"].as_array()).flatten();
@@ -357,7 +367,8 @@ async fn check_revert(node: &Node, set: &Value, before: Export, choices: &mut Ch
     let set = node.ok("GET", &format!("/api/v1/{}", path(set)), "").await;
     let reply = node.call("POST", &action(&set, "revert?force=true"), "").await;
     let after = Export::of(node).await;
-    assert_eq!(set["revertible"], !discards_data(&before, &between), "{}", set["warnings"]);
+    let is_final = discards_data(&before, &between) || has_replacement(&before, &between);
+    assert_eq!(set["revertible"], !is_final, "{}", set["warnings"]);
     if set["revertible"] == false {
         assert_eq!(reply.status, 409, "{}", reply.json());
         after.assert_equals(&between);

@@ -332,8 +332,7 @@ async fn a_deleted_catalog_returns_under_its_ids_and_a_new_one_is_paused() {
 #[tokio::test(start_paused = true)]
 async fn only_an_unedited_revert_uses_a_deleted_id_and_only_once() {
     let shop = Shop::open().await;
-    let successor = json!({"kind": "offers", "id": "new", "create": true, "set": {"name": "A", "status": "active"}});
-    let set = shop.publish(json!([deletion("offers", "a"), successor])).await;
+    let set = shop.publish(json!([deletion("offers", "a")])).await;
     shop.require_approval().await;
 
     let spare = shop.approve(&shop.revert(&set).await).await;
@@ -341,7 +340,7 @@ async fn only_an_unedited_revert_uses_a_deleted_id_and_only_once() {
     assert_refused(&edit, 409, "belonged to a deleted entity");
 
     shop.revert_with_approval(&set).await;
-    assert_eq!([&shop.get("offers/a").await["name"], &shop.get("offers/new").await["name"]], ["A", "A (new)"]);
+    assert_eq!(shop.get("offers/a").await["name"], "A");
 
     shop.put("settings", json!({"requireApproval": false})).await;
     shop.publish(json!([deletion("offers", "a")])).await;

@@ -162,7 +162,6 @@ pub enum SetAction {
         /// The time of the publication.
         when: When,
         /// The deleted entities that have a history in profiles; see `has_history` of `Op::Delete`.
-        /// For a revert, also the [replacements](Content::replacements) that have opt-outs.
         with_history: Vec<Subject>,
     },
     /// Cancels the schedule, or ends the suspension.

@@ -38,35 +38,27 @@ impl Content {
         )))
     }
 
-    /// Returns the entities that have replaced another one under its name, and whose opt-outs a revert would bypass.
-    pub fn replacements(&self, live: &TenantCatalog) -> Vec<Subject> {
-        let kinds = [EntityKind::Channel, EntityKind::Category, EntityKind::Offer];
-        let writes = kinds.into_iter().flat_map(|kind| self.writes_of(kind));
-        writes.filter_map(|write| self.replacement_of(write, live)).collect()
-    }
-
-    fn replacement_of(&self, original: &Write, live: &TenantCatalog) -> Option<Subject> {
+    /// Returns the write of the channel, category or offer that replaces `original` under its name in `after`.
+    pub(super) fn replacement_of(&self, original: &Write, after: &TenantCatalog) -> Option<&Write> {
         let name = original.old.name();
         let kind = original.subject.kind().filter(|_| original.old.exists() && name != original.new.name())?;
-        let id = for_kind!(kind, Body => Body::table(live).by_name(name).map(|row| row.id.clone()))?;
+        if !matches!(kind, EntityKind::Channel | EntityKind::Category | EntityKind::Offer) {
+            return None;
+        }
+
+        let id = for_kind!(kind, Body => Body::table(after).by_name(name).map(|row| row.id.clone()))?;
         let holder = self.write(&Subject::Entity(kind, id)).filter(|holder| holder.subject != original.subject)?;
 
         // Existing entities that only trade names do not replace each other.
         let status = |version: &Version| field(&version.fields(), "status");
         let is_replaced =
             holder.is_creation() || original.is_deletion() || status(&original.old) != status(&original.new);
-        is_replaced.then(|| holder.subject.clone())
+        is_replaced.then_some(holder)
     }
-}
 
-impl Subject {
-    /// Returns the refusal of a revert, for one of the [replacements](Content::replacements) that has opt-outs.
-    pub fn opt_out_conflict(&self, live: &TenantCatalog) -> Refusal {
-        Refusal::conflict(format!(
-            "{}: has opt-outs, which would not apply to the entity that returns under its name; \
-             edit it in a new change set instead of reverting",
-            self.describe(Version::of(live, self).name())
-        ))
+    /// Returns true if a change of `write` has `force`.
+    pub(super) fn is_forced(&self, write: &Write) -> bool {
+        write.changes.iter().filter_map(|place| self.change(*place)).any(|change| change.force)
     }
 }
 
@@ -111,7 +103,7 @@ impl Write {
     pub(super) fn obstacle(&self, before: &TenantCatalog, content: &Content) -> Option<Refusal> {
         let reason = match (&self.old, &self.new) {
             (Version::Entity(old, _), Version::Absent) => {
-                let is_forced = self.changes.iter().filter_map(|place| content.change(*place)).any(|own| own.force);
+                let is_forced = content.is_forced(self);
                 let cause =
                     loss_of_deletion(before, old, is_forced).filter(|_| is_forced || !self.returns_as_draft())?;
                 format!("its deletion cannot be undone, because {cause}; create it again if you need it")

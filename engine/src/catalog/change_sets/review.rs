@@ -13,6 +13,7 @@ use super::obstacles::may_have_spent;
 use super::run::{Run, Runner, Source};
 use super::{ChangeSet, Failure, Subject, Write, WriteCounts};
 use crate::catalog::caps::CapDefinition;
+use crate::catalog::entity::FORCE_REMEDY;
 use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
 use crate::catalog::refusal::Refusal;
 use crate::catalog::tables::index::EntityRef;
@@ -104,9 +105,6 @@ impl Run {
 
         let write = self.completed(write);
         let conflict = match (&self.source, origin) {
-            (Source::Saved(_), Some(set)) if set.reverts.is_some() && self.with_history.contains(&write.subject) => {
-                Some(write.subject.opt_out_conflict(runner.live))
-            }
             (Source::Saved(_), Some(set)) => self.conflict(runner.live, set, &write),
             (Source::Inverse(_, inversion), Some(set)) => inversion.conflict(set, &write),
             _ => None,
@@ -116,6 +114,7 @@ impl Run {
 
         self.warn_of(runner, &write);
         self.sum_up(&write);
+        self.check_replacement(&write);
         self.content.writes.insert(place, write);
         true
     }
@@ -141,6 +140,26 @@ impl Run {
             && !self.is_revert(runner.live)
             && let Err(refusal) = check_return(entity)
         {
+            let change = write.changes.last().copied();
+            self.failures.add(Failure { change, subject: write.describe(), ..refusal.into() });
+        }
+    }
+
+    /// Guards the opt-outs of a replaced entity and of its replacement. They can arrive at any time, and stay with the id.
+    fn check_replacement(&mut self, write: &Write) {
+        let Some(replacement) = self.content.replacement_of(write, &self.copy) else { return };
+        let obstacle = Refusal::conflict(format!(
+            "{}: takes the name of another entity, which would return without its opt-outs; edit it instead of reverting",
+            replacement.describe()
+        ));
+        self.review.obstacle = self.review.obstacle.take().or(Some(obstacle));
+
+        // An existing offer or category has an identity of its own, but requests ask for a channel by name.
+        let is_successor = replacement.is_creation() || write.subject.kind() == Some(EntityKind::Channel);
+        if write.is_deletion() && is_successor && !self.content.is_forced(write) {
+            let message =
+                format!("opt-outs would not pass to the entity that takes its name; edit it, or {FORCE_REMEDY}");
+            let refusal = Refusal::conflict_at("/force", message);
             let change = write.changes.last().copied();
             self.failures.add(Failure { change, subject: write.describe(), ..refusal.into() });
         }

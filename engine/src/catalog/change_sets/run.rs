@@ -58,7 +58,7 @@ pub(crate) struct Run {
     pub(super) actor: Actor,
     /// True if the copy is to replace the live catalog. Otherwise, lacking rights are only a warning.
     pub(super) publishes: bool,
-    /// The deleted entities that have a history in profiles, and the replacements that have opt-outs.
+    /// The deleted entities that have a history in profiles.
     pub(super) with_history: Vec<Subject>,
     /// The catalog before the changes.
     pub(crate) base: Separate<Arc<TenantCatalog>>,
