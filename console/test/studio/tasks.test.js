@@ -258,6 +258,18 @@ test("an undo that restarts the count of a cap needs a second confirmation", asy
   assert.equal((await call("offers/tea")).caps[0].limit, 5);
 });
 
+test("a deletion that discards opt-outs needs a confirmation and a second review", async () => {
+  await call("profiles/c1/preferences", { optOut: [{ scope: "offer", id: "tea" }] }, "PATCH");
+  const { id } = await call("change-sets", { name: "Delete Tea", changes: [{ kind: "offers", id: "tea", delete: true }] });
+  const page = await open(`changes?id=${id}`);
+  await click(page, "button", "Publish now");
+  await confirm(page, "Delete anyway");
+  await sees(page, "force discards any history and opt-outs");
+
+  await click(page, "button", "Publish now");
+  await sees(page, "Published on");
+});
+
 test("two people who edit one offer get a conflict, and neither loses input", async () => {
   await call("import", { "qualification-rules": [rule("Adults"), rule("Gold", { config: { attribute: "tier", operator: "eq", value: "gold" } })] });
   const imports = await setCount();

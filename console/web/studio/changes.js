@@ -3,10 +3,10 @@
 import { ALL_CUSTOMERS, APPROVE, DRAFT, READ, SLOW_TIMEOUT_MS, WRITE, call, isCaller, may, send } from "../lib/api.js";
 import { PAGE_MAX, kinds } from "../lib/catalog.js";
 import { ask, badge, bullets, button, card, empty, facts, field, go, h, hint, link, linkButton, named, notice, p, row } from "../lib/dom.js";
-import { all, capitalized, count, person, time, timeZone } from "../lib/format.js";
+import { all, count, person, time, timeZone } from "../lib/format.js";
 import { filteredList, sortableTable } from "../lib/list.js";
 import { flash, output, perform, region } from "../lib/widgets.js";
-import { EVERYWHERE } from "./editor.js";
+import { EVERYWHERE, askToForce, withForce, withoutIds } from "./editor.js";
 import { addedCodes, describeEffects } from "./effects.js";
 import { impactCards, spentLimits } from "./impact.js";
 import { audienceAfter } from "./offer-form.js";
@@ -31,9 +31,6 @@ const statusBadge = ({ status, rejected }) => (rejected && status === "draft" ? 
 
 /** Returns the problem that keeps a set from being published. A suspension alone does not. @param {ChangeSet} set */
 const conflictOf = ({ problem, suspension }) => (problem === suspension ? null : problem);
-
-/** Removes the ids from a message of the API, which has the names too. @param {string} message */
-const withoutIds = (message) => capitalized(message.replace(/" \([\w-]+\)/g, '"'));
 
 /** @type {(caption: string, sets: ChangeSet[]) => HTMLElement} */
 export const changeTable = (caption, sets) =>
@@ -123,9 +120,8 @@ export async function undo(view, set) {
 
   const revert = (/** @type {Query} */ query) => call("post", "/api/v1/change-sets/{id}/revert", { id: set.id, query, timeoutMs: SLOW_TIMEOUT_MS });
   const inverse = await revert(EVERYWHERE).catch(async (error) => {
-    const [reason, remedy] = error.message.split("; to accept that,");
-    if (!remedy) throw error;
-    return (await ask("Undo anyway", p(withoutIds(reason), "."))) && revert({ ...EVERYWHERE, force: true });
+    const isAccepted = await askToForce("Undo anyway", error);
+    return isAccepted ? revert({ ...EVERYWHERE, force: true }) : null;
   });
   if (!inverse) return false;
 
@@ -142,6 +138,13 @@ function buttons(view, set, needsApproval, out) {
   const { id, hash, status, approved, suspension } = set;
   const problem = conflictOf(set);
   const hasSchedule = status === "scheduled" || Boolean(suspension);
+  /** Saves the set with `force` on a refused deletion. It then needs another review. @param {unknown} error */
+  const force = async (error) => {
+    const changes = await withForce(set.changes ?? [], error);
+    if (!changes) return;
+    await call("put", "/api/v1/change-sets/{id}", { id, query: EVERYWHERE, body: { changes }, headers: { "If-Match": `"${set.revision}"` } });
+    flash(notice("warn", p("Nothing is deleted yet. Review the change again.")));
+  };
   /** Makes a button for an action on the set. `prepare` returns the action's body, or null to cancel. */
   const act = (
     /** @type {string} */ text,
@@ -157,7 +160,7 @@ function buttons(view, set, needsApproval, out) {
         query: EVERYWHERE,
         body: Object.keys(body).length ? body : undefined,
         timeoutMs: SLOW_TIMEOUT_MS,
-      });
+      }).catch(force);
       go("changes", verb ? { id } : {});
       return null;
     };

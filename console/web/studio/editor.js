@@ -34,6 +34,32 @@ const mayPublishAlone = async () => may(WRITE) && !(await call("get", "/api/v1/s
 /** @type {(name: string, changes: Api["ChangeInput"][]) => Api["NewChangeSet"]} */
 const newSet = (name, changes) => ({ name: [...name].slice(0, NAME_CHARS_MAX).join("").trim(), changes });
 
+/** Removes the ids from a message of the API, which has the names too. @param {string} message */
+export const withoutIds = (message) => capitalized(message.replace(/" \([\w-]+\)/g, '"'));
+
+/**
+ * Asks whether to force a refused call, and resolves to the pointer of the accepted fault. Throws an error that `force` does not resolve.
+ * @type {(title: string, error: unknown) => Promise<string | null>}
+ */
+export async function askToForce(title, error) {
+  if (!(error instanceof Problem)) throw error;
+  const faults = error.document.errors ?? [];
+  if (!faults.length || !faults.every(({ pointer }) => pointer.endsWith("/force"))) throw error;
+
+  const reason = error.message.replace(/;[^;]*$/, ".");
+  return (await ask(title, p(withoutIds(reason)))) ? faults[0].pointer : null;
+}
+
+/**
+ * Resolves to the changes with `force` on the refused deletion, or to null if the user declines.
+ * @type {(changes: Api["ChangeInput"][], error: unknown) => Promise<Api["ChangeInput"][] | null>}
+ */
+export async function withForce(changes, error) {
+  if (!changes.some((change) => change.delete && !change.force)) throw error;
+  const pointer = await askToForce("Delete anyway", error);
+  return pointer ? changes.map((change, place) => (pointer === `/changes/${place}/force` ? { ...change, force: true } : change)) : null;
+}
+
 /**
  * Opens the review page of a stored set. With `done`, it first tries to publish the set, and then calls `done` instead.
  * @type {(set: Api["StoredChangeSet"], done?: () => void) => Promise<void>}
@@ -62,7 +88,12 @@ async function publishOrReview({ id, hash, warnings }, done) {
  * @type {(name: string, changes: Api["ChangeInput"][], done?: () => void) => Promise<null>}
  */
 export async function propose(name, changes, done) {
-  await publishOrReview(await call("post", "/api/v1/change-sets", { query: EVERYWHERE, body: newSet(name, changes) }), done);
+  try {
+    await publishOrReview(await call("post", "/api/v1/change-sets", { query: EVERYWHERE, body: newSet(name, changes) }), done);
+  } catch (error) {
+    const forced = await withForce(changes, error);
+    if (forced) return propose(name, forced);
+  }
   return null;
 }
 

@@ -491,7 +491,7 @@ async fn a_removed_cap_returns_without_its_count_only_with_force() {
     let before = shop.body("offers/a").await;
     let set = shop.publish(update_a(json!({"caps": []}))).await;
     assert!(set["warnings"].to_string().contains("a revert needs ?force=true"), "{set}");
-    assert_refused(&shop.try_action(Role::Admin, &set, "revert", Value::Null).await, 409, "at 0; to accept that,");
+    assert_eq!(shop.try_action(Role::Admin, &set, "revert", Value::Null).await.pointers(), ["/query/force"]);
 
     shop.act(Role::Admin, &set, "revert?force=true", Value::Null).await;
     assert_eq!(shop.body("offers/a").await, before);

@@ -31,11 +31,11 @@ impl Content {
             count => format!(" and {count} more"),
         };
 
-        // The Studio recognizes this refusal by "; to accept that,".
-        Err(Refusal::conflict(format!(
+        let message = format!(
             "{}{others}: restoring a removed cap would restart its count at 0; to accept that, revert with ?force=true",
             first.describe()
-        )))
+        );
+        Err(Refusal::conflict_at("/query/force", message))
     }
 
     /// Returns the write of the channel, category or offer that replaces `original` under its name in `after`.
