@@ -125,7 +125,8 @@ async fn a_revert_lifts_no_exclusion() {
     shop.revert(&both).await;
     assert!(excluded().await);
     shop.put("offers/a", json!({"emergencyExcluded": false})).await;
-    shop.revert(&lifting).await;
+    let inverse = shop.revert(&lifting).await;
+    assert!(!inverse["warnings"].to_string().contains("cannot be reverted"), "{inverse}");
     assert!(excluded().await);
 }
 

@@ -340,7 +340,11 @@ impl Runner<'_> {
         let obstacle = if is_too_early { None } else { review.obstacle.clone().or_else(|| self.try_revert(set, run)) };
         set.is_revertible = obstacle.is_none();
         set.warnings.retain(|warning| !warning.starts_with(NOT_REVERTIBLE));
-        set.warnings.extend(obstacle.as_ref().map(not_revertible));
+
+        // On a revert that only excludes again, the warning would read as if that revert had failed.
+        if set.reverts.is_none() || set.has_edit {
+            set.warnings.extend(obstacle.as_ref().map(not_revertible));
+        }
         set.bytes = (review.bytes + codec::encoded_len(set) as u64).max(CHANGE_SET_BYTES_MIN as u64);
     }
 
