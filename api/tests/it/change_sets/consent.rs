@@ -144,3 +144,24 @@ async fn a_replacement_is_guarded_before_any_opt_out_has_arrived() {
         assert_refused(&shop.try_action(Role::Admin, &set, "revert", Value::Null).await, 409, "without its opt-outs");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_channel_that_loses_its_name_warns_about_its_opt_outs() {
+    let shop = Shop::open().await;
+    let email = shop.post("channels", json!({"name": "email"})).await;
+    let fax = shop.post("channels", json!({"name": "fax"})).await;
+    let takeovers = |answer: &Value| answer.to_string().matches("CAN BE CONTACTED AGAIN").count();
+
+    let swap = json!({"channels": [{"id": email["id"], "name": "fax"}, {"id": fax["id"], "name": "email"}]});
+    for path in ["import?dryRun=true", "import"] {
+        assert_eq!(takeovers(&shop.post(path, swap.clone()).await), 2, "{path}");
+    }
+    assert_eq!(takeovers(&shop.post("import", swap).await), 0);
+
+    let renaming = json!({"kind": "channels", "id": fax["id"], "set": {"name": "old"}});
+    let set = shop.publish(json!([renaming, {"kind": "channels", "set": {"name": "email"}}])).await;
+    assert_eq!(takeovers(&set["warnings"][0]), 1, "{set}");
+
+    let renamed = shop.put("channels/email", json!({"name": "mail"})).await;
+    assert!(renamed["warnings"].to_string().contains("NOT WITH ITS OLD NAME"), "{renamed}");
+}

@@ -328,7 +328,7 @@ impl Runner<'_> {
         if !matches!(run.source, Source::Saved(_)) {
             let hash = Sha256::digest(codec::encode(&(&set.id, &set.name, &set.after_hash, review.digest)));
             set.hash = hash.iter().map(|byte| format!("{byte:02x}")).collect();
-            set.warnings = review.warnings.clone();
+            set.warnings = [run.content.channel_warnings(&run.copy), review.warnings.clone()].concat();
         }
         set.content = run.content.clone();
         set.summary = review.summary.clone();

@@ -117,6 +117,8 @@ impl Imported {
     fn warn_of_kind(&mut self, live: &TenantCatalog, trial: &Trial) {
         if self.kind == SETTINGS {
             self.warnings.extend(trial.after.stale_settings_warning());
+        } else if self.kind == EntityKind::Channel.as_str() {
+            self.warnings.extend(trial.content.channel_warnings(&trial.after));
         } else if self.kind == EntityKind::Offer.as_str() {
             let implied = trial.content.writes_of(EntityKind::Category).filter(|write| write.changes.is_empty());
             self.all_warnings.extend(implied.filter_map(|write| warnings::of_category(live, write.name())));
