@@ -63,9 +63,10 @@ pub struct QueryParams(BTreeMap<String, String>);
 
 impl QueryParams {
     /// The names of all boolean parameters.
-    pub const FLAGS: [&str; 13] = [
+    pub const FLAGS: [&str; 14] = [
         "anonymous",
         "debug",
+        "discardData",
         "dryRun",
         "excluded",
         "explain",

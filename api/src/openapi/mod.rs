@@ -44,6 +44,7 @@ const QUERY: &[(&str, &str)] = &[
     ("customerId", "Id of the customer."),
     ("debug", "Adds a funnel for each slot: the number of offers left after each stage."),
     ("decisionFlowKey", "Key of the decision flow to use."),
+    ("discardData", "Lets `prune` delete schemas, metrics and models together with their data."),
     ("dryRun", "Validates the request, and writes nothing."),
     ("excluded", "Returns only offers with an emergency exclusion."),
     ("explain", "Adds the reason why each removed offer was left out."),

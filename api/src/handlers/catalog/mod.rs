@@ -178,7 +178,7 @@ pub(crate) fn import_routes(routes: Routes) -> Routes {
                      entities, settings and reference rows are published as one change set. If the tenant requires \
                      approval, the set is saved as a draft, and the status is 202.",
                 )
-                .query(&["dryRun", "replace", "publish", "prune"])
+                .query(&["dryRun", "replace", "publish", "prune", "discardData"])
                 .request(Takes::Catalog)
                 .answers(&[200, 202], Content::Json(schema_of::<import::ImportedCatalog>)),
             import::import_catalog,

@@ -23,7 +23,7 @@ fn random_bytes(law: &str, seed: u32) -> Vec<u8> {
 }
 
 fn pruning() -> String {
-    format!("{APPLY}&prune=true")
+    format!("{APPLY}&prune=true&discardData=true")
 }
 
 fn action(set: &Value, name: &str) -> String {

@@ -566,8 +566,8 @@ async fn only_a_direct_call_deletes_an_empty_schema_or_metric_without_force() {
     shop.put("settings", json!({"requireApproval": false})).await;
 
     let reply = shop.by(Role::Admin, "POST", "import?prune=true", file).await;
-    assert_refused(&reply, 409, "remove its rows");
-    assert_refused(&reply, 409, "remove its counts");
+    assert_refused(&reply, 409, "--discard-data");
+    assert_eq!(reply.pointers().len(), 2);
 
     assert_eq!(shop.by(Role::Editor, "DELETE", "behavioral-metrics/views", Value::Null).await.status, 204);
 

@@ -40,6 +40,9 @@ enum CatalogCommand {
         /// Also list the entities that are missing from the file.
         #[arg(long)]
         prune: bool,
+        /// Let `--prune` delete schemas, metrics and models together with their data. A revert cannot restore it.
+        #[arg(long, requires = "prune")]
+        discard_data: bool,
     },
     /// Publish a file as one change set, or save a draft if approval is required.
     Apply {
@@ -51,6 +54,9 @@ enum CatalogCommand {
         /// Delete the entities that are missing from the file. Nothing is written if customers have a history with one of them.
         #[arg(long)]
         prune: bool,
+        /// Let `--prune` delete schemas, metrics and models together with their data. A revert cannot restore it.
+        #[arg(long, requires = "prune")]
+        discard_data: bool,
     },
 }
 
@@ -65,15 +71,15 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
             let catalog = export::read(&client).await?;
             writeln!(std::io::stdout().lock(), "{catalog}")?;
         }
-        CatalogCommand::Diff { file, publish, prune } => {
-            let query = format!("dryRun=true&publish={publish}&prune={prune}");
+        CatalogCommand::Diff { file, publish, prune, discard_data } => {
+            let query = format!("dryRun=true&publish={publish}&prune={prune}&discardData={discard_data}");
             let dry_run = import(&client, &file, read(&file)?, &query).await?;
             diff::print(&client, &dry_run).await?;
             warn(&dry_run);
         }
-        CatalogCommand::Apply { file, publish, prune } => {
+        CatalogCommand::Apply { file, publish, prune, discard_data } => {
             let body = read(&file)?;
-            let query = format!("publish={publish}&prune={prune}");
+            let query = format!("publish={publish}&prune={prune}&discardData={discard_data}");
             let dry_run = import(&client, &file, body.clone(), &format!("dryRun=true&{query}")).await?;
             diff::print(&client, &dry_run).await?;
 

@@ -7,6 +7,7 @@ use proffer_engine::catalog::{Catalog, EntityKind, TenantCatalog};
 use proffer_engine::fields::fault::Fault;
 
 use super::plan::{Entry, Plan, Purpose};
+use super::prune::KINDS_WITH_DATA;
 use crate::context::request::RequestContext;
 use crate::problem::Problem;
 
@@ -82,7 +83,13 @@ fn namesakes(entries: &[Entry], pace: &dyn Fn()) -> BTreeMap<String, String> {
 fn of_deletion(live: &TenantCatalog, kind: EntityKind, id: &str, fault: &Fault) -> Fault {
     let stored = live.get(kind, id).unwrap_or_default();
     let name = stored.as_map().and_then(|fields| fields.get("name")?.as_text()).unwrap_or(id);
-    let message = format!("prune cannot delete the {} {name:?}: {}", kind.noun(), fault.message);
+    let reason = if KINDS_WITH_DATA.contains(&kind) && fault.pointer.ends_with("/force") {
+        "any data that it has would be lost; add it to the file, or accept that with --discard-data (?discardData=true)"
+    } else {
+        &fault.message
+    };
+
+    let message = format!("prune cannot delete the {} {name:?}: {reason}", kind.noun());
     Fault { pointer: format!("/{}", kind.as_str()), message }
 }
 

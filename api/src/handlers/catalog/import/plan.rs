@@ -29,7 +29,7 @@ pub(super) struct Plan {
     pub(super) results: Vec<Imported>,
     /// The changes, in the order of the set.
     pub(super) entries: Vec<Entry>,
-    /// The entities that `prune` deletes, each with false, because it never forces.
+    /// The entities that `prune` deletes, each with true if its deletion is forced.
     pub(super) pruned: Vec<(Subject, bool)>,
     /// The exclusions and revocations that are in force already. Writing them again stops older sets that would lift them.
     pub(super) repeated: Vec<Op>,
@@ -151,7 +151,7 @@ impl Plan {
 
         if ctx.query.flag("prune")? {
             self.check_author(ctx)?;
-            self.add_deletions(&ctx.view.catalog, pace);
+            self.add_deletions(&ctx.view.catalog, ctx.query.flag("discardData")?, pace);
         }
         Ok(())
     }

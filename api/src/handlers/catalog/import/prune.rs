@@ -8,11 +8,15 @@ use proffer_engine::collections::CollectByInsert;
 
 use super::plan::{Entry, Plan, Purpose};
 
+/// The kinds whose deletion `discardData` forces. None of them can have opt-outs.
+pub(super) const KINDS_WITH_DATA: [EntityKind; 3] = [EntityKind::Schema, EntityKind::Metric, EntityKind::Model];
+
 impl Plan {
     /// Adds the deletions, each before those of the kinds that it may refer to.
     /// The newest entity goes first, so that a revert restores the order of creation.
-    pub(super) fn add_deletions(&mut self, live: &TenantCatalog, pace: &dyn Fn()) {
+    pub(super) fn add_deletions(&mut self, live: &TenantCatalog, discards_data: bool, pace: &dyn Fn()) {
         for kind in EntityKind::REFERRED_FIRST.into_iter().rev() {
+            let force = discards_data && KINDS_WITH_DATA.contains(&kind);
             let kept = self.kept_ids(live, kind);
             for id in live.ids(kind).into_iter().rev().filter(|id| !kept.contains(*id)) {
                 pace();
@@ -20,9 +24,9 @@ impl Plan {
                 let batch = batch.unwrap_or_else(|| self.add_result(kind.as_str(), 0));
 
                 let subject = Subject::Entity(kind, id.to_owned());
-                let change = Change { delete: true, ..Change::of(&subject) };
+                let change = Change { delete: true, force, ..Change::of(&subject) };
                 self.entries.push(Entry::new(change, batch, 0, Purpose::Deletion(kind)));
-                self.pruned.push((subject, false));
+                self.pruned.push((subject, force));
             }
         }
     }
