@@ -11316,6 +11316,7 @@ export interface operations {
                 replace?: boolean;
                 publish?: boolean;
                 prune?: boolean;
+                discardData?: boolean;
                 wait?: "all";
             };
             header?: never;
