@@ -21,6 +21,7 @@ pub(crate) fn put<T: Authored>(
     let key = row.key;
     if let Some(replaced) = T::table(tenant).get(key).cloned() {
         tenant.remember(&replaced);
+        tenant.note_rename(T::KIND, &row.id, replaced.body.name(), row.body.name());
     }
 
     let old_references = before.map(|body| body.references(tenant)).unwrap_or_default();

@@ -101,6 +101,7 @@ impl TenantCatalog {
                 Some(versions) if *newest > 0 => versions.retain(|version| version.number <= *newest),
                 Some(_) | None => drop(self.flow_versions.remove(flow)),
             },
+            Replaced::Renames(kind, id, hashes) => self.renames.set(*kind, id, hashes.clone()),
             Replaced::Settings(past) => {
                 let PastSettings { settings, revision, updated_at, outcomes } = PastSettings::clone(past);
                 let state = &mut self.state;

@@ -71,6 +71,8 @@ enum Record {
     StagedCodes(String, StagedCodes, CodeRun),
     /// A reserved key and its id. These records follow `Retired`.
     Reserved(EntityKind, u32, String),
+    /// An id, and the hashes of its former names. These records follow `FinalId`.
+    Renames(EntityKind, String, Vec<u64>),
 }
 
 impl Catalog {
@@ -116,6 +118,8 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> Records<'a> {
     let slugs: Vec<(String, u32)> = std::mem::take(&mut state.category_slugs).into_iter().collect();
     let slugs: Vec<Record> = slugs.chunks(IDS_PER_RECORD).map(|slugs| Record::Slugs(slugs.to_vec())).collect();
 
+    let renames =
+        tenant.renames.by_id.into_iter().map(|((kind, id), hashes)| Record::Renames(*kind, id.clone(), hashes.clone()));
     let caps =
         tenant.offers.iter().filter_map(|row| Some(Record::Caps(row.key, Arc::clone(tenant.caps.get(row.key)?))));
     let versions = tenant
@@ -139,6 +143,7 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> Records<'a> {
         .chain(slugs)
         .chain(EntityKind::ALL.iter().flat_map(|kind| table_records(tenant, *kind)))
         .chain(tenant.final_ids.into_iter().map(|(id, kind)| Record::FinalId(id.clone(), *kind)))
+        .chain(renames)
         .chain(caps)
         .chain(versions)
         .chain(tenant.reference.iter().flat_map(|(schema, table)| rows_of(*schema, table)))
@@ -262,6 +267,7 @@ impl Builder {
             Record::Version(flow, version) => self.tenant()?.flow_versions.entry(flow).or_default().push(version),
             Record::Rows(schema, rows) => self.pending()?.reference.entry(schema).or_default().extend(rows),
             Record::FinalId(id, kind) => _ = self.tenant()?.final_ids.insert_cow((id, kind)),
+            Record::Renames(kind, id, hashes) => self.tenant()?.renames.set(kind, &id, hashes),
             Record::Change(change) => self.content.push_change(change),
             Record::Write(write) => self.content.put_write(write),
             Record::ChangeSet(mut set) => {

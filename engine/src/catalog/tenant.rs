@@ -15,6 +15,7 @@ use crate::catalog::tables::by_key::ByKey;
 use crate::catalog::tables::history::History;
 use crate::catalog::tables::index::Index;
 use crate::catalog::tables::reference::ReferenceTable;
+use crate::catalog::tables::renames::Renames;
 use crate::catalog::tables::table::{SharedSet, Table, TableKey};
 use crate::catalog::tables::trail::Trail;
 use crate::catalog::write::codes::{CodeList, StagedCodes};
@@ -100,6 +101,7 @@ macro_rules! tenant_catalog {
             /// The id and kind number of each entity whose deletion has discarded counts, consent or an exclusion.
             /// An older export cannot bring it back.
             pub(crate) final_ids: SharedSet<(String, u32)>,
+            pub(crate) renames: Renames,
             /// The open transactions: at most one in each of four lanes.
             pub(crate) transactions: Vec<Arc<Transaction>>,
         }

@@ -191,7 +191,6 @@ pub async fn change(ctx: &RequestContext, kind: EntityKind, status: StatusCode, 
 
     let is_urgent = op.revoked().is_some();
     let changed = ctx.handle().change(ctx.command(op), ctx.deadline).await?;
-    let old_channel = ctx.view.catalog.channels().by_id(&changed.id).filter(|_| kind == EntityKind::Channel);
     let hurried = is_urgent.then(|| warnings::hurried(ctx));
     let ctx = hurried.as_ref().unwrap_or(ctx);
 
@@ -201,7 +200,11 @@ pub async fn change(ctx: &RequestContext, kind: EntityKind, status: StatusCode, 
     let mut entity = None;
     if let Some(view) = view {
         let mut found = view.catalog.warnings(kind, &changed.id, &sent, ctx.now());
-        found.extend(old_channel.and_then(|old| view.catalog.channel_name_warning(&old.id, &old.body.name)));
+        found.extend(view.catalog.opt_out_warnings(&ctx.view.catalog, kind, &changed.id));
+        for (kind, id) in &changed.change.also {
+            found.extend(view.catalog.opt_out_warnings(&ctx.view.catalog, *kind, id));
+        }
+
         let mut reads = CustomerReads::default();
         reads.add(&view.catalog, kind, &changed.id, &sent);
         found.extend(warnings::of_reads(ctx, &reads).await);

@@ -11,6 +11,10 @@ use tokio::time::Instant;
 use super::assert_refused;
 use crate::real_cases::{Shop, names};
 
+fn lapses(answer: &Value) -> usize {
+    answer.to_string().matches("CAN BE CONTACTED AGAIN").count()
+}
+
 async fn gets_new(shop: &Shop, customer: &str, channel: &str) -> bool {
     let answer = shop.post("simulate", json!({"customerId": customer, "channel": channel, "limit": 9})).await;
     names(&answer).iter().any(|name| name == "New")
@@ -139,6 +143,7 @@ async fn a_replacement_is_guarded_before_any_opt_out_has_arrived() {
         let renaming = json!({"kind": kind, "id": original["id"], "set": {"name": "Old"}});
         let set = shop.publish(json!([renaming, replacement])).await;
         assert_eq!(set["revertible"], false);
+        assert_eq!(lapses(&set), 1);
 
         shop.require_approval().await;
         assert_refused(&shop.try_action(Role::Admin, &set, "revert", Value::Null).await, 409, "without its opt-outs");
@@ -150,18 +155,47 @@ async fn a_channel_that_loses_its_name_warns_about_its_opt_outs() {
     let shop = Shop::open().await;
     let email = shop.post("channels", json!({"name": "email"})).await;
     let fax = shop.post("channels", json!({"name": "fax"})).await;
-    let takeovers = |answer: &Value| answer.to_string().matches("CAN BE CONTACTED AGAIN").count();
 
     let swap = json!({"channels": [{"id": email["id"], "name": "fax"}, {"id": fax["id"], "name": "email"}]});
     for path in ["import?dryRun=true", "import"] {
-        assert_eq!(takeovers(&shop.post(path, swap.clone()).await), 2, "{path}");
+        assert_eq!(lapses(&shop.post(path, swap.clone()).await), 2, "{path}");
     }
-    assert_eq!(takeovers(&shop.post("import", swap).await), 0);
+    assert_eq!(lapses(&shop.post("import", swap).await), 0);
 
     let renaming = json!({"kind": "channels", "id": fax["id"], "set": {"name": "old"}});
     let set = shop.publish(json!([renaming, {"kind": "channels", "set": {"name": "email"}}])).await;
-    assert_eq!(takeovers(&set["warnings"][0]), 1, "{set}");
+    assert_eq!(lapses(&set["warnings"][0]), 1, "{set}");
 
     let renamed = shop.put("channels/email", json!({"name": "mail"})).await;
     assert!(renamed["warnings"].to_string().contains("NOT WITH ITS OLD NAME"), "{renamed}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_former_name_needs_an_id_in_an_import_and_warns_elsewhere() {
+    let shop = Shop::open().await;
+    for kind in ["offers", "categories", "channels"] {
+        let original = shop.post(kind, json!({"name": "First"})).await;
+        shop.put(&format!("{kind}/First"), json!({"name": "Second"})).await;
+
+        let older = json!({kind: [{"name": "First"}]});
+        assert_refused(&shop.by(Role::Admin, "POST", "import", older).await, 400, "former name");
+        assert_eq!(lapses(&shop.post("import?dryRun=true", json!({kind: [{"id": "n", "name": "First"}]})).await), 1);
+        assert_eq!(lapses(&shop.post("import", json!({kind: [{"id": original["id"], "name": "First"}]})).await), 0);
+        assert_eq!(lapses(&shop.post(kind, json!({"name": "Second"})).await), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn offers_that_leave_a_category_get_one_warning() {
+    let shop = Shop::open().await;
+    shop.post("categories", json!({"name": "Food"})).await;
+    for name in ["X", "Y"] {
+        shop.post("offers", json!({"name": name, "status": "active", "category": "Wine"})).await;
+    }
+
+    let moves = ["X", "Y"].map(|id| json!({"kind": "offers", "id": id, "set": {"category": "Food"}}));
+    let set = shop.publish(json!(moves)).await;
+    assert_eq!(lapses(&set), 1);
+    assert_eq!(lapses(&shop.act(Role::Admin, &set, "revert", Value::Null).await), 1);
+    assert_eq!(lapses(&shop.put("offers/X", json!({"category": "Food"})).await), 1);
 }

@@ -328,7 +328,8 @@ impl Runner<'_> {
         if !matches!(run.source, Source::Saved(_)) {
             let hash = Sha256::digest(codec::encode(&(&set.id, &set.name, &set.after_hash, review.digest)));
             set.hash = hash.iter().map(|byte| format!("{byte:02x}")).collect();
-            set.warnings = [run.content.channel_warnings(&run.copy), review.warnings.clone()].concat();
+            set.warnings = run.content.opt_out_warnings(&run.base, &run.copy, &|_| true);
+            set.warnings.extend_from_slice(&review.warnings);
         }
         set.content = run.content.clone();
         set.summary = review.summary.clone();

@@ -14,6 +14,7 @@ mod actions;
 mod approval;
 mod change;
 mod claims;
+mod consent;
 mod content;
 mod data;
 mod failure;

@@ -11,13 +11,13 @@ use super::claims::active_rules;
 use super::content::Version;
 use super::obstacles::may_have_spent;
 use super::run::{Run, Runner, Source};
-use super::{ChangeSet, Content, Failure, Subject, Write, WriteCounts};
+use super::{ChangeSet, Failure, Subject, Write, WriteCounts};
 use crate::catalog::caps::CapDefinition;
 use crate::catalog::entity::FORCE_REMEDY;
 use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
 use crate::catalog::refusal::Refusal;
 use crate::catalog::tables::index::EntityRef;
-use crate::catalog::tenant::{Stored, TenantCatalog};
+use crate::catalog::tenant::Stored;
 use crate::catalog::write::apply::{check_return, check_settled};
 use crate::catalog::write::delete::id_of;
 use crate::catalog::write::readers::{self, Readers};
@@ -67,26 +67,6 @@ impl Review {
         } else if self.warnings.len() == CHANGE_SET_WARNINGS_MAX {
             self.warnings.push("further warnings are not listed; check the effects of the change set".to_owned());
         }
-    }
-}
-
-impl Content {
-    /// Returns the warnings about channels that lose their names. Names that another channel has in `after` come first.
-    /// O(written channels).
-    pub fn channel_warnings(&self, after: &TenantCatalog) -> Vec<String> {
-        let existing = self.writes_of(EntityKind::Channel).filter(|write| write.old.exists());
-        let (taken, free): (Vec<&Write>, Vec<&Write>) =
-            existing.partition(|write| after.channels().by_name(write.old.name()).is_some());
-
-        let warning_of = |write: &Write| after.channel_name_warning(write.subject.kind_and_id().1?, write.old.name());
-        let mut found = taken.into_iter().chain(free).filter_map(warning_of);
-        let mut warnings: Vec<String> = found.by_ref().take(SAME_WARNINGS_MAX).collect();
-        if found.next().is_some() {
-            warnings.push(
-                "further channels lose their names, and OPT-OUTS DO NOT FOLLOW A NAME; check each one".to_owned(),
-            );
-        }
-        warnings
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use crate::catalog::caps::CapDefinition;
-use crate::catalog::kinds::AnyEntity;
+use crate::catalog::kinds::{AnyEntity, EntityKind};
 use crate::catalog::outcomes::Outcomes;
 use crate::codec;
 use crate::keys::{FlowKey, OfferKey, Revision};
@@ -57,6 +57,8 @@ pub(crate) enum Replaced {
     /// The number of a flow's newest version before a publish; 0 if it had none.
     Published(FlowKey, u32),
     Settings(Box<PastSettings>),
+    /// The hashes of the former names of the entity with this id.
+    Renames(EntityKind, String, Vec<u64>),
 }
 
 /// A tenant's settings before an update.

@@ -4,6 +4,7 @@ pub(super) mod by_key;
 pub(super) mod history;
 pub(super) mod index;
 pub mod reference;
+pub(crate) mod renames;
 pub mod scopes;
 pub mod table;
 pub mod trail;

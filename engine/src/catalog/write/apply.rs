@@ -284,9 +284,14 @@ fn create<T: Authored>(
                 && !tenant.final_ids.contains(&(id.to_owned(), T::KIND as u32));
             if table.is_id_used(id) && (!may_return || table.key_of(id).is_some()) {
                 let state = if table.key_of(id).is_some() { "is in use" } else { "belonged to a deleted entity" };
+                let caveat = if EntityKind::WITH_OPT_OUTS.contains(&T::KIND) {
+                    ", but customers who opted out of the old id CAN BE CONTACTED AGAIN under a new one"
+                } else {
+                    ""
+                };
                 return Err(Refusal::conflict(format!(
                     "the id {id:?} {state}; \
-                     choose a different id, or send the request without one to get a new id"
+                     choose a different id, or send the request without one to get a new id{caveat}"
                 )));
             }
             id.to_owned()
@@ -312,7 +317,7 @@ pub(crate) fn check_return(entity: &AnyEntity) -> Result<(), Refusal> {
     {
         return Err(Refusal::conflict(format!(
             "the id {:?} belonged to a deleted offer, whose budget and caps would restart at 0; \
-             check their limits, and import the offer as a draft or without its id",
+             check their limits, and import the offer as a draft or without its id and its opt-outs",
             row.id
         )));
     }

@@ -94,26 +94,6 @@ impl TenantCatalog {
         warnings
     }
 
-    /// Returns a warning if the channel `id` no longer has `old_name`, by which requests may still ask for it.
-    pub fn channel_name_warning(&self, id: &str, old_name: &str) -> Option<String> {
-        if let Some(holder) = self.channels().by_name(old_name) {
-            return (holder.id != id).then(|| {
-                format!(
-                    "customers who opted out of {old_name:?} CAN BE CONTACTED AGAIN, because that name moves to the \
-                     channel {}, and their opt-outs stay with the channel {id}; keep the name on {id}, \
-                     or import those opt-outs for the other channel",
-                    holder.id
-                )
-            });
-        }
-
-        let name = &self.channels().by_id(id)?.body.name;
-        Some(format!(
-            "opt-outs stay with the channel {name:?}, NOT WITH ITS OLD NAME {old_name:?}; \
-             use the new name in requests, and give the old name to no other channel"
-        ))
-    }
-
     /// Returns a warning if a missing code stops an offer, or the offer of a pool or a creative.
     fn missing_code_warning(&self, kind: EntityKind, id: &str) -> Option<String> {
         let offer = if kind == EntityKind::Offer {

@@ -106,6 +106,14 @@ fn existing(
         Resolved::Ambiguous if id.is_none() => {
             Err(format!("several entities of this kind are named {name:?}; add the id of the one to update"))
         }
+        Resolved::Unknown if id.is_none() => match catalog.former_holder(kind, name) {
+            Some(holder) => Err(format!(
+                "{name:?} is a former name of the {} {holder}, whose opt-outs would not cover a new one; \
+                 add the id {holder:?} to rename it back, or a new id to create another",
+                kind.noun()
+            )),
+            None => Ok(None),
+        },
         Resolved::Ambiguous | Resolved::Unknown => Ok(None),
     }
 }

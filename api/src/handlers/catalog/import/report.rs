@@ -115,10 +115,16 @@ impl Imported {
     }
 
     fn warn_of_kind(&mut self, live: &TenantCatalog, trial: &Trial) {
+        if let Some(kind) = EntityKind::parse(&self.kind).filter(|kind| EntityKind::WITH_OPT_OUTS.contains(kind)) {
+            // A category without a change is created by an offer's line.
+            let is_own = |write: &Write| {
+                if write.changes.is_empty() { kind == EntityKind::Offer } else { write.subject.kind() == Some(kind) }
+            };
+            self.warnings.extend(trial.content.opt_out_warnings(live, &trial.after, &is_own));
+        }
+
         if self.kind == SETTINGS {
             self.warnings.extend(trial.after.stale_settings_warning());
-        } else if self.kind == EntityKind::Channel.as_str() {
-            self.warnings.extend(trial.content.channel_warnings(&trial.after));
         } else if self.kind == EntityKind::Offer.as_str() {
             let implied = trial.content.writes_of(EntityKind::Category).filter(|write| write.changes.is_empty());
             self.all_warnings.extend(implied.filter_map(|write| warnings::of_category(live, write.name())));

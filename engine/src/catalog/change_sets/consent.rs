@@ -1,0 +1,122 @@
+//! Warns about writes after which opt-outs cover less, and about exclusions that are not published yet.
+
+use super::content::Version;
+use super::{Content, Subject, Write, revokes};
+use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
+use crate::catalog::tenant::{Stored, TenantCatalog};
+use crate::model::Status;
+
+/// Maximum number of names that get a warning of their own.
+const NAMES_LISTED_MAX: usize = 10;
+
+/// A subject, with its old and its new version.
+type Edit<'a> = (&'a Subject, &'a Version, &'a Version);
+
+impl Content {
+    /// Returns the opt-out warnings of the writes for which `is_wanted` is true. O(writes · log entities).
+    pub fn opt_out_warnings(
+        &self,
+        before: &TenantCatalog,
+        after: &TenantCatalog,
+        is_wanted: &dyn Fn(&Write) -> bool,
+    ) -> Vec<String> {
+        let writes = EntityKind::WITH_OPT_OUTS.into_iter().flat_map(|kind| self.writes_of(kind));
+        let edits: Vec<_> =
+            writes.filter(|write| is_wanted(write)).map(|write| (&write.subject, &write.old, &write.new)).collect();
+        warnings_of(before, after, &edits)
+    }
+
+    /// Returns the writes that exclude an offer, or revoke a site's tokens or trust. O(writes).
+    pub fn revocations(&self) -> impl Iterator<Item = &Write> {
+        self.writes().filter(|write| write.has_revocation())
+    }
+}
+
+impl Write {
+    /// Returns true if the write excludes an existing offer, or revokes an existing site's tokens or trust.
+    pub fn has_revocation(&self) -> bool {
+        let (Version::Entity(old, _), Version::Entity(new, _)) = (&self.old, &self.new) else { return false };
+        if let (AnyEntity::Offer(old), AnyEntity::Offer(new)) = (old, new) {
+            return new.body.emergency_excluded && !old.body.emergency_excluded;
+        }
+
+        let kind = self.subject.kind();
+        kind == Some(EntityKind::Site)
+            && self.difference().1.as_map().into_iter().flatten().any(|(name, value)| revokes(kind, name, value))
+    }
+}
+
+impl TenantCatalog {
+    /// Returns the opt-out warnings of a direct write, which has changed an entity since `before`.
+    pub fn opt_out_warnings(&self, before: &TenantCatalog, kind: EntityKind, id: &str) -> Vec<String> {
+        if !EntityKind::WITH_OPT_OUTS.contains(&kind) {
+            return Vec::new();
+        }
+
+        let subject = Subject::Entity(kind, id.to_owned());
+        let [old, new] = [before, self].map(|tenant| Version::of(tenant, &subject));
+        warnings_of(before, self, &[(&subject, &old, &new)])
+    }
+}
+
+fn warnings_of(before: &TenantCatalog, after: &TenantCatalog, edits: &[Edit<'_>]) -> Vec<String> {
+    let named = || edits.iter().filter(|(_, old, new)| new.exists() && old.name() != new.name());
+    let taken = named().filter_map(|edit| taken_name(before, after, *edit));
+    let freed = named().filter_map(|edit| freed_channel_name(after, *edit));
+    let mut found = taken.chain(freed);
+
+    let mut warnings: Vec<String> = found.by_ref().take(NAMES_LISTED_MAX).collect();
+    if found.next().is_some() {
+        warnings.push("further names change, and OPT-OUTS DO NOT FOLLOW A NAME; check each one".to_owned());
+    }
+
+    let mut moves = edits.iter().filter_map(|edit| Some((edit.2.name(), left_category(after, *edit)?)));
+    if let Some((offer, category)) = moves.next() {
+        let others = match moves.count() {
+            0 => String::new(),
+            count => format!(" (the first of {} offers that leave a category)", count + 1),
+        };
+        warnings.push(format!(
+            "customers who opted out of the category {category:?} CAN BE CONTACTED AGAIN with the offer {offer:?}, \
+             because it leaves that category{others}; keep it there, or import those opt-outs for the offer"
+        ));
+    }
+    warnings
+}
+
+/// Returns a warning if an entity takes a name that another one has had.
+fn taken_name(before: &TenantCatalog, after: &TenantCatalog, (subject, _, new): Edit<'_>) -> Option<String> {
+    let Subject::Entity(kind, id) = subject else { return None };
+    let name = new.name();
+    let latest = for_kind!(*kind, Body => Body::table(before).by_name(name).map(|row| row.id.as_str()));
+    let holder = latest.or_else(|| after.former_holder(*kind, name)).filter(|holder| *holder != id.as_str())?;
+
+    let noun = kind.noun();
+    Some(format!(
+        "customers who opted out of {name:?} CAN BE CONTACTED AGAIN, because that name moves to the {noun} {id}, \
+         and their opt-outs stay with the {noun} {holder}; keep the name on {holder}, \
+         or import those opt-outs for the other {noun}"
+    ))
+}
+
+/// Returns a warning if no channel has a renamed channel's old name, by which requests may still ask for it.
+fn freed_channel_name(after: &TenantCatalog, (_, old, new): Edit<'_>) -> Option<String> {
+    let is_channel = matches!(old, Version::Entity(AnyEntity::Channel(_), _));
+    (is_channel && after.channels().by_name(old.name()).is_none()).then(|| {
+        format!(
+            "opt-outs stay with the channel {:?}, NOT WITH ITS OLD NAME {:?}; \
+             use the new name in requests, and give the old name to no other channel",
+            new.name(),
+            old.name()
+        )
+    })
+}
+
+/// Returns the name of the category that an active offer leaves. A category's deletion has its own check for opt-outs.
+fn left_category<'t>(after: &'t TenantCatalog, (_, old, new): Edit<'_>) -> Option<&'t str> {
+    let Version::Entity(AnyEntity::Offer(old), _) = old else { return None };
+    let Version::Entity(AnyEntity::Offer(new), _) = new else { return None };
+    let leaves = new.body.status == Status::Active && old.body.category_id != new.body.category_id;
+    let category = old.body.category_id.as_ref().filter(|_| leaves)?;
+    Some(after.categories().by_id(&category.0)?.body.name.as_str())
+}

@@ -1,0 +1,71 @@
+//! Remembers the former names of channels, offers and categories, because opt-outs do not follow a name.
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::catalog::kinds::EntityKind;
+use crate::catalog::tables::history::Replaced;
+use crate::catalog::tables::table::{SharedMap, SharedSet};
+use crate::catalog::tenant::TenantCatalog;
+
+/// Maximum number of former names of one id. The oldest is forgotten first.
+const NAMES_MAX: usize = 8;
+/// Maximum number of ids that one lookup reads.
+const HOLDERS_READ_MAX: usize = 64;
+
+impl EntityKind {
+    /// The kinds that a customer can opt out of.
+    pub const WITH_OPT_OUTS: [EntityKind; 3] = [EntityKind::Channel, EntityKind::Category, EntityKind::Offer];
+}
+
+/// The hashes of former names. Like opt-outs, they outlast a deletion, because the id may return.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Renames {
+    /// The hashes of each renamed entity, newest first.
+    pub(crate) by_id: SharedMap<(EntityKind, String), Vec<u64>>,
+    by_hash: SharedSet<(u64, String)>,
+}
+
+fn hash_of(kind: EntityKind, name: &str) -> u64 {
+    xxh3_64_with_seed(name.as_bytes(), kind as u64)
+}
+
+impl Renames {
+    /// Replaces the hashes of one entity.
+    pub(crate) fn set(&mut self, kind: EntityKind, id: &str, hashes: Vec<u64>) {
+        let key = (kind, id.to_owned());
+        for hash in self.by_id.remove_cow(&key).unwrap_or_default() {
+            self.by_hash.remove_cow(&(hash, id.to_owned()));
+        }
+
+        for hash in &hashes {
+            self.by_hash.insert_cow((*hash, id.to_owned()));
+        }
+        if !hashes.is_empty() {
+            self.by_id.insert_cow(key, hashes);
+        }
+    }
+}
+
+impl TenantCatalog {
+    /// Remembers the `old` name of an entity, if it differs from the `new` one.
+    pub(crate) fn note_rename(&mut self, kind: EntityKind, id: &str, old: &str, new: &str) {
+        if old == new || !EntityKind::WITH_OPT_OUTS.contains(&kind) {
+            return;
+        }
+
+        let known = self.renames.by_id.get(&(kind, id.to_owned())).cloned().unwrap_or_default();
+        let [old, new] = [old, new].map(|name| hash_of(kind, name));
+        let mut hashes = vec![old];
+        hashes.extend(known.iter().filter(|hash| **hash != old && **hash != new).take(NAMES_MAX - 1));
+
+        self.renames.set(kind, id, hashes);
+        self.history.replace(Replaced::Renames(kind, id.to_owned(), known));
+    }
+
+    /// Returns the id of an existing channel, offer or category that once had `name`. O(log renames).
+    pub fn former_holder(&self, kind: EntityKind, name: &str) -> Option<&str> {
+        let hash = hash_of(kind, name);
+        let holders = self.renames.by_hash.range((hash, String::new())..).take_while(|(other, _)| *other == hash);
+        holders.take(HOLDERS_READ_MAX).map(|(_, id)| id.as_str()).find(|id| self.has_id(kind, id))
+    }
+}
