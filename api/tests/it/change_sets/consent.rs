@@ -199,3 +199,21 @@ async fn offers_that_leave_a_category_get_one_warning() {
     assert_eq!(lapses(&shop.act(Role::Admin, &set, "revert", Value::Null).await), 1);
     assert_eq!(lapses(&shop.put("offers/X", json!({"category": "Food"})).await), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_value_that_would_always_be_missing_is_reported() {
+    let shop = Shop::open().await;
+    let key = json!({"name": "customer_id", "dataType": "varchar", "isUnique": true});
+    let fields = json!([key, {"name": "risk", "dataType": "varchar"}]);
+    shop.post("schemas", json!({"name": "accounts", "entityType": "customer", "fields": fields})).await;
+    let config = json!({"attribute": "risk", "operator": "eq", "value": "low", "onMissing": "pass"});
+    shop.post("qualification-rules", json!({"name": "Safe", "ruleType": "attribute_condition", "config": config}))
+        .await;
+
+    let warnings = shop.put("schemas/accounts", json!({"status": "archived"})).await["warnings"].to_string();
+    assert!(warnings.contains("Safe") && warnings.contains("NOT LOADED"), "{warnings}");
+
+    let field = json!({"name": "cc", "type": "computed", "formula": "promotion.code", "outputType": "text"});
+    let category = json!({"name": "Sale", "customFields": [field]});
+    assert_refused(&shop.by(Role::Admin, "POST", "categories", category).await, 400, "cannot read promotion.code");
+}

@@ -236,7 +236,7 @@ pub(crate) fn id_of(tenant: &TenantCatalog, entity: EntityRef) -> String {
 }
 
 /// Returns the kind, name and id of an entity, for a message.
-fn describe(tenant: &TenantCatalog, entity: EntityRef) -> String {
+pub(super) fn describe(tenant: &TenantCatalog, entity: EntityRef) -> String {
     let name = for_kind!(entity.kind, Body => Body::table(tenant).get(entity.key()).map(|row| row.body.name()));
     format!("the {} {:?} ({})", entity.kind.noun(), shown(name.unwrap_or_default()), id_of(tenant, entity))
 }

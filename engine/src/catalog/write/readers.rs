@@ -15,6 +15,7 @@ use crate::catalog::validate::common::lookups::Lookups;
 use crate::catalog::validate::offer::fallback;
 use crate::catalog::validate::{algorithm, category, flow, guardrail, rule};
 use crate::catalog::value_kind::Kind;
+use crate::catalog::write::delete;
 use crate::catalog::write::stale::Definition;
 use crate::collections::CollectByInsert;
 use crate::expr::{Name, Namespace};
@@ -369,6 +370,35 @@ fn lost_column(
         pointer: pointer.to_owned(),
         message: format!("no schema has the column {:?} any longer", shown(lost)),
     })
+}
+
+/// Returns a warning that names a reader of the inactive schema `id`. Checks the first [`LISTED_MAX`] entities of each kind.
+pub(super) fn inactive_schema_warning(tenant: &TenantCatalog, id: &str) -> Option<String> {
+    use EntityKind::{Category, Creative, Flow, Guardrail, Model, Rule};
+    let schema = tenant.schemas.by_id(id).filter(|row| row.body.status != Status::Active)?;
+    let is_column = |text: &str| {
+        let name = Name::from(text);
+        schema.body.fields.iter().any(|field| field.name == name.path) && has_column(tenant, tenant, &name)
+    };
+    let first_reader = |kind: EntityKind| {
+        let end = for_kind!(kind, Body => Body::table(tenant).memory().0);
+        let mut readers = (0..end).take(LISTED_MAX).map(|index| EntityRef { kind, index });
+        readers.find(|reader| {
+            names_read(tenant, *reader).is_some_and(|(_, names)| names.iter().any(|name| is_column(name)))
+        })
+    };
+
+    let reader = if tenant.index.is_any_read(is_column) {
+        [Rule, Guardrail, Model, Category, Creative].into_iter().find_map(first_reader)
+    } else {
+        Some(tenant.index.users_of_kind(EntityRef::new(EntityKind::Schema, schema.key), Flow).next()?)
+    };
+    let reader = reader.map_or_else(|| "a rule or formula".to_owned(), |reader| delete::describe(tenant, reader));
+    Some(format!(
+        "{reader} reads the schema {:?}, whose rows are NOT LOADED while it is not active, so a rule with \
+         onMissing pass lets everyone through; activate the schema, or change its readers",
+        schema.body.name
+    ))
 }
 
 /// Returns true if `name` is a column of a schema in `tenant`, under the base flow or a published flow of `loader`.

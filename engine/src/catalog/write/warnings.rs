@@ -4,6 +4,7 @@ use crate::calendar::Calendar;
 use crate::catalog::kinds::{EntityKind, for_kind};
 use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::catalog::write::probes::CustomerReads;
+use crate::catalog::write::readers::inactive_schema_warning;
 use crate::catalog::write::revocations::Kept;
 use crate::model::Status;
 use crate::model::site::{Site, SiteSlot};
@@ -71,6 +72,9 @@ impl TenantCatalog {
             ));
         }
 
+        if kind == EntityKind::Schema {
+            warnings.extend(inactive_schema_warning(self, id));
+        }
         warnings.extend(self.missing_code_warning(kind, id));
         warnings.extend(self.claimed_id_warning(kind, id, sent));
 

@@ -12,6 +12,7 @@ use crate::fields::fault::Faults;
 use crate::fields::record::Record;
 use crate::limits;
 use crate::model::category::{CustomField, CustomFieldType, OutputType};
+use crate::model::creative::template::PROMOTION_CODE;
 use crate::model::flow::scoring::{FACTOR_NAMES, MODEL_PREFIX};
 use crate::model::offer::Offer;
 use crate::value::Value;
@@ -26,6 +27,7 @@ pub(crate) fn check_fields(tenant: &TenantCatalog, fields: &[CustomField], fault
         _ => Type::Any,
     };
 
+    let lookups = Lookups::new(tenant);
     let mut reads: Reads<'_> = BTreeMap::new();
     faults.each(fields, |field, faults| {
         let is_computed = field.field_type == CustomFieldType::Computed;
@@ -42,6 +44,13 @@ pub(crate) fn check_fields(tenant: &TenantCatalog, fields: &[CustomField], fault
             }
 
             for name in ast.names() {
+                if name.to_string().as_str() == PROMOTION_CODE
+                    && !faults.allows_stale()
+                    && !lookups.is_loaded("promotion")
+                {
+                    faults.add("cannot read promotion.code; write {{promotion.code}} in the creative instead");
+                }
+
                 let unknown = name.namespace == Namespace::Bare && !types.contains_key(name.path.as_str());
                 if unknown {
                     faults.add(format!(
