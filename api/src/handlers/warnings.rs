@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proffer_cluster::ports::offload::{self, Pool};
 use proffer_cluster::requests::Decided;
+use proffer_engine::catalog::change_sets::{ChangeSet, SetAction, When, Write};
 use proffer_engine::catalog::write::probes::{CustomerReads, Probe};
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::expr::{Condition, Namespace};
@@ -173,6 +174,68 @@ pub fn of_move(kind: EntityKind, name: &str, before: &Value) -> Option<String> {
         "the {} {name:?} already exists, and the import changes its {member}; to create a second one, give it a \
          different name",
         kind.noun()
+    ))
+}
+
+/// The costly checks that the description of a change set includes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Checks {
+    /// True to find the scheduled sets that will fail.
+    pub schedule: bool,
+    /// True to search the profiles for the histories of deleted entities.
+    deletions: bool,
+}
+
+impl Checks {
+    /// Returns the checks for the response to `action`, or to its dry run.
+    pub fn after(action: &SetAction) -> Self {
+        Checks {
+            schedule: !matches!(action, SetAction::Create { .. } | SetAction::Submit | SetAction::Approve(_)),
+            deletions: matches!(action, SetAction::Create { .. } | SetAction::Edit { .. }),
+        }
+    }
+}
+
+/// Warns about the exclusions, revocations and deletions of an unpublished set.
+pub async fn of_unpublished(ctx: &RequestContext, set: &ChangeSet, checks: Checks) -> Vec<String> {
+    let mut found = Vec::new();
+    if ctx.view.catalog.settings().require_approval {
+        let names: Vec<_> = set.content.revocations().map(Write::name).collect();
+        found.extend(of_waiting_revocations(&names));
+    }
+    if checks.deletions {
+        found.extend(of_deletions(ctx, set).await);
+    }
+    found
+}
+
+/// Warns that the exclusions or revocations of the entities with these `names` wait for their change set.
+pub fn of_waiting_revocations(names: &[&str]) -> Option<String> {
+    let (name, others) = names.split_first()?;
+    let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    Some(format!(
+        "the exclusion or revocation of {name:?}{more} is NOT IN FORCE until the change set is published; \
+         to apply it now, have an editor write or import it without other changes"
+    ))
+}
+
+/// Warns if the search for histories that precedes the publication of `set` would stop one of its deletions.
+async fn of_deletions(ctx: &RequestContext, set: &ChangeSet) -> Option<String> {
+    let deadline = deadline(ctx);
+    let search = Box::pin(ctx.handle().publication(&ctx.view, set, When::Now, deadline));
+    let Ok(Ok(SetAction::Publish { with_history, .. })) = timeout_at(deadline, search).await else {
+        return Some(
+            "the deletions could not be checked for opt-outs in time, so publishing may need force".to_owned(),
+        );
+    };
+
+    let is_by_admins = set.authors.iter().all(|author| author.admin);
+    let mut writes = with_history.iter().filter_map(|subject| set.content.write(subject));
+    let stopped = writes.find(|write| !(is_by_admins && set.content.is_forced(write)))?;
+    Some(format!(
+        "{}: has opt-outs or a history, so PUBLISHING WILL BE REFUSED; \
+         archive it, or delete it with force, which needs an admin if it has opt-outs",
+        stopped.describe()
     ))
 }
 

@@ -26,7 +26,8 @@ use crate::gate::Routes;
 use crate::handlers::catalog::entities::{check_unmarked, describe_changed, entity_response, if_match, new_id};
 use crate::handlers::pages::limit;
 use crate::handlers::pausing::{run_if_in_time, run_while_wanted, run_with_pauses};
-use crate::handlers::{schedules, warnings};
+use crate::handlers::schedules;
+use crate::handlers::warnings::{self, Checks};
 use crate::ids::entity_id;
 use crate::limits::{
     LAST_WORD, LISTED_BYTES_MAX, LOST_RETRY_AFTER_MS, PAGE_DEFAULT, SET_CHANGES_LISTED, SMALL_BODY_BYTES,
@@ -345,22 +346,23 @@ impl StoredChangeSet {
     }
 
     /// Describes a set in full. An unpublished one is tried against the catalog of `view`, and against the stored profiles.
-    /// With `checks_schedule`, the description also covers the scheduled sets that will fail.
-    async fn whole(ctx: &RequestContext, view: &Arc<TenantView>, set: &Arc<ChangeSet>, checks_schedule: bool) -> Value {
+    async fn whole(ctx: &RequestContext, view: &Arc<TenantView>, set: &Arc<ChangeSet>, checks: Checks) -> Value {
         let mut listed = Self::listed(set);
         let mut found = set.warnings.clone();
         if set.publication.is_none() {
+            found.extend(warnings::of_unpublished(ctx, set, checks).await);
+
             let view = Arc::clone(view);
             let set = Arc::clone(set);
             let now = ctx.now();
-            let checks = run_if_in_time(ctx, move |_, is_wanted| {
+            let task = run_if_in_time(ctx, move |_, is_wanted| {
                 (view.catalog.overlap_warnings(&set), reads_of(&view, &set, now, is_wanted))
             });
 
             // The action may have been applied already, so a busy node leaves these checks out instead of failing.
             let unchecked = "the change set could not be compared with the catalog in time; read the set again";
             let (overlaps, reads) =
-                checks.await.unwrap_or_else(|| (vec![unchecked.to_owned()], Ok(CustomerReads::default())));
+                task.await.unwrap_or_else(|| (vec![unchecked.to_owned()], Ok(CustomerReads::default())));
             found.extend(overlaps);
             match reads {
                 Ok(reads) => found.extend(warnings::of_reads(ctx, &reads).await),
@@ -368,7 +370,7 @@ impl StoredChangeSet {
             }
         }
 
-        if checks_schedule || set.schedule.is_some() {
+        if checks.schedule || set.schedule.is_some() {
             let failing = schedules::failing_in(ctx, &view.catalog).await;
             // A scheduled set is judged by the catalog at its time, not by today's.
             if set.schedule.is_some() {
@@ -551,7 +553,7 @@ async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
 }
 
 async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
-    Ok(entity_response(StatusCode::OK, &StoredChangeSet::whole(&ctx, &ctx.view, find(&ctx)?, false).await))
+    Ok(entity_response(StatusCode::OK, &StoredChangeSet::whole(&ctx, &ctx.view, find(&ctx)?, Checks::default()).await))
 }
 
 async fn list_effects(ctx: Arc<RequestContext>) -> HandlerResult {
@@ -593,6 +595,7 @@ async fn create(ctx: Arc<RequestContext>) -> HandlerResult {
 
 /// Responds with the set that `action` would create, and stores nothing.
 async fn rehearse(ctx: &Arc<RequestContext>, action: SetAction) -> HandlerResult {
+    let checks = Checks::after(&action);
     let view = Arc::clone(&ctx.view);
     let command = ctx.command(Op::ChangeSet { id: new_set_id(ctx), action });
     let set = run_while_wanted(ctx, move |_, is_wanted| {
@@ -600,7 +603,7 @@ async fn rehearse(ctx: &Arc<RequestContext>, action: SetAction) -> HandlerResult
         let id = copy.rehearse_while(Revision(view.revision.0 + 1), &command, is_wanted)?.id;
         copy.tenant(&view.tenant).and_then(|tenant| tenant.change_set(&id).cloned()).ok_or(Problem::Internal)
     });
-    Ok(json_ok(&Json(&StoredChangeSet::whole(ctx, &ctx.view, &set.await?, false).await)))
+    Ok(json_ok(&Json(&StoredChangeSet::whole(ctx, &ctx.view, &set.await?, checks).await)))
 }
 
 async fn edit(ctx: Arc<RequestContext>) -> HandlerResult {
@@ -760,7 +763,7 @@ async fn act(ctx: &RequestContext, action: SetAction) -> HandlerResult {
 
 /// Applies an action, and responds with the set that it has written.
 async fn act_on(ctx: &RequestContext, id: String, action: SetAction, status: StatusCode) -> HandlerResult {
-    let checks_schedule = !matches!(action, SetAction::Create { .. } | SetAction::Submit | SetAction::Approve(_));
+    let checks = Checks::after(&action);
     let before = ctx.view.catalog.change_set(&id);
     let command = ctx.command(Op::ChangeSet { id, action });
     schedules::check(ctx, &command).await?;
@@ -778,7 +781,7 @@ async fn act_on(ctx: &RequestContext, id: String, action: SetAction, status: Sta
     {
         let hurried =
             (changed.change.excludes || before.unwrap_or(stored).only_revokes()).then(|| warnings::hurried(ctx));
-        set = Some(StoredChangeSet::whole(hurried.as_ref().unwrap_or(ctx), &view, stored, checks_schedule).await);
+        set = Some(StoredChangeSet::whole(hurried.as_ref().unwrap_or(ctx), &view, stored, checks).await);
     }
     Ok(describe_changed(&changed, in_force, set, status))
 }

@@ -217,3 +217,21 @@ async fn a_value_that_would_always_be_missing_is_reported() {
     let category = json!({"name": "Sale", "customFields": [field]});
     assert_refused(&shop.by(Role::Admin, "POST", "categories", category).await, 400, "cannot read promotion.code");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_draft_and_its_dry_run_warn_about_what_waits_or_will_be_refused() {
+    let shop = Shop::open().await;
+    shop.post("channels", json!({"name": "fax"})).await;
+    shop.import(json!({"opt-outs": [{"customerId": "ann", "scope": "channel", "id": "fax"}]})).await;
+    shop.require_approval().await;
+
+    let exclusion = json!({"kind": "offers", "id": "A", "set": {"emergencyExcluded": true}});
+    for path in ["change-sets?dryRun=true", "change-sets"] {
+        for force in [false, true] {
+            let deletion = json!({"kind": "channels", "id": "fax", "delete": true, "force": force});
+            let set = shop.post(path, json!({"name": "Stop", "changes": [exclusion, deletion]})).await.to_string();
+            assert!(set.contains("NOT IN FORCE"), "{set}");
+            assert_eq!(set.contains("WILL BE REFUSED"), !force, "{set}");
+        }
+    }
+}

@@ -57,7 +57,7 @@ impl Content {
     }
 
     /// Returns true if a change of `write` has `force`.
-    pub(super) fn is_forced(&self, write: &Write) -> bool {
+    pub fn is_forced(&self, write: &Write) -> bool {
         write.changes.iter().filter_map(|place| self.change(*place)).any(|change| change.force)
     }
 }

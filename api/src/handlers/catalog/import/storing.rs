@@ -16,6 +16,7 @@ use crate::auth::access::{WRITE, allows};
 use crate::context::request::RequestContext;
 use crate::gate::wait_everywhere;
 use crate::handlers::catalog::change_sets::{ChangeSetLink, store};
+use crate::handlers::warnings;
 use crate::limits::IMPORT_CALLS_IN_FLIGHT;
 use crate::problem::Problem;
 
@@ -104,18 +105,13 @@ impl Plan {
         let mut revoking = vec![Vec::new(); self.results.len()];
         for (entry, write) in effective {
             self.results[entry.batch].needs_approval = true;
-            if update_of(write).is_some_and(|op| op.revoked().is_some()) {
+            if write.has_revocation() {
                 revoking[entry.batch].push(write.name());
             }
         }
 
         for (result, names) in self.results.iter_mut().zip(revoking) {
-            let Some((name, others)) = names.split_first() else { continue };
-            let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-            result.warnings.push(format!(
-                "the exclusion or revocation of {name:?}{more} is NOT IN FORCE until the change set is published; \
-                 to apply it now, have an editor import it without other changes"
-            ));
+            result.warnings.extend(warnings::of_waiting_revocations(&names));
         }
 
         for data in self.customers.iter().filter(|data| data.needs_set && !data.lines.is_empty()) {
