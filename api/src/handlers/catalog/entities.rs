@@ -155,6 +155,7 @@ pub async fn delete_one(ctx: &RequestContext, kind: EntityKind, id: String) -> H
     let depth = schedules::depth_for_deletion(kind);
 
     if dry_run {
+        catalog.admit(&op)?;
         let mut copy = Catalog::of_tenant(ctx.tenant().clone(), TenantCatalog::clone(catalog));
         copy.rehearse(Revision(ctx.view.revision.0 + 1), &ctx.command(op))?;
         let mut response = at_revision(no_content(), ctx.view.revision);

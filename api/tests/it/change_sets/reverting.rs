@@ -559,7 +559,9 @@ async fn only_a_direct_call_deletes_an_empty_schema_or_metric_without_force() {
 
     let set = json!({"name": "Delete", "changes": [deletion("schemas", "crm")]});
     shop.require_approval().await;
-    assert_refused(&shop.by(Role::Admin, "DELETE", "schemas/crm", Value::Null).await, 403, "/api/v1/change-sets");
+    for path in ["schemas/crm", "schemas/crm?dryRun"] {
+        assert_refused(&shop.by(Role::Admin, "DELETE", path, Value::Null).await, 403, "/api/v1/change-sets");
+    }
     let reply = shop.by(Role::Admin, "POST", "change-sets", set).await;
     assert_refused(&reply, 409, "in a change set, with");
     assert_eq!(reply.pointers(), ["/changes/0/force"]);

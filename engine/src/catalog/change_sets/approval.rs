@@ -27,7 +27,7 @@ impl TenantCatalog {
     ///
     /// # Errors
     /// [`Refusal::Forbidden`] if the write needs an approved change set.
-    pub(crate) fn admit<'a>(&self, op: &'a Op) -> Result<Cow<'a, Op>, Refusal> {
+    pub fn admit<'a>(&self, op: &'a Op) -> Result<Cow<'a, Op>, Refusal> {
         if !self.settings().require_approval {
             return Ok(Cow::Borrowed(op));
         }
