@@ -326,6 +326,7 @@ async fn assert_excluded(node: &Node, round: u32) {
 /// Returns true if the step from `before` to `after` discards data. Knows only the changes that these tests make.
 fn discards_data(before: &Export, after: &Export) -> bool {
     before.entities.iter().any(|(key, old)| match (key.0, after.entities.get(key)) {
+        ("algorithm-models" | "behavioral-metrics" | "schemas", None) => true,
         ("behavioral-metrics", Some(new)) => old["outcomes"] != new["outcomes"],
         // Only `force` deletes an excluded offer.
         ("offers", None) => old["emergencyExcluded"] == true,
