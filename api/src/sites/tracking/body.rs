@@ -18,7 +18,8 @@ use crate::limits::{
 };
 use crate::problem::Problem;
 use crate::sites::json::Lenient;
-use crate::sites::tracking::Action;
+use crate::sites::tracking::shop::ShopEvent;
+use crate::sites::tracking::{Action, older_forms};
 use crate::wire::value;
 
 /// One call of an SDK, such as `track` or `identify`.
@@ -111,7 +112,11 @@ fn without_nan(mut text: &[u8]) -> Vec<u8> {
 impl Message {
     fn read(ctx: &RequestContext, text: &[u8], (batch_sent_at, now): (Option<&str>, Timestamp), is_page: bool) -> Self {
         let (json, time) = match value::read(text) {
-            Ok(json) => {
+            Ok(mut json) => {
+                if let Some(event) = json.at("event").as_text().and_then(ShopEvent::of) {
+                    older_forms::upgrade(&mut json, event.id_name());
+                }
+
                 let sent_at = batch_sent_at.or(json.at("sentAt").as_text()).filter(|_| is_page);
                 let time = time_of(&json, sent_at, now);
                 (json, time)

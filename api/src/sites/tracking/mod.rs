@@ -4,6 +4,7 @@
 
 mod body;
 mod messages;
+mod older_forms;
 mod shop;
 
 use std::sync::Arc;

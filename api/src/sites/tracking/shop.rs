@@ -22,6 +22,7 @@ use crate::problem::Problem;
 use crate::sites::json::{Lenient, members};
 use crate::sites::tracking::body::Message;
 use crate::sites::tracking::messages::Sender;
+use crate::sites::tracking::older_forms::letters;
 use crate::sites::visit::Person;
 
 /// The number of times that an impression looks for its proposition.
@@ -38,16 +39,24 @@ pub(super) enum ShopEvent {
 }
 
 impl ShopEvent {
-    /// Recognizes an event by its current or its older name, in any case.
+    /// Recognizes an event by its current or its older name, in any case and with any separators.
     pub(super) fn of(name: &str) -> Option<Self> {
-        Some(match &*name.to_ascii_lowercase().replace('_', " ") {
-            "promotion viewed" | "viewed promotion" => ShopEvent::Viewed,
-            "promotion clicked" | "clicked promotion" => ShopEvent::Clicked,
-            "order completed" | "completed order" => ShopEvent::Completed,
-            "order refunded" | "refunded order" => ShopEvent::Refunded,
-            "order cancelled" | "order canceled" => ShopEvent::Canceled,
+        Some(match letters(name).collect::<String>().as_str() {
+            "promotionviewed" | "viewedpromotion" => ShopEvent::Viewed,
+            "promotionclicked" | "clickedpromotion" => ShopEvent::Clicked,
+            "ordercompleted" | "completedorder" => ShopEvent::Completed,
+            "orderrefunded" | "refundedorder" => ShopEvent::Refunded,
+            "ordercancelled" | "ordercanceled" => ShopEvent::Canceled,
             _ => return None,
         })
+    }
+
+    /// Returns the property that the event's older form calls `id`.
+    pub(super) fn id_name(self) -> &'static str {
+        match self {
+            ShopEvent::Viewed | ShopEvent::Clicked => "promotion_id",
+            ShopEvent::Completed | ShopEvent::Refunded | ShopEvent::Canceled => "order_id",
+        }
     }
 
     pub(super) fn is_refund(self) -> bool {
@@ -153,14 +162,14 @@ impl Sender<'_> {
         let properties = message.json.at("properties");
         let is_refund = event.order.as_ref().is_some_and(|order| order.refund.is_some());
 
-        let (outcome, mut offers, older_id) = match shop {
-            ShopEvent::Viewed => ("impression", BTreeSet::new(), properties.at("id").as_id()),
-            ShopEvent::Clicked => ("click", BTreeSet::new(), properties.at("id").as_id()),
-            ShopEvent::Completed if !is_refund => ("conversion", offers_of_order(catalog, properties), None),
+        let (outcome, mut offers) = match shop {
+            ShopEvent::Viewed => ("impression", BTreeSet::new()),
+            ShopEvent::Clicked => ("click", BTreeSet::new()),
+            ShopEvent::Completed if !is_refund => ("conversion", offers_of_order(catalog, properties)),
             ShopEvent::Completed | ShopEvent::Refunded | ShopEvent::Canceled => return Ok(()),
         };
 
-        let id = properties.at("promotion_id").as_id().or(older_id);
+        let id = properties.at("promotion_id").as_id();
         // A stranger must not learn the name of an offer before its launch.
         let is_public =
             |offer: &OfferKey| catalog.offers().get(*offer).is_some_and(|row| row.body.status != Status::Draft);

@@ -562,3 +562,32 @@ async fn retries_finish_a_batch_that_takes_longer_than_its_time_limit() {
         assert_eq!(shop.profile(user).await["metrics"]["spent"], 200);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_order_in_an_older_form_counts_once_and_can_be_refunded() {
+    let shop = Shop::tracking(json!([])).await;
+    for properties in [
+        json!({"orderId": "E-1", "total": "49.00"}),
+        json!({"id": 2, "revenue": 49}),
+        json!({"Order ID": "E-3", "id": 2, "Total": 49}),
+    ] {
+        for (event, spent) in [("Order Completed", 49), ("Order Completed", 49), ("refundedOrder", 0)] {
+            assert_eq!(shop.as_server(&[track("ann", event, properties.clone())]).await, ALL_ACCEPTED);
+            assert_eq!(shop.profile("ann").await["metrics"]["spent"], spent, "{event}: {properties}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn promotions_and_products_in_older_forms_name_their_offer() {
+    let shop = Shop::tracking(json!([])).await;
+    let messages = [
+        track("ann", "Viewed Promotion", json!({"promotionId": "Bike"})),
+        track("ann", "Completed Order", json!({"orderId": 1, "total": 10, "products": [{"id": "Bike"}]})),
+        track("ann", "Completed Order", json!({"orderId": 2, "total": 20, "products": [{"productId": "Bike"}]})),
+    ];
+    assert_eq!(shop.as_server(&messages).await, ALL_ACCEPTED);
+
+    let report = shop.node.ok("GET", "/api/v1/reports?offerId=Bike", "").await;
+    assert_eq!(report["items"][0]["revenue"], 30);
+}
