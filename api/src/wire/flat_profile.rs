@@ -63,6 +63,7 @@ impl<'a> FlatProfile<'a> {
             clear_attributes: replace && self.attributes.is_some(),
             attributes: PackedValues::of_scalars(&self.attributes.unwrap_or_default()),
             segments: SetPatch { clear, remove: Vec::new(), add: self.segments.unwrap_or_default() },
+            creates: true,
             ..ProfilePatch::default()
         };
         (CustomerId::new(self.customer_id), patch)

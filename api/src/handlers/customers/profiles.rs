@@ -230,7 +230,9 @@ pub fn read_patch(
     }
 
     let clear_attributes = clears("attributes", replaces == Replaces::Both);
-    let patch = ProfilePatch { clear_attributes, attributes, segments, ..ProfilePatch::default() };
+    // Taking an unknown id out of a segment must not add it to the audience of all customers.
+    let creates = segments.remove.is_empty() || !segments.add.is_empty();
+    let patch = ProfilePatch { clear_attributes, attributes, segments, creates, ..ProfilePatch::default() };
     Some((body.customer_id.map(|id| CustomerId(id.0)), patch))
 }
 

@@ -315,7 +315,8 @@ impl Sender<'_> {
         // RudderStack's SDKs put the traits into the context.
         let given = members(json.at("context").at("traits")).chain(members(json.at("traits")));
         let traits: BTreeMap<_, _> = given.filter(|(name, _)| may_write(name)).collect_by_insert();
-        if traits.is_empty() {
+        let creates_customer = self.page.is_none() && !person.customer.is_visitor();
+        if traits.is_empty() && !creates_customer {
             return Ok(());
         }
 

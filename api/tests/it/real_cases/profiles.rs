@@ -106,3 +106,21 @@ async fn an_imported_opt_out_follows_a_merge() {
     shop.post("import/opt-outs", json!({"customerId": "visitor"})).await;
     assert_eq!(names(&shop.recommend("ann").await), NOTHING);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_customer_without_attributes_exists_until_the_erasure() {
+    let shop = shop_with_ann().await;
+    shop.put("profiles/ann", json!({"attributes": {}, "segments": []})).await;
+    shop.put("profiles/dai", json!({})).await;
+    shop.post("import/profiles", json!({"customerId": "ben", "attributes": {}})).await;
+    shop.import(json!({"profiles": [{"customerId": "cem"}]})).await;
+
+    for customer in ["ann", "ben", "cem", "dai"] {
+        let path = format!("/api/v1/profiles/{customer}");
+        assert_eq!(shop.node.ok("GET", &path, "").await["attributes"], json!({}));
+
+        shop.node.ok("DELETE", &path, "").await;
+        shop.node.ok("PATCH", &path, r#"{"removeSegments": ["blocked"]}"#).await;
+        assert_eq!(shop.node.call("GET", &path, "").await.status, 404);
+    }
+}

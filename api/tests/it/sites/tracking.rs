@@ -591,3 +591,10 @@ async fn promotions_and_products_in_older_forms_name_their_offer() {
     let report = shop.node.ok("GET", "/api/v1/reports?offerId=Bike", "").await;
     assert_eq!(report["items"][0]["revenue"], 30);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_servers_identify_without_traits_creates_the_customer() {
+    let shop = Shop::tracking(json!([])).await;
+    assert_eq!(shop.as_server(&[identify("ben", 0, json!({}))]).await, ALL_ACCEPTED);
+    assert_eq!(shop.profile("ben").await["attributes"], json!({}));
+}

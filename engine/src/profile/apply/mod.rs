@@ -385,6 +385,7 @@ fn put_profile<L: StateReader>(draft: &mut Draft<'_, L>, put: &PutProfile) -> Re
     let segments = put.segments.as_ref().map(|segments| names.add_segments(Vec::new(), segments));
     let id = ProfileId { tenant: put.tenant.clone(), customer: put.customer.clone() };
     let mut profile = draft.open_active(&id)?;
+    profile.note_creation(draft.now());
     if let Some(attributes) = attributes {
         profile.attributes = attributes;
         profile.note_replacement(draft.now());

@@ -44,6 +44,9 @@ impl<L: StateReader> Draft<'_, L> {
         } else {
             profile.note_writes(values.iter().map(|(name, _)| *name), self.now());
         }
+        if patch.creates {
+            profile.note_creation(self.now());
+        }
         let has_grown = !values.is_empty() || !patch.segments.add.is_empty();
         let before = if patch.clear_attributes { Named::default() } else { std::mem::take(&mut profile.attributes) };
         profile.attributes = merged(before, values, patch.clear_attributes, &mut names)?;

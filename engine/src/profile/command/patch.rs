@@ -26,6 +26,8 @@ pub struct ProfilePatch {
     pub idempotency: Option<Idempotency>,
     /// The time at which the attributes had these values. If given, attributes that were written later stay as they are.
     pub as_of: Option<Timestamp>,
+    /// True if the customer exists from now on, even without attributes or segments.
+    pub creates: bool,
 }
 
 /// Named values in their binary encoding. A patch is copied, measured and sent several times, and read once on each replica.

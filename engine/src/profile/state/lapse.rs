@@ -82,9 +82,6 @@ impl Profile {
     /// Frees unused memory, including an empty interaction history, and computes the profile's next due time.
     pub(crate) fn tidy(&mut self) {
         self.rows.shrink_to_fit();
-        if self.attributes.is_empty() {
-            self.written_at = Timestamp::default();
-        }
         if let Some(interactions) = self.interactions.as_mut() {
             if **interactions == InteractionHistory::default() {
                 self.interactions = None;
@@ -101,9 +98,10 @@ impl Profile {
         !self.has_data() && self.opt_outs().is_empty()
     }
 
-    /// Returns true if the profile holds any data other than a visitor's packed opt-outs.
+    /// Returns true if the profile holds any data other than a visitor's packed opt-outs. That a customer was written is data too.
     pub(crate) fn has_data(&self) -> bool {
         self.interactions.is_some()
+            || self.visitor.is_none() && self.was_written()
             || !(self.attributes.is_empty()
                 && self.segments.is_empty()
                 && self.rows.is_empty()

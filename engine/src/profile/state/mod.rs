@@ -66,6 +66,7 @@ pub struct Profile {
     /// The last visit and expiry of a visitor; `None` for a customer.
     pub visitor: Option<Box<Visitor>>,
     /// The latest time at which an attribute was written that has no entry in [`InteractionHistory::write_times`].
+    /// Without such a write, it is the time of the call that created the customer, or else 0.
     pub written_at: Timestamp,
 }
 

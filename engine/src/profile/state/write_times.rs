@@ -32,6 +32,18 @@ impl WriteTime {
 }
 
 impl Profile {
+    /// Returns true if a call has written this profile, even if it gave no attributes.
+    pub(crate) fn was_written(&self) -> bool {
+        self.written_at != Timestamp::default()
+    }
+
+    /// Records the first write, which keeps a customer without any other data.
+    pub(crate) fn note_creation(&mut self, now: Timestamp) {
+        if !self.was_written() {
+            self.written_at = now;
+        }
+    }
+
     fn write_times(&self) -> &[WriteTime] {
         self.interactions.as_ref().map_or(&[], |history| &history.write_times)
     }
