@@ -13,6 +13,7 @@ mod creatives;
 mod flow;
 mod hidden;
 mod learners;
+pub mod ledger;
 mod limits;
 mod metrics;
 mod models;

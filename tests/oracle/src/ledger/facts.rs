@@ -1,0 +1,94 @@
+//! What can be reported, and when two reports are the same fact.
+
+/// A customer's id.
+pub type Customer = &'static str;
+
+/// An offer's id.
+pub type Offer = &'static str;
+
+/// The id of a message, an order or a refund. A decision has the key of the message that asked for it.
+pub type Key = u32;
+
+/// One report of a fact.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// The idempotency key, the `messageId`, or the `id` of a history line.
+    pub key: Key,
+    /// The id that the sender used.
+    pub customer: Customer,
+    /// Where the report came from.
+    pub source: Source,
+    /// What was reported.
+    pub fact: Fact,
+}
+
+/// The origin of a report, in rising order of trust.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Source {
+    /// A line of another system's history.
+    Imported,
+    /// A server's call.
+    Live,
+}
+
+/// Something that happened to a customer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "each variant describes its fields")]
+pub enum Fact {
+    /// A decision chose the offer, and enrolled the customer. The control arm withholds the offer.
+    Proposition { offer: Offer, arm: Arm },
+    /// The customer saw or clicked the offer. The sender may name the decision.
+    Outcome { action: Action, offer: Offer, decision: Option<Key> },
+    /// An event with a value, which is no order.
+    Donation { amount: i64 },
+    /// A purchase with its total.
+    Order { order: Key, amount: i64, claim: Option<Claim> },
+    /// A refund of an amount, or else of the rest of the order.
+    Refund { order: Key, refund: Key, amount: Option<i64> },
+    /// The order used the offer's code.
+    Redemption { order: Key, offer: Offer },
+    /// The order's use of the offer's code was undone.
+    CodeRefund { order: Key, offer: Offer },
+    /// Another id turned out to be this customer.
+    Merge { from: Customer },
+}
+
+/// An arm of the experiment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Arm {
+    /// Gets offers.
+    Treatment,
+    /// Gets none.
+    Control,
+}
+
+/// The type of an outcome that is no order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// The offer was shown.
+    Impression,
+    /// The offer was clicked.
+    Click,
+}
+
+/// How the report of an order points to an offer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Claim {
+    /// The sender names the offer, and perhaps the decision.
+    Named(Offer, Option<Key>),
+    /// The order lists the offer's shared code.
+    Coupon(Offer),
+}
+
+impl Entry {
+    /// Returns true if two entries of one person report the same fact. The reports of one order stay apart, because each can add to it.
+    pub(super) fn is_same_fact(&self, other: &Entry) -> bool {
+        match (self.fact, other.fact) {
+            (Fact::Outcome { decision: Some(_), .. }, _) => self.fact == other.fact,
+            (Fact::Refund { order, refund, .. }, Fact::Refund { order: other_order, refund: other_refund, .. }) => {
+                order == other_order && refund == other_refund
+            }
+            _ => self.key == other.key && self.source == other.source,
+        }
+    }
+}

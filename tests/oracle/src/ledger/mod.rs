@@ -1,0 +1,85 @@
+//! The naive ledger: a plain list of everything that was reported, from which every number is computed from scratch.
+//!
+//! This is the executable form of the counting rules in docs/adr/0079. It keeps no counter, and uses no code of the product.
+//! `api/tests/it/ledger` compares it with the HTTP routes.
+//!
+//! A fact's time is its place in the list, and imported facts are older than live ones. All facts lie within one day,
+//! all amounts have one currency, and no cap is reached.
+
+mod facts;
+mod numbers;
+mod orders;
+mod person;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+pub use facts::{Action, Arm, Claim, Customer, Entry, Fact, Key, Offer, Source};
+pub use numbers::{BIKE, CONTACT_LIMIT, COST_PER_ACTION, KIT, Numbers, OFFERS};
+use person::Person;
+
+/// Everything that was reported, in the order of arrival.
+#[derive(Debug, Default)]
+pub struct Ledger {
+    entries: Vec<Entry>,
+}
+
+impl Ledger {
+    /// Appends an entry, unless a checkout would decline it: a profile redeems once for an order, and a code's refund never waits.
+    pub fn record(&mut self, entry: Entry) {
+        let has_redeemed = |order, offer| {
+            self.entries_of(entry.customer).any(|earlier| earlier.fact == Fact::Redemption { order, offer })
+        };
+        let is_accepted = match entry.fact {
+            Fact::Redemption { order, offer } => !has_redeemed(order, offer),
+            Fact::CodeRefund { order, offer } => has_redeemed(order, offer),
+            _ => true,
+        };
+
+        if is_accepted {
+            self.entries.push(entry);
+        }
+    }
+
+    /// Returns the customers that were not merged into another one.
+    pub fn customers(&self) -> BTreeSet<Customer> {
+        self.entries.iter().map(|entry| self.resolve(entry.customer)).collect()
+    }
+
+    /// Returns each customer's metrics, uses of profile caps, and verdicts of contact policies.
+    pub fn profiles(&self) -> Numbers {
+        let mut numbers = Numbers::default();
+        for customer in self.customers() {
+            let person = Person::new(self.entries_of(customer));
+            numbers.add_metrics(customer, &person);
+            numbers.add_caps(customer, &person);
+            numbers.add_policies(customer, &person);
+        }
+        numbers
+    }
+
+    /// Returns the reports, budgets, experiment arms and training labels. They see only live facts.
+    pub fn totals(&self) -> Numbers {
+        let mut numbers = Numbers::default();
+        for customer in self.customers() {
+            let person = Person::new(self.entries_of(customer).filter(|entry| entry.source == Source::Live));
+            numbers.add_reports(&person);
+            numbers.add_budgets(&person);
+            numbers.add_experiment(&person);
+            numbers.add_labels(&person);
+        }
+        numbers
+    }
+
+    /// Follows an id's merges to their end.
+    fn resolve(&self, customer: Customer) -> Customer {
+        let merge = self.entries.iter().find(|entry| entry.fact == Fact::Merge { from: customer });
+        merge.map_or(customer, |merge| self.resolve(merge.customer))
+    }
+
+    /// Returns the entries under all ids of a person: a merge is a union.
+    fn entries_of(&self, customer: Customer) -> impl Iterator<Item = Entry> {
+        self.entries.iter().copied().filter(move |entry| self.resolve(entry.customer) == self.resolve(customer))
+    }
+}

@@ -1,0 +1,108 @@
+//! What the reports, refunds and redemptions of one order add up to.
+
+use std::collections::BTreeMap;
+
+use super::facts::{Claim, Fact, Key, Offer, Source};
+use super::person::{Outcome, Person, Time};
+
+pub(super) struct Order {
+    pub(super) time: Time,
+    /// The amount after refunds.
+    pub(super) net: i64,
+    /// The number of refunds that found something left to refund.
+    pub(super) refunds: usize,
+    /// The offers that the order counts for, best claim first. An offer can be listed again, to no effect.
+    claims: Vec<(Offer, Outcome)>,
+}
+
+struct Report {
+    time: Time,
+    source: Source,
+    amount: i64,
+    claim: Option<Claim>,
+}
+
+impl Order {
+    /// Returns true unless the order was refunded in full.
+    pub(super) fn stands(&self) -> bool {
+        self.net > 0 || self.refunds == 0
+    }
+
+    /// Returns the order's conversion of an offer; `None` if it does not count for the offer, or the offer was withheld.
+    pub(super) fn conversion(&self, offer: Offer) -> Option<Outcome> {
+        let (_, outcome) = self.claims.iter().find(|(claimed, _)| *claimed == offer)?;
+        (!outcome.is_withheld()).then_some(*outcome)
+    }
+
+    /// Only the first offer gets the revenue.
+    pub(super) fn revenue(&self, offer: Offer) -> i64 {
+        if self.claims.first().is_some_and(|(first, _)| *first == offer) { self.net } else { 0 }
+    }
+}
+
+impl Person {
+    /// Returns each reported order once. A refund or a redemption alone makes no order.
+    pub(super) fn orders(&self) -> Vec<Order> {
+        let mut reports: BTreeMap<Key, Vec<Report>> = BTreeMap::new();
+        for (time, entry) in self.timeline() {
+            if let Fact::Order { order, amount, claim } = entry.fact {
+                reports.entry(order).or_default().push(Report { time, source: entry.source, amount, claim });
+            }
+        }
+        reports.iter().filter_map(|(id, reports)| self.order(*id, reports)).collect()
+    }
+
+    /// Counts the conversions of an offer whose order was not refunded in full.
+    pub(super) fn standing_conversions(&self, offer: Offer) -> usize {
+        self.orders().iter().filter(|order| order.stands() && order.conversion(offer).is_some()).count()
+    }
+
+    /// Among the most trusted reports, the earliest sets the time, and the largest sets the amount.
+    fn order(&self, id: Key, reports: &[Report]) -> Option<Order> {
+        let source = reports.iter().map(|report| report.source).max()?;
+        let trusted = || reports.iter().filter(|report| report.source == source);
+        let time = trusted().map(|report| report.time).min()?;
+        let mut net = trusted().map(|report| report.amount).max()?;
+
+        let mut refunds = 0;
+        for fact in self.facts() {
+            if let Fact::Refund { order, amount, .. } = fact
+                && order == id
+                && net > 0
+            {
+                net -= amount.unwrap_or(net).min(net);
+                refunds += 1;
+            }
+        }
+
+        let claims = self.claimed_offers(id, time, reports).into_iter().map(|offer| {
+            let proposition = self.proposition(named_decision(offer, reports));
+            (offer, self.attribute(offer, Outcome { time, source, proposition }))
+        });
+        Some(Order { time, net, refunds, claims: claims.collect() })
+    }
+
+    /// Returns the offers of an order's redemptions, then the named offers, then those of its coupons that the person knew.
+    fn claimed_offers(&self, id: Key, time: Time, reports: &[Report]) -> Vec<Offer> {
+        let redeemed = self.facts().filter_map(|fact| match fact {
+            Fact::Redemption { order, offer } if order == id => Some(offer),
+            _ => None,
+        });
+        let named = reports.iter().filter_map(|report| match report.claim? {
+            Claim::Named(offer, _) => Some(offer),
+            Claim::Coupon(_) => None,
+        });
+        let of_coupons = reports.iter().filter_map(|report| match report.claim? {
+            Claim::Coupon(offer) => self.knows(offer, time).then_some(offer),
+            Claim::Named(..) => None,
+        });
+        redeemed.chain(named).chain(of_coupons).collect()
+    }
+}
+
+fn named_decision(offer: Offer, reports: &[Report]) -> Option<Key> {
+    reports.iter().find_map(|report| match report.claim? {
+        Claim::Named(named, decision) if named == offer => decision,
+        _ => None,
+    })
+}

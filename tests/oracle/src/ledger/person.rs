@@ -1,0 +1,154 @@
+//! One person's facts, and the attribution of outcomes to propositions.
+
+use super::facts::{Action, Arm, Entry, Fact, Key, Offer, Source};
+
+/// A place in a person's list of facts.
+pub(super) type Time = usize;
+
+/// The distinct facts of one person, oldest first.
+pub(super) struct Person {
+    entries: Vec<Entry>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct Proposition {
+    pub(super) time: Time,
+    pub(super) decision: Key,
+    pub(super) offer: Offer,
+    pub(super) arm: Arm,
+}
+
+/// An impression, a click or a conversion, with the proposition that it has joined.
+#[derive(Clone, Copy)]
+pub(super) struct Outcome {
+    pub(super) time: Time,
+    pub(super) source: Source,
+    pub(super) proposition: Option<Proposition>,
+}
+
+impl Outcome {
+    pub(super) fn is_withheld(&self) -> bool {
+        self.proposition.is_some_and(|proposition| proposition.arm == Arm::Control)
+    }
+}
+
+pub(super) fn any_joins(outcomes: &[Outcome], proposition: Proposition) -> bool {
+    outcomes.iter().any(|outcome| outcome.proposition == Some(proposition))
+}
+
+impl Person {
+    /// Keeps the first report of each live fact, and the last of each imported one.
+    pub(super) fn new(reports: impl Iterator<Item = Entry>) -> Person {
+        let mut entries: Vec<Entry> = Vec::new();
+        for report in reports {
+            match entries.iter_mut().find(|known| known.is_same_fact(&report)) {
+                Some(known) if known.source == Source::Imported => *known = report,
+                Some(_) => {}
+                None => entries.push(report),
+            }
+        }
+
+        entries.sort_by_key(|entry| entry.source);
+        Person { entries }
+    }
+
+    pub(super) fn timeline(&self) -> impl Iterator<Item = (Time, Entry)> {
+        self.entries.iter().copied().enumerate()
+    }
+
+    pub(super) fn facts(&self) -> impl Iterator<Item = Fact> {
+        self.entries.iter().map(|entry| entry.fact)
+    }
+
+    pub(super) fn propositions(&self) -> impl Iterator<Item = Proposition> {
+        self.timeline().filter_map(|(time, entry)| match entry.fact {
+            Fact::Proposition { offer, arm } => Some(Proposition { time, decision: entry.key, offer, arm }),
+            _ => None,
+        })
+    }
+
+    pub(super) fn proposition(&self, decision: Option<Key>) -> Option<Proposition> {
+        self.propositions().find(|proposition| Some(proposition.decision) == decision)
+    }
+
+    fn propositions_before(&self, offer: Offer, time: Time) -> impl Iterator<Item = Proposition> {
+        self.propositions().filter(move |proposition| proposition.offer == offer && proposition.time < time)
+    }
+
+    /// Returns true if the offer was proposed or shown before `time`.
+    pub(super) fn knows(&self, offer: Offer, time: Time) -> bool {
+        let was_shown = self.reported(Action::Impression, offer).iter().any(|impression| impression.time < time);
+        was_shown || self.propositions_before(offer, time).next().is_some()
+    }
+
+    /// Returns outcomes as they were reported: each joins only a proposition that it names.
+    fn reported(&self, wanted_action: Action, wanted_offer: Offer) -> Vec<Outcome> {
+        let outcomes = self.timeline().filter_map(|(time, entry)| match entry.fact {
+            Fact::Outcome { action, offer, decision } if action == wanted_action && offer == wanted_offer => {
+                Some(Outcome { time, source: entry.source, proposition: self.proposition(decision) })
+            }
+            _ => None,
+        });
+        outcomes.collect()
+    }
+
+    /// Returns the reported impressions. One that names no proposition joins the oldest that has no reported impression.
+    fn reported_impressions(&self, offer: Offer) -> Vec<Outcome> {
+        let reported = self.reported(Action::Impression, offer).into_iter();
+        let (mut joined, unnamed): (Vec<_>, Vec<_>) = reported.partition(|outcome| outcome.proposition.is_some());
+
+        for impression in unnamed {
+            let proposition = self.propositions_before(offer, impression.time).find(|one| !any_joins(&joined, *one));
+            joined.push(Outcome { proposition, ..impression });
+        }
+        joined
+    }
+
+    /// Joins a click or a conversion that names no proposition to the latest shown one, or else to the latest one.
+    pub(super) fn attribute(&self, offer: Offer, outcome: Outcome) -> Outcome {
+        let impressions = self.reported_impressions(offer);
+        let earlier = self.propositions_before(offer, outcome.time);
+        let best = earlier.max_by_key(|proposition| (any_joins(&impressions, *proposition), proposition.time));
+        Outcome { proposition: outcome.proposition.or(best), ..outcome }
+    }
+
+    pub(super) fn clicks(&self, offer: Offer) -> Vec<Outcome> {
+        self.reported(Action::Click, offer).into_iter().map(|click| self.attribute(offer, click)).collect()
+    }
+
+    pub(super) fn conversions(&self, offer: Offer) -> Vec<Outcome> {
+        self.orders().iter().filter_map(|order| order.conversion(offer)).collect()
+    }
+
+    /// Returns all impressions. A live outcome implies one while its proposition, or else its offer, has none.
+    pub(super) fn impressions(&self, offer: Offer) -> Vec<Outcome> {
+        let mut reactions = [self.clicks(offer), self.conversions(offer)].concat();
+        reactions.retain(|reaction| reaction.source == Source::Live);
+        reactions.sort_by_key(|reaction| reaction.proposition.is_none());
+
+        let mut impressions = self.reported_impressions(offer);
+        for reaction in reactions {
+            let was_shown = match reaction.proposition {
+                Some(proposition) => any_joins(&impressions, proposition),
+                None => impressions.iter().any(|impression| !impression.is_withheld()),
+            };
+            if !was_shown {
+                impressions.push(reaction);
+            }
+        }
+
+        impressions.retain(|impression| !impression.is_withheld());
+        impressions
+    }
+
+    /// Counts the redemptions of an offer's code that were not refunded.
+    pub(super) fn redemptions(&self, wanted: Offer) -> usize {
+        let stands = |fact: &Fact| match *fact {
+            Fact::Redemption { order, offer } if offer == wanted => {
+                !self.facts().any(|other| other == Fact::CodeRefund { order, offer })
+            }
+            _ => false,
+        };
+        self.facts().filter(stands).count()
+    }
+}
