@@ -28,6 +28,7 @@ mod imports;
 mod jwt;
 mod learners;
 mod learning;
+mod ledger;
 mod mcp;
 mod merging;
 mod metrics;

@@ -1,0 +1,334 @@
+//! Random histories. Without features, a history has decisions, and outcomes and orders that name them in `POST /respond`.
+
+use std::fmt;
+
+use proffer_fuzz::Choices;
+use proffer_oracle::ledger::{Action, Arm, Claim, Customer, Entry, Fact, Key, OFFERS, Offer, Source};
+use xxhash_rust::xxh3::xxh3_64;
+
+use Feature::*;
+
+const ANN: Customer = "ann";
+/// Another id of Ann.
+const LEAD: Customer = "lead";
+/// The only customer in the control arm.
+const CEM: Customer = "cem";
+
+/// Something that a history may contain.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Feature {
+    /// Messages of Segment's SDKs, from a server.
+    Tracking,
+    /// Events that are no orders.
+    Events,
+    /// The same message again.
+    Retries,
+    /// The same fact under a new key, on any of its routes.
+    Repeats,
+    /// A further report of an order, which names no offer.
+    OrdersAsEvents,
+    PartialRefunds,
+    /// The refunds of one order take different routes.
+    RefundsOverRoutes,
+    /// Redemptions of a shared code, and their refunds.
+    Redemptions,
+    Merges,
+    Holdout,
+    /// History lines with impressions, clicks and events.
+    Imports,
+    /// Any order of arrival in which each step follows the one that it needs.
+    Shuffles,
+    FullRefunds,
+    RefundsBeforeOrders,
+    /// Outcomes and orders that name an offer, but no decision.
+    UnnamedDecisions,
+    /// Two orders from one proposition.
+    SecondOrders,
+    /// Orders that name no offer.
+    UnclaimedOrders,
+    Coupons,
+    /// An order redeems the code of any offer, not only of the proposed one.
+    OtherCodes,
+    /// A further report of an order has another total.
+    DifferingAmounts,
+    /// Both of Ann's ids report one order, with their own refunds and redemptions.
+    OrdersUnderTwoIds,
+    /// An order is in the history file, and also arrives live.
+    ImportedOrders,
+    /// A history line comes again with another value.
+    CorrectedImports,
+    /// The profiles move to another cluster at the end.
+    ExportAndImport,
+}
+
+/// The features for which the law holds, in any mix.
+pub const HOLDING: &[Feature] = &[
+    Tracking,
+    Events,
+    Retries,
+    Repeats,
+    OrdersAsEvents,
+    PartialRefunds,
+    RefundsOverRoutes,
+    Redemptions,
+    Merges,
+    Holdout,
+    Imports,
+    Shuffles,
+];
+
+/// The features that wait for a step of docs/adr/0079. That step moves them to [`HOLDING`].
+pub const PENDING: &[Feature] = &[
+    FullRefunds,
+    RefundsBeforeOrders,
+    UnnamedDecisions,
+    SecondOrders,
+    UnclaimedOrders,
+    Coupons,
+    OtherCodes,
+    DifferingAmounts,
+    OrdersUnderTwoIds,
+    ImportedOrders,
+    CorrectedImports,
+    ExportAndImport,
+];
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Route {
+    /// The fact's own route below `/api/v1`.
+    Api,
+    /// A refund that goes to `POST /respond` with this offer, and not to `POST /events`.
+    Respond(Offer),
+    Tracking,
+    History,
+}
+
+/// One call.
+#[derive(Clone, Copy)]
+pub struct Step {
+    pub route: Route,
+    pub entry: Entry,
+    /// The key of a step that must come first. Otherwise shuffling and shrinking would add features to a history.
+    needs: Option<Key>,
+}
+
+impl Step {
+    fn can_follow(&self, earlier: &[Step]) -> bool {
+        self.needs.is_none_or(|key| earlier.iter().any(|step| step.entry.key == key))
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Entry { key, customer, fact, .. } = self.entry;
+        write!(formatter, "{key:>4}: {customer}, {:?}, {fact:?}", self.route)
+    }
+}
+
+pub fn arm_of(customer: Customer) -> Arm {
+    if customer == CEM { Arm::Control } else { Arm::Treatment }
+}
+
+/// Returns a history without one step; `None` if another step needs it.
+pub fn without(history: &[Step], index: usize) -> Option<Vec<Step>> {
+    let mut shorter = history.to_vec();
+    shorter.remove(index);
+
+    let is_valid = shorter.iter().enumerate().all(|(place, step)| step.can_follow(&shorter[..place]));
+    is_valid.then_some(shorter)
+}
+
+pub fn generate(seed: u32, features: &[Feature]) -> Vec<Step> {
+    let bytes: Vec<u8> =
+        (0..256).flat_map(|index| xxh3_64(format!("{seed} {index}").as_bytes()).to_le_bytes()).collect();
+    let mut generator = Generator { features, choices: Choices::new(&bytes), steps: Vec::new(), last_key: 0 };
+
+    for _ in 0..2 + generator.choices.below(3) {
+        generator.visit();
+    }
+    if generator.draws(Merges) {
+        generator.send(ANN, Route::Api, None, Fact::Merge { from: LEAD });
+    }
+    if generator.draws(Shuffles) {
+        generator.shuffle();
+    }
+    generator.steps
+}
+
+struct Generator<'a> {
+    features: &'a [Feature],
+    choices: Choices<'a>,
+    steps: Vec<Step>,
+    last_key: Key,
+}
+
+impl Generator<'_> {
+    /// Returns true half of the time, if the feature is selected.
+    fn draws(&mut self, feature: Feature) -> bool {
+        self.choices.flag() && self.features.contains(&feature)
+    }
+
+    fn rarely_draws(&mut self, feature: Feature) -> bool {
+        self.choices.flag() && self.draws(feature)
+    }
+
+    fn key(&mut self) -> Key {
+        self.last_key += 1;
+        self.last_key
+    }
+
+    /// Returns an amount from `least` up to twice as much.
+    fn amount(&mut self, least: usize) -> i64 {
+        (least + self.choices.below(least)) as i64
+    }
+
+    fn route(&mut self) -> Route {
+        if self.draws(Tracking) { Route::Tracking } else { Route::Api }
+    }
+
+    /// Adds a step, and perhaps its retry. Returns its key.
+    fn send(&mut self, customer: Customer, route: Route, needs: Option<Key>, fact: Fact) -> Key {
+        let key = self.key();
+        let source = if route == Route::History { Source::Imported } else { Source::Live };
+        let step = Step { route, entry: Entry { key, customer, source, fact }, needs };
+        self.steps.push(step);
+
+        if !matches!(fact, Fact::Proposition { .. }) && self.rarely_draws(Retries) {
+            self.steps.push(step);
+        }
+        key
+    }
+
+    /// Sends a fact on any route, and perhaps again under a new key. Returns the first key.
+    fn report(&mut self, customer: Customer, needs: Option<Key>, fact: Fact) -> Key {
+        let route = self.route();
+        let key = self.send(customer, route, needs, fact);
+
+        if self.rarely_draws(Repeats) {
+            let route = self.route();
+            self.send(customer, route, needs, fact);
+        }
+        key
+    }
+
+    /// Adds a decision, and what follows from it.
+    fn visit(&mut self) {
+        let customer = if self.rarely_draws(Holdout) { CEM } else { *self.choices.pick(&[ANN, LEAD]) };
+        let offer = *self.choices.pick(&OFFERS);
+        let arm = arm_of(customer);
+        let proposition = self.send(customer, Route::Api, None, Fact::Proposition { offer, arm });
+
+        for action in [Action::Impression, Action::Click] {
+            if arm == Arm::Treatment && self.choices.flag() {
+                let decision = (!self.draws(UnnamedDecisions)).then_some(proposition);
+                self.report(customer, decision, Fact::Outcome { action, offer, decision });
+            }
+        }
+
+        if self.choices.below(4) > 0 {
+            self.purchase(customer, offer, proposition);
+        }
+        if self.rarely_draws(SecondOrders) {
+            self.purchase(customer, offer, proposition);
+        }
+        if self.rarely_draws(Events) {
+            let amount = self.amount(5);
+            self.report(customer, None, Fact::Donation { amount });
+        }
+        if self.rarely_draws(Imports) {
+            self.import(offer);
+        }
+    }
+
+    fn purchase(&mut self, customer: Customer, offer: Offer, proposition: Key) {
+        let order = self.key();
+        let amount = self.amount(50);
+        let claiming = |claim| Fact::Order { order, amount, claim };
+        let without_decision = claiming(Some(Claim::Named(offer, None)));
+
+        let needs = Some(proposition);
+        let report = if self.rarely_draws(Coupons) {
+            self.send(customer, Route::Tracking, needs, claiming(Some(Claim::Coupon(offer))))
+        } else if self.rarely_draws(UnclaimedOrders) {
+            self.report(customer, None, claiming(None))
+        } else if self.rarely_draws(UnnamedDecisions) {
+            self.report(customer, None, without_decision)
+        } else {
+            self.report(customer, needs, claiming(Some(Claim::Named(offer, Some(proposition)))))
+        };
+        self.refund(customer, offer, order, report);
+        self.redeem(customer, offer, order);
+
+        if self.rarely_draws(OrdersAsEvents) {
+            self.report(customer, Some(report), claiming(None));
+        }
+        if self.rarely_draws(DifferingAmounts) {
+            let amount = self.amount(50);
+            self.report(customer, Some(report), Fact::Order { order, amount, claim: None });
+        }
+        if customer == ANN && self.draws(ImportedOrders) {
+            self.send(ANN, Route::History, None, without_decision);
+        }
+        if customer == ANN && self.draws(OrdersUnderTwoIds) {
+            let report = self.report(LEAD, Some(report), without_decision);
+            self.refund(LEAD, offer, order, report);
+            self.redeem(LEAD, offer, order);
+        }
+    }
+
+    /// Adds up to three refunds of an order. The partial ones never add up to its total.
+    fn refund(&mut self, customer: Customer, offer: Offer, order: Key, report: Key) {
+        let routes = [self.route(), self.route(), Route::Respond(offer)];
+        let mut route = *self.choices.pick(&routes);
+
+        for feature in [PartialRefunds, PartialRefunds, FullRefunds] {
+            if !self.draws(feature) {
+                continue;
+            }
+
+            let amount = if feature == FullRefunds { self.choices.flag().then_some(500) } else { Some(self.amount(5)) };
+            let fact = Fact::Refund { order, refund: self.key(), amount };
+            let needs = (!self.draws(RefundsBeforeOrders)).then_some(report);
+            for _ in 0..=u8::from(self.rarely_draws(Repeats)) {
+                if self.draws(RefundsOverRoutes) {
+                    route = *self.choices.pick(&routes);
+                }
+                self.send(customer, route, needs, fact);
+            }
+        }
+    }
+
+    fn redeem(&mut self, customer: Customer, proposed: Offer, order: Key) {
+        if !self.draws(Redemptions) {
+            return;
+        }
+
+        let offer = if self.draws(OtherCodes) { *self.choices.pick(&OFFERS) } else { proposed };
+        self.send(customer, Route::Api, None, Fact::Redemption { order, offer });
+        if self.choices.flag() {
+            self.send(customer, Route::Api, None, Fact::CodeRefund { order, offer });
+        }
+    }
+
+    fn import(&mut self, offer: Offer) {
+        let action = *self.choices.pick(&[Action::Impression, Action::Click]);
+        self.send(ANN, Route::History, None, Fact::Outcome { action, offer, decision: None });
+
+        let amount = self.amount(50);
+        self.send(ANN, Route::History, None, Fact::Donation { amount });
+        if self.draws(CorrectedImports) {
+            let mut correction = *self.steps.last().unwrap();
+            correction.entry.fact = Fact::Donation { amount: self.amount(5) };
+            self.steps.push(correction);
+        }
+    }
+
+    fn shuffle(&mut self) {
+        let mut waiting = std::mem::take(&mut self.steps);
+        while !waiting.is_empty() {
+            let ready: Vec<_> = (0..waiting.len()).filter(|index| waiting[*index].can_follow(&self.steps)).collect();
+            let next = *self.choices.pick(&ready);
+            self.steps.push(waiting.remove(next));
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The law of sums (docs/adr/0079): after any history, every number of the HTTP routes equals that of the naive ledger.
+//!
+//! docs/testing.md describes the variables `LEDGER_FEATURES` and `LEDGER_SEEDS`.
+
+mod driver;
+mod histories;
+mod reading;
+mod requests;
+
+use std::env;
+
+use proffer_fuzz::soak;
+
+use crate::node::PausedRuntime;
+use driver::Driver;
+use histories::{Feature, HOLDING, PENDING, Step};
+
+/// Experiment results and exports read all profiles, so a node must not collect too many.
+const HISTORIES_PER_NODE: usize = 100;
+
+fn seeds() -> Vec<u32> {
+    let Ok(range) = env::var("LEDGER_SEEDS") else { return (0..soak(12)).collect() };
+    let (start, end) = range.split_once("..").expect("LEDGER_SEEDS must be a range, such as 0..100");
+    (start.parse::<u32>().unwrap()..end.parse().unwrap()).collect()
+}
+
+fn features_named(name: &str) -> Vec<Feature> {
+    let all = [HOLDING, PENDING].concat();
+    match name {
+        "all" => all,
+        "holding" => HOLDING.to_vec(),
+        _ => {
+            let feature = all.iter().find(|feature| format!("{feature:?}") == name);
+            vec![*feature.unwrap_or_else(|| panic!("unknown feature {name:?}; the features are {all:?}"))]
+        }
+    }
+}
+
+/// Returns the lists of features to check, each with commas between its names.
+fn selections() -> Vec<String> {
+    match env::var("LEDGER_FEATURES").as_deref().unwrap_or("holding") {
+        "each" => PENDING.iter().map(|feature| format!("holding,{feature:?}")).collect(),
+        selection => vec![selection.to_owned()],
+    }
+}
+
+/// Removes steps for as long as a number still differs. Describes the steps that remain, and their differences.
+async fn shrink(driver: &mut Driver, mut history: Vec<Step>, mut differences: Vec<String>) -> String {
+    let mut index = history.len();
+    while index > 0 {
+        index -= 1;
+        let Some(shorter) = histories::without(&history, index) else { continue };
+
+        let remaining = driver.differences(&shorter).await;
+        if !remaining.is_empty() {
+            history = shorter;
+            differences = remaining;
+            index = history.len();
+        }
+    }
+
+    let lines: Vec<_> = history.iter().map(Step::to_string).chain(differences).collect();
+    lines.join("\n")
+}
+
+/// Runs the histories of some seeds on one node, and describes the first that breaks the law.
+async fn first_failure(selection: &str, seeds: &[u32]) -> Option<String> {
+    let features: Vec<_> = selection.split(',').flat_map(features_named).collect();
+    let mut driver = Driver::start(features.contains(&Feature::ExportAndImport)).await;
+
+    for &seed in seeds {
+        let history = histories::generate(seed, &features);
+        let differences = driver.differences(&history).await;
+        if !differences.is_empty() {
+            let shrunk = shrink(&mut driver, history, differences).await;
+            driver.stop().await;
+            return Some(format!("LEDGER_FEATURES={selection} LEDGER_SEEDS={seed}..{}\n{shrunk}", seed + 1));
+        }
+    }
+
+    driver.stop().await;
+    None
+}
+
+#[test]
+fn every_number_equals_that_of_the_naive_ledger() {
+    let seeds = seeds();
+    let mut failures = Vec::new();
+    for selection in selections() {
+        let mut batches = seeds.chunks(HISTORIES_PER_NODE);
+        let failure = batches.find_map(|seeds| PausedRuntime::new().block_on(first_failure(&selection, seeds)));
+        eprintln!("{selection}: {}", if failure.is_some() { "FAILS" } else { "holds" });
+        failures.extend(failure);
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+}
