@@ -456,10 +456,26 @@ pub struct ProfileView {
 pub struct Found {
     /// The id of the profile. It differs from the requested id if that profile was merged into another.
     pub customer: CustomerId,
-    /// The profile; `None` for a customer never seen, or deleted.
+    /// The profile; `None` for a customer never seen, or erased without opt-outs.
     pub profile: Option<ProfileView>,
     /// The catalog that names the profile's keys. On a lagging node it may lack new entities, but no opt-out target.
     pub view: Arc<TenantView>,
+}
+
+impl Found {
+    /// Returns true if there is a profile, and not only the opt-outs of an erased id.
+    pub fn exists(&self) -> bool {
+        self.profile.is_some() && !self.history().is_some_and(|history| history.merges.is_erased())
+    }
+
+    /// Returns the opt-outs that apply to the id.
+    pub fn opt_outs(&self) -> &[OptOut] {
+        self.history().map_or(&[], |history| &history.opt_outs)
+    }
+
+    pub(crate) fn history(&self) -> Option<&InteractionHistory> {
+        self.profile.as_ref()?.interactions.as_deref()
+    }
 }
 
 /// An accepted change to the catalog, which is already in force.

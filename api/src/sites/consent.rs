@@ -37,8 +37,7 @@ impl Visit {
 
     /// Returns true if the profile has opted out of everything, or of one of the site's channels.
     pub(super) fn is_opted_out(&self, found: &Found) -> bool {
-        let mut stored =
-            found.profile.iter().flat_map(|profile| &profile.interactions).flat_map(|history| &history.opt_outs);
+        let mut stored = found.opt_outs().iter();
         stored.any(|opt_out| *opt_out == OptOut::All || self.opt_outs().contains(opt_out))
     }
 
@@ -130,8 +129,7 @@ impl Visit {
         let Person { customer, proof, .. } = person;
         let found = self.own_profile(person).await?;
 
-        let stored =
-            found.profile.iter().flat_map(|profile| &profile.interactions).flat_map(|history| &history.opt_outs);
+        let stored = found.opt_outs().iter();
         if self.opt_outs().iter().all(|opt_out| stored.clone().any(|known| known == opt_out) != is_given) {
             self.renew_opt_out(person, &found).await;
             return Ok(());

@@ -11,7 +11,7 @@ use crate::wire::profile::OptOutScope;
 #[derive(Debug, schemars::JsonSchema, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ExportedLine {
-    /// The id of a customer, a visitor or an alias.
+    /// The id of a customer, a visitor or an alias. An erased id is `erased:` and its keyed hash.
     pub(crate) customer_id: String,
     /// The opt-out's scope: `all`, `channel`, `category` or `offer`.
     pub(crate) scope: String,

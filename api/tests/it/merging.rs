@@ -110,12 +110,8 @@ async fn what_cannot_be_merged_is_a_conflict_that_says_why_and_changes_nothing()
         (StatusCode::BAD_REQUEST, vec!["/form".to_owned(), "/from".to_owned()])
     );
 
-    // Of the old id only the way goes; of the new one everything.
+    // An alias erases the whole person.
     assert_eq!(node.call("DELETE", "/api/v1/profiles/a", "").await.status, StatusCode::NO_CONTENT);
-    assert_eq!(node.call("GET", "/api/v1/profiles/a", "").await.status, StatusCode::NOT_FOUND);
-    assert_eq!(node.ok("GET", "/api/v1/profiles/b", "").await["attributes"]["age"], 41);
-    assert_eq!(merge(&node, "b", "a").await.status, StatusCode::OK, "it is another a");
-    assert_eq!(node.call("DELETE", "/api/v1/profiles/b", "").await.status, StatusCode::NO_CONTENT);
     for customer in ["a", "b"] {
         assert_eq!(node.call("GET", &format!("/api/v1/profiles/{customer}"), "").await.status, StatusCode::NOT_FOUND);
     }
@@ -134,6 +130,7 @@ async fn an_export_has_the_traces_of_both_ids_and_none_of_who_was_given_the_old_
     assert_eq!(traces().await, 1);
     assert_eq!(merge(&node, "ann", "visitor").await.status, StatusCode::OK);
     assert_eq!(traces().await, 2);
+    node.ok("DELETE", "/api/v1/profiles/visitor/alias", "").await;
     assert_eq!(node.call("DELETE", "/api/v1/profiles/visitor", "").await.status, StatusCode::NO_CONTENT);
     assert_eq!(traces().await, 1, "those under an id go with it");
     node.clock.advance(Duration::from_secs(1));

@@ -297,28 +297,50 @@ impl Handle {
         Ok(profile.map(|profile| *profile))
     }
 
-    /// Deletes a profile and its aliases. Their records and traces vanish from the decision log.
-    /// If `customer` is itself an alias, deletes only the alias. Idempotent.
+    /// Erases the person with the id `named`, under all of their ids. Their records and traces vanish from the decision
+    /// log, and their opt-outs stay as suppressions. Idempotent.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// [`Error::Moved`] for a visitor who is linked to another profile, because people share devices; and see [`Error`].
     pub async fn delete_profile(
         &self,
         tenant: &TenantId,
-        customer: &CustomerId,
+        named: &CustomerId,
         call @ Call { deadline, trust, .. }: Call,
     ) -> Result<(), Error> {
         // A merge may begin or end between these steps. The shard then refuses the last one, and the first has to find the new id.
         let erase = || async {
-            let merged = self.forget_merged(tenant, customer, call).await?;
-            let unlinked = merged.iter().map(|arrival| arrival.merge).collect();
-            let op = ShardOp::DeleteProfile { tenant: tenant.clone(), customer: customer.clone(), unlinked };
+            let person = self.find_profile(tenant, named, deadline).await?;
+            if named.is_visitor() && person.customer != *named {
+                return Err(FailedStep::from(Error::Moved { into: person.customer }));
+            }
 
+            let (unlinked, aliases) = self.forget_merged(&person, call).await?;
+            // The named alias goes last, so that a retry of a failed call still finds the person.
+            let others: Vec<_> = aliases.into_iter().filter(|alias| alias != named).collect();
+            self.suppress_aliases(&person, &others, deadline).await?;
+
+            let op = ShardOp::DeleteProfile { tenant: tenant.clone(), customer: person.customer.clone(), unlinked };
             let request = |_: &CustomerId| write_request(tenant, op.clone(), trust);
-            let deleted = self.call(&*self.known(tenant)?, customer, Retry::Never, &request, deadline).await;
-            deleted.map(drop).map_err(FailedStep::AtMostOnce)
+            let deleted = self.call(&person.view, &person.customer, Retry::Never, &request, deadline).await;
+            deleted.map_err(FailedStep::AtMostOnce)?;
+            Ok((person, others))
         };
-        repeat(deadline, erase).await
+        let (person, mut aliases) = repeat(deadline, erase).await?;
+        if aliases.is_empty() && person.customer == *named {
+            return Ok(());
+        }
+
+        // An opt-out may have arrived during the erasure.
+        let erased = self.find_profile(tenant, &person.customer, deadline).await.map_err(Error::in_doubt)?;
+        if erased.opt_outs() == person.opt_outs() {
+            aliases.clear();
+        }
+        if person.customer != *named {
+            aliases.push(named.clone());
+        }
+        let erased = Found { customer: person.customer, ..erased };
+        self.suppress_aliases(&erased, &aliases, deadline).await.map_err(Error::in_doubt)
     }
 
     /// Applies a command to the profile with exactly this id, without following merges.

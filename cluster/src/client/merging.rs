@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::handle::{Handle, Inner};
 use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest, TrafficClass};
-use crate::requests::Call;
+use crate::requests::{Call, Found};
 use crate::routing::{FailedStep, LeaderClient, repeat, soon};
 use crate::types::error::Error;
 use crate::types::limits::{MERGES_AT_ONCE, MERGES_ROUND_MS};
@@ -260,7 +260,7 @@ impl Handle {
             merging.step(of, of.source, MergeStep::Forget, call.deadline).await?;
             merging.step(of, of.target, MergeStep::Forget, call.deadline).await
         });
-        in_batches(ended.map(FutureExt::boxed).collect()).await.map(|()| true)
+        in_batches(ended.map(FutureExt::boxed).collect()).await.map(|_| true)
     }
 
     /// Returns the customer that `id` was merged into, if any, and the merges that `id` knows of.
@@ -361,17 +361,38 @@ impl Handle {
         Ok(Some(Span { from: at, until: at }))
     }
 
-    /// Records a customer's erasure, unlinks the id from any merge target, and erases its aliases. Returns the merges.
+    /// Erases aliases of a person, and keeps the person's opt-outs under their hashes.
+    pub(super) async fn suppress_aliases(
+        &self,
+        person: &Found,
+        aliases: &[CustomerId],
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let merging = &self.inner.merging();
+        let tenant = &person.view.tenant;
+        let target = &person.customer;
+        let steps = aliases.iter().map(|source| {
+            let of = Pair { tenant, source, target, merge: MergeId::default(), trust: Trust::Key };
+            let step = MergeStep::Suppress { person: target.clone(), opt_outs: person.opt_outs().to_vec() };
+            merging.step(of, source, step, deadline).boxed()
+        });
+        in_batches(steps.collect()).await.map(drop)
+    }
+
+    /// Lists the erasure of all of a person's ids, and removes every link but the aliases.
+    /// Returns the merges into the profile, and those aliases.
     ///
     /// # Errors
-    /// See [`Error`]. After a failure, some merged ids may still be aliases of this customer.
-    pub(crate) async fn forget_merged(
+    /// See [`Error`]. After a failure, some visitors may still be linked to this person.
+    pub(super) async fn forget_merged(
         &self,
-        tenant: &TenantId,
-        customer: &CustomerId,
+        person: &Found,
         call @ Call { deadline, .. }: Call,
-    ) -> Result<Vec<Arrival>, Error> {
-        let (into, merges) = self.links(tenant, customer, deadline).await?;
+    ) -> Result<(Vec<MergeId>, Vec<CustomerId>), Error> {
+        let tenant = &person.view.tenant;
+        let customer = &person.customer;
+        let merges = person.history().map(|history| history.merges.clone()).unwrap_or_default();
+        let into = merges.away().map(|away| away.into.clone());
         let merging = &self.inner.merging();
         let arrivals = merges.arrivals().to_vec();
         let mut own = match &into {
@@ -389,9 +410,14 @@ impl Handle {
                 Err(Error::QuotaExceeded(_)) if arrival.from.is_visitor() => {}
                 listed => listed?,
             }
-            merging.step(Pair::of(tenant, customer, arrival), &arrival.from, MergeStep::Forget, deadline).await
+
+            if alias_end.is_none() && !arrival.from.is_visitor() {
+                return Ok(Some(arrival.from.clone()));
+            }
+            let of = Pair::of(tenant, customer, arrival);
+            merging.step(of, of.source, MergeStep::Forget, deadline).await.map(|()| None)
         });
-        in_batches(forgotten.map(FutureExt::boxed).collect()).await?;
+        let aliases = in_batches(forgotten.map(FutureExt::boxed).collect()).await?;
 
         // Of an id that came through another profile, only the hash is left. Most such ids are visitors.
         let direct: Vec<u64> = arrivals.iter().map(|arrival| self.customer_hash(tenant, &arrival.from)).collect();
@@ -408,7 +434,7 @@ impl Handle {
         for (target, arrival) in into.iter().cycle().zip(&own) {
             merging.step(Pair::of(tenant, target, arrival), target, MergeStep::Forget, deadline).await?;
         }
-        Ok(arrivals)
+        Ok((arrivals.iter().map(|arrival| arrival.merge).collect(), aliases.into_iter().flatten().collect()))
     }
 }
 
@@ -418,12 +444,13 @@ fn longest_alias(merged_at: Timestamp) -> Span {
 }
 
 /// Runs calls to shards a few at a time, because all at once could overflow a shard's inbox.
-async fn in_batches(mut calls: Vec<BoxFuture<'_, Result<(), Error>>>) -> Result<(), Error> {
+async fn in_batches<T>(mut calls: Vec<BoxFuture<'_, Result<T, Error>>>) -> Result<Vec<T>, Error> {
     const BATCH: usize = 64;
+    let mut results = Vec::new();
     while !calls.is_empty() {
-        try_join_all(calls.split_off(calls.len().saturating_sub(BATCH))).await?;
+        results.extend(try_join_all(calls.split_off(calls.len().saturating_sub(BATCH))).await?);
     }
-    Ok(())
+    Ok(results)
 }
 
 /// Returns a retryable error unless all the given merges are complete.

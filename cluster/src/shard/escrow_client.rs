@@ -125,6 +125,7 @@ impl EscrowClient {
                     | MergeStep::Settle
                     | MergeStep::Abandon
                     | MergeStep::Forget
+                    | MergeStep::Suppress { .. }
                     | MergeStep::Unlink => &[],
                 };
                 self.used.extend(held.iter().filter_map(|unit| global(&unit.account)));

@@ -255,9 +255,12 @@ async fn a_restore_applies_exactly_the_erasures_that_followed_the_backup_or_the_
     let (ports, _) = ports(Arc::clone(&disk) as _, 93);
     restore(ports, Cursor::new(file), Some(erasures), lines, None).await.unwrap();
 
-    let kept = export_opt_outs(&begin("back-again", &disk).await).await;
-    let is_lost = |number: &usize| kept.iter().all(|line| line.customer != customer(*number));
-    assert_eq!((0..20).filter(is_lost).collect::<Vec<_>>(), [8, 18]);
+    let other = begin("back-again", &disk).await;
+    assert!(is_opted_out(&other, 8).await && is_opted_out(&other, 18).await);
+
+    let kept = export_opt_outs(&other).await;
+    let is_hashed = |number: &usize| kept.iter().all(|line| line.customer != customer(*number));
+    assert_eq!((0..20).filter(is_hashed).collect::<Vec<_>>(), [8, 18]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -278,10 +281,8 @@ async fn is_opted_out(node: &Handle, number: usize) -> bool {
 }
 
 /// Runs steps on the ids `a` and `b`: Put, Opt out, Erase, Unlink, or Merge into the other id.
-/// Returns the ids that were erased, directly or as a current alias.
-async fn run_steps(node: &Handle, [a, b]: [usize; 2], steps: &[&str]) -> Vec<usize> {
+async fn run_steps(node: &Handle, [a, b]: [usize; 2], steps: &[&str]) {
     let resolve = async |number: usize| node.find_profile(&tenant(), &customer(number), soon()).await.unwrap().customer;
-    let mut erased = Vec::new();
     for step in steps {
         let (own, other) = if step.ends_with('a') { (a, b) } else { (b, a) };
         match &step[..1] {
@@ -289,14 +290,9 @@ async fn run_steps(node: &Handle, [a, b]: [usize; 2], steps: &[&str]) -> Vec<usi
             "O" => opt_out(node, resolve(own).await).await,
             "U" => node.end_alias(&tenant(), &customer(own), soon()).await.unwrap(),
             "M" => node.merge_profiles(&tenant(), &customer(other), &customer(own), Call::until(soon())).await.unwrap(),
-            _ => {
-                erased.push(own);
-                erased.extend((resolve(other).await == customer(own)).then_some(other));
-                erase(node, own).await;
-            }
+            _ => erase(node, own).await,
         }
     }
-    erased
 }
 
 /// Returns sequences of steps, each split in every way into three phases.
@@ -331,12 +327,10 @@ async fn a_restore_keeps_every_opt_out_and_no_erased_data_whenever_ids_were_merg
 
     let cases = phased_steps();
     let run_phase = async |phase: usize| {
-        let mut erased = Vec::new();
         for (index, case) in cases.iter().enumerate() {
-            erased.extend(run_steps(node, [2 * index, 2 * index + 1], &case[phase]).await);
+            run_steps(node, [2 * index, 2 * index + 1], &case[phase]).await;
         }
         sleep(Duration::from_secs(10)).await;
-        erased
     };
 
     run_phase(0).await;
@@ -347,7 +341,7 @@ async fn a_restore_keeps_every_opt_out_and_no_erased_data_whenever_ids_were_merg
     for number in 0..2 * cases.len() {
         opted_out.push(is_opted_out(node, number).await);
     }
-    let erased = run_phase(2).await;
+    run_phase(2).await;
 
     let erasures = node.erasures(Timestamp(0), soon()).await.unwrap();
     let disk = Arc::new(MemoryDisk::new());
@@ -361,7 +355,7 @@ async fn a_restore_keeps_every_opt_out_and_no_erased_data_whenever_ids_were_merg
         let case = &cases[number / 2];
         let label = format!("{} in {case:?}", ["a", "b"][number % 2]);
         if was_opted_out {
-            assert_eq!(is_opted_out(&other, number).await, !erased.contains(&number), "opt-out of {label}");
+            assert!(is_opted_out(&other, number).await, "opt-out of {label}");
         }
 
         // Each sequence erases all data that precedes an id's last put. So only a put before the backup survives.
@@ -437,4 +431,23 @@ async fn a_restore_keeps_the_new_profile_of_an_alias_that_ended_right_before_the
 
     let other = begin("unlinked-and-restored", &disk).await;
     assert_eq!([age(&other, 0).await, age(&other, 1).await], [Ok(Some(Value::Number(1.0))), Ok(None)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_without_an_export_keeps_the_opt_outs_of_an_erased_person_under_each_alias() {
+    let cluster = Cluster::of("suppressed", 1).await;
+    let node = cluster.node(1);
+    change(node, command(Op::CreateTenant)).await;
+
+    run_steps(node, [0, 1], &["Ma", "Ob"]).await;
+    let (file, _) = take(node).await;
+    erase(node, 1).await;
+
+    let erasures = node.erasures(Timestamp(0), soon()).await.unwrap();
+    let disk = Arc::new(MemoryDisk::new());
+    let (ports, _) = ports(Arc::clone(&disk) as _, 93);
+    restore(ports, Cursor::new(file), Some(erasures), Vec::new(), None).await.unwrap();
+
+    let other = begin("suppressed-and-restored", &disk).await;
+    assert!(is_opted_out(&other, 0).await && is_opted_out(&other, 1).await);
 }

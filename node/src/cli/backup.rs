@@ -238,7 +238,7 @@ async fn restore(
 
     let mut consent = match exported_at {
         Some(at) => format!(
-            "{added} opt-outs were replayed, and {opt_outs_of_erased} of erased customers were left out. Repeat the opt-outs after {}.",
+            "{added} opt-outs were replayed, and {opt_outs_of_erased} of erased customers were kept as hashes. Repeat the opt-outs after {}.",
             iso(at)
         ),
         None if opt_outs.is_empty() => "WARNING: opt-outs since this backup are lost. To keep them, restore again \

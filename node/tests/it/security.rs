@@ -100,7 +100,7 @@ async fn a_restore_leaves_out_the_customers_who_were_erased_since() {
 }
 
 #[tokio::test]
-async fn a_restore_and_an_import_replay_exported_opt_outs_but_not_those_of_erased_customers() {
+async fn a_restore_and_an_import_replay_exported_opt_outs_but_bring_no_erased_customer_back() {
     let root = tempfile::tempdir().unwrap();
     let node = serve(&root.path().join("old"), &[]);
     let client = node.client();
@@ -140,7 +140,7 @@ async fn a_restore_and_an_import_replay_exported_opt_outs_but_not_those_of_erase
         "{output}"
     );
     let restored = serve(&root.path().join("new"), &[]);
-    for (customer, expected) in [("ann", 1), ("visitor:shop:v", 1), ("ben", 0)] {
+    for (customer, expected) in [("ann", 1), ("visitor:shop:v", 1), ("ben", 1)] {
         assert_eq!(count(&restored, customer).await, expected, "{customer}");
     }
     assert!(restored.client().get("/profiles/ann").await.unwrap()["attributes"]["mail"].is_string());
@@ -165,9 +165,9 @@ async fn a_restore_and_an_import_replay_exported_opt_outs_but_not_those_of_erase
     assert!(again.contains("an earlier restore left opt-outs in"), "{again}");
     let copy = output.split(' ').find_map(|word| word.lines().next()?.strip_suffix("opt-outs.ndjson.")).unwrap();
     let output = run(root.path(), &restored.url, &format!("import {copy}opt-outs.ndjson"));
-    assert!(output.contains("opt-outs written: 3") && output.contains("erased after the export: 1"), "{output}");
+    assert!(output.contains("opt-outs written: 3") && output.contains("were erased: 1"), "{output}");
     assert!(restored.client().get("/profiles/ben").await.is_err());
-    assert_eq!(run(root.path(), &restored.url, "export opt-outs").lines().count(), 3);
+    assert_eq!(run(root.path(), &restored.url, "export opt-outs").lines().count(), 4);
 }
 
 #[test]

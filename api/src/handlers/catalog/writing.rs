@@ -6,6 +6,7 @@ use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::{CustomerId, OptOut};
 use proffer_engine::limits::{CHANGE_PIECE_BYTES, ID_BYTES_MAX};
 use proffer_engine::profile::command::patch::ProfilePatch;
+use proffer_engine::profile::state::suppression::parse_hashed_id;
 
 use crate::context::request::RequestContext;
 use crate::handlers::catalog::rows;
@@ -55,7 +56,7 @@ impl OptOuts {
     }
 }
 
-/// Writes opt-outs. Returns the number of lines that were skipped because their customer was erased after the export.
+/// Writes opt-outs. Returns the number of lines that were skipped because their customer was erased.
 pub(super) async fn write_opt_outs(
     ctx: &RequestContext,
     opt_outs: OptOuts,
@@ -64,15 +65,18 @@ pub(super) async fn write_opt_outs(
 ) -> Result<usize, Problem> {
     let mut patches = Box::pin(opt_outs.reserve_keys(ctx)).await?;
 
-    let mut skipped = 0;
     let exported_at = |line: &Line| parse_time(line.members().get("exportedAt")?.as_text()?);
-    if let Some(oldest) = lines.iter().filter_map(exported_at).min() {
-        let erasures = ctx.handle().erasures_after(oldest, ctx.deadline).await?;
-        for (line, (customer, patch)) in lines.iter().zip(&mut patches) {
-            if exported_at(line).is_some_and(|at| erasures.after(at, ctx.tenant(), customer).is_some()) {
-                skipped += usize::from(!patch.opt_outs.add.is_empty());
-                patch.opt_outs.add.clear();
-            }
+    let erasures = match lines.iter().filter_map(exported_at).min() {
+        Some(oldest) => Some(ctx.handle().erasures_after(oldest, ctx.deadline).await?),
+        None => None,
+    };
+
+    let mut skipped = 0;
+    for (line, (customer, patch)) in lines.iter().zip(&mut patches) {
+        let erased_at = exported_at(line).and_then(|at| erasures.as_ref()?.after(at, ctx.tenant(), customer));
+        if erased_at.is_some() || parse_hashed_id(&customer.0).is_some() {
+            skipped += usize::from(!patch.opt_outs.add.is_empty());
+            patch.opt_outs.add.clear();
         }
     }
 

@@ -119,9 +119,9 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             audience::count,
         )
         .on(
-            customer("DELETE", "/api/v1/profiles/{customerId}", CHANNEL)
-                .summary("Delete a profile")
-                .description("Erases the customer's profile and traces, and releases their reservations."),
+            customer("DELETE", "/api/v1/profiles/{customerId}", CHANNEL).summary("Delete a profile").description(
+                "Erases the customer under all ids, and releases their reservations. Opt-outs stay in force.",
+            ),
             profiles::delete,
         )
         .tag(tags::OPT_OUTS)

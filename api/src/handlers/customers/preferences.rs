@@ -12,6 +12,7 @@ use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::keys::{CustomerId, OptOut};
 use proffer_engine::profile::command::patch::{ProfilePatch, SetPatch};
+use proffer_engine::profile::state::suppression::parse_hashed_id;
 use proffer_engine::value::Value;
 
 use crate::auth::access::{self, CHANNEL, Route};
@@ -49,7 +50,8 @@ pub async fn list(ctx: Arc<RequestContext>) -> HandlerResult {
     let exported_at = iso(exported_at);
 
     // An entity without a name here is deleted, or newer than this node's view. Reading a profile waits for its shard's view.
-    let view = match opt_outs.iter().find(|(_, opt_out)| !is_named(&describe_opt_out(*opt_out, &ctx.view.catalog))) {
+    let mut of_profiles = opt_outs.iter().filter(|(customer, _)| parse_hashed_id(&customer.0).is_none());
+    let view = match of_profiles.find(|(_, opt_out)| !is_named(&describe_opt_out(*opt_out, &ctx.view.catalog))) {
         Some((customer, _)) => handle.find_profile(tenant, customer, ctx.deadline).await?.view,
         None => Arc::clone(&ctx.view),
     };
@@ -88,7 +90,7 @@ pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
 pub async fn put(ctx: Arc<RequestContext>) -> HandlerResult {
     let [mut add] = read_lists::<PutPreferences, 1>(&ctx, ["optOuts"])?;
     let found = ctx.handle().find_profile(ctx.tenant(), &written_customer(&ctx)?, ctx.deadline).await?;
-    add.extend(stored(&found).iter().filter(|opt_out| !is_named(&describe_opt_out(**opt_out, &found.view.catalog))));
+    add.extend(found.opt_outs().iter().filter(|opt_out| !is_named(&describe_opt_out(**opt_out, &found.view.catalog))));
     write(&ctx, SetPatch { clear: true, remove: Vec::new(), add }).await
 }
 
@@ -114,13 +116,8 @@ async fn write(ctx: &RequestContext, opt_outs: SetPatch<OptOut>) -> HandlerResul
 
 /// Responds with a profile's opt-outs. Omits opt-outs of deleted entities, so that the body is valid for a `PUT`.
 fn describe(found: &Found) -> Response {
-    let entries = stored(found).iter().map(|opt_out| describe_opt_out(*opt_out, &found.view.catalog));
+    let entries = found.opt_outs().iter().map(|opt_out| describe_opt_out(*opt_out, &found.view.catalog));
     json_ok(&Preferences { opt_outs: entries.filter(is_named).collect() })
-}
-
-fn stored(found: &Found) -> &[OptOut] {
-    let history = found.profile.as_ref().and_then(|profile| profile.interactions.as_ref());
-    history.map_or(&[], |history| &history.opt_outs)
 }
 
 /// Returns false for an opt-out of an entity that the catalog does not have.
@@ -210,5 +207,13 @@ pub fn warnings_of(lines: &[Line]) -> BTreeSet<String> {
     let lifts = lines.iter().any(|line| line.members().get("optedOut") == Some(&Value::Bool(false)));
     let warning = "lines with optedOut false change nothing; to remove an opt-out, use PATCH \
                    /api/v1/profiles/{customerId}/preferences";
-    BTreeSet::from_iter(lifts.then(|| warning.to_owned()))
+    let mut warnings = BTreeSet::from_iter(lifts.then(|| warning.to_owned()));
+
+    let mut ids = lines.iter().filter_map(|line| line.members().get("customerId")?.as_text());
+    if ids.any(|id| parse_hashed_id(id).is_some()) {
+        let warning = "the opt-outs of erased customers are skipped, because their ids are hashed; if this is a new \
+                       cluster, import them from your own suppression list";
+        warnings.insert(warning.to_owned());
+    }
+    warnings
 }

@@ -243,13 +243,13 @@ const _: () = assert!(ATTRIBUTE_BYTES == 64 * 1024, "the sentence above says so"
 /// Returns a customer's profile.
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let found = ctx.handle().find_profile(ctx.tenant(), &customer(&ctx)?, ctx.deadline).await?;
-    if found.profile.is_none() {
+    if !found.exists() {
         return Err(Problem::not_found(format!("profile {:?}", found.customer.0)));
     }
     Ok(describe(&ctx, found))
 }
 
-/// Deletes a profile with all its data. The call is idempotent.
+/// Erases a person's data, except for the opt-outs. The call is idempotent.
 pub async fn delete(ctx: Arc<RequestContext>) -> HandlerResult {
     ctx.handle().delete_profile(ctx.tenant(), &customer(&ctx)?, Call::until(ctx.deadline)).await?;
     Ok(no_content())

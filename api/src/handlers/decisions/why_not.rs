@@ -93,7 +93,7 @@ async fn answer(ctx: &RequestContext, request: Result<(Request, Recommend), Prob
     let mut warnings = warnings::of_decision(ctx, &decided).await;
     if warnings.is_empty()
         && decided.comparisons.get(&offer).is_some_and(|compared| !compared.is_empty())
-        && ctx.handle().find_profile(ctx.tenant(), &customer, ctx.deadline).await?.profile.is_none()
+        && !ctx.handle().find_profile(ctx.tenant(), &customer, ctx.deadline).await?.exists()
     {
         warnings
             .push("a rule excludes a customer who has no profile; check the spelling of the customer's id".to_owned());

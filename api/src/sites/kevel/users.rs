@@ -131,8 +131,14 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
         UserCall::Read => read(visit, &person, key).await,
         UserCall::Forget => {
             admit(visit, &person)?;
+            // Each erasure resets the customer's caps, so one token must not erase twice.
+            visit.check_token(&person).await?;
             // The customer goes first, so that a full list of erased visitors cannot keep them.
             for person in people.iter().rev() {
+                // A browser may be signed in as somebody else.
+                if person.is_visitor() && !visit.has_key() {
+                    visit.own_profile(person).await?;
+                }
                 ctx.handle().delete_profile(ctx.tenant(), &person.customer, visit.call(person)).await?;
             }
             Ok(no_content())
@@ -175,7 +181,7 @@ async fn read(visit: &Visit, person: &Person, key: &str) -> HandlerResult {
     admit(visit, person)?;
     let found = visit.own_profile(person).await?;
     let is_opted_out = visit.is_opted_out(&found);
-    let is_new = found.profile.is_none();
+    let is_new = !found.exists();
     let profile = found.profile.unwrap_or_default();
     let custom: BTreeMap<_, _> = profile.attributes.iter().map(|(name, value)| (name, Json(value))).collect_by_insert();
     let user =

@@ -120,6 +120,7 @@ async fn an_import_of_an_export_skips_only_customers_who_were_erased_after_it() 
     shop.opt_out("ann", "all", None).await;
     let lines = shop.exported().await;
     shop.node.ok("DELETE", "/api/v1/profiles/ann", "").await;
+    shop.node.ok("DELETE", "/api/v1/profiles/ann/opt-outs", "").await;
     shop.import_opt_outs(&lines).await;
     assert_eq!(shop.node.call("GET", "/api/v1/profiles/ann", "").await.status, 404);
     shop.import_opt_outs(&[with(lines[0].clone(), &json!({"exportedAt": "2026-06-01T12:01:00Z"}))]).await;
@@ -352,8 +353,12 @@ async fn an_export_lists_a_customers_opt_outs_under_her_merged_ids_until_they_ar
     shop.opt_out("ann", "all", None).await;
     assert_eq!(Vec::from_iter(summary(&shop.exported().await)), ["ann all", "old all", "older all"]);
     shop.node.ok("DELETE", "/api/v1/profiles/older", "").await;
-    assert_eq!(Vec::from_iter(summary(&shop.exported().await)), ["ann all", "old all"]);
-    assert!(!shop.export("ann").await.to_string().contains("\"older\","), "her profile no longer names the erased id");
+    let lines = shop.exported().await;
+    assert_eq!(lines.len(), 3);
+    assert!(summary(&lines).iter().all(|line| line.starts_with("erased:")), "{lines:?}");
+
+    shop.import_opt_outs(&lines).await;
+    assert_eq!(super::visitors::used(&shop, "profiles").await, 0);
 }
 
 #[tokio::test(start_paused = true)]

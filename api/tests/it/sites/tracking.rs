@@ -173,6 +173,10 @@ async fn a_token_from_before_an_erasure_writes_nothing_back_and_a_new_one_works_
     let ann = shop.profile("ann").await;
     assert_eq!([&ann["attributes"], &ann["metrics"]["spent"]], [&json!({"color": "red"}), &json!(5)]);
 
+    let forget = browse(&shop.node, "DELETE", &format!("/udb/23?userKey={of_kevel}"), &[], &Value::Null).await;
+    assert_eq!(forget.status, 404);
+    assert_eq!(shop.profile("ann").await, ann);
+
     for (is_given, status) in [(false, 204), (true, 404)] {
         let consent = json!({"userKey": of_kevel, "consent": {"gdpr": is_given}});
         assert_eq!(shop.post("/udb/23/consent", consent).await.status, status);

@@ -5,8 +5,10 @@ use std::io::Read;
 use std::sync::Arc;
 
 use proffer_engine::catalog::Catalog;
+use proffer_engine::keys::{OptOut, TenantId};
 use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, Erasure, former_alias_digest};
 use proffer_engine::profile::slots::{Slot, SlotKey};
+use proffer_engine::profile::state::suppression::parse_hashed_id;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::handover::regroup;
 use proffer_engine::profile::store::shard::ShardState;
@@ -26,7 +28,7 @@ use crate::storage::identity::{self, Belonging, DiskIdentity, FOUNDER, Notes, fi
 use crate::types::error::StartError;
 use crate::types::founding::{Founding, Restored};
 use crate::types::group::Group;
-use crate::types::limits::{ERASURE_SLACK_MS, REVISIONS_LOST_MAX, SHARDS_MAX};
+use crate::types::limits::{ERASURE_SLACK_MS, MOVES_MAX, REVISIONS_LOST_MAX, SHARDS_MAX};
 use crate::types::sharding::ShardMap;
 
 /// Counts of the changes that a restore made to its backup.
@@ -36,7 +38,7 @@ pub struct Replayed {
     pub left_out: usize,
     /// Number of exported opt-outs that were applied to the restored cluster.
     pub opt_outs: usize,
-    /// Number of exported opt-outs that were skipped because their customer was erased after the export.
+    /// Number of exported opt-outs of erased customers, which are kept under their hashes.
     pub opt_outs_of_erased: usize,
     /// Number of exported opt-outs skipped because the backup lacks their tenant, or has no room for their id.
     pub opt_outs_of_unknown: usize,
@@ -75,18 +77,16 @@ impl Replay<'_> {
         };
 
         let digests: BTreeSet<u64> = erasures.iter().filter(is_after_backup).map(|erasure| erasure.digest).collect();
-        let is_erased = |id: &ProfileId| digests.contains(&digest(id));
-        let is_former_alias = |id: &ProfileId| digests.contains(&former_alias_digest(digest(id)));
+        let is_erased =
+            |id: &ProfileId| digests.contains(&digest(id)) || digests.contains(&former_alias_digest(digest(id)));
 
+        let mut of_aliases = Vec::new();
         for state in &mut *self.states {
-            // An id gets its opt-outs back when its alias ends.
-            let kept = state.opt_outs_where(|id| is_former_alias(id) && !is_erased(id));
-            self.counts.left_out += state.erase_where(|id| is_former_alias(id) || is_erased(id));
-            for (id, opt_out) in kept {
-                if let Some(tenant) = self.catalog.tenant(&id.tenant) {
-                    state.replay_opt_out(id, opt_out, taken_at, tenant.quotas());
-                }
-            }
+            of_aliases.extend(state.opt_outs_of_aliases(is_erased));
+            self.counts.left_out += state.erase_where(is_erased);
+        }
+        for (id, opt_out) in of_aliases {
+            self.suppress(&id.tenant, digest(&id), opt_out, taken_at);
         }
 
         // The entries of older files name no tenant.
@@ -95,7 +95,30 @@ impl Replay<'_> {
         }
     }
 
-    /// Adds exported opt-outs, except those of customers who were erased after the export.
+    /// Adds an opt-out to the id with the keyed hash `digest`, without storing that id anew.
+    fn suppress(&mut self, tenant: &TenantId, digest: u64, opt_out: OptOut, at: Timestamp) {
+        if let Some(id) = self.shard(Slot::of(digest)).replay_suppression(tenant, digest, opt_out) {
+            self.add_opt_out(id, opt_out, at);
+        }
+    }
+
+    /// Adds an opt-out to an id, and to each profile that the id leads to.
+    fn add_opt_out(&mut self, mut id: ProfileId, opt_out: OptOut, at: Timestamp) {
+        let Some(tenant) = self.catalog.tenant(&id.tenant) else { return };
+        for moves in 0..=MOVES_MAX {
+            let slot = self.key.slot(&id.tenant, &id.customer.0);
+            let state = self.shard(slot);
+            // The target of an unfinished merge may have been erased.
+            if moves > 0 && StateReader::profile(&*state, &id).is_none() {
+                return;
+            }
+
+            let Some(target) = state.replay_opt_out(id, opt_out, at, tenant.quotas()) else { return };
+            id = target;
+        }
+    }
+
+    /// Adds exported opt-outs. Those of erased customers become suppressions.
     fn add_opt_outs(&mut self, lines: Vec<ExportedOptOut>, erasures: Vec<Erasure>) {
         let key = self.key;
         let catalog = self.catalog;
@@ -105,23 +128,19 @@ impl Replay<'_> {
         last.add(self.states.iter().flat_map(|state| state.erasures(Timestamp(0), usize::MAX).0));
 
         for line in lines {
-            if last.after(line.exported_at, &line.tenant, &line.customer).is_some() {
-                self.counts.opt_outs_of_erased += 1;
-            } else if let Some(tenant) = catalog.tenant(&line.tenant)
-                && let Some(opt_out) = line.resolve(tenant)
-            {
-                let id = ProfileId { tenant: line.tenant.clone(), customer: line.customer.clone() };
-                let state = self.shard(key.slot(&id.tenant, &id.customer.0));
-                if let Some(target) = state.replay_opt_out(id, opt_out, line.exported_at, tenant.quotas()) {
-                    let state = self.shard(key.slot(&target.tenant, &target.customer.0));
-                    // The target of an unfinished merge may have been erased.
-                    if StateReader::profile(&*state, &target).is_some() {
-                        state.replay_opt_out(target, opt_out, line.exported_at, tenant.quotas());
-                    }
-                }
-                self.counts.opt_outs += 1;
-            } else {
+            let Some(opt_out) = catalog.tenant(&line.tenant).and_then(|tenant| line.resolve(tenant)) else {
                 self.counts.opt_outs_of_unknown += 1;
+                continue;
+            };
+
+            let ExportedOptOut { tenant, customer, exported_at, .. } = line;
+            let erased_since = last.after(exported_at, &tenant, &customer).map(|_| key.digest(&tenant, &customer.0));
+            if let Some(digest) = parse_hashed_id(&customer.0).or(erased_since) {
+                self.suppress(&tenant, digest, opt_out, exported_at);
+                self.counts.opt_outs_of_erased += 1;
+            } else {
+                self.add_opt_out(ProfileId { tenant, customer }, opt_out, exported_at);
+                self.counts.opt_outs += 1;
             }
         }
     }

@@ -97,12 +97,14 @@ impl<L: StateReader> Draft<'_, L> {
         self.writes.records.push(record);
     }
 
-    /// Removes a profile and gives back the units that it holds.
+    /// Replaces a profile with a suppression of its opt-outs, and gives back the units that it holds.
     pub(crate) fn erase(&mut self, id: ProfileId) {
-        if let Some(mut interactions) = self.open_profile(&id).interactions {
+        let profile = self.open_profile(&id);
+        let suppression = Profile::suppression(profile.own_opt_outs());
+        if let Some(mut interactions) = profile.interactions {
             interactions.give_back(self, |_| true);
         }
-        self.store_profile(id, Profile::default());
+        self.store_profile(id, suppression);
     }
 }
 

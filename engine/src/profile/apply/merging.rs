@@ -7,7 +7,7 @@ use bincode::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::codec::encoded_len;
-use crate::keys::{CustomerId, Symbol, TenantId};
+use crate::keys::{CustomerId, OptOut, Symbol, TenantId};
 use crate::limits::{MERGED_MS, MERGED_ORDER_ITEMS, MERGES_PER_PROFILE, PROFILE_TRANSFER_BYTES};
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Names, Refusal};
@@ -197,17 +197,16 @@ impl<L: StateReader> Draft<'_, L> {
             MergeStep::Reopen if is_sealed(&profile, merge.merge) => self.reopen(&mut profile),
             MergeStep::Settle => self.arrive(&mut profile, merge.merge, Arriving::Received, Some(Arriving::Settled)),
             MergeStep::Abandon => self.arrive(&mut profile, merge.merge, Arriving::Expected, None),
-            MergeStep::Forget if left_by == Some(merge.merge) => {
-                if !profile.is_merging()
-                    && let Some(interactions) = &mut profile.interactions
-                {
-                    interactions.merges.change(|known| known.away = None);
-                }
-            }
+            MergeStep::Forget if left_by == Some(merge.merge) => match profile.check_active(self.now()) {
+                Ok(()) => profile.interactions.get_or_insert_default().merges.change(|known| known.away = None),
+                Err(Refusal::Moving) => {}
+                Err(_) => profile = Profile::suppression(profile.own_opt_outs()),
+            },
             MergeStep::Forget => self.arrive(&mut profile, merge.merge, Arriving::Settled, None),
             MergeStep::Unlink if merge.merge != MergeId::default() && left_by != Some(merge.merge) => {}
             MergeStep::Unlink if profile.is_merging() && left_by.is_some() => return Err(Refusal::Moving),
             MergeStep::Unlink => unlink(&mut profile, self.now()),
+            MergeStep::Suppress { person, opt_outs } => self.suppress(&mut profile, person, opt_outs),
             MergeStep::Leave | MergeStep::Reopen => {}
         }
         self.store_profile(id, profile);
@@ -329,6 +328,16 @@ impl<L: StateReader> Draft<'_, L> {
         self.arrive(profile, merge.merge, Arriving::Expected, Some(Arriving::Received));
         self.writes.names = fresh;
         Ok(())
+    }
+
+    fn suppress(&self, profile: &mut Profile, person: &CustomerId, opt_outs: &[OptOut]) {
+        let state = profile.check_active(self.now());
+        if profile.is_empty() || state == Err(Refusal::Moved { into: person.clone() }) {
+            *profile = Profile::suppression(opt_outs);
+        } else if state.is_ok() {
+            let history = profile.interactions.get_or_insert_default();
+            opt_outs.iter().for_each(|opt_out| history.bar(*opt_out));
+        }
     }
 
     fn reopen(&mut self, profile: &mut Profile) {

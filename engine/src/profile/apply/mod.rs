@@ -243,7 +243,9 @@ fn run<L: StateReader>(
             let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
             let is_linked = |profile: &Profile| {
                 let mut arrivals = profile.interactions.iter().flat_map(|history| history.merges.arrivals());
-                profile.is_merging() || arrivals.any(|arrival| !unlinked.contains(&arrival.merge))
+                profile.is_merging()
+                    || profile.check_active(draft.now()).is_err()
+                    || arrivals.any(|arrival| !unlinked.contains(&arrival.merge))
             };
             if draft.reader().profile(&id).is_some_and(is_linked) {
                 return Err(Refusal::Moving);

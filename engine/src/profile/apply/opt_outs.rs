@@ -11,6 +11,7 @@ use crate::profile::command::trust::Caller;
 use crate::profile::slots::Slot;
 use crate::profile::state::Profile;
 use crate::profile::state::merges::{Away, Leaving, Merges, unlink};
+use crate::profile::state::suppression::hashed_id;
 use crate::profile::store::access::ProfileId;
 use crate::profile::store::read_page;
 use crate::profile::store::shard::ShardState;
@@ -24,6 +25,12 @@ impl Profile {
             Some(_) | None => self.opt_outs(),
         }
     }
+
+    /// Returns the ids that were merged into the profile, except those of visitors.
+    fn aliases(&self) -> impl Iterator<Item = &CustomerId> {
+        let merged = self.merges().into_iter().flat_map(Merges::joined);
+        merged.map(|arrival| &arrival.from).filter(|id| !id.is_visitor())
+    }
 }
 
 impl ShardState {
@@ -31,8 +38,7 @@ impl ShardState {
     fn opt_outs_in(&self, tenant: &TenantId, slot: Slot) -> impl Iterator<Item = (&str, OptOut)> {
         self.entries_in(tenant, slot).flat_map(|entry| {
             // A backup from before a merge still has the merged id as a customer, who must get the later opt-outs too.
-            let merged = entry.profile.merges().into_iter().flat_map(Merges::joined).map(|arrival| &arrival.from);
-            let ids = std::iter::once(&*entry.customer).chain(merged.filter(|id| !id.is_visitor()).map(|id| &*id.0));
+            let ids = std::iter::once(&*entry.customer).chain(entry.profile.aliases().map(|id| &*id.0));
             ids.flat_map(|id| entry.profile.own_opt_outs().iter().map(move |opt_out| (id, *opt_out)))
         })
     }
@@ -49,16 +55,36 @@ impl ShardState {
         self.used_slots().flat_map(|slot| self.opt_outs_in(tenant, slot)).map(|(_, scope)| scope).collect_by_insert()
     }
 
-    /// Returns the own opt-outs of each id that `is_wanted` selects. O(profiles).
-    pub fn opt_outs_where(&self, is_wanted: impl Fn(&ProfileId) -> bool) -> Vec<(ProfileId, OptOut)> {
+    /// Returns a person's opt-outs under each alias that ends because it or its person `is_erased`. O(profiles).
+    pub fn opt_outs_of_aliases(&self, is_erased: impl Fn(&ProfileId) -> bool) -> Vec<(ProfileId, OptOut)> {
         let mut found = Vec::new();
         for entry in self.unsorted() {
-            let id = self.id_of(entry.tenant, &entry.customer);
-            if is_wanted(&id) {
-                found.extend(entry.profile.own_opt_outs().iter().map(|opt_out| (id.clone(), *opt_out)));
+            for alias in entry.profile.aliases() {
+                let alias = self.id_of(entry.tenant, &alias.0);
+                if is_erased(&alias) || is_erased(&self.id_of(entry.tenant, &entry.customer)) {
+                    found.extend(entry.profile.opt_outs().iter().map(|opt_out| (alias.clone(), *opt_out)));
+                }
             }
         }
         found
+    }
+
+    /// Adds an opt-out to the suppression of the id with the keyed hash `digest`. Call this only before replicas start.
+    /// If the id has a profile instead, changes nothing and returns that id.
+    pub fn replay_suppression(&mut self, tenant: &TenantId, digest: u64, opt_out: OptOut) -> Option<ProfileId> {
+        let number = self.number_of(tenant);
+        let mut opt_outs = vec![opt_out];
+        if let Some(entry) = self.entry_by_digest(number, digest) {
+            if !entry.profile.is_suppression() {
+                return Some(self.id_of(number, &entry.customer));
+            }
+            opt_outs.extend(entry.profile.opt_outs());
+        }
+
+        let mut suppression = Profile::suppression(&opt_outs);
+        suppression.make_room(self.log_time);
+        self.put_entry(number, digest, &hashed_id(digest), suppression);
+        None
     }
 
     /// Adds an opt-out to `id`, without following aliases or checking quotas. Call this only before replicas start.

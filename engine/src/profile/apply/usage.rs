@@ -106,6 +106,7 @@ impl ShardOp {
                 | MergeStep::Abandon
                 | MergeStep::Reopen
                 | MergeStep::Forget
+                | MergeStep::Suppress { .. }
                 | MergeStep::Unlink => None,
             },
             ShardOp::ListErasure { tenant, .. } => Some((tenant, Priority::Traffic)),

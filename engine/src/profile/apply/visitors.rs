@@ -119,7 +119,11 @@ impl<L: StateReader> Draft<'_, L> {
             return;
         };
         let is_visit = id.customer.is_visitor() || caller.trust.is_anonymous();
-        if profile.visitor.is_none() && (!is_visit || reader.profile(id).is_some()) {
+        // An erased customer must not return as a visitor, whose opt-outs expire.
+        let is_customer = |stored: &Profile| !stored.is_suppression() || !id.customer.is_visitor();
+        if profile.visitor.is_none()
+            && (!is_visit || profile.is_suppression() || reader.profile(id).is_some_and(is_customer))
+        {
             return;
         }
         profile.unpack_opt_outs();

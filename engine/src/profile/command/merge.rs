@@ -4,7 +4,7 @@ use bincode::{Decode, Encode};
 
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::AccountId;
-use crate::keys::{CustomerId, SchemaKey, TenantId};
+use crate::keys::{CustomerId, OptOut, SchemaKey, TenantId};
 use crate::profile::state::merges::{LoggedId, MergeId};
 use crate::profile::state::{Exposure, InteractionHistory, Reservation};
 use crate::time::Timestamp;
@@ -49,11 +49,19 @@ pub enum MergeStep {
     Abandon,
     /// At the source: accept calls again, because the target no longer expects the merge.
     Reopen,
-    /// At either profile: drop the record of a completed merge. The source's id then no longer leads to the target.
+    /// At either profile: drop the record of a completed merge. The source's id then no longer leads to the target,
+    /// and keeps its own opt-outs.
     Forget,
     /// At the source: end the alias. The customer id becomes an empty profile again, with its earlier opt-outs.
     /// `MergeId::default()` matches any merge.
     Unlink,
+    /// At the source: erase an alias, and keep the person's opt-outs under its hash. If the alias has just ended, add them.
+    Suppress {
+        /// The customer id of the erased person.
+        person: CustomerId,
+        /// The person's opt-outs.
+        opt_outs: Vec<OptOut>,
+    },
 }
 
 /// The contents of a profile, in a form that another shard can read.

@@ -87,7 +87,7 @@ pub enum ShardOp {
     PutProfile(PutProfile),
     /// Upsert the customer's row of a schema.
     PutRow(PutRow),
-    /// Remove a profile, and release its reserved units.
+    /// Remove a profile except for its opt-outs, and release its reserved units. A merged id is refused.
     DeleteProfile {
         /// The id of the tenant.
         tenant: TenantId,
@@ -178,7 +178,9 @@ impl ShardOp {
         match self {
             ShardOp::PutProfile(_) | ShardOp::PutRow(_) | ShardOp::DeleteProfile { .. } => false,
             ShardOp::PatchProfile { patch, .. } => patch.idempotency.is_some(),
-            ShardOp::Merge(merge) => !matches!(merge.step, MergeStep::Expect { .. } | MergeStep::Unlink),
+            ShardOp::Merge(merge) => {
+                !matches!(merge.step, MergeStep::Expect { .. } | MergeStep::Unlink | MergeStep::Suppress { .. })
+            }
             ShardOp::Take(_)
             | ShardOp::Respond(_)
             | ShardOp::Event(_)

@@ -82,6 +82,7 @@ impl Profile {
     /// Frees unused memory, including an empty interaction history, and computes the profile's next due time.
     pub(crate) fn tidy(&mut self) {
         self.rows.shrink_to_fit();
+        self.tidy_suppression();
         if let Some(interactions) = self.interactions.as_mut() {
             if **interactions == InteractionHistory::default() {
                 self.interactions = None;

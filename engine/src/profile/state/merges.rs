@@ -26,6 +26,8 @@ pub(crate) struct Known {
     /// The ids under which the decision log has this customer's earlier records. Unlike `arrivals`, they move along
     /// with a further merge.
     pub(crate) former_ids: Vec<LoggedId>,
+    /// True if the profile is a [suppression](super::suppression).
+    pub(crate) is_erased: bool,
 }
 
 /// A customer id in the decision log, and the time in which the id stood for one person. A browser's id can pass from
@@ -147,6 +149,11 @@ impl Merges {
     /// Returns the ids that were merged into this profile in the last 30 days, directly or through another profile.
     pub fn former_ids(&self) -> &[LoggedId] {
         self.0.as_ref().map_or(&[], |known| &known.former_ids)
+    }
+
+    /// Returns true if the id was erased, and only its opt-outs are left.
+    pub fn is_erased(&self) -> bool {
+        self.0.as_ref().is_some_and(|known| known.is_erased)
     }
 
     /// Adds an opt-out to a profile that is an alias of another. Returns false if the profile is not an alias.

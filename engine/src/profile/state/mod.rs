@@ -18,6 +18,7 @@ pub mod orders;
 pub mod pages;
 mod queries;
 pub(super) mod room;
+pub mod suppression;
 pub mod view;
 pub(super) mod weight;
 pub mod write_times;

@@ -176,7 +176,7 @@ impl ShardState {
                 let profile = renamed(&entry.profile, |symbol| {
                     *known[symbol.0 as usize].get_or_insert_with(|| symbols.intern(source.symbols.name(symbol)))
                 });
-                self.put_entry(tenant, &entry.customer, profile);
+                self.put_entry(tenant, from.digest_of(entry), &entry.customer, profile);
             }
             for (tenant, kind) in from.tenants.iter().flat_map(|tenant| KeyKind::ALL.map(|kind| (tenant, kind))) {
                 tenant.keys[kind as usize].in_slot(slot).for_each(|entry| self.put_key(&tenant.id, kind, entry));

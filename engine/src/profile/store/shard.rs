@@ -16,6 +16,7 @@ use crate::profile::apply::Refusal;
 use crate::profile::records::report::ReportTable;
 use crate::profile::records::state::LogState;
 use crate::profile::slots::{Share, Slot, SlotKey, Slots};
+use crate::profile::state::suppression::{hashed_id, parse_hashed_id};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{Due, ProfileId, StateReader};
 use crate::profile::store::escrow::Escrow;
@@ -82,17 +83,33 @@ struct Chunk {
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     pub(crate) tenant: u32,
+    /// The customer's id, or a [`hashed_id`] if the profile is a suppression.
     pub(crate) customer: Box<str>,
     pub(crate) profile: Profile,
 }
 
 impl Entry {
-    fn hash(&self, key: &SlotKey, tenants: &[Tenant]) -> u64 {
-        locate(key, &tenants[self.tenant as usize].id, &self.customer).1
+    fn new(tenant: u32, digest: u64, customer: &str, profile: Profile) -> Self {
+        let customer = if profile.is_suppression() { hashed_id(digest).into() } else { customer.into() };
+        Entry { tenant, customer, profile }
     }
 
-    fn is(&self, tenant: u32, customer: &str) -> bool {
-        self.tenant == tenant && &*self.customer == customer
+    /// Returns the keyed hash of the customer's id.
+    pub(crate) fn digest(&self, key: &SlotKey, tenant: &TenantId) -> u64 {
+        let stored = parse_hashed_id(&self.customer).filter(|_| self.profile.is_suppression());
+        stored.unwrap_or_else(|| key.digest(tenant, &self.customer))
+    }
+
+    fn hash(&self, key: &SlotKey, tenants: &[Tenant]) -> u64 {
+        locate(self.digest(key, &tenants[self.tenant as usize].id)).1
+    }
+
+    /// Returns true if this entry of `tenant` belongs to `customer`, whose keyed hash is `digest`.
+    fn is(&self, key: &SlotKey, tenant: &TenantId, digest: u64, customer: &str) -> bool {
+        match parse_hashed_id(&self.customer) {
+            Some(_) => self.digest(key, tenant) == digest,
+            None => &*self.customer == customer,
+        }
     }
 }
 
@@ -109,8 +126,7 @@ fn prefetch<T>(items: impl Iterator<Item = T>) {
 }
 
 /// Returns a profile's slot, and its hash in the slot's table.
-fn locate(key: &SlotKey, tenant: &TenantId, customer: &str) -> (Slot, u64) {
-    let digest = key.digest(tenant, customer);
+fn locate(digest: u64) -> (Slot, u64) {
     // The table tells entries apart by their leading bits, in which the digests of a slot are equal.
     (Slot::of(digest), digest.wrapping_mul(0x9E37_79B9_7F4A_7C15))
 }
@@ -159,8 +175,9 @@ impl ShardState {
             ..*self
         };
         if let Some((&tenant, profile)) = self.numbers.get(&id.tenant).zip(self.profile(id)) {
-            let (slot, hash) = locate(&self.share.key, &id.tenant, &id.customer.0);
-            let entry = Entry { tenant, customer: (*id.customer.0).into(), profile: profile.clone() };
+            let digest = self.share.key.digest(&id.tenant, &id.customer.0);
+            let (slot, hash) = locate(digest);
+            let entry = Entry::new(tenant, digest, &id.customer.0, profile.clone());
             Arc::make_mut(copy.chunks.entry(slot).or_default()).table.insert_unique(hash, Arc::new(entry), |_| hash);
         }
         copy
@@ -179,9 +196,12 @@ impl ShardState {
     /// Stops holding `slots`, and drops their profiles and keys. Leaves the escrow accounts as they are.
     pub(crate) fn drop_slots(&mut self, slots: &Slots) {
         for slot in slots.iter() {
-            let ids = self.sorted_chunk(slot).into_iter().map(|entry| (entry.tenant, entry.customer.clone()));
-            for (tenant, customer) in ids.collect::<Vec<_>>() {
-                self.put_entry(tenant, &customer, Profile::default());
+            let ids = self
+                .sorted_chunk(slot)
+                .into_iter()
+                .map(|entry| (entry.tenant, self.digest_of(entry), entry.customer.clone()));
+            for (tenant, digest, customer) in ids.collect::<Vec<_>>() {
+                self.put_entry(tenant, digest, &customer, Profile::default());
             }
             self.chunks.remove(&slot);
             let tables = self.tenants.iter_mut().flat_map(|tenant| &mut tenant.keys);
@@ -200,7 +220,18 @@ impl ShardState {
         ProfileId { tenant: self.tenants[tenant as usize].id.clone(), customer: CustomerId::new(customer) }
     }
 
-    /// Returns the number of profiles.
+    pub(crate) fn digest_of(&self, entry: &Entry) -> u64 {
+        entry.digest(&self.share.key, &self.tenants[entry.tenant as usize].id)
+    }
+
+    /// Returns the profile or suppression of the id with the keyed hash `digest`.
+    pub(crate) fn entry_by_digest(&self, tenant: u32, digest: u64) -> Option<&Entry> {
+        let (slot, hash) = locate(digest);
+        let is_sought = |entry: &Arc<Entry>| entry.tenant == tenant && self.digest_of(entry) == digest;
+        self.chunks.get(&slot)?.table.find(hash, is_sought).map(Arc::as_ref)
+    }
+
+    /// Returns the number of profiles, including suppressions.
     pub fn profile_count(&self) -> u64 {
         self.profiles
     }
@@ -271,9 +302,10 @@ impl ShardState {
         self.tenants.iter().map(|tenant| &tenant.id)
     }
 
-    /// Returns all profiles, in an order that may differ between replicas. Use it only where order does not matter.
+    /// Returns all profiles but suppressions, in an order that may differ between replicas.
     pub(crate) fn unsorted(&self) -> impl Iterator<Item = &Entry> {
-        self.chunks.values().flat_map(|chunk| chunk.table.iter().map(Arc::as_ref))
+        let entries = self.chunks.values().flat_map(|chunk| chunk.table.iter().map(Arc::as_ref));
+        entries.filter(|entry| !entry.profile.is_suppression())
     }
 
     /// Returns the slots that may have profiles, in ascending order.
@@ -315,7 +347,9 @@ impl ShardState {
     /// Returns all profiles of a tenant, in an order that depends only on their ids.
     pub fn profiles_of(&self, tenant: &TenantId) -> impl Iterator<Item = (CustomerId, &Profile)> {
         let entries = self.used_slots().flat_map(|slot| self.entries_in(tenant, slot));
-        entries.map(|entry| (CustomerId::new(&entry.customer), &entry.profile))
+        entries
+            .filter(|entry| !entry.profile.is_suppression())
+            .map(|entry| (CustomerId::new(&entry.customer), &entry.profile))
     }
 
     /// Lists a tenant's customers, optionally those in one segment. Reads whole slots until it has `enough`, and also
@@ -349,6 +383,7 @@ impl ShardState {
     /// The source of a merge is listed until the merge is complete, because the merge can still be aborted.
     fn is_listed(&self, profile: &Profile, include_visitors: bool) -> bool {
         (profile.visitor.is_none() || include_visitors && profile.has_data())
+            && !profile.is_suppression()
             && !matches!(profile.check_active(self.log_time), Err(Refusal::Moved { .. }))
     }
 
@@ -372,11 +407,13 @@ impl ShardState {
     }
 
     /// Stores or removes one profile, and updates the indexes of due times, visitors and usage.
-    pub(crate) fn put_entry(&mut self, tenant: u32, customer: &str, profile: Profile) {
+    pub(crate) fn put_entry(&mut self, tenant: u32, digest: u64, customer: &str, profile: Profile) {
+        let key = &self.share.key;
         let Tenant { id, symbols, usage, visitors, .. } = &mut self.tenants[tenant as usize];
-        let (slot, hash) = locate(&self.share.key, id, customer);
+        let (slot, hash) = locate(digest);
         let chunk = Arc::make_mut(self.chunks.entry(slot).or_default());
-        let old = chunk.table.find(hash, |entry| entry.is(tenant, customer)).map(|entry| &entry.profile);
+        let is_sought = |entry: &Entry, id: &TenantId| entry.tenant == tenant && entry.is(key, id, digest, customer);
+        let old = chunk.table.find(hash, |entry| is_sought(entry, id)).map(|entry| &entry.profile);
         let old_due = old.and_then(Profile::due);
         usage.replace(customer, old, &profile);
         let before = old.and_then(Profile::idle_since);
@@ -393,21 +430,23 @@ impl ShardState {
             // The table grows, and hashes each id again.
             prefetch(chunk.table.iter().map(|entry| entry.customer.bytes().next()));
         }
-        let key = &self.share.key;
         let tenants = &self.tenants;
-        let place = chunk.table.entry(hash, |entry| entry.is(tenant, customer), |entry| entry.hash(key, tenants));
+        let id = &tenants[tenant as usize].id;
+        let place = chunk.table.entry(hash, |entry| is_sought(entry, id), |entry| entry.hash(key, tenants));
         let due = profile.due();
         if profile.is_merging() {
             self.merging.insert((tenant, Box::from(customer)));
         } else if !self.merging.is_empty() {
             self.merging.remove(&(tenant, Box::from(customer)));
         }
-        let entry = |profile| Arc::new(Entry { tenant, customer: Box::from(customer), profile });
+        let entry = |profile| Arc::new(Entry::new(tenant, digest, customer, profile));
         match place {
             hashbrown::hash_table::Entry::Occupied(mut place) if !profile.is_empty() => {
                 match Arc::get_mut(place.get_mut()) {
-                    Some(unshared) => unshared.profile = profile,
-                    None => *place.get_mut() = entry(profile),
+                    Some(unshared) if unshared.profile.is_suppression() == profile.is_suppression() => {
+                        unshared.profile = profile
+                    }
+                    Some(_) | None => *place.get_mut() = entry(profile),
                 }
             }
             hashbrown::hash_table::Entry::Occupied(place) => {
@@ -508,8 +547,12 @@ impl StateReader for ShardState {
 
     fn profile(&self, id: &ProfileId) -> Option<&Profile> {
         let tenant = *self.numbers.get(&id.tenant)?;
-        let (slot, hash) = locate(&self.share.key, &id.tenant, &id.customer.0);
-        let entry = self.chunks.get(&slot)?.table.find(hash, |entry| entry.is(tenant, &id.customer.0))?;
+        let digest = self.share.key.digest(&id.tenant, &id.customer.0);
+        let (slot, hash) = locate(digest);
+        let is_sought = |entry: &Arc<Entry>| {
+            entry.tenant == tenant && entry.is(&self.share.key, &id.tenant, digest, &id.customer.0)
+        };
+        let entry = self.chunks.get(&slot)?.table.find(hash, is_sought)?;
         Some(&entry.profile)
     }
 

@@ -185,7 +185,8 @@ impl ShardState {
                 }
                 Piece::Closed(closed) => Arc::make_mut(&mut state.escrow).closed_below.extend(closed),
                 Piece::Profiles(profiles) => {
-                    if let Some((tenant, customer, _)) = profiles.first()
+                    if let Some((tenant, customer, _)) =
+                        profiles.iter().find(|(_, _, profile)| !profile.is_suppression())
                         && let Some(tenant) = state.tenants.get(*tenant as usize)
                     {
                         state.reserve(state.share.key.slot(&tenant.id, customer), profiles.len());
@@ -201,7 +202,9 @@ impl ShardState {
                             return Err(RestoreError::Broken("a profile is empty or refers to an unknown name"));
                         }
                         profile.tidy();
-                        state.put_entry(tenant, &customer, profile);
+                        let entry = Entry { tenant, customer, profile };
+                        let digest = state.digest_of(&entry);
+                        state.put_entry(tenant, digest, &entry.customer, entry.profile);
                     }
                 }
                 Piece::Outgoing(part) => Parcel::collect(&mut state.parcels.outgoing, &part),

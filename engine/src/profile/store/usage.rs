@@ -45,6 +45,11 @@ impl Usage {
 /// Returns the amounts that a profile counts toward its tenant's storage quotas, such as the number of profiles and
 /// their bytes. A visitor's profile counts toward the quotas for visitors.
 fn sizes(customer: &str, profile: &Profile) -> [(ShardTable, u64); 3] {
+    if profile.is_suppression() {
+        let bytes = profile.weight() as u64;
+        return [(ShardTable::Profiles, 0), (ShardTable::ProfileBytes, bytes), (ShardTable::DecisionKeyBytes, 0)];
+    }
+
     let count = u64::from(profile.has_data());
     let bytes = count * (customer.len() + profile.weight()) as u64;
     let keyed = profile.keyed_bytes();

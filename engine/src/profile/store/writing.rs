@@ -48,7 +48,8 @@ impl ShardState {
             return;
         }
         let tenant = self.number_of(&id.tenant);
-        self.put_entry(tenant, &id.customer.0, profile);
+        let digest = self.share.key.digest(&id.tenant, &id.customer.0);
+        self.put_entry(tenant, digest, &id.customer.0, profile);
     }
 
     /// Stores an escrow account.

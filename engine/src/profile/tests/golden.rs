@@ -452,7 +452,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
     let merge = |step| ShardOp::Merge(Box::new(merge(step)));
     let expect = MergeStep::Expect { from: bob.clone() };
     let seal = MergeStep::Seal { into: bob };
-    let steps: [(MergeStep, &[u8]); 9] = [
+    let steps: [(MergeStep, &[u8]); 10] = [
         (expect.clone(), b"\0\x03bob"),
         (seal.clone(), b"\x01\x03bob"),
         (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0\0\0"),
@@ -462,6 +462,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         (MergeStep::Reopen, b"\x06"),
         (MergeStep::Forget, b"\x07"),
         (MergeStep::Unlink, b"\x08"),
+        (MergeStep::Suppress { person: ann.clone(), opt_outs: Vec::new() }, b"\x09\x03ann\0"),
     ];
     for (step, bytes) in steps {
         let bytes = [b"\x0d\x04acme\x03ann\x07", bytes].concat();
@@ -488,7 +489,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         }
         let pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
         let id = ProfileId { tenant: TenantId::new("acme"), customer: ann.clone() };
-        assert_eq!(encode(state.profile(&id).unwrap().merges().unwrap()), [b"\x01", bytes].concat());
+        assert_eq!(encode(state.profile(&id).unwrap().merges().unwrap()), [b"\x01", bytes, b"\0"].concat());
         let restored = ShardState::decode_chunks(&pieces).unwrap();
         assert_eq!((restored.hash(), restored.is_merging()), (state.hash(), state.is_merging()));
         assert_eq!(restored.profile(&id), state.profile(&id));
@@ -506,5 +507,5 @@ fn inconsistent_metrics_experiments_and_merges_do_not_decode() {
     assert!(decode::<Metrics>("unsorted series", &encode(&series)).is_err());
     let without_windows = decode::<Experiments>("a participation", &[1, 7, 0, 0, 0, 0, 0, 0, 0, 0]);
     assert!(without_windows.unwrap_err().to_string().contains("inconsistent"));
-    assert!(decode::<Merges>("neither source nor target", &[1, 0, 0]).is_err());
+    assert!(decode::<Merges>("neither source nor target", &[1, 0, 0, 0, 0]).is_err());
 }

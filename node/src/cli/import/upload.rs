@@ -268,7 +268,7 @@ impl<'a> Upload<'a> {
         eprintln!("{source}: {kind} written: {}", sent.saturating_sub(skipped));
 
         if skipped > 0 && *kind == Kind::OptOuts {
-            eprintln!("{source}: opt-outs skipped because their customers were erased after the export: {skipped}");
+            eprintln!("{source}: opt-outs skipped because their customers were erased: {skipped}");
         } else if skipped > 0 {
             let advice = "no action is needed for records that were imported before or precede their customer's \
                 erasure. If a warning below reports events that no behavioral metric counts, create the metric and \

@@ -282,6 +282,7 @@ impl Merges {
             | MergeStep::Receive(_)
             | MergeStep::Settle
             | MergeStep::Forget
+            | MergeStep::Suppress { .. }
             | MergeStep::Unlink => {}
         }
     }

@@ -40,13 +40,12 @@ use crate::wire::value::Number;
 pub async fn export(ctx: Arc<RequestContext>) -> HandlerResult {
     let found = ctx.handle().find_profile(ctx.tenant(), &customer(&ctx)?, ctx.deadline).await?;
     let traces = ctx.handle().traces_of(&found, ctx.deadline).await;
-    let Found { customer, profile, view } = found;
-    let profile = match profile {
-        Some(profile) => profile,
-        None if traces.is_empty() => return Err(Problem::not_found(format!("profile {:?}", customer.0))),
-        None => ProfileView::default(),
-    };
+    if !found.exists() && traces.is_empty() {
+        return Err(Problem::not_found(format!("profile {:?}", found.customer.0)));
+    }
 
+    let Found { customer, profile, view } = found;
+    let profile = profile.unwrap_or_default();
     let names = Names::of(&view.catalog, &profile);
     let traces = traces.iter().map(|kept| TraceEntry {
         id: kept.id(),

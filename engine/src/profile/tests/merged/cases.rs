@@ -259,7 +259,8 @@ fn a_profile_is_not_deleted_while_it_takes_part_in_a_merge() {
     assert_eq!(run(&mut state, START, delete("b")), Outcome::Refused(Refusal::Moving), "the source may not know");
     run(&mut state, START, step("a", MERGE, MergeStep::Leave));
     run(&mut state, START, step("b", MERGE, MergeStep::Settle));
-    assert_eq!(run(&mut state, START, delete("a")), Outcome::Done, "only the way to the other");
+    assert_eq!(run(&mut state, START, delete("a")), Outcome::Refused(Refusal::Moving), "its data is in b");
+    run(&mut state, START, step("a", MERGE, MergeStep::Forget));
     assert_eq!(run(&mut state, START, delete("b")), Outcome::Done);
     assert_eq!(state.profile_count(), 0);
 }
@@ -307,4 +308,32 @@ fn patches_and_merges_fill_a_profile_exactly_as_far_as_one_write_may() {
     assert!(!are_values_storable(&values) && !are_segments_storable(&segments));
     assert!(write(&mut state, "anonymous", set(&[(name(1_000), Value::Bool(true))])));
     assert_eq!(merge_within(&mut state, START, 1, "anonymous", "ann"), Err(Refusal::ProfileTooLarge));
+}
+
+#[test]
+fn a_suppression_names_no_id_and_survives_storage_and_handovers_until_an_opt_in() {
+    use crate::profile::slots::Slots;
+    use crate::profile::store::handover::regroup;
+
+    let patch = |who: &str, opt_outs| {
+        let ProfileId { tenant, customer } = id(who);
+        ShardOp::PatchProfile { tenant, customer, patch: Box::new(ProfilePatch { opt_outs, ..Default::default() }) }
+    };
+    let mut state = ShardState::new();
+    run(&mut state, START, patch("visitor:secret", SetPatch { add: vec![OptOut::All], ..SetPatch::default() }));
+    merge_within(&mut state, START, 1, "visitor:secret", "secret").unwrap();
+
+    run(&mut state, START, step("visitor:secret", MergeId(1), MergeStep::Forget));
+    let ProfileId { tenant, customer } = id("secret");
+    run(&mut state, START, ShardOp::DeleteProfile { tenant, customer, unlinked: vec![MergeId(1)] });
+    run(&mut state, START, patch("secret", SetPatch::default()));
+    assert!(state.encode_chunks().all(|piece| !String::from_utf8_lossy(&piece).contains("secret")));
+
+    let mut states = vec![ShardState::decode_chunks(state.encode_chunks()).unwrap()];
+    regroup(&mut states, &[Slots::none(), Slots::all()], 1);
+    for who in ["secret", "visitor:secret"] {
+        assert_eq!(states[1].profile(&id(who)).unwrap().opt_outs(), [OptOut::All]);
+        run(&mut states[1], START, patch(who, SetPatch { clear: true, ..SetPatch::default() }));
+    }
+    assert!(states.iter().all(|state| state.profile_count() == 0));
 }
