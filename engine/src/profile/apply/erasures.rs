@@ -91,7 +91,7 @@ impl<L: StateReader> Draft<'_, L> {
         hashes.into_iter().for_each(|hash| self.log_erased_hash(&id.tenant, hash));
     }
 
-    pub(crate) fn log_erased_hash(&mut self, tenant: &TenantId, hash: u64) {
+    fn log_erased_hash(&mut self, tenant: &TenantId, hash: u64) {
         let record =
             LogRecord { tenant: tenant.clone(), customer: None, at: self.now(), body: RecordBody::Erasure(hash) };
         self.writes.records.push(record);

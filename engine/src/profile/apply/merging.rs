@@ -321,10 +321,11 @@ impl<L: StateReader> Draft<'_, L> {
         profile.interactions.get_or_insert_default().merges.change(|known| {
             known.arrivals.retain(|arrival| arrival.merge == merge.merge || arrival.from != from);
             known.former_ids.extend(transfer.former_ids.iter().chain([&own]));
-            // An erasure could not find the records of an id that the profile forgets, so they are erased now.
-            let excess = known.former_ids.len().saturating_sub(MERGES_PER_PROFILE);
-            known.former_ids.drain(..excess).for_each(|dropped| self.log_erased_hash(&merge.tenant, dropped.hash));
         });
+        if profile.merges().is_some_and(Merges::is_over_limit) {
+            return Err(Refusal::Unmergeable(Unmergeable::TooMany));
+        }
+
         self.arrive(profile, merge.merge, Arriving::Expected, Some(Arriving::Received));
         self.writes.names = fresh;
         Ok(())

@@ -22,7 +22,7 @@ use crate::profile::store::overlay::View;
 const IMPRESSION_BYTES: u64 = 2_048;
 
 /// Returns the length and the limit of each part of a profile that refuses calls when it is full.
-fn lengths(profile: &Profile, priority: Priority, names: &Names<'_>) -> [(usize, usize); 11] {
+fn lengths(profile: &Profile, priority: Priority, names: &Names<'_>) -> [(usize, usize); 12] {
     let history = profile.interactions.as_deref();
     let held = history.map_or(0, |of| of.reservations.len());
     let has_values = matches!(priority, Priority::Data | Priority::Transfer);
@@ -34,6 +34,7 @@ fn lengths(profile: &Profile, priority: Priority, names: &Names<'_>) -> [(usize,
         (held + history.map_or(0, |of| of.rolling_times()), ROLLING_TIMES_PER_PROFILE),
         (history.map_or(0, |of| of.policy_holds.len()), INTERACTIONS_PER_PROFILE),
         (history.map_or(0, |of| of.merges.arrivals().len()), MERGES_PER_PROFILE),
+        (history.map_or(0, |of| of.merges.former_ids().len()), MERGES_PER_PROFILE),
         (profile.attributes.len(), ATTRIBUTES_PER_PROFILE),
         (profile.segments.len(), SEGMENTS_PER_PROFILE),
         (attribute_bytes, ATTRIBUTE_BYTES),

@@ -166,6 +166,11 @@ impl Merges {
         true
     }
 
+    /// Returns true if there are too many merged ids. None may be dropped, because an erasure must find them all.
+    pub(crate) fn is_over_limit(&self) -> bool {
+        self.arrivals().len().max(self.former_ids().len()) > MERGES_PER_PROFILE
+    }
+
     /// Returns true if the profile is part of an unfinished merge.
     fn is_open(&self) -> bool {
         self.away().is_some_and(|away| matches!(away.leaving, Leaving::Sealed(_)))

@@ -337,3 +337,16 @@ fn a_suppression_names_no_id_and_survives_storage_and_handovers_until_an_opt_in(
     }
     assert!(states.iter().all(|state| state.profile_count() == 0));
 }
+
+#[test]
+fn a_full_list_of_former_ids_refuses_a_merge_and_erases_no_record() {
+    let mut state = ShardState::new();
+    let former = LoggedId { hash: 1, after: Timestamp(0), through: START };
+    let former_ids = vec![former; crate::limits::MERGES_PER_PROFILE];
+    let transfer = Box::new(ProfileTransfer { former_ids, ..ProfileTransfer::default() });
+
+    run(&mut state, START, step("b", MERGE, expect("a")));
+    let outcome = run(&mut state, START, step("b", MERGE, MergeStep::Receive(transfer)));
+    assert_eq!(outcome, Outcome::Refused(Refusal::Unmergeable(Unmergeable::TooMany)));
+    assert!(!state.log().erased.hides(1, START));
+}
