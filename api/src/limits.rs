@@ -78,7 +78,7 @@ pub const PARSED_BYTES_MAX: usize = 128 * 1024 * 1024;
 pub const CATALOG_BODY_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Maximum number of kinds in one import. The rows of each schema are one kind.
 pub const IMPORT_KINDS_MAX: usize = 1_000;
-/// Number of concurrent calls with which an import checks for merged ids, or excludes offers.
+/// Number of concurrent calls with which an import excludes offers.
 pub const IMPORT_CALLS_IN_FLIGHT: usize = 32;
 /// Maximum memory that the flows, schemas, rows and customer data of one `POST /import` may take once parsed.
 pub const PARSED_CATALOG_BYTES_MAX: usize = 4 * PARSED_BYTES_MAX;

@@ -1,7 +1,7 @@
 //! Bulk writes of profiles. A write is split by shard, and each shard's share goes through that shard's inbox chunk by chunk, waiting its turn.
 //! This module also lists customers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::ops::Range;
 
@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::client::handle::Handle;
-use crate::inbox::shard_request::{Lookup, Scan, ShardAnswer, ShardRequest, TrafficClass};
+use crate::inbox::shard_request::{Scan, ShardAnswer, ShardRequest, TrafficClass};
 use crate::requests::Listing;
 use crate::routing::pause_before_rerouting;
 use crate::types::error::Error;
@@ -27,8 +27,6 @@ use crate::types::throttle::Work;
 
 /// The maximum size of one shard batch of a bulk write, in bytes.
 const PART_BYTES: usize = ENTRY_BYTES_MAX / 4;
-/// The number of ids in one search for merged ids.
-const IDS_PER_LOOKUP: usize = 256;
 
 impl Handle {
     /// Patches many profiles of one tenant, and returns the number applied. A customer's patches apply in order.
@@ -70,34 +68,6 @@ impl Handle {
         self.write_bulk(tenant, ops.collect(), deadline).await
     }
 
-    /// Returns the `customers` who may have been merged into another. [`Handle::find_profile`] tells for certain.
-    ///
-    /// # Errors
-    /// A shard did not answer.
-    pub async fn possibly_merged(
-        &self,
-        tenant: &TenantId,
-        customers: Vec<CustomerId>,
-        deadline: Instant,
-    ) -> Result<BTreeSet<CustomerId>, Error> {
-        let local = self.local();
-        let mut by_shard = BTreeMap::<ShardId, Vec<CustomerId>>::new();
-        for customer in customers {
-            by_shard.entry(local.owner(local.slot(tenant, &customer))).or_default().push(customer);
-        }
-
-        let mut found = BTreeSet::new();
-        for (shard, customers) in by_shard {
-            for chunk in customers.chunks(IDS_PER_LOOKUP) {
-                let request = ShardRequest::Lookup(tenant.clone(), Lookup::Merged(chunk.to_vec()));
-                let answer = self.inner.leader_client.call(shard, &request, deadline).await?;
-                let ShardAnswer::Customers(merged, _) = answer else { return Err(Error::Unknown) };
-                found.extend(merged);
-            }
-        }
-        Ok(found)
-    }
-
     /// Returns a page of a tenant's customers, optionally of one segment, and the rest of the listing.
     /// A customer who exists when their slot is read is listed exactly once.
     ///
@@ -118,6 +88,7 @@ impl Handle {
     }
 
     /// Writes operations in chunks. Shards work in parallel, and each applies its chunks in order.
+    /// An operation about a merged id goes to the merged profile in a later round.
     async fn write_bulk(
         &self,
         tenant: &TenantId,
@@ -188,11 +159,16 @@ struct Written {
 
 impl Written {
     /// Records the result of a chunk, whose operations have the records at `places`. Returns the positions of the
-    /// operations that must be sent again.
-    fn count(&mut self, places: &[(Range<usize>, Slot)], result: Result<usize, Error>) -> Vec<usize> {
+    /// operations that must be sent again, each with its new customer id if the profile was merged.
+    fn count(
+        &mut self,
+        places: &[(Range<usize>, Slot)],
+        result: Result<usize, Error>,
+    ) -> Vec<(usize, Option<CustomerId>)> {
         let (changed, refused) = match result {
             Ok(changed) => (changed, Vec::new()),
-            Err(Error::WrongShard { .. }) => return (0..places.len()).collect(),
+            Err(Error::WrongShard { .. }) => return (0..places.len()).map(|at| (at, None)).collect(),
+            Err(Error::Moved { into }) if places.len() == 1 => return vec![(0, Some(into))],
             Err(Error::Partial { applied, refused, cause, .. }) => {
                 if *cause == Error::Unknown {
                     self.stop(*cause);
@@ -216,7 +192,9 @@ impl Written {
         for (at, error) in refused {
             self.applied -= places[at].0.len();
             if matches!(error, Error::WrongShard { .. } | Error::Overloaded { .. }) {
-                postponed.push(at);
+                postponed.push((at, None));
+            } else if let Error::Moved { into } = error {
+                postponed.push((at, Some(into)));
             } else {
                 self.refuse(places[at].0.clone(), &error);
             }
@@ -247,6 +225,15 @@ impl Written {
             None => Ok(changed),
             Some(cause) => Err(Error::Partial { applied, asked, refused, cause: Box::new(cause) }),
         }
+    }
+}
+
+/// Changes the customer of an operation of a bulk write.
+fn readdress(op: &mut ShardOp, to: CustomerId) {
+    if let ShardOp::PatchProfile { customer, .. } | ShardOp::PutRow(PutRow { customer, .. }) = op {
+        *customer = to;
+    } else if let ShardOp::Past(past) = op {
+        past.customer = to;
     }
 }
 
@@ -300,9 +287,15 @@ async fn write_chunks(
             break;
         }
         if let (false, ShardRequest::Write { ops: chunk, .. }) = (postponed.is_empty(), request) {
-            let refused = postponed
-                .into_iter()
-                .filter_map(|at| Some((places.get(at)?.0.clone(), places.get(at)?.1, chunk.get(at)?.clone())));
+            let refused = postponed.into_iter().filter_map(|(at, merged_into)| {
+                let (records, mut slot) = places.get(at)?.clone();
+                let mut op = chunk.get(at)?.clone();
+                if let Some(customer) = merged_into {
+                    slot = handle.local().slot(&tenant, &customer);
+                    readdress(&mut op, customer);
+                }
+                Some((records, slot, op))
+            });
             return (written, refused.chain(ops).collect());
         }
     }

@@ -114,10 +114,7 @@ impl ShardRequest {
             ) => holds(tenant, customer),
             ShardRequest::Scan(_, portion) => share.slots.covers(&portion.slots),
             ShardRequest::Lookup(_, Lookup::Held(_, expected)) => *expected == share.slots,
-            ShardRequest::Lookup(
-                _,
-                Lookup::KnownNames(_) | Lookup::Usage | Lookup::Evidence(_) | Lookup::Merged(_),
-            )
+            ShardRequest::Lookup(_, Lookup::KnownNames(_) | Lookup::Usage | Lookup::Evidence(_))
             | ShardRequest::Write { .. }
             | ShardRequest::Notice(_)
             | ShardRequest::Handover(_)
@@ -264,8 +261,6 @@ pub(crate) enum Lookup {
     Evidence(Option<OfferKey>),
     /// Finds whether the customer was erased after the time `at`.
     Erasure { customer: CustomerId, at: Timestamp, trust: Trust },
-    /// Finds which of these ids are merged, or being merged, into another. Also lists the ids that the shard does not hold.
-    Merged(Vec<CustomerId>),
 }
 
 /// The part of a shard that a scan reads.

@@ -180,14 +180,6 @@ pub(super) fn look_up(
             let digest = state.share().key.digest(tenant, &customer.0);
             ShardAnswer::Seen(was_erased_after((state, state), tenant, digest, *at, *trust))
         }
-        Lookup::Merged(customers) => {
-            let share = state.share();
-            let may_be_merged = |customer: &&CustomerId| {
-                !share.slots.contains(share.key.slot(tenant, &customer.0))
-                    || state.profile(&id(customer)).is_some_and(|profile| profile.check_active(now).is_err())
-            };
-            ShardAnswer::Customers(customers.iter().filter(may_be_merged).cloned().collect(), None)
-        }
         Lookup::Usage => ShardAnswer::Usage(state.usage(tenant), state.share().quota_slots()),
     })
 }

@@ -194,10 +194,12 @@ fn repeated_customers_and_amounts_with_a_sign_are_pointed_out() {
 #[tokio::test]
 async fn a_line_that_only_its_shard_can_refuse_is_rejected_alone() {
     let shop = Shop::start();
-    shop.import("profiles.csv", "customerId,age\nann,1\nvisitor,1").expect("they are valid");
-    shop.node.client().post("/profiles/ann/merge", &json!({"from": "visitor"})).await.expect("merged");
+    let full: serde_json::Map<_, _> = (0..1_000).map(|number| (format!("n{number}"), json!(1))).collect();
+    shop.node.client().put("/profiles/visitor", &json!({"attributes": full})).await.expect("it fits");
     let text = "customerId,age\nvisitor,2\nben,3\n";
-    assert!(shop.import("profiles.csv", text).expect_err("one id is merged").contains("all other lines were written"));
+    assert!(
+        shop.import("profiles.csv", text).expect_err("one profile is full").contains("all other lines were written")
+    );
     shop.import("profiles.csv --rejected bad.csv", text).expect("the rest is written");
     assert_eq!(shop.read("bad.csv"), "customerId,age\nvisitor,2\n");
 }

@@ -80,18 +80,7 @@ pub(super) async fn write_opt_outs(
         }
     }
 
-    let write = |patches| ctx.handle().patch_profiles(ctx.tenant(), patches, ctx.deadline);
-    let mut written = write(patches.clone()).await;
-    // An opt-out under a merged id is the person's. All lines are written again, to keep their order.
-    if let Err(proffer_cluster::Error::Partial { refused, .. }) = &written {
-        for (index, error) in refused {
-            if let proffer_cluster::Error::Moved { into } = error {
-                patches[*index].0 = into.clone();
-            }
-        }
-        written = write(patches).await;
-    }
-
+    let written = ctx.handle().patch_profiles(ctx.tenant(), patches, ctx.deadline).await;
     written.map(|_| skipped).map_err(|error| part_written(error, kind, lines))
 }
 

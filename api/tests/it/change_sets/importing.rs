@@ -36,7 +36,7 @@ async fn draft_by_import(shop: &Shop, file: Value) -> Value {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_offer_stays_live_if_its_import_fails_on_a_merged_profile() {
+async fn an_offer_stays_live_if_its_import_fails_on_a_profile() {
     let shop = Shop::open().await;
     let file = |priority: u32, age: u32, customer: &str| {
         json!({
@@ -47,12 +47,10 @@ async fn an_offer_stays_live_if_its_import_fails_on_a_merged_profile() {
         })
     };
     shop.import(file(10, 17, "ann")).await;
-    shop.put("profiles/old", json!({"attributes": {"age": 20}})).await;
-    shop.post("profiles/ann/merge", json!({"from": "old"})).await;
     let before = shop.get("offers/a").await;
 
     for url in ["import", "import?dryRun=true"] {
-        assert_refused(&shop.by(Role::Admin, "POST", url, file(90, 30, "old")).await, 400, "merged");
+        assert_refused(&shop.by(Role::Admin, "POST", url, file(90, 30, "")).await, 400, "customerId");
         assert_eq!(shop.get("offers/a").await, before);
         assert_eq!(names(&shop.simulate("ann").await), ["A"]);
     }

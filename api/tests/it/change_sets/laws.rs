@@ -265,10 +265,8 @@ async fn check_atomicity(seed: u32, mut choices: Choices<'_>) {
             (400, "/name")
         }
         1 => {
-            node.ok("PUT", "/api/v1/profiles/old", r#"{"segments": ["new"]}"#).await;
-            node.ok("POST", "/api/v1/profiles/ann/merge", r#"{"from": "old"}"#).await;
-            file["profiles"] = json!([{"customerId": "old", "segments": ["minor"]}]);
-            (400, "merged")
+            file["profiles"] = json!([{"customerId": "", "segments": ["minor"]}]);
+            (400, "customerId")
         }
         _ => {
             let opt_out = r#"{"optOut": [{"scope": "channel", "id": "sms"}]}"#;

@@ -187,15 +187,14 @@ async fn an_imported_order_counts_once_beside_its_live_report_and_can_be_refunde
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_customer_has_all_lines_named_and_the_others_are_counted_by_line() {
+async fn the_history_of_a_merged_id_reaches_the_merged_profile() {
     let shop = Shop::open().await;
     shop.post("profiles/bob/merge", json!({"from": "old"})).await;
     let lines =
         ["ann", "ann", "old", "old", "cy"].iter().zip(10..).map(|(id, day)| seen(id, &format!("2026-05-{day}")));
-    let body = json!({"history": lines.collect::<Vec<_>>()}).to_string();
-    let refusal = shop.node.call("POST", "/api/v1/import", &body).await.json();
-    let named: Vec<_> = refusal["lines"].as_array().unwrap().iter().map(|line| &line["line"]).collect();
-    assert_eq!(json!([refusal["applied"], named]), json!([3, [3, 4]]));
+    let answer = shop.import(json!({"history": lines.collect::<Vec<_>>()})).await;
+    assert_eq!(answer["kinds"][0]["unchanged"], 0);
+    assert_eq!(shop.get("profiles/bob").await["exposures"]["count"], 2);
 }
 
 #[tokio::test(start_paused = true)]

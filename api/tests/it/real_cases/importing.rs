@@ -30,19 +30,13 @@ async fn an_offer_and_its_rule_are_written_once_and_in_one_revision() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_merged_id_fails_the_dry_run_and_the_import_and_nothing_changes() {
+async fn a_line_about_a_merged_id_is_written_to_the_merged_profile() {
     let shop = Shop::open().await;
     shop.post("profiles/ann/merge", json!({"from": "old"})).await;
-    let before = shop.get("offers/A").await;
 
     let profiles = ["new", "old"].map(|id| json!({"customerId": id, "segments": ["minor"]}));
-    let kinds = json!({"offers": [{"name": "A", "priority": 7}], "qualification-rules": rule_for("offer", "A"),
-        "profiles": profiles});
-    for path in ["import?dryRun", "import"] {
-        assert!(shop.refused("POST", path, kinds.clone()).await.contains(r#""line":2"#));
-    }
-    assert_eq!(shop.get("offers/A").await, before);
-    assert_eq!(shop.node.call("GET", "/api/v1/profiles/new", "").await.status, 404);
+    shop.import(json!({"offers": [{"name": "A", "priority": 7}], "profiles": profiles})).await;
+    assert_eq!(shop.get("profiles/ann").await["segments"], json!(["minor"]));
 }
 
 #[tokio::test(start_paused = true)]

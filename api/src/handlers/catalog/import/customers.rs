@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 use std::mem::take;
 
-use proffer_cluster::Error;
-use proffer_cluster::types::task::join_all;
 use proffer_engine::catalog::change_sets::Subject;
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::keys::CustomerId;
@@ -20,7 +18,6 @@ use crate::context::request::RequestContext;
 use crate::handlers::catalog::rows::{self, Rows};
 use crate::handlers::catalog::writing::{OptOuts, part_written, write_opt_outs, write_rows};
 use crate::handlers::customers::preferences::{self, Target};
-use crate::limits::IMPORT_CALLS_IN_FLIGHT;
 use crate::problem::Problem;
 use crate::wire::lines::{BadLines, Line};
 
@@ -39,24 +36,13 @@ enum Writes {
     Profiles(Vec<(CustomerId, ProfilePatch)>),
     OptOuts(OptOuts),
     History(history::Planned),
-    /// Rows of the named schema, with the customer of each. They are validated again when they are written.
-    Rows(String, Vec<String>),
+    /// Rows of the named schema. They are validated again when they are written.
+    Rows(String),
 }
 
 impl CustomerData {
     pub(super) fn is_opt_outs(&self) -> bool {
         matches!(self.writes, Writes::OptOuts(_))
-    }
-
-    /// Returns the number and the customer of each line that a merged id would fail. An opt-out follows the merge.
-    fn customers(&self) -> Vec<(usize, CustomerId)> {
-        let customer = |place: usize, line: &Line| match &self.writes {
-            Writes::Profiles(patches) => Some(patches.get(place)?.0.clone()),
-            Writes::Rows(_, keys) => Some(CustomerId::new(keys.get(place)?.as_str())),
-            Writes::History(_) => Some(CustomerId::new(line.value.as_map()?.get("customerId")?.as_text()?)),
-            Writes::OptOuts(_) | Writes::Unchecked(_) => None,
-        };
-        self.lines.iter().enumerate().filter_map(|(place, line)| Some((line.number, customer(place, line)?))).collect()
     }
 }
 
@@ -176,11 +162,10 @@ impl Plan {
                 data.needs_set =
                     stored.is_none_or(|old| old.key != schema.key || old.body.fields != schema.body.fields);
 
-                let Rows::OfCustomers { rows, .. } = rows::check(after, &schema, &data.lines, replace, bad, pace)?
-                else {
+                let Rows::OfCustomers { .. } = rows::check(after, &schema, &data.lines, replace, bad, pace)? else {
                     return Err(Problem::not_found(format!("customer schema {name:?}")));
                 };
-                Writes::Rows(name.clone(), rows.into_iter().map(|row| row.key).collect())
+                Writes::Rows(name.clone())
             }
             Kind::Entity(_) | Kind::Settings => unreachable!("these kinds become changes"),
         };
@@ -222,32 +207,6 @@ impl Plan {
         Ok(())
     }
 
-    /// Refuses the lines whose customer id was merged into another, which only the shards know.
-    pub(super) async fn check_merged_ids(&mut self, ctx: &RequestContext) -> Result<(), Problem> {
-        let batches: Vec<_> = self.customers.iter().map(|data| (data.batch, data.customers())).collect();
-        for (batch, mut customers) in batches {
-            let ids = customers.iter().map(|(_, customer)| customer.clone()).collect();
-            let suspects = ctx.handle().possibly_merged(ctx.tenant(), ids, ctx.deadline).await?;
-            customers.retain(|(_, customer)| suspects.contains(customer));
-
-            for chunk in customers.chunks(IMPORT_CALLS_IN_FLIGHT) {
-                let mut lookups = Vec::new();
-                for (_, customer) in chunk {
-                    lookups.push(ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline));
-                }
-
-                let found = join_all(lookups).await;
-                for ((line, customer), found) in chunk.iter().zip(found) {
-                    let into = found?.customer;
-                    if into != *customer {
-                        self.bad_of(batch).add(*line, Problem::from(Error::Moved { into }).into_faults());
-                    }
-                }
-            }
-        }
-        take(&mut self.bad).into_result()
-    }
-
     /// Writes checked lines, and returns their number.
     pub(super) async fn write_customers(&mut self, ctx: &RequestContext, data: CustomerData) -> Result<usize, Problem> {
         let CustomerData { batch, mut lines, writes, .. } = data;
@@ -262,7 +221,7 @@ impl Plan {
             Writes::History(planned) => {
                 result.unchanged = result.lines - history::write(ctx, planned, kind, &mut lines).await?;
             }
-            Writes::Rows(schema, _) => return write_rows(ctx, &schema, kind, &lines).await,
+            Writes::Rows(schema) => return write_rows(ctx, &schema, kind, &lines).await,
             Writes::Unchecked(_) => unreachable!("all lines are checked before the first write"),
         }
         Ok(lines.len())

@@ -116,9 +116,6 @@ async fn carry_out(ctx: &Arc<RequestContext>, mut plan: Plan) -> Result<(Importe
         Ok((plan, checked))
     })
     .await?;
-    if !matches!(write, CatalogWrite::Nothing) {
-        plan.check_merged_ids(ctx).await?;
-    }
 
     if !plan.dry_run {
         plan.write(ctx, write).await?;

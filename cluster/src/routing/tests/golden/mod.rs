@@ -197,7 +197,6 @@ pub(crate) fn messages() -> Vec<Message> {
         lookup(Lookup::Arrival { customer: customer("c"), merge: MergeId(9) }),
         lookup(Lookup::KnownNames(vec!["age".to_owned()])),
         lookup(Lookup::Usage),
-        lookup(Lookup::Merged(vec![customer("c")])),
         lookup(Lookup::Erasure { customer: customer("c"), at: Timestamp(5), trust: Trust::Token }),
         lookup(Lookup::Evidence(Some(OfferKey(6)))),
         scan(Scan::History { tenant: tenant(), scopes: vec![HistoryScope::OptOut(OptOut::Offer(OfferKey(6)), true)] }),

@@ -23,7 +23,6 @@ pub(super) fn name(message: &Message) -> &'static str {
             ShardRequest::Lookup(_, Lookup::Arrival { .. }) => "arrival",
             ShardRequest::Lookup(_, Lookup::KnownNames(_)) => "known names",
             ShardRequest::Lookup(_, Lookup::Usage) => "usage",
-            ShardRequest::Lookup(_, Lookup::Merged(_)) => "merged",
             ShardRequest::Lookup(_, Lookup::Erasure { .. }) => "erasure",
             ShardRequest::Lookup(_, Lookup::Evidence(_)) => "evidence",
             ShardRequest::Scan(Scan::History { .. }, _) => "history",
