@@ -114,7 +114,7 @@ pub const RECEPTION_DAYS: u32 = 30;
 /// Bound on one customer's revenue in an experiment, positive or negative, in micro-units.
 /// It keeps sums of squares over 10^8 customers exact.
 pub const EXPERIMENT_REVENUE_MAX: i64 = 1_000_000_000_000_000;
-/// Time for which the id of a merged profile resolves to the profile it was merged into.
+/// Time for which the id of a merged visitor resolves to the profile it was merged into.
 pub const MERGED_MS: i64 = 30 * DAY_MS;
 /// Maximum number of days for which a node keeps the decision log. It is shorter than [`MERGED_MS`], so that an erasure
 /// still knows every merged id that the log has records of.
@@ -127,7 +127,7 @@ pub const REPORT_DAYS: u32 = 458;
 pub const LOGGED_ATTRIBUTES_MAX: usize = 32;
 /// Maximum stored size of a logged attribute's value, in bytes.
 pub const LOGGED_VALUE_BYTES_MAX: usize = 256;
-/// Maximum number of profiles merged into one profile within [`MERGED_MS`].
+/// Maximum number of a profile's aliases, plus its other merges within [`MERGED_MS`].
 pub const MERGES_PER_PROFILE: usize = 1_000;
 /// Maximum encoded size of a profile that is merged into another, in bytes. The profile must fit in one log record.
 pub const PROFILE_TRANSFER_BYTES: usize = 768 * 1_024;

@@ -84,7 +84,7 @@ async fn after_a_merge_both_ids_are_one_customer_and_what_was_decided_before_can
         node.ok("GET", &format!("/api/v1/why-not?customerId={old}&offerId=A&channel=web"), "").await;
     }
     node.clock.advance(Duration::from_secs(31 * 24 * 3_600));
-    assert_eq!(recommend(&node, "anonymous-0").await["decisions"][0]["offerName"], "A", "30 days are over");
+    assert_eq!(recommend(&node, "anonymous-0").await["decisions"][0]["offerName"], "B", "an alias does not expire");
 }
 
 #[tokio::test(start_paused = true)]
@@ -94,8 +94,7 @@ async fn what_cannot_be_merged_is_a_conflict_that_says_why_and_changes_nothing()
         node.ok("PUT", &format!("/api/v1/profiles/{customer}"), r#"{"attributes": {"age": 41}}"#).await;
     }
     assert_eq!(merge(&node, "b", "a").await.status, StatusCode::OK);
-    let refused =
-        [("c", "c", "into itself"), ("c", "a", "already"), ("a", "c", "was merged into \"b\""), ("c", "b", "30 days")];
+    let refused = [("c", "c", "into itself"), ("c", "a", "already"), ("visitor:web:v", "c", "into a visitor")];
     for (into, from, why) in refused {
         let reply = merge(&node, into, from).await;
         assert_eq!(reply.status, StatusCode::CONFLICT, "{from} into {into}: {reply:?}");

@@ -9,9 +9,8 @@ use proffer_engine::profile::apply::merging::key_scope;
 use proffer_engine::profile::command::measuring::{EventRequest, metric_over_budget};
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::trust::Trust;
-use proffer_engine::profile::command::{Merge, MergeStep, PutProfile, Release, ShardOp};
+use proffer_engine::profile::command::{PutProfile, Release, ShardOp};
 use proffer_engine::profile::records::{LogRecord, RecordBody};
-use proffer_engine::profile::state::merges::MergeId;
 use proffer_engine::value::Value;
 use tokio::time::Instant;
 
@@ -224,10 +223,11 @@ impl Handle {
         self.write_following_merges(&write.tenant, &write.customer, &op, Call::until(deadline)).await
     }
 
-    /// Changes some attributes, segments or opt-outs of a profile.
+    /// Changes some attributes, segments or opt-outs of a profile. People share devices, so a visitor's id lifts no
+    /// opt-out of the profile that it is linked to.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// [`Error::Moved`] if such a patch only lifts opt-outs; and see [`Error`].
     pub async fn patch_profile(
         &self,
         tenant: &TenantId,
@@ -235,7 +235,19 @@ impl Handle {
         patch: ProfilePatch,
         call: Call,
     ) -> Result<(), Error> {
-        let op = |tenant, customer| ShardOp::PatchProfile { tenant, customer, patch: Box::new(patch.clone()) };
+        let op = |tenant, id: CustomerId| {
+            let mut patch = Box::new(patch.clone());
+            if customer.is_visitor() && id != *customer {
+                patch.opt_outs.clear = false;
+                patch.opt_outs.remove.clear();
+            }
+            ShardOp::PatchProfile { tenant, customer: id, patch }
+        };
+
+        let only_lifts = patch.opt_outs.add.is_empty() && (patch.opt_outs.clear || !patch.opt_outs.remove.is_empty());
+        if customer.is_visitor() && only_lifts {
+            return self.write_one(tenant, customer, op(tenant.clone(), customer.clone()), call).await;
+        }
         self.write_following_merges(tenant, customer, &op, call).await.map(drop)
     }
 
@@ -267,18 +279,6 @@ impl Handle {
             history.opt_outs.dedup();
         }
         Ok(Found { customer, profile, view })
-    }
-
-    /// Unlinks an id from the profile that it was merged into. The id gets an empty profile with its earlier opt-outs.
-    /// Does nothing if the id is not an alias.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn end_alias(&self, tenant: &TenantId, alias: &CustomerId, deadline: Instant) -> Result<(), Error> {
-        let merge = MergeId::default();
-        let step = MergeStep::Unlink;
-        let unlink = Merge { tenant: tenant.clone(), customer: alias.clone(), merge, step };
-        self.write_one(tenant, alias, ShardOp::Merge(Box::new(unlink)), Call::until(deadline)).await
     }
 
     /// Returns the profile with exactly this id; `None` for a customer never seen, or deleted.

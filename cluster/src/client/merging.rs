@@ -27,7 +27,7 @@ use crate::inbox::shard_request::{Lookup, ShardAnswer, ShardRequest, TrafficClas
 use crate::requests::{Call, Found};
 use crate::routing::{FailedStep, LeaderClient, repeat, soon};
 use crate::types::error::Error;
-use crate::types::limits::{MERGES_AT_ONCE, MERGES_ROUND_MS};
+use crate::types::limits::{MERGES_AT_ONCE, MERGES_ROUND_MS, MOVES_MAX};
 
 /// Drives merges of profiles from step to step.
 pub(crate) struct Merging {
@@ -75,8 +75,12 @@ impl Merging {
     }
 
     /// Freezes the source profile of a merge and copies its contents to the target. Aborts a merge that cannot succeed.
-    async fn bring(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
-        let receive = |transfer| self.step(of, of.target, MergeStep::Receive(transfer), deadline);
+    /// Returns the merges that the target inherits.
+    async fn bring(&self, of: Pair<'_>, deadline: Instant) -> Result<Vec<Arrival>, Error> {
+        let receive = |transfer: Box<ProfileTransfer>| {
+            let inherited = transfer.arrivals.clone();
+            self.step(of, of.target, MergeStep::Receive(transfer), deadline).map_ok(|()| inherited)
+        };
         let moved = self.seal(of, deadline).and_then(receive).await;
         if moved.as_ref().is_err_and(|error| !error.retryable()) {
             self.step(of, of.target, MergeStep::Abandon, deadline).await?;
@@ -87,7 +91,7 @@ impl Merging {
         }
         match moved {
             // It came by an earlier merge.
-            Err(Error::Moved { into }) if into == *of.target => Ok(()),
+            Err(Error::Moved { into }) if into == *of.target => Ok(Vec::new()),
             Err(Error::Moved { into }) => Err(Error::Unmergeable(format!(
                 "the profile {:?} was already merged into {:?}; merge that profile instead",
                 of.source.0, into.0
@@ -113,8 +117,14 @@ impl Merging {
         if let ShardAnswer::Transfer(transfer) = answer { Ok(transfer) } else { Err(Error::Unknown) }
     }
 
-    /// Completes a merge: removes the source profile, then notifies the target profile.
-    async fn part(&self, of: Pair<'_>, deadline: Instant) -> Result<(), Error> {
+    /// Completes a merge: redirects the ids that lead to the source, removes the source, then notifies the target.
+    async fn part(&self, of: Pair<'_>, inherited: Vec<Arrival>, deadline: Instant) -> Result<(), Error> {
+        let redirects = inherited.iter().map(|arrival| {
+            let step = MergeStep::Redirect { from: of.source.clone(), into: of.target.clone() };
+            self.step(Pair::of(of.tenant, of.target, arrival), &arrival.from, step, deadline).boxed()
+        });
+        in_batches(redirects.collect()).await?;
+
         self.step(of, of.source, MergeStep::Leave, deadline).await?;
         self.step(of, of.target, MergeStep::Settle, deadline).await
     }
@@ -194,8 +204,10 @@ impl Merging {
         let arrives = Pair { tenant, source: other, target: &id.customer, merge, trust };
 
         let resumed = match arriving {
-            Some(Arriving::Expected) => self.bring(arrives, soon()).and_then(|()| self.part(arrives, soon())).await,
-            Some(Arriving::Received | Arriving::Settled) => self.part(arrives, soon()).await,
+            Some(Arriving::Expected) => {
+                self.bring(arrives, soon()).and_then(|inherited| self.part(arrives, inherited, soon())).await
+            }
+            Some(Arriving::Received | Arriving::Settled) => self.part(arrives, open.inherited.clone(), soon()).await,
             None => {
                 let leaves = Pair { tenant, source: &id.customer, target: other, merge, trust };
                 self.resume_merge(leaves, soon()).await
@@ -213,12 +225,12 @@ impl Merging {
 }
 
 impl Handle {
-    /// Merges the profile `from` into another profile, which then represents both. `from` remains an alias for 30 days.
+    /// Merges the profile `from` into another profile, which then represents both. All of their ids lead to it.
     /// Returns once the target has all the data. Idempotent.
     ///
     /// # Errors
-    /// [`Error::Unmergeable`] if the profiles cannot be merged; [`Error::Moved`] if the profile was merged into
-    /// another.
+    /// [`Error::Unmergeable`] if the profiles cannot be merged; [`Error::Moved`] if the target is a visitor who
+    /// is linked to another profile.
     pub async fn merge_profiles(
         &self,
         tenant: &TenantId,
@@ -227,40 +239,72 @@ impl Handle {
         call: Call,
     ) -> Result<(), Error> {
         repeat(call.deadline, || async {
-            loop {
-                match self.try_to_merge(tenant, customer, from, call).await {
-                    // Anybody with a token can merge a visitor into `from`. That must not block a call with a key.
-                    Err(FailedStep::Repeatable(Error::Unmergeable(why)))
-                        if call.trust == Trust::Key
-                            && why == Unmergeable::Chained.to_string()
-                            && self.end_sign_ins(tenant, from, call).await? => {}
+            let mut target = customer.clone();
+            for _ in 0..=MOVES_MAX {
+                match self.try_to_merge(tenant, &target, from, call).await {
+                    // People share devices, so a visitor's link must not decide which customers become one.
+                    Err(FailedStep::AtMostOnce(Error::Moved { into })) if !target.is_visitor() => {
+                        if into == *from {
+                            return Ok(());
+                        }
+                        target = into;
+                    }
+                    Err(FailedStep::Repeatable(Error::Unmergeable(why))) if why == Unmergeable::Busy.to_string() => {
+                        break;
+                    }
+                    Err(FailedStep::Repeatable(Error::Unmergeable(_)))
+                        if from.is_visitor() && self.end_other_link(tenant, from, &target, call.deadline).await? => {}
                     result => return result,
                 }
             }
+            Err(FailedStep::Repeatable(Error::NotLed { reason: Refusal::Moving.to_string() }))
         })
         .await
     }
 
-    /// Unlinks the visitors merged into a customer, unless an API key made one of the merges. Returns true if it did.
-    async fn end_sign_ins(&self, tenant: &TenantId, customer: &CustomerId, call: Call) -> Result<bool, Error> {
-        let arrivals = self.links(tenant, customer, call.deadline).await?.1.arrivals().to_vec();
-        if arrivals.is_empty() || arrivals.iter().any(|arrival| arrival.trust == Trust::Key) {
+    /// Ends a visitor's link to any profile other than `target`. Returns false if there is no such link.
+    async fn end_other_link(
+        &self,
+        tenant: &TenantId,
+        visitor: &CustomerId,
+        target: &CustomerId,
+        deadline: Instant,
+    ) -> Result<bool, Error> {
+        let person = self.find_profile(tenant, visitor, deadline).await?.customer;
+        if person == *visitor || person == *target {
             return Ok(false);
         }
-        check_settled(&arrivals)?;
+        self.end_alias(tenant, visitor, deadline).await.map(|()| true)
+    }
 
-        // A later erasure of the customer would no longer find these traces.
-        let visitors: Vec<_> = arrivals.iter().map(|arrival| arrival.from.clone()).collect();
-        self.forget_traces(tenant, &visitors, call.deadline).await;
+    /// Unlinks an id from the profile that it was merged into. The id gets an empty profile with its earlier opt-outs.
+    /// Does nothing if the id is not linked.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn end_alias(&self, tenant: &TenantId, alias: &CustomerId, deadline: Instant) -> Result<(), Error> {
+        let unlink = |at: &CustomerId, merge| {
+            ShardOp::Merge(Box::new(Merge {
+                tenant: tenant.clone(),
+                customer: at.clone(),
+                merge,
+                step: MergeStep::Unlink,
+            }))
+        };
+        let call = Call::until(deadline);
 
-        let merging = &self.inner.merging();
-        let ended = arrivals.iter().map(async |arrival| {
-            let of = Pair::of(tenant, customer, arrival);
-            merging.step(of, of.source, MergeStep::Unlink, call.deadline).await?;
-            merging.step(of, of.source, MergeStep::Forget, call.deadline).await?;
-            merging.step(of, of.target, MergeStep::Forget, call.deadline).await
-        });
-        in_batches(ended.map(FutureExt::boxed).collect()).await.map(|_| true)
+        // The target's record of a visitor expires by itself.
+        let person = if alias.is_visitor() { None } else { Some(self.find_profile(tenant, alias, deadline).await?) };
+        self.write_one(tenant, alias, unlink(alias, MergeId::default()), call).await?;
+
+        let Some(person) = person else { return Ok(()) };
+        for arrival in person.history().map_or(&[][..], |history| history.merges.arrivals()) {
+            if arrival.from == *alias {
+                let op = unlink(&person.customer, arrival.merge);
+                self.write_one(tenant, &person.customer, op, call).await.map_err(Error::in_doubt)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the customer that `id` was merged into, if any, and the merges that `id` knows of.
@@ -327,15 +371,16 @@ impl Handle {
 
         let merging = self.inner.merging();
         let of = Pair { merge: arrival.merge, ..of };
+        let mut inherited = merges.inherited(of.merge);
         if arrival.arriving == Arriving::Expected {
             let brought = merging.bring(of, deadline).await;
             if brought == Err(Error::Unknown) {
                 in_doubt.get_or_init(|| of.merge);
             }
-            brought?;
+            inherited = brought?;
         }
 
-        if let Err(error) = merging.part(of, deadline).await {
+        if let Err(error) = merging.part(of, inherited, deadline).await {
             tracing::debug!(
                 %error,
                 "the source profile of a merge is still locked; \
@@ -419,7 +464,7 @@ impl Handle {
         });
         let aliases = in_batches(forgotten.map(FutureExt::boxed).collect()).await?;
 
-        // Of an id that came through another profile, only the hash is left. Most such ids are visitors.
+        // Of an id whose record is gone, only the hash is left. Most such ids are visitors.
         let direct: Vec<u64> = arrivals.iter().map(|arrival| self.customer_hash(tenant, &arrival.from)).collect();
         let indirect = merges.former_ids().iter().filter(|id| !direct.contains(&id.hash)).map(async |id| {
             match self.list_erased_hash(tenant, id.hash, true, Some(longest_alias(id.through)), call).await {
@@ -438,7 +483,7 @@ impl Handle {
     }
 }
 
-/// Returns the time for which an alias lasts unless it is ended early.
+/// Returns the time in which a link has ended whose record has not expired yet.
 fn longest_alias(merged_at: Timestamp) -> Span {
     Span { from: merged_at, until: merged_at.plus_ms(MERGED_MS) }
 }

@@ -126,6 +126,7 @@ impl EscrowClient {
                     | MergeStep::Abandon
                     | MergeStep::Forget
                     | MergeStep::Suppress { .. }
+                    | MergeStep::Redirect { .. }
                     | MergeStep::Unlink => &[],
                 };
                 self.used.extend(held.iter().filter_map(|unit| global(&unit.account)));

@@ -116,8 +116,7 @@ async fn two_profiles_of_different_shards_become_one_for_every_node_and_for_caps
     }
     let (other, _) = pair(&cluster, 2);
     assert!(matches!(merge(source, other).await, Err(Error::Unmergeable(_))), "it is merged elsewhere");
-    assert!(matches!(merge(target, other).await, Err(Error::Unmergeable(_))), "a chain");
-    assert!(matches!(merge(other, source).await, Err(Error::Moved { .. })), "into one that is no more");
+    assert_eq!(merge(target, source).await, Ok(()), "they are one already");
     assert!(matches!(merge(other, other).await, Err(Error::Unmergeable(_))), "into itself");
     assert_eq!(shown(&cluster, 1, other).await, Ok(0), "it was left as it was");
 

@@ -157,7 +157,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                 .summary("Merge two profiles")
                 .description(
                     "Merges the profile `from` into this one, for example after a visitor signs in. The old id stays \
-                     an alias for 30 days.",
+                     an alias.",
                 )
                 .request(Takes::Whole(MergeProfile::shape))
                 .response::<profiles::Profile<'_>>(),

@@ -476,7 +476,7 @@ impl Sender<'_> {
 
         match merged {
             Some(Error::Unmergeable(reason))
-                if [Unmergeable::Chained, Unmergeable::TooMany, Unmergeable::GivenUp]
+                if [Unmergeable::IntoVisitor, Unmergeable::TooMany, Unmergeable::GivenUp]
                     .iter()
                     .any(|known| known.to_string() == reason) =>
             {

@@ -1,6 +1,8 @@
 //! The law "Person" of docs/adr/0079: all ids of a person act alike, and only an opt-in lifts an opt-out.
 
-use serde_json::{Value, json};
+use proffer_fuzz::{Choices, soak};
+use serde_json::{Map, Value, json};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{NOTHING, Shop, names};
 
@@ -37,5 +39,168 @@ async fn an_erased_person_who_returns_under_any_id_is_still_opted_out() {
         shop.report("respond", json!({"customerId": id, "offerId": "A", "outcome": "conversion"})).await;
         assert_eq!(shop.get(&format!("profiles/{id}")).await["attributes"], json!({}));
         assert_eq!(names(&shop.recommend(id).await), NOTHING);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_opt_out_follows_a_chain_of_merges() {
+    let shop = Shop::open().await;
+    let ids = ["visitor:web:guest", "lead", "b", "c", "d", "customer"];
+    opt_out(&shop, "lead").await;
+    for pair in ids.windows(2) {
+        assert_eq!(merge(&shop, pair[0], pair[1]).await, 200);
+    }
+
+    for id in ids {
+        assert_eq!(shop.get(&format!("profiles/{id}")).await["customerId"], "customer");
+        assert_eq!(names(&shop.recommend(id).await), NOTHING);
+    }
+}
+
+/// What the model knows about one id.
+#[derive(Default)]
+struct Id {
+    name: String,
+    link: Option<usize>,
+    attributes: Map<String, Value>,
+    is_opted_out: bool,
+}
+
+/// The naive model. Its calls return the expected status.
+struct People([Id; 6]);
+
+impl People {
+    fn person(&self, id: usize) -> usize {
+        self.0[id].link.unwrap_or(id)
+    }
+
+    fn is_device(&self, id: usize) -> bool {
+        self.0[id].name.starts_with("visitor:")
+    }
+
+    fn is_linked_device(&self, id: usize) -> bool {
+        self.is_device(id) && self.0[id].link.is_some()
+    }
+
+    fn merge(&mut self, from: usize, into: usize) -> u16 {
+        let target = self.person(into);
+        if from == into || self.is_linked_device(into) {
+            return 409;
+        }
+        if self.person(from) == target {
+            return 200;
+        }
+        if !self.is_device(from) && (self.is_device(into) || self.0[from].link.is_some()) {
+            return 409;
+        }
+
+        let attributes = std::mem::take(&mut self.0[from].attributes);
+        self.0[target].attributes.extend(attributes);
+        self.0[target].is_opted_out |= self.0[from].is_opted_out;
+
+        self.0[from].link = Some(target);
+        for id in self.0.iter_mut().filter(|id| id.link == Some(from)) {
+            id.link = Some(target);
+        }
+        200
+    }
+
+    fn opt_in(&mut self, id: usize) -> u16 {
+        if self.is_linked_device(id) {
+            return 409;
+        }
+
+        let person = self.person(id);
+        self.0[person].is_opted_out = false;
+        204
+    }
+
+    fn erase(&mut self, id: usize) -> u16 {
+        if self.is_linked_device(id) {
+            return 409;
+        }
+
+        let person = self.person(id);
+        self.0[person].attributes.clear();
+        for other in 0..self.0.len() {
+            let was_linked = self.0[other].link.take_if(|link| *link == person).is_some();
+            if was_linked && !self.is_device(other) {
+                self.0[other].is_opted_out = self.0[person].is_opted_out;
+            }
+        }
+        204
+    }
+
+    /// Makes one random call, in the shop and in the model.
+    async fn step(&mut self, shop: &Shop, choices: &mut Choices<'_>, number: u32) {
+        let id = choices.below(self.0.len());
+        let other = choices.below(self.0.len());
+        let is_bulk = choices.flag();
+        let person = self.person(id);
+        let name = self.0[id].name.clone();
+        let path = format!("profiles/{name}");
+
+        let (method, path, body, expected) = match choices.below(10) {
+            0 | 1 => {
+                let attributes = Map::from_iter([(format!("a{number}"), json!(1))]);
+                self.0[person].attributes.extend(attributes.clone());
+                match is_bulk {
+                    true => (
+                        "POST",
+                        "import/profiles".to_owned(),
+                        json!({"customerId": name, "attributes": attributes}),
+                        200,
+                    ),
+                    false => ("PATCH", path, json!({"attributes": attributes}), 200),
+                }
+            }
+            2 | 3 => {
+                self.0[person].is_opted_out = true;
+                match is_bulk {
+                    true => ("POST", "import/opt-outs".to_owned(), json!({"customerId": name}), 200),
+                    false => ("PUT", format!("{path}/preferences"), json!({"optOuts": [{"scope": "all"}]}), 200),
+                }
+            }
+            4 => ("DELETE", format!("{path}/opt-outs"), Value::Null, self.opt_in(id)),
+            5 => ("DELETE", path, Value::Null, self.erase(id)),
+            6 => {
+                self.0[id].link = None;
+                ("DELETE", format!("{path}/alias"), Value::Null, 204)
+            }
+            _ => ("POST", format!("{path}/merge"), json!({"from": self.0[other].name}), self.merge(other, id)),
+        };
+
+        eprintln!("{method} {path} {body}");
+        assert_eq!(status(shop, method, &path, body).await, expected);
+    }
+
+    async fn check(&self, shop: &Shop) {
+        for (id, Id { name, .. }) in self.0.iter().enumerate() {
+            let person = &self.0[self.person(id)];
+            let profile = shop.node.call("GET", &format!("/api/v1/profiles/{name}"), "").await.json();
+
+            assert_eq!(profile["customerId"].as_str().unwrap_or(name), person.name);
+            assert_eq!(profile["attributes"].as_object().cloned().unwrap_or_default(), person.attributes, "{name}");
+            assert_eq!(names(&shop.simulate(name).await).is_empty(), person.is_opted_out, "{name}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_ids_of_a_person_act_alike_and_only_an_opt_in_lifts_an_opt_out() {
+    let shop = Shop::open().await;
+    for seed in 0..soak(4) {
+        let bytes: Vec<u8> =
+            (0..128).flat_map(|index| xxh3_64(format!("{seed} {index}").as_bytes()).to_le_bytes()).collect();
+        let mut choices = Choices::new(&bytes);
+        let ids = ["a", "b", "c", "d", "visitor:web:v", "visitor:web:w"];
+        let mut people = People(ids.map(|id| Id { name: format!("{id}{seed}"), ..Id::default() }));
+
+        for number in 1..=24_u32 {
+            people.step(&shop, &mut choices, number).await;
+            if number.is_multiple_of(4) {
+                people.check(&shop).await;
+            }
+        }
     }
 }

@@ -255,10 +255,8 @@ async fn a_sign_in_does_not_block_a_merge_with_a_key() {
     shop.node.ok("POST", "/api/v1/profiles/bob/merge", r#"{"from": "ann"}"#).await;
     assert_eq!(shop.history("bob").await.0, 2);
     assert_eq!(leads_to("ann").await["customerId"], "bob");
-    assert_eq!(leads_to("visitor:web:phone").await["status"], 404);
+    assert_eq!(leads_to("visitor:web:phone").await["customerId"], "bob");
     assert_eq!(leads_to("visitor:web:shared").await["customerId"], "cat");
-    // The id `ann` must go on leading to Bob.
-    assert_eq!(shop.node.call("POST", "/api/v1/profiles/dan/merge", r#"{"from": "bob"}"#).await.status, 409);
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,9 +5,8 @@ use std::io::Read;
 
 use proffer_engine::budget::escrow::EscrowAccount;
 use proffer_engine::budget::ledger::AccountState;
-use proffer_engine::keys::ShardId;
+use proffer_engine::keys::{CustomerId, ShardId};
 use proffer_engine::level::Level;
-use proffer_engine::limits::MERGED_MS;
 use proffer_engine::profile::slots::Slots;
 use proffer_engine::profile::state::merges::{Arriving, MergeId, Merges};
 use proffer_engine::profile::store::access::StateReader;
@@ -72,8 +71,13 @@ pub(super) struct Checker {
     left: BTreeSet<MergeId>,
     arrived: BTreeSet<MergeId>,
     /// All merges known to source profiles (`sources`) and to target profiles (`targets`).
-    sources: BTreeSet<MergeId>,
+    /// Each source has the id that it leads to.
+    sources: BTreeMap<MergeId, CustomerId>,
     targets: BTreeMap<MergeId, Arriving>,
+    /// Each merge with each target that knows it. There are two while the first target is being merged.
+    holders: BTreeSet<(MergeId, CustomerId)>,
+    /// Merges whose source may have been redirected recently.
+    redirected: BTreeSet<MergeId>,
     /// The slots that the shards hold.
     held: Slots,
     /// The contents of outgoing parcels. They count unless their recipient has them too.
@@ -97,6 +101,8 @@ impl Checker {
             arrived,
             sources,
             targets,
+            holders: BTreeSet::new(),
+            redirected: BTreeSet::new(),
             held: Slots::none(),
             packed: Vec::new(),
         }
@@ -176,17 +182,21 @@ impl Checker {
         self.contents.profiles += state.profile_count();
         let since = self.manifest.taken_at.plus_ms(-BACKUP_MERGES_MS);
         for tenant in state.tenants() {
-            for merges in state.profiles_of(tenant).filter_map(|(_, profile)| profile.merges()) {
+            for (customer, profile) in state.profiles_of(tenant) {
+                let Some(merges) = profile.merges() else { continue };
                 if let Some(away) = merges.away() {
-                    self.sources.insert(away.merge);
-                    if away.leaving.until().is_some_and(|until| until.plus_ms(-MERGED_MS) >= since) {
-                        self.left.insert(away.merge);
+                    self.sources.insert(away.merge, away.into.clone());
+                    if away.leaving.until().is_some() {
+                        self.left.extend((away.merged_before >= since).then_some(away.merge));
+                        self.redirected.extend((away.at >= since).then_some(away.merge));
                     }
                 }
                 for arrival in Merges::arrivals(merges) {
                     self.targets.insert(arrival.merge, arrival.arriving);
+                    self.holders.insert((arrival.merge, customer.clone()));
                     if arrival.arriving != Arriving::Expected && arrival.at >= since {
                         self.arrived.insert(arrival.merge);
+                        self.redirected.extend(merges.inherited(arrival.merge).iter().map(|earlier| earlier.merge));
                     }
                 }
             }
@@ -218,8 +228,14 @@ impl Checker {
         if !self.left.iter().all(has_come) {
             return Err(torn("a profile that was being merged is in no shard".to_owned()));
         }
-        if !self.arrived.is_subset(&self.sources) {
+        if !self.arrived.iter().all(|merge| self.sources.contains_key(merge)) {
             return Err(torn("a profile that was being merged is in two shards".to_owned()));
+        }
+
+        for merge in self.redirected.iter().filter(|merge| self.targets.contains_key(*merge)) {
+            if self.sources.get(merge).is_some_and(|into| !self.holders.contains(&(*merge, into.clone()))) {
+                return Err(torn("an alias of a profile that was being merged leads to the wrong profile".to_owned()));
+            }
         }
         Ok(self.contents)
     }

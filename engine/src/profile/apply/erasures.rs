@@ -86,8 +86,9 @@ impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn log_erasure(&mut self, id: &ProfileId) {
         let reader = self.reader();
         let merged = reader.profile(id).and_then(Profile::merges).into_iter().flat_map(Merges::former_ids);
-        let hashes: BTreeSet<u64> =
-            merged.map(|id| id.hash).chain([reader.share().key.digest(&id.tenant, &id.customer.0)]).collect();
+        let ids = reader.profile(id).into_iter().flat_map(Profile::aliases).chain([&id.customer]);
+        let current = ids.map(|customer| reader.share().key.digest(&id.tenant, &customer.0));
+        let hashes: BTreeSet<u64> = merged.map(|id| id.hash).chain(current).collect();
         hashes.into_iter().for_each(|hash| self.log_erased_hash(&id.tenant, hash));
     }
 

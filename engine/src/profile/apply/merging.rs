@@ -28,21 +28,21 @@ pub enum Unmergeable {
     /// The source and the target are the same profile.
     #[error("a profile cannot be merged into itself; send two different customer ids")]
     Itself,
-    /// The source is itself the target of recent merges.
+    /// The source is the target of an unfinished merge. Waiting for that merge could deadlock in a ring.
+    #[error("another profile is being merged into the source profile; retry in a moment")]
+    Busy,
+    /// The target would exceed its limit of merged ids.
     #[error(
-        "other profiles were merged into the source profile within 30 days, or are being merged into it; \
-         merge in the other direction, or wait until the 30 days have passed"
-    )]
-    Chained,
-    /// The target has reached its limit of recent merges.
-    #[error(
-        "the target profile has reached its limit of 1,000 merges within 30 days; \
-         retry when earlier merges are older than that"
+        "the target profile would exceed its limit of 1,000 aliases and other merges within 30 days; \
+         end aliases that you no longer need, or retry later"
     )]
     TooMany,
     /// The merge was canceled at the target.
     #[error("the merge was canceled before it finished; send it again")]
     GivenUp,
+    /// The source is a customer, and the target is a visitor. The next sign-in on that device would merge two customers.
+    #[error("a customer cannot be merged into a visitor; merge in the other direction")]
+    IntoVisitor,
 }
 
 /// An unfinished merge, as a shard's leader sees it.
@@ -60,6 +60,8 @@ pub struct OpenMerge {
     pub at: Timestamp,
     /// The trust level of the call that began the merge. Only the target stores it; a source reports [`Trust::Key`].
     pub trust: Trust,
+    /// The merges that the target has inherited from the source. Their ids must be redirected before the source leaves.
+    pub inherited: Vec<Arrival>,
 }
 
 /// Returns the mask for the idempotency keys of a merged customer id. XORing the keys with it keeps them apart from the
@@ -104,6 +106,7 @@ impl ProfileTransfer {
             accounts: Vec::new(),
             former_ids: profile.merges().map_or(&[][..], Merges::former_ids).to_vec(),
             merged_before: profile.away().map_or(Timestamp(0), |away| away.merged_before),
+            arrivals: profile.merges().map_or(&[][..], Merges::arrivals).to_vec(),
         }
     }
 
@@ -153,16 +156,17 @@ impl ShardState {
                 let other = into.clone();
                 let at = *at;
                 let trust = Trust::Key;
-                open.push(OpenMerge { id: id.clone(), merge, other, arriving: None, at, trust });
+                open.push(OpenMerge { id: id.clone(), merge, other, arriving: None, at, trust, inherited: Vec::new() });
             }
             let arrivals = merges.arrivals().iter().filter(|arrival| arrival.arriving != Arriving::Settled);
-            open.extend(arrivals.map(|Arrival { merge, from, at, arriving, trust }| OpenMerge {
+            open.extend(arrivals.map(|Arrival { merge, from, at, arriving, trust, .. }| OpenMerge {
                 id: id.clone(),
                 merge: *merge,
                 other: from.clone(),
                 arriving: Some(*arriving),
                 at: *at,
                 trust: *trust,
+                inherited: merges.inherited(*merge),
             }));
         }
         open
@@ -178,22 +182,7 @@ impl<L: StateReader> Draft<'_, L> {
             MergeStep::Expect { from } => self.expect(&mut profile, merge, from)?,
             MergeStep::Seal { into } => self.seal(&mut profile, merge, into)?,
             MergeStep::Receive(transfer) => self.receive(&mut profile, merge, transfer)?,
-            MergeStep::Leave if is_sealed(&profile, merge.merge) => {
-                let history = profile.interactions.take().unwrap_or_default();
-                if profile.visitor.is_some() {
-                    self.close_counted_days(&id, &history);
-                }
-                let InteractionHistory { merges, opt_outs, .. } = *history;
-                let left = InteractionHistory { merges, ..InteractionHistory::default() };
-                profile = Profile { visitor: profile.visitor, ..Profile::default() };
-                let until = self.now().plus_ms(MERGED_MS);
-                profile.interactions.insert(Box::new(left)).merges.change(|known| {
-                    known.former_ids.clear();
-                    if let Some(away) = &mut known.away {
-                        away.leaving = Leaving::Gone(until, opt_outs);
-                    }
-                });
-            }
+            MergeStep::Leave if is_sealed(&profile, merge.merge) => self.leave(&id, &mut profile),
             MergeStep::Reopen if is_sealed(&profile, merge.merge) => self.reopen(&mut profile),
             MergeStep::Settle => self.arrive(&mut profile, merge.merge, Arriving::Received, Some(Arriving::Settled)),
             MergeStep::Abandon => self.arrive(&mut profile, merge.merge, Arriving::Expected, None),
@@ -203,11 +192,16 @@ impl<L: StateReader> Draft<'_, L> {
                 Err(_) => profile = Profile::suppression(profile.own_opt_outs()),
             },
             MergeStep::Forget => self.arrive(&mut profile, merge.merge, Arriving::Settled, None),
-            MergeStep::Unlink if merge.merge != MergeId::default() && left_by != Some(merge.merge) => {}
+            MergeStep::Unlink if merge.merge != MergeId::default() && left_by != Some(merge.merge) => {
+                note_alias_end(&mut profile, merge.merge)
+            }
             MergeStep::Unlink if profile.is_merging() && left_by.is_some() => return Err(Refusal::Moving),
             MergeStep::Unlink => unlink(&mut profile, self.now()),
             MergeStep::Suppress { person, opt_outs } => self.suppress(&mut profile, person, opt_outs),
-            MergeStep::Leave | MergeStep::Reopen => {}
+            MergeStep::Redirect { from, into } if left_by == Some(merge.merge) => {
+                self.redirect(&mut profile, from, into)
+            }
+            MergeStep::Leave | MergeStep::Reopen | MergeStep::Redirect { .. } => {}
         }
         self.store_profile(id, profile);
         Ok(())
@@ -216,6 +210,10 @@ impl<L: StateReader> Draft<'_, L> {
     fn expect(&self, profile: &mut Profile, merge: &Merge, from: &CustomerId) -> Result<(), Refusal> {
         if *from == merge.customer {
             return Err(Refusal::Unmergeable(Unmergeable::Itself));
+        }
+        let is_alias = !from.is_visitor();
+        if is_alias && merge.customer.is_visitor() {
+            return Err(Refusal::Unmergeable(Unmergeable::IntoVisitor));
         }
         profile.check_active(self.now())?;
         let merges = &mut profile.interactions.get_or_insert_default().merges;
@@ -233,7 +231,15 @@ impl<L: StateReader> Draft<'_, L> {
         let trust = self.trust;
         merges.change(|known| {
             known.away = None;
-            known.arrivals.push(Arrival { merge: merge.merge, from, at, arriving: Arriving::Expected, trust })
+            known.arrivals.push(Arrival {
+                merge: merge.merge,
+                from,
+                at,
+                arriving: Arriving::Expected,
+                trust,
+                via: None,
+                is_alias,
+            })
         });
         Ok(())
     }
@@ -247,8 +253,8 @@ impl<L: StateReader> Draft<'_, L> {
         }
         profile.check_active(self.now())?;
         let interactions = profile.interactions.get_or_insert_default();
-        if !interactions.merges.arrivals().is_empty() {
-            return Err(Refusal::Unmergeable(Unmergeable::Chained));
+        if interactions.merges.is_open() {
+            return Err(Refusal::Unmergeable(Unmergeable::Busy));
         }
         let is_global = |held: &Reservation| matches!(held.account, TakeAccount::Global { .. });
         let held = interactions.reservations.take(is_global);
@@ -260,8 +266,7 @@ impl<L: StateReader> Draft<'_, L> {
                 None => self.give_back(unit.account),
             }
         }
-        let earlier_alias_end = interactions.merges.away().and_then(|away| away.leaving.until());
-        let merged_before = earlier_alias_end.map_or(Timestamp(0), |end| end.plus_ms(-MERGED_MS));
+        let merged_before = interactions.merges.away().map_or(Timestamp(0), |away| away.merged_before);
         let away = Away {
             merge: merge.merge,
             into: into.clone(),
@@ -320,6 +325,8 @@ impl<L: StateReader> Draft<'_, L> {
         // The same id may have come before, and have been used anew since.
         profile.interactions.get_or_insert_default().merges.change(|known| {
             known.arrivals.retain(|arrival| arrival.merge == merge.merge || arrival.from != from);
+            let inherited = transfer.arrivals.iter().filter(|arrival| arrival.from != merge.customer);
+            known.arrivals.extend(inherited.map(|arrival| Arrival { via: Some(merge.merge), ..arrival.clone() }));
             known.former_ids.extend(transfer.former_ids.iter().chain([&own]));
         });
         if profile.merges().is_some_and(Merges::is_over_limit) {
@@ -329,6 +336,34 @@ impl<L: StateReader> Draft<'_, L> {
         self.arrive(profile, merge.merge, Arriving::Expected, Some(Arriving::Received));
         self.writes.names = fresh;
         Ok(())
+    }
+
+    /// Replaces a sealed profile with a link to its target.
+    fn leave(&mut self, id: &ProfileId, profile: &mut Profile) {
+        let history = profile.interactions.take().unwrap_or_default();
+        if profile.visitor.is_some() {
+            self.close_counted_days(id, &history);
+        }
+
+        let now = self.now();
+        let is_device = id.customer.is_visitor();
+        let until = if is_device { now.plus_ms(MERGED_MS) } else { Timestamp::FOREVER };
+        let InteractionHistory { merges, opt_outs, .. } = *history;
+        let leaving = Leaving::Gone(until, opt_outs);
+        let away = merges.away().map(|away| Away { merged_before: now, leaving, ..away.clone() });
+
+        *profile = Profile { visitor: profile.visitor.take().filter(|_| is_device), ..Profile::default() };
+        profile.interactions.get_or_insert_default().merges.change(|known| known.away = away);
+    }
+
+    fn redirect(&self, profile: &mut Profile, from: &CustomerId, into: &CustomerId) {
+        let has_left_for = |away: &Away| away.into == *from && !matches!(away.leaving, Leaving::Sealed(_));
+        profile.interactions.get_or_insert_default().merges.change(|known| {
+            if let Some(away) = known.away.as_mut().filter(|away| has_left_for(away)) {
+                away.into = into.clone();
+                away.at = self.now();
+            }
+        });
     }
 
     fn suppress(&self, profile: &mut Profile, person: &CustomerId, opt_outs: &[OptOut]) {
@@ -392,6 +427,14 @@ impl<L: StateReader> Draft<'_, L> {
             }
         }
     }
+}
+
+fn note_alias_end(target: &mut Profile, merge: MergeId) {
+    target.interactions.get_or_insert_default().merges.change(|known| {
+        if let Some(arrival) = known.arrivals.iter_mut().find(|arrival| arrival.merge == merge) {
+            arrival.is_alias = false;
+        }
+    });
 }
 
 fn is_sealed(profile: &Profile, merge: MergeId) -> bool {

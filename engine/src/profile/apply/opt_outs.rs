@@ -26,10 +26,10 @@ impl Profile {
         }
     }
 
-    /// Returns the ids that were merged into the profile, except those of visitors.
-    fn aliases(&self) -> impl Iterator<Item = &CustomerId> {
+    /// Returns the customer ids that lead to the profile.
+    pub(super) fn aliases(&self) -> impl Iterator<Item = &CustomerId> {
         let merged = self.merges().into_iter().flat_map(Merges::joined);
-        merged.map(|arrival| &arrival.from).filter(|id| !id.is_visitor())
+        merged.filter(|arrival| arrival.is_alias).map(|arrival| &arrival.from)
     }
 }
 

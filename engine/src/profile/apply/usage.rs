@@ -108,6 +108,7 @@ impl ShardOp {
                 | MergeStep::Reopen
                 | MergeStep::Forget
                 | MergeStep::Suppress { .. }
+                | MergeStep::Redirect { .. }
                 | MergeStep::Unlink => None,
             },
             ShardOp::ListErasure { tenant, .. } => Some((tenant, Priority::Traffic)),

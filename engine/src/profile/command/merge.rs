@@ -5,7 +5,7 @@ use bincode::{Decode, Encode};
 use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::AccountId;
 use crate::keys::{CustomerId, OptOut, SchemaKey, TenantId};
-use crate::profile::state::merges::{LoggedId, MergeId};
+use crate::profile::state::merges::{Arrival, LoggedId, MergeId};
 use crate::profile::state::{Exposure, InteractionHistory, Reservation};
 use crate::time::Timestamp;
 use crate::value::Value;
@@ -53,7 +53,7 @@ pub enum MergeStep {
     /// and keeps its own opt-outs.
     Forget,
     /// At the source: end the alias. The customer id becomes an empty profile again, with its earlier opt-outs.
-    /// `MergeId::default()` matches any merge.
+    /// `MergeId::default()` matches any merge. At the target: let the record of an ended alias expire.
     Unlink,
     /// At the source: erase an alias, and keep the person's opt-outs under its hash. If the alias has just ended, add them.
     Suppress {
@@ -61,6 +61,13 @@ pub enum MergeStep {
         person: CustomerId,
         /// The person's opt-outs.
         opt_outs: Vec<OptOut>,
+    },
+    /// At the source of an earlier merge: follow its target into a further merge, between that merge's `Receive` and `Leave`.
+    Redirect {
+        /// The customer id that the source has led to so far.
+        from: CustomerId,
+        /// The customer id of the new target.
+        into: CustomerId,
     },
 }
 
@@ -87,4 +94,6 @@ pub struct ProfileTransfer {
     pub former_ids: Vec<LoggedId>,
     /// The time at which an earlier merge moved this id's profile away; 0 if there was none.
     pub merged_before: Timestamp,
+    /// The merges into the profile, which the target inherits.
+    pub arrivals: Vec<Arrival>,
 }

@@ -14,10 +14,10 @@ impl Profile {
         let now = draft.now();
         if self.visitor.is_some() {
             self.unpack_opt_outs();
-            // A visitor's own opt-outs outlast the alias.
-            if self.check_active(now).is_ok() {
-                unlink(self, now);
-            }
+        }
+        // An id's own opt-outs outlast its link.
+        if self.check_active(now).is_ok() {
+            unlink(self, now);
         }
         self.trim_history(now, RETENTION_MS);
         let Some(interactions) = self.interactions.as_mut() else { return };

@@ -18,13 +18,12 @@ pub struct MergeId(pub u64);
 #[derive(Clone, Debug, Default, PartialEq, Encode)]
 pub struct Merges(Option<Box<Known>>);
 
-/// The merge records of a source (`away`) or of a target (`arrivals`). A profile is never both.
+/// The merge records of a source (`away`) or of a target (`arrivals`). Only a sealed profile is both.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub(crate) struct Known {
     pub(crate) away: Option<Away>,
     pub(crate) arrivals: Vec<Arrival>,
-    /// The ids under which the decision log has this customer's earlier records. Unlike `arrivals`, they move along
-    /// with a further merge.
+    /// The ids under which the decision log has this customer's earlier records.
     pub(crate) former_ids: Vec<LoggedId>,
     /// True if the profile is a [suppression](super::suppression).
     pub(crate) is_erased: bool,
@@ -49,9 +48,9 @@ pub struct Away {
     pub merge: MergeId,
     /// The customer that the profile is merged into.
     pub into: CustomerId,
-    /// The time when the source profile was sealed (closed to further calls).
+    /// The time when the source profile was sealed (closed to further calls), or when its link was last redirected.
     pub at: Timestamp,
-    /// The time at which an earlier merge moved this id's profile to its target; 0 if there was none.
+    /// The last time at which this id's profile left for a target, in this merge or an earlier one; 0 if it never has.
     pub merged_before: Timestamp,
     /// The progress of the merge at the source.
     pub leaving: Leaving,
@@ -63,8 +62,8 @@ pub enum Leaving {
     /// The merge is in progress, and the source profile refuses calls. Holds the reservations of global caps that the
     /// source gave up, so that they can be taken again.
     Sealed(Vec<Reservation>),
-    /// The merge is complete, and the source's id is an alias of the target until this time. Also holds the source's
-    /// opt-outs, in case the alias ends early.
+    /// The merge is complete, and the source's id leads to the target until this time. Only a visitor's link expires.
+    /// Also holds the source's opt-outs, for when the link ends.
     Gone(Timestamp, Vec<OptOut>),
     /// The alias has ended early, and the source's id names a profile of its own again.
     Unlinked {
@@ -99,6 +98,16 @@ pub struct Arrival {
     /// The trust level of the call that began the merge. The quotas of this level apply to the transferred data,
     /// whoever completes the merge.
     pub trust: Trust,
+    /// The merge that brought this record along, if the source was first merged into another profile.
+    pub via: Option<MergeId>,
+    /// True if the source is a customer's id whose link has not been ended. Such a record does not expire.
+    pub is_alias: bool,
+}
+
+impl Arrival {
+    fn expiry(&self) -> Option<Timestamp> {
+        (self.arriving == Arriving::Settled && !self.is_alias).then(|| self.at.plus_ms(MERGED_MS))
+    }
 }
 
 /// The progress of a merge at its target.
@@ -117,7 +126,8 @@ impl<C> Decode<C> for Merges {
         let known = Option::<Box<Known>>::decode(decoder)?;
         let is_sound = known.as_ref().is_none_or(|known| {
             **known != Known::default()
-                && (known.away.is_none() || known.arrivals.is_empty())
+                && (known.away.as_ref().is_none_or(|away| matches!(away.leaving, Leaving::Sealed(_)))
+                    || known.arrivals.is_empty())
                 && known.arrivals.len().max(known.former_ids.len()) <= MERGES_PER_PROFILE
         });
         if is_sound {
@@ -135,7 +145,7 @@ impl Merges {
         self.0.as_ref()?.away.as_ref()
     }
 
-    /// Returns the profiles that were merged into this one in the last 30 days, or are being merged.
+    /// Returns the profile's aliases, and the other ids that were merged into it in the last 30 days or are being merged.
     pub fn arrivals(&self) -> &[Arrival] {
         self.0.as_ref().map_or(&[], |known| &known.arrivals)
     }
@@ -144,6 +154,11 @@ impl Merges {
     /// have not arrived is still a separate customer.
     pub fn joined(&self) -> impl Iterator<Item = &Arrival> {
         self.arrivals().iter().filter(|arrival| arrival.arriving != Arriving::Expected)
+    }
+
+    /// Returns the records that the source of `merge` has brought along.
+    pub fn inherited(&self, merge: MergeId) -> Vec<Arrival> {
+        self.arrivals().iter().filter(|arrival| arrival.via == Some(merge)).cloned().collect()
     }
 
     /// Returns the ids that were merged into this profile in the last 30 days, directly or through another profile.
@@ -172,28 +187,26 @@ impl Merges {
     }
 
     /// Returns true if the profile is part of an unfinished merge.
-    fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.away().is_some_and(|away| matches!(away.leaving, Leaving::Sealed(_)))
             || self.arrivals().iter().any(|arrival| arrival.arriving != Arriving::Settled)
     }
 
-    /// Drops the records of completed merges that have expired. A merged customer id then no longer leads to its
+    /// Drops the records of completed merges that have expired. A merged visitor's id then no longer leads to its
     /// target.
     pub(crate) fn lapse(&mut self, now: Timestamp) {
         let Some(known) = &mut self.0 else { return };
         known.away.take_if(|away| away.leaving.until().is_some_and(|until| until <= now));
-        let is_over = |arrival: &Arrival| arrival.arriving == Arriving::Settled && arrival.at.plus_ms(MERGED_MS) <= now;
-        known.arrivals.retain(|arrival| !is_over(arrival));
+        known.arrivals.retain(|arrival| arrival.expiry().is_none_or(|expiry| now < expiry));
         known.former_ids.retain(|id| now < id.through.plus_ms(MERGED_MS));
         self.tidy();
     }
 
     /// Returns the time when [`Merges::lapse`] next has work to do.
     pub(crate) fn due(&self) -> Option<Timestamp> {
-        let gone = self.away().and_then(|away| away.leaving.until());
-        let settled = self.arrivals().iter().filter(|arrival| arrival.arriving == Arriving::Settled);
-        let merged = settled.map(|arrival| arrival.at).chain(self.former_ids().iter().map(|id| id.through));
-        gone.into_iter().chain(merged.map(|at| at.plus_ms(MERGED_MS))).min()
+        let gone = self.away().and_then(|away| away.leaving.until()).filter(|until| *until < Timestamp::FOREVER);
+        let former = self.former_ids().iter().map(|id| id.through.plus_ms(MERGED_MS));
+        self.arrivals().iter().filter_map(Arrival::expiry).chain(former).chain(gone).min()
     }
 
     /// Returns an upper bound on the decoded size of the merge records, in bytes.
@@ -247,6 +260,7 @@ pub(crate) fn unlink(profile: &mut Profile, at: Timestamp) {
     let Some(InteractionHistory { merges, opt_outs, .. }) = profile.interactions.as_deref_mut() else { return };
     let Some(Away { leaving, .. }) = merges.0.as_mut().and_then(|known| known.away.as_mut()) else { return };
     if let Leaving::Gone(until, kept) = leaving {
-        (*opt_outs, *leaving) = (std::mem::take(kept), Leaving::Unlinked { until: *until, at });
+        (*opt_outs, *leaving) =
+            (std::mem::take(kept), Leaving::Unlinked { until: at.plus_ms(MERGED_MS).min(*until), at });
     }
 }

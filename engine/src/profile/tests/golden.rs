@@ -452,10 +452,10 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
     let merge = |step| ShardOp::Merge(Box::new(merge(step)));
     let expect = MergeStep::Expect { from: bob.clone() };
     let seal = MergeStep::Seal { into: bob };
-    let steps: [(MergeStep, &[u8]); 10] = [
+    let steps: [(MergeStep, &[u8]); 11] = [
         (expect.clone(), b"\0\x03bob"),
         (seal.clone(), b"\x01\x03bob"),
-        (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0\0\0"),
+        (MergeStep::Receive(Box::default()), b"\x02\0\0\0\0\0\0\0\0\0\0\0"),
         (MergeStep::Leave, b"\x03"),
         (MergeStep::Settle, b"\x04"),
         (MergeStep::Abandon, b"\x05"),
@@ -463,6 +463,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         (MergeStep::Forget, b"\x07"),
         (MergeStep::Unlink, b"\x08"),
         (MergeStep::Suppress { person: ann.clone(), opt_outs: Vec::new() }, b"\x09\x03ann\0"),
+        (MergeStep::Redirect { from: ann.clone(), into: CustomerId::new("cy") }, b"\x0a\x03ann\x02cy"),
     ];
     for (step, bytes) in steps {
         let bytes = [b"\x0d\x04acme\x03ann\x07", bytes].concat();
@@ -470,15 +471,15 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         assert_eq!(decode::<ShardOp>("merge", &bytes).unwrap(), merge(step));
     }
     let kept: [(&[MergeStep], &[u8]); 4] = [
-        (&[expect], b"\0\x01\x07\x03bob\xfb\xd0\x07\0\0\0"),
+        (&[expect], b"\0\x01\x07\x03bob\xfb\xd0\x07\0\0\0\x01\0"),
         (std::slice::from_ref(&seal), b"\x01\x07\x03bob\xfb\xd0\x07\0\0\0\0\0"),
         (
             &[seal.clone(), MergeStep::Leave],
-            b"\x01\x07\x03bob\xfb\xd0\x07\0\x01\xfd\xd0\x97\xfd\x34\x01\x00\x00\x00\0\0\0",
+            b"\x01\x07\x03bob\xfb\xd0\x07\xfb\xd0\x07\x01\xfd\xfe\xff\xff\xff\xff\xff\xff\xff\0\0\0",
         ),
         (
             &[seal.clone(), MergeStep::Leave, MergeStep::Unlink],
-            b"\x01\x07\x03bob\xfb\xd0\x07\0\x02\xfd\xd0\x97\xfd\x34\x01\x00\x00\x00\xfb\xd0\x07\0\0",
+            b"\x01\x07\x03bob\xfb\xd0\x07\xfb\xd0\x07\x02\xfd\xd0\x97\xfd\x34\x01\x00\x00\x00\xfb\xd0\x07\0\0",
         ),
     ];
     for (steps, bytes) in kept {

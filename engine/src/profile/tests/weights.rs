@@ -54,6 +54,8 @@ fn full_merges_weigh_at_least_their_size() {
             at: Timestamp(0),
             arriving: Arriving::Settled,
             trust: Default::default(),
+            via: None,
+            is_alias: true,
         };
         history.merges.change(|known| known.arrivals.extend((0..MERGES_PER_PROFILE).map(arrival)));
         assert_eq!(history.merges.arrivals().len(), MERGES_PER_PROFILE);

@@ -63,6 +63,9 @@ impl Model for Merges {
                 "once messages arrive nobody is sealed, and everything counts for who is left",
                 |model, state: &State| model.converges_after_healing(state),
             ),
+            Property::always("a merged id leads to a profile that knows it", |_, state: &State| {
+                state.are_links_known()
+            }),
             Property::sometimes("two become one", |_, state: &State| state.has_left()),
             Property::sometimes("a merge is given up", |model: &Self, state: &State| {
                 model.bounds.merges.len() < 2 || state.has_opened_again()

@@ -166,6 +166,15 @@ impl State {
         })
     }
 
+    /// Returns true if each merged id leads straight to a profile that knows it, so that an erasure finds the id.
+    pub(super) fn are_links_known(&self) -> bool {
+        (0..CUSTOMERS).all(|customer| {
+            let away = self.profile(customer).and_then(Profile::merges).and_then(Known::away);
+            let Some(away) = away.filter(|away| matches!(away.leaving, Leaving::Gone(..))) else { return true };
+            self.arrivals(number(&away.into)).iter().any(|arrival| arrival.merge == away.merge)
+        })
+    }
+
     pub(super) fn has_opened_again(&self) -> bool {
         self.opened_again
     }
@@ -213,7 +222,13 @@ impl Merges {
 
     fn go_on(&self, state: &mut State, here: usize, of: MergeId) {
         let open = state.shards[here].open_merges().into_iter().find(|open| open.merge == of);
-        let Some(OpenMerge { other, arriving, .. }) = open else { return };
+        let Some(OpenMerge { other, arriving, inherited, .. }) = open else { return };
+        // Among three customers, a source has at most one alias.
+        if let Some(alias) = inherited.first() {
+            let redirect = MergeStep::Redirect { from: other, into: id(here).customer };
+            return state.send(merge(number(&alias.from), alias.merge, redirect));
+        }
+
         let other = number(&other);
         let (at, step) = match arriving {
             Some(Arriving::Expected) => (other, MergeStep::Seal { into: id(here).customer }),
@@ -276,6 +291,11 @@ impl Merges {
             MergeStep::Leave => {
                 let target = self.bounds.merges[of.0 as usize - 1].1;
                 state.send(merge(target, of, MergeStep::Settle));
+            }
+            MergeStep::Redirect { from, into } => {
+                let pair = (number(&from), number(&into));
+                let place = self.bounds.merges.iter().position(|asked| *asked == pair).expect("it was asked for");
+                state.send(merge(pair.0, MergeId(place as u64 + 1), MergeStep::Leave));
             }
             MergeStep::Reopen | MergeStep::Abandon => state.opened_again = true,
             MergeStep::Expect { .. }

@@ -68,6 +68,10 @@ impl Three {
                 }
             },
             Some(Arriving::Received | Arriving::Settled) => {
+                for arrival in &open.inherited {
+                    let redirect = MergeStep::Redirect { from: open.other.clone(), into: open.id.customer.clone() };
+                    self.say(&arrival.from.0, arrival.merge, redirect);
+                }
                 self.say(other, merge, MergeStep::Leave);
                 self.say(here, merge, MergeStep::Settle);
             }

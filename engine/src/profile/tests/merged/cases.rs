@@ -181,7 +181,7 @@ fn who_is_only_expected_is_not_yet_the_same_person() {
 }
 
 #[test]
-fn chains_rings_and_a_profile_merged_into_itself_are_refused() {
+fn a_merged_id_cannot_be_merged_again_and_only_a_visitors_link_expires() {
     let mut state = ShardState::new();
     let refused = |why| Err(Refusal::Unmergeable(why));
     assert_eq!(merge_within(&mut state, START, 1, "a", "a"), refused(Unmergeable::Itself));
@@ -189,11 +189,13 @@ fn chains_rings_and_a_profile_merged_into_itself_are_refused() {
     let moved = Err(Refusal::Moved { into: CustomerId::new("b") });
     assert_eq!(merge_within(&mut state, START, 3, "a", "c"), moved, "it is merged already");
     assert_eq!(merge_within(&mut state, START, 4, "c", "a"), moved, "into one that is no more");
-    assert_eq!(merge_within(&mut state, START, 5, "b", "d"), refused(Unmergeable::Chained));
+    assert_eq!(merge_within(&mut state, START, 5, "b", "visitor:v"), refused(Unmergeable::IntoVisitor));
+    merge_within(&mut state, START, 6, "visitor:v", "b").unwrap();
+
     let later = START.plus_ms(MERGED_MS);
     run(&mut state, later, ShardOp::Tick);
-    assert_eq!(state.profile(&id("a")), None, "its id leads nowhere any more, without anybody touching it");
-    merge_within(&mut state, later, 6, "b", "d").unwrap();
+    assert_eq!(state.profile(&id("visitor:v")), None, "its id leads nowhere any more, without anybody touching it");
+    assert_eq!(state.profile(&id("a")).unwrap().check_active(later), moved);
 }
 
 #[test]
@@ -268,11 +270,11 @@ fn a_profile_is_not_deleted_while_it_takes_part_in_a_merge() {
 #[test]
 fn a_replayed_opt_out_survives_an_alias_that_has_ended_since_the_backup() {
     let mut state = ShardState::new();
-    merge_within(&mut state, START, 1, "old", "ann").unwrap();
+    merge_within(&mut state, START, 1, "visitor:v", "ann").unwrap();
     let exported_at = START.plus_ms(MERGED_MS + DAY_MS);
-    state.replay_opt_out(id("old"), OptOut::All, exported_at, &Default::default());
+    state.replay_opt_out(id("visitor:v"), OptOut::All, exported_at, &Default::default());
     run(&mut state, exported_at, ShardOp::Tick);
-    assert_eq!(state.profile(&id("old")).unwrap().opt_outs(), [OptOut::All]);
+    assert_eq!(state.profile(&id("visitor:v")).unwrap().opt_outs(), [OptOut::All]);
 }
 
 #[test]
