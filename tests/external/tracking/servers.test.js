@@ -45,7 +45,7 @@ testEach(SERVERS, "a refund with only an `order_id` takes back the whole order",
 testEach(SERVERS, "an alias merges a visitor, and a customer whose `previousId` stays a number", async (shop) => {
   const aliases = ["browser", 7].map((previousId) => ["alias", { userId: "ann", previousId }]);
   await shop.send([order(3, { userId: undefined, anonymousId: "browser" }), order(4, { userId: "7" })]);
-  assert.equal(await shop.spent("visitor::browser"), 3);
+  assert.equal(await shop.spent(shop.visitorProfile("browser")), 3);
   await shop.send(aliases);
   assert.equal(messages().at(-1).previousId, 7);
   assert.equal(await shop.spent("ann"), 7);

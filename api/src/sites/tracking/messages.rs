@@ -65,11 +65,6 @@ struct Rejected {
 /// A message with its index in the batch.
 type Indexed<'m> = (usize, &'m Message);
 
-/// Returns the profile id for an `anonymousId` that a server sends: that of a visitor without a site.
-fn servers_visitor(id: &str) -> Arc<str> {
-    [VISITOR_PREFIX, ":", id].concat().into()
-}
-
 /// Returns the place in a message of a field of the `POST /events` body that the message became.
 fn in_message(pointer: &str) -> String {
     match pointer {
@@ -229,7 +224,25 @@ impl Sender<'_> {
     /// Returns the person that a message is about. A server's `anonymousId` often comes from a cookie, so it names a visitor.
     fn subject(self, message: &Message) -> Result<Person, Problem> {
         let is_anonymous = self.page.is_none() && message.json.at("userId").as_person_id().is_none();
-        self.person("/userId", message.person_id().map(|id| if is_anonymous { servers_visitor(&id) } else { id }))
+        self.person(
+            "/userId",
+            message.person_id().map(|id| if is_anonymous { self.servers_visitor(message, &id) } else { id }),
+        )
+    }
+
+    /// Returns the key of the site that a server's message names, or else of the tenant's only site.
+    fn site_key(self, message: &Message) -> Option<String> {
+        let catalog = &self.ctx.view.catalog;
+        let named = message.json.at("context").at("siteKey").as_id().and_then(|key| catalog.site(&key));
+
+        let mut sites = catalog.sites().iter();
+        let only = sites.next().filter(|_| sites.next().is_none());
+        named.or(only).map(|site| site.body.site_key.clone())
+    }
+
+    /// Returns the profile id for an `anonymousId` that a server sends.
+    fn servers_visitor(self, message: &Message, id: &str) -> Arc<str> {
+        format!("{VISITOR_PREFIX}{}:{id}", self.site_key(message).unwrap_or_default()).into()
     }
 
     /// Returns the person that `id` names. In a page, only a customer token names a customer.
@@ -422,11 +435,28 @@ impl Sender<'_> {
     /// Returns the profile that a server's `previousId` names: a customer's only if that exists, and the id is no anonymous one.
     async fn previous_profile(self, message: &Message, id: CustomerId) -> Result<CustomerId, Problem> {
         let ctx = self.ctx;
-        let visitor = CustomerId(servers_visitor(&id.0));
-        let is_customer = message.json.at("anonymousId").as_id().as_ref() != Some(&id.0)
-            && ctx.handle().find_profile(ctx.tenant(), &visitor, ctx.deadline).await?.profile.is_none()
-            && ctx.handle().find_profile(ctx.tenant(), &id, ctx.deadline).await?.profile.is_some();
-        Ok(if is_customer || id.is_visitor() || visitor.0.len() > CUSTOMER_ID_BYTES_MAX { id } else { visitor })
+        let visitor = CustomerId(self.servers_visitor(message, &id.0));
+        if id.is_visitor() || visitor.0.len() > CUSTOMER_ID_BYTES_MAX {
+            return Ok(id);
+        }
+
+        let is_anonymous = message.json.at("anonymousId").as_id().as_ref() == Some(&id.0);
+        if is_anonymous || ctx.handle().find_profile(ctx.tenant(), &id, ctx.deadline).await?.profile.is_none() {
+            return Ok(visitor);
+        }
+        if ctx.handle().find_profile(ctx.tenant(), &visitor, ctx.deadline).await?.profile.is_none() {
+            return Ok(id);
+        }
+
+        // Any page can create a site's visitor under a customer's id.
+        if self.site_key(message).is_some() {
+            return Err(Problem::invalid(
+                "/previousId",
+                "names both a customer and a visitor; for the visitor, also send it as anonymousId, and for the \
+                 customer, call POST /api/v1/profiles/{customerId}/merge",
+            ));
+        }
+        Ok(visitor)
     }
 
     async fn alias(self, message: &Message, at: Timestamp) -> Result<(), Problem> {

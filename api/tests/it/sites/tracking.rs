@@ -602,3 +602,20 @@ async fn a_servers_identify_without_traits_creates_the_customer() {
     assert_eq!(shop.as_server(&[identify("ben", 0, json!({}))]).await, ALL_ACCEPTED);
     assert_eq!(shop.profile("ben").await["attributes"], json!({}));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_servers_anonymous_id_names_the_visitor_of_the_named_or_only_site() {
+    let shop = Shop::tracking(json!([])).await;
+    let donation = || with(track("", "Donated", json!({"value": 40})), &json!({"anonymousId": "ann"}));
+    assert_eq!(shop.as_server(&[with(donation(), &json!({"context": {"siteKey": "web"}}))]).await, ALL_ACCEPTED);
+
+    let sites = shop.node.ok("GET", "/api/v1/sites", "").await;
+    for site in sites["items"].as_array().unwrap().iter().filter(|site| site["siteKey"] != "web") {
+        shop.node.ok("DELETE", &format!("/api/v1/sites/{}?wait=all", site["id"].as_str().unwrap()), "").await;
+    }
+    assert_eq!(shop.as_server(&[donation()]).await, ALL_ACCEPTED);
+    assert_eq!(shop.profile("visitor:web:ann").await["metrics"]["spent"], 80);
+
+    let alias = message("alias", "bob", json!({"previousId": "ann"}));
+    assert!(shop.as_server(&[alias]).await[0].contains("both a customer and a visitor"));
+}
