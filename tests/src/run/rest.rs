@@ -70,6 +70,7 @@ impl Run {
         self.read_all();
         self.check_decision_log();
         self.check_visitors();
+        self.check_people();
         self.check_uploads();
         self.check_migration();
         self.compare_all();
@@ -241,6 +242,18 @@ impl Run {
         let left = usage["items"].as_array().and_then(|items| items.iter().find(|item| item["table"] == "visitors"));
         if left.is_none_or(|left| left["used"] != 0) {
             self.violated(format!("idle visitors expire: {left:?}"));
+        }
+    }
+
+    /// No merge or erasure has lifted an opt-out.
+    fn check_people(&mut self) {
+        for id in self.workload.people.opted_out() {
+            let until = self.sim.now_ms + SETTLED_MS_MAX;
+            let path = format!("/profiles/{id}/preferences");
+            let stored = self.insist("GET", &path, &Value::Null, until).map(|reply| reply.body);
+            if !stored.as_ref().is_some_and(|stored| stored["optOuts"][0].is_object()) {
+                return self.violated(format!("an opt-out stays: {id} has {stored:?}"));
+            }
         }
     }
 

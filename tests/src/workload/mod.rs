@@ -4,6 +4,7 @@
 pub(crate) mod answers;
 mod migration;
 pub(crate) mod orders;
+mod people;
 mod uploads;
 pub(crate) mod visitors;
 mod wishes;
@@ -187,6 +188,8 @@ pub struct Workload {
     pub orders: Vec<orders::Order>,
     /// The page that opts visitors out.
     pub page: visitors::Page,
+    /// The people who are merged and erased.
+    pub people: people::People,
     /// The uploads of model files.
     pub uploads: uploads::Uploads,
     /// The imports of history and the late traits.
@@ -232,6 +235,7 @@ impl Workload {
             recommendation_ids: BTreeMap::new(),
             orders: Vec::new(),
             page: visitors::Page::default(),
+            people: people::People::default(),
             uploads: uploads::Uploads::default(),
             migration: migration::Migration::default(),
             kept: Vec::new(),
@@ -356,6 +360,7 @@ impl Workload {
             self.drive(sim, number);
         }
         self.drive_page(sim);
+        self.drive_people(sim);
         self.drive_uploads(sim);
         self.drive_migration(sim);
     }
