@@ -8,7 +8,6 @@ use proffer_engine::catalog::change_sets::{ChangeSet, SetAction, When, Write};
 use proffer_engine::catalog::write::probes::{CustomerReads, Probe};
 use proffer_engine::catalog::{EntityKind, TenantCatalog};
 use proffer_engine::expr::{Condition, Namespace};
-use proffer_engine::model::Status;
 use proffer_engine::model::schema::SchemaEntity;
 use proffer_engine::profile::store::attributes::AttributeType;
 use proffer_engine::profile::store::survey::{StoredType, Survey};
@@ -132,12 +131,11 @@ fn shown(value: &Value) -> String {
     serde_json::to_string(&Json(value)).unwrap_or_default()
 }
 
-/// Warns of an event that no active metric counts. O(metrics).
+/// Warns of an event that no metric counts. O(metrics).
 pub fn of_event(catalog: &TenantCatalog, event_type: &str) -> Option<String> {
-    let mut active = catalog.metrics().iter().filter(|metric| metric.body.status == Status::Active);
-    let is_counted = active.any(|metric| metric.body.events.iter().any(|known| known == event_type));
+    let is_counted = catalog.metrics().iter().any(|metric| metric.body.events.iter().any(|known| known == event_type));
     (!is_counted)
-        .then(|| format!("no active metric counts the event type {event_type:?}; check its spelling, or add a metric"))
+        .then(|| format!("no metric counts the event type {event_type:?}; check its spelling, or add a metric"))
 }
 
 /// Returns the first [`WARNINGS_MAX`] warnings, followed by a line that counts the omitted warnings.

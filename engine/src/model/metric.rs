@@ -13,7 +13,7 @@ record! {
         pub name: String => "name",
         /// Notes for your team. Decisions do not use them.
         pub description: String => "description" = String::new(),
-        /// Only active metrics are updated and have a value.
+        /// Only active metrics have a value. The others keep counting.
         pub status: Status => "status" = Status::Active,
         /// The function that aggregates the outcomes and events.
         pub aggregation: Aggregation => "aggregation" = Aggregation::Count,
@@ -115,12 +115,5 @@ impl BehavioralMetric {
             Dimension::Property(name) => Some(name.as_str()),
             Dimension::Offer | Dimension::Category | Dimension::Channel => None,
         })
-    }
-
-    /// Returns true if both metrics are equal apart from their description and generation.
-    pub fn means_the_same(&self, other: &BehavioralMetric) -> bool {
-        let meaning =
-            |of: &BehavioralMetric| BehavioralMetric { description: String::new(), generation: 0, ..of.clone() };
-        meaning(self) == meaning(other)
     }
 }

@@ -394,7 +394,7 @@ async fn check_revert(node: &Node, set: &Value, before: Export, choices: &mut Ch
     for (key, entity) in between.entities.iter().filter(|(key, _)| !before.entities.contains_key(*key)) {
         if ["schemas", "algorithm-models", "behavioral-metrics"].contains(&key.0) {
             let mut kept = entity.clone();
-            if key.0 != "behavioral-metrics" && kept["status"] == "active" {
+            if kept["status"] == "active" {
                 kept["status"] = json!("paused");
             }
             expected.entities.insert(key.clone(), kept);

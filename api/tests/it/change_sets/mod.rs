@@ -5,6 +5,7 @@ mod catalogs;
 mod composing;
 mod consent;
 mod data;
+mod edits;
 mod end_state;
 mod importing;
 mod large;

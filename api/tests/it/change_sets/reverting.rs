@@ -412,7 +412,7 @@ async fn a_revert_keeps_the_entities_that_may_have_data_of_customers() {
 
     shop.revert(&set).await;
     assert_eq!(shop.get("schemas/crm").await["status"], "paused");
-    assert_eq!(shop.get("behavioral-metrics/visits").await["status"], "active");
+    assert_eq!(shop.get("behavioral-metrics/visits").await["status"], "paused");
     assert_eq!(shop.by(Role::Viewer, "GET", "offers/unseen", Value::Null).await.status, 404);
 }
 

@@ -194,10 +194,10 @@ async fn an_event_that_no_metric_counts_is_pointed_out() {
     let shop = Shop::open().await;
     shop.post("behavioral-metrics", json!({"name": "orders", "events": ["purchase"]})).await;
     let send = async |event_type: &str| shop.report("events", json!({"customerId": "a", "type": event_type})).await;
-    assert_warns(&send("purchse").await, r#"no active metric counts the event type "purchse""#);
+    assert_warns(&send("purchse").await, r#"no metric counts the event type "purchse""#);
     assert_eq!(warnings(&send("purchase").await), NOTHING);
     shop.put("behavioral-metrics/orders", json!({"status": "paused"})).await;
-    assert_warns(&send("purchase").await, "no active metric");
+    assert_eq!(warnings(&send("purchase").await), NOTHING);
 }
 
 #[tokio::test(start_paused = true)]

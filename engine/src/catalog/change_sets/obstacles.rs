@@ -179,13 +179,10 @@ pub(crate) fn loss_of_deletion(before: &TenantCatalog, entity: &AnyEntity, is_fo
 /// Returns the reason why an update cannot be taken back, with the remedy.
 fn of_update(before: &TenantCatalog, old: &AnyEntity, new: &AnyEntity) -> Option<&'static str> {
     match (old, new) {
-        (AnyEntity::Metric(old), AnyEntity::Metric(new)) => {
-            let stops = old.body.status == Status::Active && new.body.status != Status::Active;
-            (stops || old.body.generation != new.body.generation).then_some(
-                "the change reset the metric, and its earlier counts are gone; \
+        (AnyEntity::Metric(old), AnyEntity::Metric(new)) => (old.body.generation != new.body.generation).then_some(
+            "the change reset the metric, and its earlier counts are gone; \
                  use a new change set to restore only its definition",
-            )
-        }
+        ),
         (AnyEntity::Schema(old), AnyEntity::Schema(new)) => (old.body.fields.len() < new.body.fields.len()
             && before.reference.contains_key(&old.key))
         .then_some("its new fields cannot be removed while it has rows; delete the rows, and edit the schema"),

@@ -128,7 +128,7 @@ impl ChangeSet {
 
 pub(super) fn nothing_to_revert(set: &ChangeSet) -> Refusal {
     Refusal::conflict(if set.has_creation() {
-        "the change set has nothing to revert, because its new entities are deleted, inactive, needed or counting; \
+        "the change set has nothing to revert, because its new entities are deleted, inactive or still needed; \
          delete any that remain in a separate change"
     } else if set.has_change {
         "the change set has nothing to revert, because a revert never lifts an exclusion or a revocation, \
@@ -309,10 +309,7 @@ impl Write {
         }
         let is_active = field(&self.new.fields(), "status").as_text() == Some(Status::Active.as_str());
         let set = Value::map([("status", Value::text(Status::Paused.as_str()))]);
-        // A paused metric would lose its counts.
-        let stays_active = self.subject.kind() == Some(EntityKind::Metric)
-            || self.is_part_of_new_offers(tenant, writes)
-            || self.is_needed_fallback(tenant, writes);
+        let stays_active = self.is_part_of_new_offers(tenant, writes) || self.is_needed_fallback(tenant, writes);
         (is_active && !stays_active).then(|| Change { set, ..Change::of(&self.subject) })
     }
 

@@ -1,5 +1,8 @@
 //! Validates behavioral metrics.
 
+use std::collections::BTreeSet;
+
+use crate::catalog::caps::effective_window;
 use crate::catalog::entity::{Authored, Context, Deletion, Findings};
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::{filter, text};
@@ -8,10 +11,10 @@ use crate::catalog::value_kind::Kind;
 use crate::fields::fault::Faults;
 use crate::keys::MetricKey;
 use crate::limits;
+use crate::model::Entity;
 use crate::model::filter::{FilterCondition, FilterOperator};
 use crate::model::metric::{Aggregation, BehavioralMetric, Dimension, PROPERTIES, VALUE};
 use crate::model::policy::PolicyConfig;
-use crate::model::{Entity, Status};
 use crate::value::Value;
 
 /// The names that metric filters can read besides properties, each with its kind.
@@ -67,15 +70,27 @@ impl Authored for BehavioralMetric {
             findings.conflicts.add_at("groupBy", "the groupBy of a metric cannot be changed; create another metric");
         }
 
-        let resumes = before.status != Status::Active && self.status == Status::Active;
-        let paused = BehavioralMetric { status: before.status, ..self.clone() };
-        self.generation = before.generation + u32::from(resumes || !paused.means_the_same(before));
+        self.generation = before.generation + u32::from(!self.counts_like(before));
     }
 
     fn check_deletion(row: &Entity<MetricKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
         if let Some(reader) = reader(deletion.tenant, &row.body) {
             findings.conflicts.add(format!("the metric is used by {reader}; remove it there first"));
         }
+    }
+}
+
+impl BehavioralMetric {
+    /// Returns true if both metrics select, aggregate and group the same events in the same way.
+    fn counts_like(&self, other: &Self) -> bool {
+        BTreeSet::from_iter(&self.outcomes) == BTreeSet::from_iter(&other.outcomes)
+            && BTreeSet::from_iter(&self.events) == BTreeSet::from_iter(&other.events)
+            && self.filters == other.filters
+            && self.aggregation == other.aggregation
+            && self.field == other.field
+            && self.per == other.per
+            && effective_window(self.per, self.window) == effective_window(other.per, other.window)
+            && self.group_by == other.group_by
     }
 }
 

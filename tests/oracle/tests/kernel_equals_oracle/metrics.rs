@@ -229,9 +229,9 @@ fn another_meaning_begins_anew_and_another_description_does_not() {
     edit(&mut scene, "status", text("paused"));
     assert_eq!(value(&scene), 0, "it has no value");
     edit(&mut scene, "status", text("active"));
-    assert_eq!(value(&scene), 0, "what happened meanwhile is not known");
+    assert_eq!(value(&scene), 4, "a pause changes no count");
     did(&mut scene, &[(1, "buy", 1.0, None, "")]);
-    assert_eq!(value(&scene), 1);
+    assert_eq!(value(&scene), 5);
     edit(&mut scene, "per", text("week"));
     assert_eq!(value(&scene), 0);
     let refused = scene.made.refused.len();
