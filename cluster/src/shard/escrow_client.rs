@@ -233,11 +233,11 @@ impl EscrowClient {
     }
 
     /// Returns true if a soft cap's unreported count is large enough to report at once. The threshold is a fixed
-    /// fraction of the cap's remaining units.
+    /// fraction of the cap's remaining units. Units that are all past the limit wait for the next round.
     fn is_news(&self, id: AccountId, account: &EscrowAccount) -> bool {
         let Some(left) = account.left() else { return false };
         let unreported = account.minted().saturating_sub(self.reported.get(&id).copied().unwrap_or(0));
-        unreported > 0 && unreported >= left / SOFT_SHARES
+        unreported > account.excess() && unreported >= left / SOFT_SHARES
     }
 
     /// Returns the periodic reports, if they are due. They repeat unconfirmed totals and unmet requests for units.

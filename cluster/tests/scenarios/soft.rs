@@ -115,8 +115,8 @@ async fn what_shards_count_before_they_hear_of_each_other_is_counted_past_the_li
     round().await;
     let account = account(&handle, one).await;
     assert!(counted >= 3);
-    assert_eq!(spent(&account), counted, "every one that was not past the cap");
-    assert_eq!(account.pool, 3 - i64::try_from(counted).unwrap());
+    assert_eq!(spent(&account), u64::from(SHARDS), "also those that were past the cap");
+    assert_eq!(account.pool, 3 - i64::from(SHARDS));
     handle.shutdown().await;
 }
 

@@ -10,13 +10,16 @@ use crate::budget::worth::{PacingReport, Quote, Scored, Worth};
 use crate::limits::COOLING_BUCKETS;
 use crate::time::{SECOND_MS, Span, Timestamp};
 
+/// The most that a shard counts past a soft limit, so that the sum over all shards cannot overflow.
+const EXCESS_MAX: u64 = 1 << 54;
+
 /// The units of one account that one shard holds.
 ///
 /// Invariant: `returned + reserved + spent + cooling ≤ granted_seen + minted`; the rest is free.
 /// `granted_seen`, `minted` and `returned` only grow.
 ///
-/// A soft account holds no free units. The shard mints each unit as it spends it, while it believes that the limit is
-/// not reached, and reports to the ledger afterward.
+/// A soft account holds no free units. The shard mints each unit as it spends it, also past the limit,
+/// and reports to the ledger afterward.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct EscrowAccount {
     span: Span,
@@ -212,9 +215,18 @@ impl EscrowAccount {
     /// Returns the amount left of a soft account's limit, as far as the shard knows. Returns `None` for a strict
     /// account, which may spend only [`EscrowAccount::free`].
     pub fn left(&self) -> Option<u64> {
+        self.soft_balance().map(units)
+    }
+
+    /// Returns the amount by which a soft account is past its limit, as far as the shard knows; 0 for a strict account.
+    pub fn excess(&self) -> u64 {
+        self.soft_balance().map_or(0, |balance| units(-balance))
+    }
+
+    fn soft_balance(&self) -> Option<i128> {
         let soft = self.soft?;
         let elsewhere = i128::from(soft.taken_elsewhere) - i128::from(soft.returned_elsewhere);
-        Some(soft.limit.saturating_sub(units(self.out() + elsewhere)))
+        Some(i128::from(soft.limit) - (self.out() + elsewhere).max(0))
     }
 
     /// Returns the kind of the account's units.
@@ -335,6 +347,16 @@ impl EscrowAccount {
             self.confirm(amount, now);
         }
         can
+    }
+
+    /// Spends `amount` past the limit of a soft account. Returns false and changes nothing for a strict account.
+    pub(crate) fn overspend(&mut self, amount: u64, now: Timestamp) -> bool {
+        if self.soft.is_none() || !self.span.contains(now) || self.excess().saturating_add(amount) > EXCESS_MAX {
+            return false;
+        }
+
+        self.minted += amount.saturating_sub(self.free());
+        self.spend(amount, now)
     }
 
     /// Turns reserved units into spent units, even after the account's period has ended.

@@ -402,3 +402,18 @@ async fn orders_without_a_decision_get_every_unit_of_a_strict_cap() {
         assert_eq!(shop.report("respond", order).await["overCap"], number >= 5, "order {number}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_soft_cap_counts_past_its_limit_so_one_refund_does_not_reopen_it() {
+    let shop = shop(caps(2, json!({}))).await;
+    for customer in ["ann", "bob", "cat", "dan"] {
+        shop.report("respond", with(outcome("1", 80), json!({"customerId": customer}))).await;
+        tokio::time::sleep(Duration::from_secs(3)).await;
+    }
+    assert_eq!(spent(&shop).await, 4);
+
+    shop.report("respond", outcome("1", -80)).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(spent(&shop).await, 3);
+    assert_eq!(names(&shop.recommend("ann").await), NOTHING);
+}

@@ -275,9 +275,10 @@ impl<L: StateReader> Draft<'_, L> {
             charge.is_late |= lapsed
                 .filter(|lapsed| Some((lapsed.decision, lapsed.rank)) == respond.proposition)
                 .any(|lapsed| lapsed.cap == unit.cap);
-            match self.use_unit(profile, unit) {
-                true => confirmed.push((unit.cap, unit.account)),
-                false => charge.is_over_cap = true,
+            let is_used = self.use_unit(profile, unit);
+            charge.is_over_cap |= !is_used;
+            if is_used || self.count_past_limit(unit) {
+                confirmed.push((unit.cap, unit.account));
             }
         }
         confirmed.iter().for_each(|(_, account)| charge.add(*account));

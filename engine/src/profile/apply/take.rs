@@ -284,9 +284,13 @@ impl<L: StateReader> Draft<'_, L> {
         }
         for (rank, unit) in &take.counts {
             let is_used = self.use_unit(profile, unit);
+            let is_counted = is_used || self.count_past_limit(unit);
             let Some(charges) = charges.get_mut(usize::from(*rank).wrapping_sub(1)) else { continue };
             let charge = &mut charges[usize::from(unit.count_on == CountEvent::Impression)];
-            if is_used { charge.add(unit.account) } else { charge.is_over_cap = true }
+            charge.is_over_cap |= !is_used;
+            if is_counted {
+                charge.add(unit.account);
+            }
         }
         self.log_take(id, take, &charges);
         missing
@@ -379,6 +383,13 @@ impl<L: StateReader> Draft<'_, L> {
                 self.account(account).is_some_and(|held| held.spend(amount, now))
             }
         }
+    }
+
+    /// Counts an event for which its cap has no unit left. Returns false unless the cap is global and soft.
+    pub(super) fn count_past_limit(&mut self, unit: &CapTake) -> bool {
+        let TakeAccount::Global { account, amount } = unit.account else { return false };
+        let now = self.now();
+        self.account(account).is_some_and(|held| held.overspend(amount, now))
     }
 
     fn take_mandatory(
