@@ -176,11 +176,10 @@ async fn a_paced_score_is_explained_and_replayed_and_ends_with_its_cap() {
     let score = async || {
         node.ok("POST", "/api/v1/simulate", &request(1, 2.0).to_string()).await["decisions"][0]["score"].clone()
     };
-    for (key, pacing) in [("daily", "asap"), ("daily", "value"), ("other", "value")] {
-        let cap =
-            json!({"key": key, "scope": "global", "limit": 240, "per": "day", "countOn": "decision", "pacing": pacing});
+    for pacing in ["asap", "value"] {
+        let cap = json!({"key": "daily", "scope": "global", "limit": 240, "per": "day", "countOn": "decision", "pacing": pacing});
         node.ok("PUT", &format!("/api/v1/offers/{coupon}"), &json!({"caps": [cap]}).to_string()).await;
-        assert_eq!(score().await, 2, "{key} {pacing}");
+        assert_eq!(score().await, 2, "{pacing}");
         visit(&node, 1).await;
         assert_eq!(score().await == 2, pacing == "asap");
     }

@@ -30,11 +30,11 @@ pub enum CapOrigin {
 /// One cap of one offer, with every default filled in.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct CapDefinition {
-    /// The cap's id. An edit keeps the id unless it changes the key, scope, period, window, event or placement.
+    /// The cap's id. An edit keeps the id unless it changes what the cap counts.
     pub cap: CapKey,
     /// The place on the offer where the cap is defined.
     pub origin: CapOrigin,
-    /// The name that identifies the cap across edits; unique within the offer.
+    /// The cap's name; unique within the offer.
     pub key: String,
     /// The cap's scope: each profile separately, or all profiles together.
     pub scope: CapScope,
@@ -76,7 +76,7 @@ impl CapDefinition {
 
     /// Returns true if both caps count the same events in the same way, so that an edit can keep the `capId`.
     fn counts_like(&self, other: &CapDefinition) -> bool {
-        self.key == other.key
+        (self.origin == CapOrigin::BudgetDaily) == (other.origin == CapOrigin::BudgetDaily)
             && (self.origin == CapOrigin::Codes) == (other.origin == CapOrigin::Codes)
             && self.scope == other.scope
             && self.per == other.per
@@ -125,13 +125,34 @@ pub(crate) fn has_global_cap(offer: &Offer) -> bool {
     from_budget(offer).next().is_some() || offer.caps.iter().any(|cap| cap.scope == CapScope::Global)
 }
 
+/// Returns, for each of the `new` caps, the `old` cap whose count it continues. No old cap is continued twice.
+pub(crate) fn predecessors<'a>(new: &[CapDefinition], old: &'a [CapDefinition]) -> Vec<Option<&'a CapDefinition>> {
+    let mut unmatched: Vec<_> = old.iter().collect();
+    let mut found = vec![None; new.len()];
+
+    // Names only decide among caps that count alike.
+    for ignores_name in [false, true] {
+        for (cap, predecessor) in new.iter().zip(&mut found).filter(|(_, known)| known.is_none()) {
+            let place = unmatched.iter().position(|old| cap.counts_like(old) && (ignores_name || cap.key == old.key));
+            *predecessor = place.map(|place| unmatched.remove(place));
+        }
+    }
+    found
+}
+
 impl TenantCatalog {
+    /// Returns the caps that the fields of an offer define, without their ids.
+    pub(crate) fn normalized_caps(&self, offer: &Offer) -> Vec<CapDefinition> {
+        let mut caps = authored(&self.placements, offer);
+        caps.extend(from_budget(offer));
+        caps.extend(from_frequency(offer));
+        caps
+    }
+
     /// Normalizes the caps of a stored offer. A cap that matches a previous cap keeps that cap's id, and others get new ids.
     pub(crate) fn define_caps(&mut self, key: OfferKey, is_new_offer: bool) {
         let Some(offer) = self.offers.get(key).map(|row| &row.body) else { return };
-        let mut defined = authored(&self.placements, offer);
-        defined.extend(from_budget(offer));
-        defined.extend(from_frequency(offer));
+        let mut defined = self.normalized_caps(offer);
         defined.extend(self.personal_codes(key).map(|count| CapDefinition {
             scope: CapScope::Global,
             count_on: CountOn::Decision,
@@ -139,8 +160,9 @@ impl TenantCatalog {
         }));
 
         let mut next = self.state.next_cap;
-        for cap in &mut defined {
-            (cap.cap, cap.is_backfilled) = match self.caps(key).iter().find(|old| cap.counts_like(old)) {
+        let matched = predecessors(&defined, self.caps(key));
+        for (cap, predecessor) in defined.iter_mut().zip(matched) {
+            (cap.cap, cap.is_backfilled) = match predecessor {
                 Some(old) => (old.cap, old.is_backfilled),
                 None => {
                     next += 1;

@@ -150,7 +150,7 @@ record! {
 record! {
     /// A limit on how often an offer may be proposed.
     pub struct Cap {
-        /// Identifies the cap across edits. Default: `scope-per-countOn-placementId`.
+        /// The cap's name. Renaming keeps the count. Default: `scope-per-countOn-placementId`.
         pub key: Option<String> => "key" = None,
         /// The scope that the cap counts in: each customer (`profile`) or all customers together (`global`).
         pub scope: CapScope => "scope",

@@ -303,12 +303,12 @@ async fn a_line_warns_of_the_scheduled_set_that_will_change_its_entity() {
 #[tokio::test(start_paused = true)]
 async fn an_import_warns_of_the_counts_that_it_restarts() {
     let shop = Shop::open().await;
-    let file = |key: &str| json!({"offers": [{"name": "A", "caps": [{"key": key, "scope": "global", "limit": 1}]}]});
-    shop.import(file("old")).await;
+    let file = |per: &str| json!({"offers": [{"name": "A", "caps": [{"key": per, "per": per, "scope": "global", "limit": 1}]}]});
+    shop.import(file("day")).await;
 
     for url in ["import?dryRun=true", "import"] {
-        let warnings = shop.post(url, file("new")).await["kinds"][0]["warnings"].to_string();
-        assert!(warnings.contains("its cap new starts counting at 0"), "{warnings}");
+        let warnings = shop.post(url, file("week")).await["kinds"][0]["warnings"].to_string();
+        assert!(warnings.contains("its cap week starts counting at 0"), "{warnings}");
         assert!(warnings.contains("loses the count of a removed cap"), "{warnings}");
     }
 }

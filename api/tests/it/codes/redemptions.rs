@@ -274,3 +274,14 @@ async fn a_subtotal_of_null_does_not_skip_the_minimum() {
     let cart = json!({"customerId": "ann", "code": "SPRING", "cartId": "1", "subtotal": null});
     assert!(shop.refused("POST", "redemptions/check", cart).await.contains("/subtotal"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_used_up_limit_stays_used_up_under_a_new_name() {
+    let mut limit = cap("global", 1);
+    let shop = shop("shared", json!([limit])).await;
+    assert_eq!(shop.try_to("redeem", "ann", "a").await, VALID);
+
+    limit["key"] = json!("total");
+    shop.import(json!({"offers": [{"id": "a", "caps": [limit]}]})).await;
+    assert_eq!(shop.try_to("redeem", "bob", "b").await, LIMIT);
+}

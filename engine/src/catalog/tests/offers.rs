@@ -137,7 +137,7 @@ fn a_cap_keeps_its_key_until_what_it_counts_changes() {
         fixture.tenant().caps(offer_key(fixture, "o1"))[0].cap
     };
     let first = key_after(&mut fixture, r#"{"key":"k","scope":"global","limit":5,"per":"day"}"#);
-    let same = r#"{"key":"k","scope":"global","limit":500,"per":"day","enforcement":"soft","reservationSeconds":5}"#;
+    let same = r#"{"key":"n","scope":"global","limit":500,"per":"day","enforcement":"soft","reservationSeconds":5}"#;
     assert_eq!(key_after(&mut fixture, same), first);
     let mut given = vec![first];
     for changed in [
