@@ -10,7 +10,6 @@ use proffer_engine::budget::ledger::{AccountState, Ledger};
 use proffer_engine::budget::message::{AccountId, EscrowMessage};
 use proffer_engine::catalog::{self, CapDefinition, Catalog, TenantCatalog, Touched};
 use proffer_engine::keys::{CapKey, OfferKey, Revision, ShardId, TenantId};
-use proffer_engine::model::Status;
 use proffer_engine::model::offer::CapScope;
 use proffer_engine::profile::command::Position;
 use proffer_engine::profile::store::shard::ShardState;
@@ -42,10 +41,9 @@ pub struct MetaState {
     global: BTreeMap<(u32, OfferKey), Vec<CapKey>>,
 }
 
-/// Returns the global caps of an offer that have accounts. A permanently deleted offer has none.
+/// Returns an offer's global caps. Those of an archived offer keep counting, because a revert can bring it back.
 pub(crate) fn global_caps(catalog: &TenantCatalog, offer: OfferKey) -> impl Iterator<Item = &CapDefinition> {
-    let alive = catalog.offers().get(offer).is_some_and(|offer| offer.body.status != Status::Archived);
-    catalog.caps(offer).iter().filter(move |cap| alive && cap.scope == CapScope::Global)
+    catalog.caps(offer).iter().filter(|cap| cap.scope == CapScope::Global)
 }
 
 /// Returns the offers whose caps a change may have added or removed. `capped` has the offers that had global
@@ -490,9 +488,13 @@ mod tests {
     }
 
     #[test]
-    fn an_archived_offers_accounts_close() {
+    fn accounts_close_with_their_cap_and_outlast_archiving() {
         let mut group = Group::founded(1_000);
         let patch = Value::map([("status", Value::text("archived"))]);
+        let change = group.change(Op::Update { kind: EntityKind::Offer, id: "one".to_owned(), patch, expected: None });
+        assert!(change.notices.is_empty());
+
+        let patch = Value::map([("caps", Value::list([]))]);
         let change = group.change(Op::Update { kind: EntityKind::Offer, id: "one".to_owned(), patch, expected: None });
         assert_eq!(change.notices.len(), 4);
         assert!(change.notices.iter().all(|(_, message)| message.recall == Recall::All));

@@ -134,13 +134,11 @@ async fn a_revert_lifts_no_exclusion() {
 async fn a_set_says_beforehand_if_a_revert_would_restart_a_count() {
     let shop = Shop::with_cap(json!({"scope": "global", "limit": 5000})).await;
     shop.post("behavioral-metrics", json!({"name": "visits", "events": ["visit"]})).await;
-    shop.post("offers", json!({"name": "Ended", "status": "paused", "budget": {"maxImpressions": 9}})).await;
     shop.post("code-pools", json!({"name": "Codes", "offerId": "A", "kind": "generated"})).await;
 
     for (changes, reason) in [
         (json!([{"kind": "behavioral-metrics", "id": "visits", "set": {"events": ["login"]}}]), "counts are gone"),
         (json!([{"kind": "behavioral-metrics", "id": "visits", "delete": true, "force": true}]), "counts are gone"),
-        (json!([{"kind": "offers", "id": "Ended", "set": {"status": "archived"}}]), "archived"),
         (json!([{"kind": "code-pools", "id": "Codes", "delete": true, "force": true}]), "codes are gone"),
         (json!([{"kind": "offers", "id": "A", "delete": true, "force": true}]), "opt-outs"),
     ] {
@@ -584,16 +582,16 @@ async fn an_archived_offer_with_a_global_cap_blocks_neither_a_revert_nor_an_olde
         let shop = Shop::with_cap(json!({"scope": "global", "limit": 5000})).await;
         let before = shop.get("offers/a").await;
         let bad = shop.post("import", json!({"offers": [{"id": "a", "status": "archived", "priority": 99}]})).await;
-        assert!(bad.to_string().contains("stays archived"), "{bad}");
 
         let answer = if by_file {
             shop.post("import", json!({"offers": [before]})).await
         } else {
             shop.revert(&bad["changeSet"]).await
         };
-        assert!(answer.to_string().contains("stays archived"), "{answer}");
+        assert_eq!(answer.to_string().contains("stays archived"), by_file, "{answer}");
 
         let after = shop.get("offers/a").await;
-        assert_eq!([&after["status"], &after["priority"]], [&json!("archived"), &before["priority"]]);
+        let status = if by_file { "archived" } else { "active" };
+        assert_eq!([&after["status"], &after["priority"]], [&json!(status), &before["priority"]]);
     }
 }

@@ -3,7 +3,7 @@
 use super::claims::field;
 use super::content::Version;
 use super::{Content, Subject, Write};
-use crate::catalog::caps::{CapDefinition, has_global_cap};
+use crate::catalog::caps::CapDefinition;
 use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
 use crate::catalog::refusal::Refusal;
 use crate::catalog::tenant::{Stored, TenantCatalog};
@@ -13,10 +13,6 @@ use crate::model::algorithm::{AlgorithmModel, ModelType};
 use crate::model::code_pool::PoolKind;
 use crate::model::offer::{CapScope, CountOn};
 use crate::model::schema::SchemaEntity;
-
-/// The warning about an offer that [stays archived](Write::stays_archived).
-pub(super) const STAYS_ARCHIVED: &str = "stays archived after a revert, because archiving discards the counts of its \
-                                         budget, global caps and personal codes; to run it again, create a new offer";
 
 impl Content {
     /// Checks that a revert of these writes needs no `force`. O(written offers).
@@ -68,22 +64,11 @@ impl Write {
         self.drops_count && !self.is_deletion()
     }
 
-    /// Returns true if the write archives an offer together with counts. A revert must not put that offer back in use.
-    pub(super) fn stays_archived(&self, after: &TenantCatalog) -> bool {
-        let Version::Entity(AnyEntity::Offer(old), _) = &self.old else { return false };
-        let Version::Entity(AnyEntity::Offer(new), _) = &self.new else { return false };
-        let archives = old.body.status != Status::Archived && new.body.status == Status::Archived;
-        archives && (has_global_cap(&old.body) || after.personal_codes(old.key).is_some())
-    }
-
     /// Returns warnings about the counts that an existing offer restarts or loses. They do not name the offer.
-    pub fn count_warnings(&self, after: &TenantCatalog) -> Vec<String> {
+    pub fn count_warnings(&self) -> Vec<String> {
         let mut found: Vec<_> = self.new_caps.iter().map(|cap| format!("its cap {cap} starts counting at 0")).collect();
         if self.removes_counted_cap() {
             found.push("loses the count of a removed cap, so a revert needs ?force=true".to_owned());
-        }
-        if self.stays_archived(after) {
-            found.push(STAYS_ARCHIVED.to_owned());
         }
         found
     }
@@ -141,7 +126,7 @@ impl AlgorithmModel {
 pub(super) fn may_have_spent(tenant: &TenantCatalog, offer: OfferKey) -> bool {
     let Some(status) = tenant.offers.get(offer).map(|row| row.body.status) else { return false };
     let may_be_spent = |cap: &CapDefinition| match cap.scope {
-        CapScope::Global => status != Status::Archived,
+        CapScope::Global => true,
         CapScope::Profile => cap.count_on == CountOn::Decision,
     };
     status != Status::Draft && tenant.caps(offer).iter().any(may_be_spent)

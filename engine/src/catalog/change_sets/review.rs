@@ -241,7 +241,7 @@ impl Run {
 
         self.work += WRITE_WORK_BYTES / 2;
         let mut found = self.copy.warnings(*kind, id, &write.difference().1, runner.stamp.at);
-        found.extend(write.count_warnings(&self.copy));
+        found.extend(write.count_warnings());
         if self.restores_draft(runner.live, self.origin(runner.live), &write.subject) {
             found.push(
                 "returns as a draft, because its budget and caps restart at 0; check their limits, and activate it"

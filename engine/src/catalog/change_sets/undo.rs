@@ -4,7 +4,6 @@ use bincode::{Decode, Encode};
 
 use super::claims::{UNCOMPARED, field, field_names};
 use super::content::{FLOW_VERSION, Version};
-use super::obstacles::STAYS_ARCHIVED;
 use super::run::{Run, Source};
 use super::{Change, ChangeSet, Content, Subject, Write};
 use crate::catalog::command::Actor;
@@ -99,9 +98,6 @@ impl Run {
             return if self.total > 0 { Ok(false) } else { Err(nothing_to_revert(set)) };
         };
         inversion.done += 1;
-        if write.stays_archived(&self.base) {
-            self.review.warn_about(write, STAYS_ARCHIVED);
-        }
 
         for change in write.inverse(&self.base, set, inversion.removal)? {
             self.content.push_change((&change).into());
@@ -131,8 +127,8 @@ pub(super) fn nothing_to_revert(set: &ChangeSet) -> Refusal {
         "the change set has nothing to revert, because its new entities are deleted, inactive or still needed; \
          delete any that remain in a separate change"
     } else if set.has_change {
-        "the change set has nothing to revert, because a revert never lifts an exclusion or a revocation, \
-         and an offer that was archived with counts stays archived; lift it in a separate change, or create a new offer"
+        "the change set has nothing to revert, because a revert never lifts an exclusion or a revocation; \
+         lift it in a separate change"
     } else {
         "the change set only sets values that are already in place, so it has nothing to revert"
     })
@@ -193,7 +189,7 @@ impl Write {
 
         let mut changes = match self.difference() {
             (Value::Map(before), Value::Map(after)) => {
-                self.restore(tenant, &before, &after, removal == Removal::Pause && set.has_creation())
+                self.restore(&before, &after, removal == Removal::Pause && set.has_creation())
             }
             (before, _) => self.recreate(before),
         };
@@ -207,7 +203,7 @@ impl Write {
 
     /// Returns the changes that give the updated fields their old values. `keeps_entities` is true if the revert leaves
     /// new entities in the catalog.
-    fn restore(&self, tenant: &TenantCatalog, before: &Members, after: &Members, keeps_entities: bool) -> Vec<Change> {
+    fn restore(&self, before: &Members, after: &Members, keeps_entities: bool) -> Vec<Change> {
         if let Version::Entity(flow, Some(version)) = &self.old
             && before.contains_key(FLOW_VERSION[0])
         {
@@ -227,7 +223,6 @@ impl Write {
                 ("emergencyExcluded", Value::Bool(false))
                 | ("trustClaimedIds", Value::Bool(true))
                 | ("tokenVersion" | "formerNames" | "requireApproval", _) => continue,
-                ("status", _) if self.stays_archived(tenant) => continue,
                 // An offer that has been live cannot be a draft again, nor can a published flow.
                 ("status", old) if old.as_text() == Some(Status::Draft.as_str()) => {
                     Value::text(Status::Paused.as_str())

@@ -84,7 +84,7 @@ pub(super) fn keep_archived(live: &TenantCatalog, kind: EntityKind, id: &str, fi
     fields.remove("status");
     Some(format!(
         "status was not changed: the offer {:?} stays archived, and is NOT LIVE; \
-         create a new offer or, if it has no budget, global cap or personal codes, revert its archiving",
+         revert its archiving, or create a new offer",
         offer.name
     ))
 }

@@ -132,7 +132,7 @@ impl Imported {
             // These are truncated separately, so that other warnings cannot hide a restarted budget.
             let mut of_counts = BTreeSet::new();
             for write in trial.content.writes_of(EntityKind::Offer) {
-                for warning in write.count_warnings(&trial.after) {
+                for warning in write.count_warnings() {
                     of_counts.insert(format!("{}: {warning}", write.describe()));
                 }
             }
