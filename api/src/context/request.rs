@@ -63,7 +63,7 @@ pub struct QueryParams(BTreeMap<String, String>);
 
 impl QueryParams {
     /// The names of all boolean parameters.
-    pub const FLAGS: [&str; 14] = [
+    pub const FLAGS: [&str; 15] = [
         "anonymous",
         "debug",
         "discardData",
@@ -75,6 +75,7 @@ impl QueryParams {
         "prune",
         "publish",
         "replace",
+        "restart",
         "shared",
         "trace",
         "verbose",

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proffer_engine::catalog::EntityKind;
+use proffer_engine::catalog::{EntityKind, RESTART};
 use proffer_engine::fields::shape::{Declaration, Limit, Member, Payload, Shape};
 use proffer_engine::limits::NAME_CHARS_MAX;
 use serde_json::{Map, Value, json};
@@ -114,16 +114,14 @@ impl Shapes {
             EntityKind::Offer => {
                 let over_by =
                     "After a write that lowers a limit: the number of units above it that shards are still returning.";
-                let new_caps = "After a write: keys of the caps that do not count all earlier uses.";
                 added["category"] =
                     json!({"type": ["string", "null"], "description": "The name of the offer's category."});
                 added["overBy"] = json!({"type": "number", "description": over_by});
-                added["newCaps"] = json!({"type": "array", "items": {"type": "string"}, "description": new_caps});
             }
             _ => {}
         }
 
-        self.with(&kind.shape(), added, &["overBy", "newCaps", "warnings"])
+        self.with(&kind.shape(), added, &["overBy", "warnings"])
     }
 
     /// Returns the response schema of the settings, with their read-only fields.
@@ -137,9 +135,20 @@ impl Shapes {
         self.with(shape, added, &["revision", "updatedAt", "warnings", "lastNumericIds"])
     }
 
+    /// Returns the schema of a request with an entity's fields, and with `restart` if the entity has counts.
+    fn written_entity(&mut self, kind: EntityKind, usage: Use) -> Value {
+        let reference = self.schema(&kind.shape(), usage);
+        if kind.has_counts() {
+            let description = "Accepts that a changed cap or metric does not count all earlier events. Not stored.";
+            self.named(&reference)["properties"][RESTART] =
+                json!({"type": ["boolean", "null"], "description": description});
+        }
+        reference
+    }
+
     /// Returns the schema of a request that creates an entity. Adds the limits on `name`, which the catalog checks.
     pub fn new_entity(&mut self, kind: EntityKind) -> Value {
-        let reference = self.schema(&kind.shape(), Use::Sent);
+        let reference = self.written_entity(kind, Use::Sent);
         let schema = self.named(&reference);
         let name = &mut schema["properties"]["name"];
         name["pattern"] = json!(r"\S");
@@ -154,7 +163,7 @@ impl Shapes {
 
     /// Returns the schema of a request that updates an entity. Adds `id`, for routes that have none in their path.
     pub fn changes(&mut self, kind: EntityKind) -> Value {
-        let reference = self.schema(&kind.shape(), Use::Changed);
+        let reference = self.written_entity(kind, Use::Changed);
         let id = json!({"type": "string", "description": "The entity to update, if the path has no id."});
         self.named(&reference)["properties"]["id"] = id;
         if kind == EntityKind::SubCategory {

@@ -265,13 +265,12 @@ async fn an_empty_list_says_why() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_edit_names_caps_that_count_from_0_and_an_outcome_counts_once_though_its_profile_is_deleted() {
+async fn an_outcome_counts_once_though_its_profile_is_deleted() {
     let node = shop().await;
     let offers = node.ok("GET", "/api/v1/offers", "").await;
     let path = format!("/api/v1/offers/{}", offers["items"][0]["id"].as_str().unwrap());
     let caps = r#"{"caps": [{"key": "total", "scope": "global", "limit": 3, "enforcement": "soft"}]}"#;
-    assert_eq!(node.ok("PUT", &path, caps).await["newCaps"], json!(["total"]));
-    assert_eq!(node.ok("PUT", &path, caps).await.get("newCaps"), None);
+    node.ok("PUT", &path, caps).await;
 
     let offer = offers["items"][0]["id"].as_str().unwrap();
     let told = json!({"customerId": "c", "offerId": offer, "outcome": "impression", "idempotencyKey": "k"}).to_string();

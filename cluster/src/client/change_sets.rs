@@ -131,10 +131,17 @@ impl Handle {
 
     /// Returns the action that reverts `set` by a new set with the id `id`. An entity counts as having a history if the
     /// shards do not deny it within half of the time left. The revert then pauses the entities.
-    pub async fn reversal(&self, view: &TenantView, set: &ChangeSet, id: String, deadline: Instant) -> SetAction {
+    pub async fn reversal(
+        &self,
+        view: &TenantView,
+        set: &ChangeSet,
+        id: String,
+        restart: bool,
+        deadline: Instant,
+    ) -> SetAction {
         let patience = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
         let is_unused = self.with_history(view, &creations(set), patience).await.is_ok_and(|found| found.is_empty());
-        SetAction::Revert { id, has_history: !is_unused }
+        SetAction::Revert { id, has_history: !is_unused, restart }
     }
 
     /// Publishes a tenant's due change sets, earliest first. After a failure, the next search tries that set again.

@@ -123,14 +123,14 @@ async fn a_slow_revert_keeps_an_offer_that_a_customer_sees_meanwhile() {
 
     let view = node.tenant(&tenant()).unwrap();
     let set = view.catalog.change_set("first").unwrap();
-    let revert = act(node.reversal(&view, set, "back".to_owned(), soon()).await);
+    let revert = act(node.reversal(&view, set, "back".to_owned(), false, soon()).await);
     // The revert waits for this transaction to expire.
     node.send_change(stepped_edit(), soon()).await.unwrap();
     impression(&node, 1, key_of(&node, "one"), None, 1).await.unwrap();
 
     let error = node.change(revert, Instant::now() + Duration::from_secs(30)).await.unwrap_err();
     assert!(error.to_string().contains("while it was being deleted"), "{error}");
-    change(&node, act(node.reversal(&view, set, "back".to_owned(), soon()).await)).await;
+    change(&node, act(node.reversal(&view, set, "back".to_owned(), false, soon()).await)).await;
     assert_eq!(offer_count(&node), 1);
 }
 

@@ -244,13 +244,24 @@ test("the history undoes an edit of the Studio and one of the API", async () => 
   assert.deepEqual([priority, schedule.endDate], [50, null]);
 });
 
+test("an edit that restarts the count of a cap needs a confirmation", async () => {
+  await call("offers/tea", { budget: { maxImpressions: 5 } }, "PUT");
+  await call("offers/tea", { budget: null }, "PUT");
+  const page = await open("offers?id=tea");
+  await click(page.getByRole("listitem").filter({ hasText: "Changed budget" }).first(), "button", "Undo");
+  await confirm(page, "Restart the count");
+  await click(page, "button", "Publish now");
+  await sees(page, "Published on");
+  assert.equal((await call("offers/tea")).budget.maxImpressions, 5);
+});
+
 test("an undo that restarts the count of a cap needs a second confirmation", async () => {
   await call("offers/tea", { caps: [{ scope: "global", limit: 5 }] }, "PUT");
   const { changeSet } = await call("import", { offers: [{ id: "tea", name: "Tea", caps: [] }] });
   const page = await open(`changes?id=${changeSet.id}`);
   await click(page, "button", "Undo");
   await confirm(page, "Undo this change");
-  await page.getByRole("dialog").getByText("would restart its count at 0.").waitFor();
+  await page.getByRole("dialog").getByText("would restart, and not count all earlier events.").waitFor();
   assert.deepEqual((await call("offers/tea")).caps, []);
 
   await confirm(page, "Undo anyway");

@@ -120,8 +120,8 @@ export async function undo(view, set) {
 
   const revert = (/** @type {Query} */ query) => call("post", "/api/v1/change-sets/{id}/revert", { id: set.id, query, timeoutMs: SLOW_TIMEOUT_MS });
   const inverse = await revert(EVERYWHERE).catch(async (error) => {
-    const isAccepted = await askToForce("Undo anyway", error);
-    return isAccepted ? revert({ ...EVERYWHERE, force: true }) : null;
+    const isAccepted = await askToForce("Undo anyway", error, "restart");
+    return isAccepted ? revert({ ...EVERYWHERE, restart: true }) : null;
   });
   if (!inverse) return false;
 

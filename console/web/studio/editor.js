@@ -38,13 +38,13 @@ const newSet = (name, changes) => ({ name: [...name].slice(0, NAME_CHARS_MAX).jo
 export const withoutIds = (message) => capitalized(message.replace(/" \([\w-]+\)/g, '"'));
 
 /**
- * Asks whether to force a refused call, and resolves to the pointer of the accepted fault. Throws an error that `force` does not resolve.
- * @type {(title: string, error: unknown) => Promise<string | null>}
+ * Asks whether to force a refused call, and resolves to the pointer of the accepted fault. Throws an error that `flag` does not resolve.
+ * @type {(title: string, error: unknown, flag?: string) => Promise<string | null>}
  */
-export async function askToForce(title, error) {
+export async function askToForce(title, error, flag = "force") {
   if (!(error instanceof Problem)) throw error;
   const faults = error.document.errors ?? [];
-  if (!faults.length || !faults.every(({ pointer }) => pointer.endsWith("/force"))) throw error;
+  if (!faults.length || !faults.every(({ pointer }) => pointer.endsWith(`/${flag}`))) throw error;
 
   const reason = error.message.replace(/;[^;]*$/, ".");
   return (await ask(title, p(withoutIds(reason)))) ? faults[0].pointer : null;
@@ -59,6 +59,20 @@ export async function withForce(changes, error) {
   const pointer = await askToForce("Delete anyway", error);
   return pointer ? changes.map((change, place) => (pointer === `/changes/${place}/force` ? { ...change, force: true } : change)) : null;
 }
+
+/**
+ * Sends a set. If that would restart counts, asks, and sends it again with `restart`.
+ * @type {(set: Api["NewChangeSet"], send: (set: Api["NewChangeSet"]) => Promise<Child>) => Promise<Child>}
+ */
+const sendOrRestart = (set, send) =>
+  send(set).catch(async (error) => {
+    const pointer = await askToForce("Restart the count", error, "restart");
+    if (!pointer) return false;
+
+    const changes = structuredClone(set.changes);
+    Object(changes[Number(pointer.split("/")[2])].set).restart = true;
+    return sendOrRestart({ ...set, changes }, send);
+  });
 
 /**
  * Opens the review page of a stored set. With `done`, it first tries to publish the set, and then calls `done` instead.
@@ -89,7 +103,10 @@ async function publishOrReview({ id, hash, warnings }, done) {
  */
 export async function propose(name, changes, done) {
   try {
-    await publishOrReview(await call("post", "/api/v1/change-sets", { query: EVERYWHERE, body: newSet(name, changes) }), done);
+    await sendOrRestart(newSet(name, changes), async (body) => {
+      await publishOrReview(await call("post", "/api/v1/change-sets", { query: EVERYWHERE, body }), done);
+      return null;
+    });
   } catch (error) {
     const forced = await withForce(changes, error);
     if (forced) return propose(name, forced);
@@ -291,7 +308,7 @@ export async function editor(view, form) {
     return submit(saving, (edits) => {
       // Input that is typed from now on would not be saved.
       body.disabled = true;
-      return store(edits).finally(() => (body.disabled = false));
+      return sendOrRestart(edits, store).finally(() => (body.disabled = false));
     });
   };
 

@@ -66,7 +66,7 @@ impl CapDefinition {
     /// Returns true if a profile's history records every event that this cap counts. The history has no decisions, no
     /// placements of outcomes, and after 400 days only totals of impressions.
     pub(crate) fn is_covered_by_history(&self) -> bool {
-        self.is_backfilled
+        self.scope == CapScope::Profile
             && match self.count_on {
                 CountOn::Decision => false,
                 CountOn::Impression => self.per != CapPer::Lifetime || self.placement.is_none(),
@@ -83,6 +83,7 @@ impl CapDefinition {
             && self.window == other.window
             && self.count_on == other.count_on
             && self.placement == other.placement
+            && (self.return_on_refund == other.return_on_refund || !matches!(self.count_on, CountOn::Outcome(_)))
     }
 }
 
@@ -113,16 +114,6 @@ pub fn effective_key(cap: &Cap) -> String {
         }
         key
     })
-}
-
-/// Returns true if an offer has a budget, a global cap or a cap on decisions, whose counts no profile's history has.
-pub(crate) fn counts_outside_history(offer: &Offer) -> bool {
-    has_global_cap(offer) || offer.caps.iter().any(|cap| cap.count_on == CountOn::Decision)
-}
-
-/// Returns true if an offer has a budget or a global cap.
-pub(crate) fn has_global_cap(offer: &Offer) -> bool {
-    from_budget(offer).next().is_some() || offer.caps.iter().any(|cap| cap.scope == CapScope::Global)
 }
 
 /// Returns, for each of the `new` caps, the `old` cap whose count it continues. No old cap is continued twice.

@@ -68,6 +68,11 @@ pub(crate) trait Authored: Stored + Record + bincode::Encode + Clone + PartialEq
     /// Updates the tenant's index, such as tags and keys, after the entity changed.
     fn reindex(_tenant: &mut TenantCatalog, _key: Self::Key, _before: Option<&Self>, _after: Option<&Self>) {}
 
+    /// Names the counts that would miss earlier events if this validated body were stored under `id`.
+    fn restarted_counts(&self, _tenant: &TenantCatalog, _id: &str) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Updates state that depends on the entity, such as caps and typed configs.
     fn update_dependents(_tenant: &mut TenantCatalog, _key: Self::Key, _before: Option<&Self>, _after: Option<&Self>) {}
 

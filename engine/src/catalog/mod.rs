@@ -67,6 +67,7 @@ pub(crate) use validate::rule::names_read;
 pub use write::codes::CodePiece;
 pub use write::model_files::FilePiece;
 pub use write::numeric_ids::{LAST_NUMERIC_IDS, NUMERIC_ID};
+pub use write::restarts::RESTART;
 pub use write::stale::FROM_EXPORT;
 
 use crate::keys::TenantId;

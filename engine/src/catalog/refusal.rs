@@ -115,8 +115,6 @@ pub struct Changed {
     pub kind: Option<EntityKind>,
     /// Other entities that the command created, changed or deleted, such as a new offer's category.
     pub also: Vec<(EntityKind, String)>,
-    /// Keys of the edited offer's caps whose counts restart at 0.
-    pub new_caps: Vec<String>,
     /// The parts that an incremental snapshot compiler must revisit. Empty if nothing that decisions read has changed.
     pub effect: Vec<Touched>,
     /// True if a change set has put an emergency exclusion in force.
@@ -128,15 +126,7 @@ pub struct Changed {
 impl Changed {
     /// Returns a result that has only an id and an effect, as for a write to settings or API keys.
     pub(crate) fn plain(id: &str, effect: Vec<Touched>) -> Self {
-        Changed {
-            id: id.to_owned(),
-            kind: None,
-            also: Vec::new(),
-            new_caps: Vec::new(),
-            effect,
-            excludes: false,
-            open: None,
-        }
+        Changed { id: id.to_owned(), kind: None, also: Vec::new(), effect, excludes: false, open: None }
     }
 }
 

@@ -93,6 +93,7 @@ impl TenantCatalog {
             }),
             Replaced::Caps(offer, caps) if caps.is_empty() => drop(self.caps.remove(*offer)),
             Replaced::Caps(offer, caps) => drop(self.caps.insert(*offer, Arc::clone(caps))),
+            Replaced::DroppedCount(count) => _ = self.dropped_counts.remove_cow(count),
             Replaced::Version(flow, version) => {
                 let versions = self.flow_versions.entry(*flow).or_default();
                 versions.insert(versions.partition_point(|known| known.number < version.number), Arc::clone(version));

@@ -18,6 +18,7 @@ use crate::catalog::tables::trail::{Trail, TrailEntry};
 use crate::catalog::tenant::{Stored, TenantCatalog, TenantState};
 use crate::catalog::write::codes::{CodeRun, StagedCodes};
 use crate::catalog::write::model_files::{FilePiece, restore};
+use crate::catalog::write::restarts::DroppedCount;
 use crate::codec::{self, DecodeError};
 use crate::keys::{FlowKey, OfferKey, PoolKey, SchemaKey, TenantId};
 use crate::limits::{IDS_PER_RECORD, PIECE_BYTES};
@@ -73,6 +74,8 @@ enum Record {
     Reserved(EntityKind, u32, String),
     /// An id, and the hashes of its former names. These records follow `FinalId`.
     Renames(EntityKind, String, Vec<u64>),
+    /// The subject of a removed cap or metric. These records follow `Renames`.
+    DroppedCount(DroppedCount),
 }
 
 impl Catalog {
@@ -144,6 +147,7 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> Records<'a> {
         .chain(EntityKind::ALL.iter().flat_map(|kind| table_records(tenant, *kind)))
         .chain(tenant.final_ids.into_iter().map(|(id, kind)| Record::FinalId(id.clone(), *kind)))
         .chain(renames)
+        .chain(tenant.dropped_counts.into_iter().cloned().map(Record::DroppedCount))
         .chain(caps)
         .chain(versions)
         .chain(tenant.reference.iter().flat_map(|(schema, table)| rows_of(*schema, table)))
@@ -268,6 +272,7 @@ impl Builder {
             Record::Rows(schema, rows) => self.pending()?.reference.entry(schema).or_default().extend(rows),
             Record::FinalId(id, kind) => _ = self.tenant()?.final_ids.insert_cow((id, kind)),
             Record::Renames(kind, id, hashes) => self.tenant()?.renames.set(kind, &id, hashes),
+            Record::DroppedCount(count) => _ = self.tenant()?.dropped_counts.insert_cow(count),
             Record::Change(change) => self.content.push_change(change),
             Record::Write(write) => self.content.put_write(write),
             Record::ChangeSet(mut set) => {

@@ -20,6 +20,7 @@ use crate::catalog::tables::table::{SharedSet, Table, TableKey};
 use crate::catalog::tables::trail::Trail;
 use crate::catalog::write::codes::{CodeList, StagedCodes};
 use crate::catalog::write::model_files::ModelFiles;
+use crate::catalog::write::restarts::DroppedCount;
 use crate::keys::{
     ActivityKey, ChannelKey, CreativeKey, FlowKey, ModelKey, OfferKey, PlacementKey, PolicyKey, PoolKey, Revision,
     RuleKey, SchemaKey, SiteRowKey,
@@ -102,6 +103,8 @@ macro_rules! tenant_catalog {
             /// An older export cannot bring it back.
             pub(crate) final_ids: SharedSet<(String, u32)>,
             pub(crate) renames: Renames,
+            /// The subjects of all removed caps and metrics.
+            pub(crate) dropped_counts: SharedSet<DroppedCount>,
             /// The open transactions: at most one in each of four lanes.
             pub(crate) transactions: Vec<Arc<Transaction>>,
         }

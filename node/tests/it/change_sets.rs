@@ -30,10 +30,21 @@ async fn publish(shop: &Shop, output: &str) {
 }
 
 #[tokio::test]
-async fn a_file_that_cannot_be_reverted_says_so_beforehand() {
+async fn a_file_restarts_a_metric_only_on_request() {
     let shop = Shop::offering_if("age", "gte", json!(18)).await;
     shop.node.client().post("/behavioral-metrics", &json!({"name": "visits", "events": ["visit"]})).await.unwrap();
     shop.write("catalog.json", r#"{"behavioral-metrics": [{"name": "visits", "events": ["login"]}]}"#);
+    assert!(shop.run("proffer catalog apply catalog.json").is_err());
+
+    let output = shop.run("proffer catalog apply catalog.json --restart").unwrap();
+    assert!(output.contains("starts counting at 0"), "{output}");
+}
+
+#[tokio::test]
+async fn a_file_that_cannot_be_reverted_says_so_beforehand() {
+    let shop = Shop::offering_if("age", "gte", json!(18)).await;
+    shop.node.client().post("/import", &json!({"offers": [{"id": "old", "name": "Sale"}]})).await.unwrap();
+    shop.write("catalog.json", r#"{"offers": [{"id": "old", "name": "Ended"}, {"id": "new", "name": "Sale"}]}"#);
 
     for command in ["diff", "apply"] {
         let output = shop.run(&format!("proffer catalog {command} catalog.json")).unwrap();

@@ -138,8 +138,6 @@ record! {
         /// The new values of the fields that change. Null for a deleted entity.
         /// Until the set is published, both sides also have the fields that it sets to their current values.
         pub after: Value => "after" = Value::Null,
-        /// For an existing offer, the keys of the caps that start counting at 0.
-        pub new_caps: Vec<String> => "newCaps",
     }
 }
 
@@ -255,7 +253,7 @@ impl EffectPage {
             let (kind, id) = write.subject.kind_and_id();
             let kind = kind.to_owned();
             let id = id.map(str::to_owned);
-            ChangeSetEffect { kind, id, name: write.name().to_owned(), before, after, new_caps: write.new_caps.clone() }
+            ChangeSetEffect { kind, id, name: write.name().to_owned(), before, after }
         };
 
         let writes = (0_u32..).zip(set.content.writes()).skip(start as usize);
@@ -526,7 +524,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                     "Returns a new change set with the inverse changes. It is already published, unless your tenant \
                      requires approval. A revert never lifts an emergency exclusion.",
                 )
-                .query(&["force"])
+                .query(&["restart"])
                 .answers(&[200, 202], set),
             revert,
         )
@@ -679,10 +677,8 @@ async fn revert(ctx: Arc<RequestContext>) -> HandlerResult {
         });
     }
 
-    if !ctx.query.flag("force")? && set.is_revertible && set.reverted_by.is_none() {
-        set.content.check_counts_survive_revert()?;
-    }
-    act(&ctx, ctx.handle().reversal(&ctx.view, set, new_set_id(&ctx), ctx.deadline).await).await
+    let restart = ctx.query.flag("restart")?;
+    act(&ctx, ctx.handle().reversal(&ctx.view, set, new_set_id(&ctx), restart, ctx.deadline).await).await
 }
 
 fn find(ctx: &RequestContext) -> Result<&Arc<ChangeSet>, Problem> {

@@ -235,12 +235,6 @@ pub(super) fn describe_changed(
         entity = entity.merge_patch(&Value::map([("overBy", Value::Number(changed.over_by as f64))]));
     }
 
-    // The keys of caps that do not count all earlier uses.
-    if !changed.change.new_caps.is_empty() {
-        let keys = Value::list(changed.change.new_caps.iter().map(Value::text));
-        entity = entity.merge_patch(&Value::map([("newCaps", keys)]));
-    }
-
     let status = if changed.over_by > 0 { StatusCode::ACCEPTED } else { status };
     at_revision(entity_response(status, &entity), changed.revision)
 }
@@ -295,7 +289,6 @@ mod tests {
             id: "chn_1".to_owned(),
             kind: Some(EntityKind::Channel),
             also: Vec::new(),
-            new_caps: Vec::new(),
             effect: Vec::new(),
             excludes: false,
             open: None,

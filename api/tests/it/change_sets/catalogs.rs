@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::node::{Node, Reply};
 
 /// The call of `proffer catalog apply --publish`.
-pub const APPLY: &str = "/api/v1/import?replace=true&publish=true&wait=all";
+pub const APPLY: &str = "/api/v1/import?replace=true&publish=true&restart=true&wait=all";
 
 static FIXTURE: LazyLock<Value> = LazyLock::new(|| serde_json::from_str(include_str!("catalogs.json")).unwrap());
 

@@ -1,6 +1,10 @@
 //! Counts belong to what they count: the law "Edits" of docs/adr/0079, and its known cases.
 
+use proffer_fuzz::{Choices, soak};
+
+use super::laws::random_bytes;
 use super::*;
+use crate::node::PausedRuntime;
 
 impl Shop {
     async fn add_spent_metric(&self) {
@@ -32,4 +36,142 @@ async fn a_paused_metric_keeps_counting() {
 
     shop.put("behavioral-metrics/m", json!({"status": "active", "outcomes": ["click", "conversion"]})).await;
     assert_eq!(shop.spent_metric().await, 950);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_changed_or_returning_metric_needs_a_restart() {
+    let shop = Shop::open().await;
+    shop.add_spent_metric().await;
+    shop.convert(1, 900).await;
+
+    shop.put("behavioral-metrics/m", json!({"restart": true})).await;
+    assert_eq!(shop.spent_metric().await, 900, "the flag alone resets nothing");
+    shop.put("behavioral-metrics/m", json!({"per": "day", "restart": true})).await;
+    assert_eq!(shop.spent_metric().await, 0);
+
+    shop.node.ok("DELETE", "/api/v1/behavioral-metrics/m?force=true", "").await;
+    let mut metric = json!({"name": "spent", "events": ["buy"]});
+    assert_refused(&shop.by(Role::Admin, "POST", "behavioral-metrics", metric.clone()).await, 409, "would restart");
+    metric["restart"] = json!(true);
+    shop.post("behavioral-metrics", metric).await;
+}
+
+fn daily_cap() -> Value {
+    json!({"scope": "global", "limit": 1000, "per": "day", "countOn": "conversion"})
+}
+
+/// Returns edits of one field: the entity's kind and id, the field and its value. The first eight are always accepted.
+fn edits() -> Vec<(&'static str, &'static str, &'static str, Value)> {
+    let offer = |field, value| ("offers", "a", field, value);
+    let metric = |field, value| ("behavioral-metrics", "m", field, value);
+    let cap = |field: &str, value| {
+        let mut cap = daily_cap();
+        cap[field] = value;
+        offer("caps", json!([cap]))
+    };
+
+    vec![
+        offer("name", json!("Renamed")),
+        offer("status", json!("paused")),
+        offer("status", json!("archived")),
+        cap("key", json!("renamed")),
+        cap("limit", json!(1)),
+        metric("status", json!("paused")),
+        metric("status", json!("archived")),
+        metric("outcomes", json!(["click", "conversion"])),
+        metric("outcomes", json!(["click"])),
+        metric("aggregation", json!("max")),
+        metric("per", json!("week")),
+        offer("caps", json!([])),
+        cap("per", json!("week")),
+        cap("window", json!("rolling")),
+        cap("scope", json!("profile")),
+        cap("countOn", json!("click")),
+        cap("returnOnRefund", json!(false)),
+    ]
+}
+
+/// The routes that write an entity.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Route {
+    Entity,
+    Import,
+    ChangeSet,
+}
+
+/// Returns the answer to an accepted write. Only a restart may be the reason for a refusal.
+fn accepted(reply: &Reply) -> Option<Value> {
+    let answer = reply.json();
+    assert!(reply.status.is_success() || answer.to_string().contains("would restart"), "{answer}");
+    reply.status.is_success().then_some(answer)
+}
+
+async fn try_edit(shop: &Shop, route: Route, kind: &str, id: &str, mut patch: Value) -> Option<Value> {
+    eprintln!("{route:?}: {kind} {patch}");
+    match route {
+        Route::Entity => accepted(&shop.by(Role::Admin, "PUT", &format!("{kind}/{id}"), patch).await),
+        Route::Import => {
+            patch["id"] = json!(id);
+            accepted(&shop.by(Role::Admin, "POST", "import", json!({kind: [patch]})).await)
+        }
+        Route::ChangeSet => {
+            let body = json!({"name": "Edit", "changes": [{"kind": kind, "id": id, "set": patch}]});
+            let set = accepted(&shop.by(Role::Admin, "POST", "change-sets", body).await)?;
+            accepted(&shop.try_action(Role::Admin, &set, "publish", Value::Null).await)
+        }
+    }
+}
+
+/// Makes and undoes every edit, in a random order and by random routes, while orders and refunds arrive.
+async fn check_edits(mut choices: Choices<'_>) {
+    let shop = Shop::with_cap(daily_cap()).await;
+    shop.add_spent_metric().await;
+    let mut pending: Vec<_> = edits().into_iter().enumerate().collect();
+    let mut orders = 0;
+    let mut orders_before_restart = 0;
+
+    while !pending.is_empty() {
+        let (number, (kind, id, field, value)) = pending.swap_remove(choices.below(pending.len()));
+        let original = shop.get(&format!("{kind}/{id}")).await[field].take();
+
+        // Only a revert takes an offer out of the archive.
+        let drawn = *choices.pick(&[Route::Entity, Route::Import, Route::ChangeSet]);
+        let route = if value == "archived" { Route::ChangeSet } else { drawn };
+        let edited = try_edit(&shop, route, kind, id, json!({field: value})).await;
+
+        shop.node.clock.advance(Duration::from_millis(10));
+        shop.convert(number, 10).await;
+        if choices.below(4) == 0 {
+            shop.convert(number, -10).await;
+        } else {
+            orders += 1;
+        }
+
+        let undone = match &edited {
+            None => None,
+            Some(set) if route == Route::ChangeSet => {
+                accepted(&shop.try_action(Role::Admin, set, "revert", Value::Null).await)
+            }
+            Some(_) => try_edit(&shop, route, kind, id, json!({field: original})).await,
+        };
+        assert_eq!(undone.is_some(), number < 8);
+        if edited.is_some() && undone.is_none() {
+            shop.put("offers/a", json!({"caps": [daily_cap()], "restart": true})).await;
+            orders_before_restart = orders;
+            // The shards learn of the new account.
+            tokio::time::sleep(Duration::from_secs(2)).await;
+        }
+
+        let budget = shop.get("offers/a/budget?consistency=linearizable").await;
+        assert_eq!(budget["spent"], orders - orders_before_restart);
+        assert_eq!(shop.spent_metric().await, 10 * orders);
+    }
+}
+
+#[test]
+fn an_edit_and_its_inverse_are_refused_or_change_no_count() {
+    for seed in 0..soak(2) {
+        let bytes = random_bytes("edits", seed);
+        PausedRuntime::new().block_on(check_edits(Choices::new(&bytes)));
+    }
 }

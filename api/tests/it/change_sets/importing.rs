@@ -301,20 +301,22 @@ async fn a_line_warns_of_the_scheduled_set_that_will_change_its_entity() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_import_warns_of_the_counts_that_it_restarts() {
+async fn an_import_restarts_a_count_only_on_request_and_names_it() {
     let shop = Shop::open().await;
     let file = |per: &str| json!({"offers": [{"name": "A", "caps": [{"key": per, "per": per, "scope": "global", "limit": 1}]}]});
     shop.import(file("day")).await;
 
-    for url in ["import?dryRun=true", "import"] {
-        let warnings = shop.post(url, file("week")).await["kinds"][0]["warnings"].to_string();
-        assert!(warnings.contains("its cap week starts counting at 0"), "{warnings}");
-        assert!(warnings.contains("loses the count of a removed cap"), "{warnings}");
+    for url in ["import?dryRun=true", "import?dryRun=false"] {
+        assert_refused(&shop.by(Role::Admin, "POST", url, file("week")).await, 400, "the cap week would restart");
+
+        let warnings =
+            shop.post(&format!("{url}&restart=true"), file("week")).await["kinds"][0]["warnings"].to_string();
+        assert!(warnings.contains("its cap week does not count all earlier events"), "{warnings}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_offer_that_lost_its_cap_before_its_deletion_returns_only_as_a_draft() {
+async fn an_offer_that_lost_its_cap_before_its_deletion_returns_only_with_a_restart() {
     let shop = Shop::open().await;
     let caps = json!([{"scope": "global", "limit": 1}]);
     shop.import(json!({"offers": [{"id": "x", "name": "X", "status": "active", "caps": caps}]})).await;
@@ -322,7 +324,7 @@ async fn an_offer_that_lost_its_cap_before_its_deletion_returns_only_as_a_draft(
     shop.put("offers/x", json!({"caps": []})).await;
     shop.publish(json!([{"kind": "offers", "id": "x", "delete": true}])).await;
 
-    assert_refused(&shop.by(Role::Admin, "POST", "import", file.clone()).await, 400, "would restart at 0");
+    assert_refused(&shop.by(Role::Admin, "POST", "import", file.clone()).await, 400, "would restart");
 
     for (field, harmless) in [("status", json!("draft")), ("caps", json!([]))] {
         let mut offer = file["offers"][0].clone();
@@ -334,12 +336,12 @@ async fn an_offer_that_lost_its_cap_before_its_deletion_returns_only_as_a_draft(
         ]);
 
         let reply = shop.by(Role::Admin, "POST", "change-sets", json!({"name": "Return", "changes": changes})).await;
-        assert_refused(&reply, 409, "would restart at 0");
+        assert_refused(&reply, 409, "would restart");
     }
 
-    file["offers"][0]["status"] = json!("draft");
+    file["offers"][0]["restart"] = json!(true);
     shop.import(file).await;
-    assert_eq!(shop.get("offers/x").await["status"], "draft");
+    assert_eq!(shop.get("offers/x").await["status"], "active");
 }
 
 #[tokio::test(start_paused = true)]

@@ -17,7 +17,7 @@ use super::{assert_refused, path};
 use crate::node::{Node, PausedRuntime, Reply};
 
 /// Returns the bytes from which one case of a law draws its choices.
-fn random_bytes(law: &str, seed: u32) -> Vec<u8> {
+pub(super) fn random_bytes(law: &str, seed: u32) -> Vec<u8> {
     eprintln!("seed {seed}");
     (0..512).flat_map(|index| xxh3_64(format!("{law} {seed} {index}").as_bytes()).to_le_bytes()).collect()
 }
@@ -325,7 +325,6 @@ async fn assert_excluded(node: &Node, round: u32) {
 fn discards_data(before: &Export, after: &Export) -> bool {
     before.entities.iter().any(|(key, old)| match (key.0, after.entities.get(key)) {
         ("algorithm-models" | "behavioral-metrics" | "schemas", None) => true,
-        ("behavioral-metrics", Some(new)) => old["outcomes"] != new["outcomes"],
         // Only `force` deletes an excluded offer.
         ("offers", None) => old["emergencyExcluded"] == true,
         _ => false,
@@ -364,7 +363,7 @@ async fn check_revert(node: &Node, set: &Value, before: Export, choices: &mut Ch
     let between = Export::of(node).await;
 
     let set = node.ok("GET", &format!("/api/v1/{}", path(set)), "").await;
-    let reply = node.call("POST", &action(&set, "revert?force=true"), "").await;
+    let reply = node.call("POST", &action(&set, "revert?restart=true"), "").await;
     let after = Export::of(node).await;
     let is_final = discards_data(&before, &between) || has_replacement(&before, &between);
     assert_eq!(set["revertible"], !is_final, "{}", set["warnings"]);

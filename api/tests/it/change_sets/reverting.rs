@@ -70,7 +70,7 @@ async fn sets_are_reverted_in_reverse_order_down_to_nested_members() {
     let before = [shop.body("offers/a").await, shop.body("settings").await];
     let first = shop
         .publish(update_a(
-            json!({"priority": 1, "tags": ["sale"], "budget": {"maxDailyBudget": 20, "maxImpressions": 90}}),
+            json!({"priority": 1, "tags": ["sale"], "budget": {"maxDailyBudget": 20, "maxImpressions": 90}, "restart": true}),
         ))
         .await;
     let second =
@@ -131,13 +131,12 @@ async fn a_revert_lifts_no_exclusion() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_set_says_beforehand_if_a_revert_would_restart_a_count() {
+async fn a_set_says_beforehand_if_it_discards_data_for_good() {
     let shop = Shop::with_cap(json!({"scope": "global", "limit": 5000})).await;
     shop.post("behavioral-metrics", json!({"name": "visits", "events": ["visit"]})).await;
     shop.post("code-pools", json!({"name": "Codes", "offerId": "A", "kind": "generated"})).await;
 
     for (changes, reason) in [
-        (json!([{"kind": "behavioral-metrics", "id": "visits", "set": {"events": ["login"]}}]), "counts are gone"),
         (json!([{"kind": "behavioral-metrics", "id": "visits", "delete": true, "force": true}]), "counts are gone"),
         (json!([{"kind": "code-pools", "id": "Codes", "delete": true, "force": true}]), "codes are gone"),
         (json!([{"kind": "offers", "id": "A", "delete": true, "force": true}]), "opt-outs"),
@@ -211,15 +210,11 @@ async fn the_largest_launch_is_reverted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cap_that_is_removed_and_added_again_shows_as_a_new_cap() {
+async fn a_cap_that_is_removed_and_added_again_shows_as_a_restart() {
     let cap = json!({"scope": "global", "limit": 1});
     let shop = Shop::with_cap(cap.clone()).await;
-    let set =
-        shop.draft(Role::Editor, json!([update_a(json!({"caps": []}))[0], update_a(json!({"caps": [cap]}))[0]])).await;
-    assert_eq!(
-        [&set["effects"][0]["newCaps"], &set["revertible"]],
-        [&json!(["global-lifetime-impression"]), &json!(false)]
-    );
+    let changes = json!([update_a(json!({"caps": []}))[0], update_a(json!({"caps": [cap], "restart": true}))[0]]);
+    let set = shop.draft(Role::Editor, changes).await;
     assert!(set["warnings"][0].as_str().unwrap().starts_with(r#"the offer "A" (a): its cap"#), "{set}");
 }
 
@@ -315,7 +310,8 @@ async fn a_deleted_catalog_returns_under_its_ids_and_a_new_one_is_paused() {
         pruning.push(deletion(kind, id));
     }
 
-    shop.revert(&shop.publish(pruning.into()).await).await;
+    let pruned = shop.publish(pruning.into()).await;
+    shop.act(Role::Admin, &pruned, "revert?restart=true", Value::Null).await;
     for (path, body) in bodies {
         assert_eq!(shop.body(&path).await, body);
     }
@@ -436,7 +432,7 @@ async fn an_export_restarts_no_budget_that_a_revert_has_deleted() {
     let file = json!({"offers": [shop.get("offers/B").await]});
     shop.revert(&set).await;
 
-    assert_refused(&shop.by(Role::Admin, "POST", "import", file).await, 400, "belonged to a deleted entity");
+    assert_refused(&shop.by(Role::Admin, "POST", "import", file).await, 400, "would restart");
 }
 
 #[tokio::test(start_paused = true)]
@@ -461,38 +457,37 @@ async fn deleted_creatives_return_to_the_customers_who_saw_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_prune_is_reverted_as_one_and_hands_out_no_budget_again() {
+async fn a_prune_is_reverted_as_one_and_hands_out_a_budget_again_only_on_request() {
     for needs_approval in [false, true] {
         let shop = Shop::with_cap(json!({"scope": "global", "limit": 5000})).await;
         shop.post("offers", json!({"name": "Plain", "status": "active"})).await;
-        let pause = shop.publish(update_a(json!({"status": "paused"}))).await;
-        let mut expected = shop.body("offers/a").await;
-        expected["status"] = json!("draft");
+        let expected = shop.body("offers/a").await;
 
-        let pruned = shop.post("import?prune=true", json!({"channels": [{"name": "web"}]})).await;
+        let pruned = shop.post("import?prune=true", json!({"channels": [{"name": "web"}]})).await["changeSet"].take();
         if needs_approval {
             shop.require_approval().await;
-            shop.revert_with_approval(&pruned["changeSet"]).await;
-        } else {
-            let inverse = shop.revert(&pruned["changeSet"]).await;
-            assert!(inverse["warnings"].to_string().contains("returns as a draft"), "{inverse}");
+        }
+        assert_refused(&shop.try_action(Role::Admin, &pruned, "revert", Value::Null).await, 409, "would restart");
+
+        let inverse = shop.act(Role::Admin, &pruned, "revert?restart=true", Value::Null).await;
+        assert!(inverse["warnings"].to_string().contains("does not count all earlier events"), "{inverse}");
+        if needs_approval {
+            shop.act(Role::Admin, &shop.approve(&inverse).await, "publish", Value::Null).await;
         }
 
         assert_eq!(shop.get("offers/Plain").await["status"], "active");
         assert_eq!(shop.body("offers/a").await, expected);
-        assert_refused(&shop.try_action(Role::Admin, &pause, "revert", Value::Null).await, 409, "was changed");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_removed_cap_returns_without_its_count_only_with_force() {
+async fn a_removed_cap_returns_without_its_count_only_with_a_restart() {
     let shop = Shop::with_cap(json!({"scope": "global", "limit": 5000})).await;
     let before = shop.body("offers/a").await;
     let set = shop.publish(update_a(json!({"caps": []}))).await;
-    assert!(set["warnings"].to_string().contains("a revert needs ?force=true"), "{set}");
-    assert_eq!(shop.try_action(Role::Admin, &set, "revert", Value::Null).await.pointers(), ["/query/force"]);
+    assert_eq!(shop.try_action(Role::Admin, &set, "revert", Value::Null).await.pointers(), ["/changes/0/set/restart"]);
 
-    shop.act(Role::Admin, &set, "revert?force=true", Value::Null).await;
+    shop.act(Role::Admin, &set, "revert?restart=true", Value::Null).await;
     assert_eq!(shop.body("offers/a").await, before);
 }
 

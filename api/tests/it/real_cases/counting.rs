@@ -59,11 +59,10 @@ async fn a_tightened_cap_counts_what_was_shown_before() {
     let shop = Shop::with_cap(once_per("day")).await;
     shop.show(&shop.recommend("ann").await).await;
     let open = shop.recommend("ben").await;
-    let changed = shop.put("offers/a", json!({"caps": [once_per("week")]})).await;
+    shop.put("offers/a", json!({"caps": [once_per("week")]})).await;
     for customer in ["ann", "ben"] {
         assert_eq!(names(&shop.recommend(customer).await), NOTHING, "{customer}");
     }
-    assert_eq!(changed["newCaps"], Value::Null);
     assert_eq!(shop.show(&open).await["overCap"], false);
 
     // Nothing counts twice: each has had one of two.
@@ -74,8 +73,6 @@ async fn a_tightened_cap_counts_what_was_shown_before() {
     }
     shop.travel_to("2026-06-08T00:00Z");
     assert_eq!(names(&shop.recommend("ann").await), ["A"]);
-    let of_decisions = json!({"caps": [{"key": "asked", "scope": "profile", "limit": 1, "countOn": "decision"}]});
-    assert_eq!(shop.put("offers/a", of_decisions).await["newCaps"], json!(["asked"]));
 }
 
 #[tokio::test(start_paused = true)]

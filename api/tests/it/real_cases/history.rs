@@ -167,7 +167,7 @@ async fn a_second_import_fills_new_and_changed_metrics_and_reports_the_lines_tha
     let unchanged = async || shop.import(history.clone()).await["kinds"][0]["unchanged"].clone();
     assert_eq!([unchanged().await, unchanged().await], [0, 2]);
 
-    shop.put("behavioral-metrics/recent", json!({"per": {"hours": 96}})).await;
+    shop.put("behavioral-metrics/recent", json!({"per": {"hours": 96}, "restart": true})).await;
     shop.import(json!({"behavioral-metrics": [{"name": "views", "outcomes": ["impression"]}]})).await;
     assert_eq!([unchanged().await, unchanged().await], [0, 2]);
     assert_eq!((shop.spending().await, &shop.get("profiles/ann").await["metrics"]["views"]), ([5; 3], &json!(1)));

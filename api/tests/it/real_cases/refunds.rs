@@ -189,7 +189,7 @@ async fn a_refund_is_no_evidence_and_no_conversion_for_a_policy_or_a_later_cap()
     assert_eq!(names(&shop.simulate("ann").await), ["A"]);
     for (is_returned, offers) in [(true, &["A"][..]), (false, &[])] {
         let cap = json!({"scope": "profile", "limit": 1, "countOn": "conversion", "returnOnRefund": is_returned});
-        shop.put("offers/a", json!({"caps": [cap]})).await;
+        shop.put("offers/a", json!({"caps": [cap], "restart": true})).await;
         assert_eq!(names(&shop.simulate("ann").await), offers);
     }
 }

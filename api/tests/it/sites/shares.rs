@@ -94,7 +94,8 @@ async fn every_kind_of_cap_gives_a_share_in_each_of_its_windows() {
 #[tokio::test(start_paused = true)]
 async fn a_budget_of_money_is_shared_by_what_its_actions_cost() {
     let shop = budgeted(json!({"limit": 100_000}), json!({})).await;
-    let budget = r#"{"budget": {"maxDailyBudget": 50, "costPerAction": 0.25, "countOn": "impression"}}"#;
+    let budget =
+        r#"{"budget": {"maxDailyBudget": 50, "costPerAction": 0.25, "countOn": "impression"}, "restart": true}"#;
     shop.node.ok("PUT", "/api/v1/offers/Bike?wait=all", budget).await;
     pass(&shop, Duration::ZERO).await;
     assert_eq!(bikes(&shop, &[], 30).await, 20);

@@ -258,8 +258,8 @@ impl Runner<'_> {
                 check_hash(&set, hash)?;
                 return self.publish_when(set, *when, with_history, ran);
             }
-            SetAction::Revert { id, has_history } => {
-                return self.revert(found()?, id, *has_history, ran);
+            SetAction::Revert { id, has_history, restart } => {
+                return self.revert(found()?, id, *has_history, *restart, ran);
             }
         };
         Ok(set.into())
@@ -378,7 +378,7 @@ impl Runner<'_> {
         }
 
         let after = Runner { live: &run.copy, ..*self };
-        let mut inverse = Run::inverse(&run.copy, set, Removal::Delete, self.admin(), false);
+        let mut inverse = Run::inverse(&run.copy, set, Removal::Delete, true, self.admin(), false);
         inverse.advance(&after, Some(set), TRIAL_WORK_BYTES).err().map(|failures| failures.into_refusal(false))
     }
 
@@ -471,7 +471,14 @@ impl Runner<'_> {
         })
     }
 
-    fn revert(&self, set: &ChangeSet, id: &str, has_history: bool, ran: Ran) -> Result<Outcome, Refusal> {
+    fn revert(
+        &self,
+        set: &ChangeSet,
+        id: &str,
+        has_history: bool,
+        restart: bool,
+        ran: Ran,
+    ) -> Result<Outcome, Refusal> {
         if set.publication.is_none() || set.reverted_by.is_some() {
             return Err(Refusal::conflict(
                 "only a change set with the status published can be reverted; \
@@ -489,7 +496,7 @@ impl Runner<'_> {
             // While a revert waits for approval, customers can still come to see a new offer. Its deletion would then fail.
             let must_pause = has_history || needs_approval && set.may_gain_history();
             let removal = if must_pause { Removal::Pause } else { Removal::Delete };
-            Run::inverse(self.live, set, removal, actor, !needs_approval)
+            Run::inverse(self.live, set, removal, restart, actor, !needs_approval)
         };
 
         let name = format!("Revert {}", start_of(&set.name).trim_end());

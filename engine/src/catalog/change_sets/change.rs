@@ -1,11 +1,14 @@
 //! One change of a change set or of a what-if, and the operations that it stands for.
 
+use std::sync::Arc;
+
 use bincode::{Decode, Encode};
 
 use crate::catalog::command::Op;
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::refusal::shown;
 use crate::catalog::tenant::TenantCatalog;
+use crate::catalog::write::restarts::RESTART;
 use crate::fields::fault::Faults;
 use crate::fields::record::record;
 use crate::value::Value;
@@ -107,6 +110,17 @@ impl Change {
     pub fn name_new_entity(&mut self, new_id: impl FnOnce(EntityKind) -> String) {
         if let Some(kind) = EntityKind::parse(&self.kind).filter(|_| self.id.is_none() && !self.set.is_null()) {
             (self.id, self.create) = (Some(new_id(kind)), true);
+        }
+    }
+
+    /// Lets the change restart counts, if it writes a metric or the caps of an offer.
+    pub fn allow_restart(&mut self) {
+        let Value::Map(fields) = &mut self.set else { return };
+        let kind = EntityKind::parse(&self.kind);
+        let has_caps = ["caps", "budget", "frequencyCaps"].iter().any(|name| fields.contains_key(*name));
+
+        if kind == Some(EntityKind::Metric) || kind == Some(EntityKind::Offer) && has_caps {
+            Arc::make_mut(fields).entry(RESTART.into()).or_insert(Value::Bool(true));
         }
     }
 

@@ -19,8 +19,15 @@ use crate::value::{Members, Value};
 const GUARDS: [&str; 3] = ["ruleType", "modelType", "offerId"];
 
 /// The fields that may change after a publication without being a conflict for its revert.
-pub(super) const UNCOMPARED: [&str; 6] =
-    ["formerNames", "emergencyExcluded", "trustClaimedIds", "tokenVersion", "requireApproval", FLOW_VERSION[0]];
+pub(super) const UNCOMPARED: [&str; 7] = [
+    "formerNames",
+    "emergencyExcluded",
+    "trustClaimedIds",
+    "tokenVersion",
+    "requireApproval",
+    "generation",
+    FLOW_VERSION[0],
+];
 
 /// Returns a field of an object; null if there is none.
 pub(super) fn field(object: &Value, name: &str) -> Value {
@@ -240,10 +247,7 @@ impl Run {
             return Some(format!("the change set would now also change its field {name}"));
         }
         let rules = active_rules(&self.copy, &saved.subject);
-        if let Some(rule) = saved.rules.difference(&rules).next().filter(|_| is_edit) {
-            return Some(format!("its rule {rule} would no longer apply"));
-        }
-        (saved.new_caps != actual.new_caps || saved.drops_count != actual.drops_count)
-            .then(|| "the change set would now restart or drop different cap counts".to_owned())
+        let lost_rule = saved.rules.difference(&rules).next().filter(|_| is_edit)?;
+        Some(format!("its rule {lost_rule} would no longer apply"))
     }
 }

@@ -222,14 +222,10 @@ pub struct Write {
     pub subject: Subject,
     /// The places of the changes that name the subject. Empty for a side effect, such as a deletion's dependent.
     pub changes: Vec<u32>,
-    /// For an existing offer, the keys of the caps that start counting at 0.
-    pub new_caps: Vec<String>,
     pub(crate) old: Version,
     pub(crate) new: Version,
     /// The number of a pool's imported codes, before and after the write.
     pub(super) codes: [u64; 2],
-    /// True if an offer loses a cap whose count cannot be rebuilt from the customers' histories.
-    pub(super) drops_count: bool,
     /// Until publication, the ids of the active rules that a changed offer must end up with.
     pub(super) rules: BTreeSet<String>,
 }

@@ -173,6 +173,8 @@ pub enum SetAction {
         id: String,
         /// True if a profile has a history with an entity that the set has created.
         has_history: bool,
+        /// True if restored caps and metrics may restart their counts.
+        restart: bool,
     },
     /// Creates the set and publishes it at once, as an import does. If the tenant requires approval, it is refused
     /// unless it has only rows of exempt schemas.

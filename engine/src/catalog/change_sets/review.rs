@@ -8,17 +8,14 @@ use bincode::{Decode, Encode};
 use sha2::{Digest as _, Sha256};
 
 use super::claims::active_rules;
-use super::content::Version;
-use super::obstacles::may_have_spent;
 use super::run::{Run, Runner, Source};
 use super::{ChangeSet, Failure, Subject, Write, WriteCounts};
-use crate::catalog::caps::CapDefinition;
 use crate::catalog::entity::FORCE_REMEDY;
 use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
 use crate::catalog::refusal::Refusal;
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::Stored;
-use crate::catalog::write::apply::{check_return, check_settled};
+use crate::catalog::write::apply::check_settled;
 use crate::catalog::write::delete::id_of;
 use crate::catalog::write::readers::{self, Readers};
 use crate::codec;
@@ -53,7 +50,7 @@ pub(super) struct Review {
 }
 
 impl Review {
-    pub(super) fn warn_about(&mut self, write: &Write, warning: &str) {
+    fn warn_about(&mut self, write: &Write, warning: &str) {
         match self.warnings.iter().filter(|known| known.ends_with(warning)).count() {
             0..SAME_WARNINGS_MAX => self.warn(format!("{}: {warning}", write.describe())),
             SAME_WARNINGS_MAX => self.warn(format!("further entities have the same warning: {warning}")),
@@ -101,8 +98,6 @@ impl Run {
             return true;
         }
 
-        self.check_returned_offer(runner, &write);
-
         let write = self.completed(write);
         let conflict = match (&self.source, origin) {
             (Source::Saved(_), Some(set)) => self.conflict(runner.live, set, &write),
@@ -128,20 +123,6 @@ impl Run {
         let checked = for_kind!(*kind, Body => check_settled::<Body>(&self.base, &self.copy, id, &self.actor));
         if let (Err(refusal), Some(change)) = (checked, self.content.change(place)) {
             self.failures.add(self.failure(place, &change, &write.subject, refusal));
-        }
-    }
-
-    /// Repeats [`check_return`] on the end state, because a later change may have activated the offer or added its caps.
-    fn check_returned_offer(&mut self, runner: &Runner<'_>, write: &Write) {
-        let Version::Entity(entity, _) = &write.new else { return };
-        let AnyEntity::Offer(offer) = entity else { return };
-        if write.is_creation()
-            && self.base.offers.is_id_used(&offer.id)
-            && !self.is_revert(runner.live)
-            && let Err(refusal) = check_return(entity)
-        {
-            let change = write.changes.last().copied();
-            self.failures.add(Failure { change, subject: write.describe(), ..refusal.into() });
         }
     }
 
@@ -209,25 +190,14 @@ impl Run {
         missing.into_iter().chain(broken).for_each(|refusal| self.failures.add(refusal.into()));
     }
 
-    /// Returns the write of an offer with its caps and rules, which other changes can affect.
+    /// Returns the write of an offer with its rules, which other changes can affect.
     fn completed(&self, write: Arc<Write>) -> Arc<Write> {
-        let Subject::Entity(EntityKind::Offer, id) = &write.subject else { return write };
-        let offer = self.base.offers.key_of(id);
+        if self.publishes || write.subject.kind() != Some(EntityKind::Offer) {
+            return write;
+        }
 
-        // A cap that one change removes and another adds again looks unchanged, but it is a new cap.
-        let [old_caps, caps] = [&**self.base, &*self.copy].map(|tenant| offer.map_or(&[][..], |key| tenant.caps(key)));
-        let is_only_here = |cap: &CapDefinition, others: &[CapDefinition]| {
-            !cap.is_covered_by_history() && others.iter().all(|other| other.cap != cap.cap)
-        };
-        let new_caps = caps.iter().filter(|cap| is_only_here(cap, old_caps)).map(|cap| cap.key.clone()).collect();
-        let drops_count = if write.is_deletion() {
-            offer.is_some_and(|key| may_have_spent(&self.base, key))
-        } else {
-            old_caps.iter().any(|cap| is_only_here(cap, caps))
-        };
-
-        let rules = if self.publishes { Default::default() } else { active_rules(&self.copy, &write.subject) };
-        Arc::new(Write { new_caps, drops_count, rules, ..Write::clone(&write) })
+        let rules = active_rules(&self.copy, &write.subject);
+        Arc::new(Write { rules, ..Write::clone(&write) })
     }
 
     fn warn_of(&mut self, runner: &Runner<'_>, write: &Write) {
@@ -241,13 +211,7 @@ impl Run {
 
         self.work += WRITE_WORK_BYTES / 2;
         let mut found = self.copy.warnings(*kind, id, &write.difference().1, runner.stamp.at);
-        found.extend(write.count_warnings());
-        if self.restores_draft(runner.live, self.origin(runner.live), &write.subject) {
-            found.push(
-                "returns as a draft, because its budget and caps restart at 0; check their limits, and activate it"
-                    .to_owned(),
-            );
-        }
+        found.extend(self.copy.restart_warnings(&self.base, *kind, id));
         found.into_iter().for_each(|warning| self.review.warn_about(write, &warning));
     }
 
@@ -267,7 +231,7 @@ impl Run {
         counts.updated += u32::from(write.old.exists() && write.new.exists());
 
         review.obstacle = review.obstacle.take().or_else(|| write.codes_obstacle());
-        review.has_change = review.has_change || write.drops_count || write.is_change();
+        review.has_change = review.has_change || write.is_change();
         review.has_edit = review.has_edit || !write.only_revokes(&self.content.claims(write));
         review.obstacle = review.obstacle.take().or_else(|| write.obstacle(&self.base, &self.content));
     }

@@ -169,7 +169,7 @@ impl Run {
                 continue;
             }
             if let Some(place) = self.next_change() {
-                self.try_change(runner, origin, place);
+                self.try_change(runner, place);
             } else if self.next < self.total {
                 break;
             } else if !self.review_next(runner, origin) {
@@ -210,7 +210,7 @@ impl Run {
     }
 
     /// Applies the change at `place`, or leaves it for the next round.
-    fn try_change(&mut self, runner: &Runner<'_>, origin: Option<&ChangeSet>, place: u32) {
+    fn try_change(&mut self, runner: &Runner<'_>, place: u32) {
         self.work += self.content.changes.get(place).map_or(0, |change| change.0.len());
         let mut faults = Faults::new();
         let change = faults.require(self.content.change(place), "is too large, or is nested too deeply");
@@ -224,13 +224,6 @@ impl Run {
         let hash = || xxh3_64(&codec::encode(&subject));
         if !change.create && !self.round.waiting.is_empty() && self.round.waiting.contains(&hash()) {
             return self.round.refused.push_back(place);
-        }
-
-        // Only the revert of this very deletion may use the id again.
-        if let Subject::Entity(kind, id) = &subject
-            && self.restores_draft(runner.live, origin, &subject)
-        {
-            self.copy.final_ids.remove_cow(&(id.clone(), *kind as u32));
         }
 
         match self.apply_change(runner, place, &change, &subject) {
@@ -426,7 +419,7 @@ impl Run {
 
         self.work += codec::encoded_len(&old) + if place.is_none() { WRITE_WORK_BYTES } else { 0 };
         let rules = BTreeSet::new();
-        let write = Write { subject, changes, old, new, codes, new_caps: Vec::new(), drops_count: false, rules };
+        let write = Write { subject, changes, old, new, codes, rules };
         self.content.put_write(Arc::new(write));
     }
 

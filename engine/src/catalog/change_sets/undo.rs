@@ -31,6 +31,8 @@ pub(super) enum Removal {
 #[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
 pub(super) struct Inversion {
     removal: Removal,
+    /// True if restored caps and metrics may restart their counts.
+    restart: bool,
     /// The number of writes that have their inverse.
     done: u32,
 }
@@ -50,10 +52,11 @@ impl Run {
         tenant: &TenantCatalog,
         set: &ChangeSet,
         removal: Removal,
+        restart: bool,
         actor: Actor,
         publishes: bool,
     ) -> Run {
-        Run::new(tenant, Source::Inverse(set.id.clone(), Inversion { removal, done: 0 }), actor, publishes)
+        Run::new(tenant, Source::Inverse(set.id.clone(), Inversion { removal, restart, done: 0 }), actor, publishes)
     }
 
     /// Returns the set that the run reverts, unless another set has reverted it. `origin` is as in [`Run::origin`].
@@ -70,17 +73,12 @@ impl Run {
         matches!(self.source, Source::Inverse(..)) || self.reverted(live, self.origin(live)).is_some()
     }
 
-    /// Returns true if the run reverts the deletion of an offer that [returns as a draft](Write::returns_as_draft).
-    pub(super) fn restores_draft(&self, live: &TenantCatalog, origin: Option<&ChangeSet>, subject: &Subject) -> bool {
-        self.reverted(live, origin).and_then(|set| set.content.write(subject)).is_some_and(Write::returns_as_draft)
-    }
-
     /// Starts again if the run could not delete all new entities, to pause them instead. Returns true if it has.
     pub(super) fn restart_with_pauses(&mut self) -> bool {
-        let Source::Inverse(id, Inversion { removal: Removal::Delete, .. }) = &self.source else {
+        let Source::Inverse(id, Inversion { removal: Removal::Delete, restart, .. }) = &self.source else {
             return false;
         };
-        let source = Source::Inverse(id.clone(), Inversion { removal: Removal::Pause, done: 0 });
+        let source = Source::Inverse(id.clone(), Inversion { removal: Removal::Pause, restart: *restart, done: 0 });
         let work = self.work;
         *self = Run::new(&self.base, source, self.actor.clone(), self.publishes);
         self.work = work;
@@ -99,7 +97,10 @@ impl Run {
         };
         inversion.done += 1;
 
-        for change in write.inverse(&self.base, set, inversion.removal)? {
+        for mut change in write.inverse(&self.base, set, inversion.removal)? {
+            if inversion.restart {
+                change.allow_restart();
+            }
             self.content.push_change((&change).into());
             self.total += 1;
         }
@@ -243,15 +244,11 @@ impl Write {
     }
 
     /// Returns the changes that create a deleted entity again, with its old id and `fields`.
-    fn recreate(&self, mut fields: Value) -> Vec<Change> {
+    fn recreate(&self, fields: Value) -> Vec<Change> {
         if let Version::Entity(flow, Some(version)) = &self.old {
             return self.republish(flow, &version.source);
         }
 
-        // If the offer were only paused, the revert of an earlier pause would hand out its budget again.
-        if self.returns_as_draft() {
-            fields = fields.merge_patch(&Value::map([("status", Value::text(Status::Draft.as_str()))]));
-        }
         vec![Change { create: true, set: fields, ..Change::of(&self.subject) }]
     }
 

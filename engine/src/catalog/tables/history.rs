@@ -9,6 +9,7 @@ use bincode::{Decode, Encode};
 use crate::catalog::caps::CapDefinition;
 use crate::catalog::kinds::{AnyEntity, EntityKind};
 use crate::catalog::outcomes::Outcomes;
+use crate::catalog::write::restarts::DroppedCount;
 use crate::codec;
 use crate::keys::{FlowKey, OfferKey, Revision};
 use crate::limits::{PAST_BYTES_MAX, PAST_REVISIONS_MAX};
@@ -59,6 +60,8 @@ pub(crate) enum Replaced {
     Settings(Box<PastSettings>),
     /// The hashes of the former names of the entity with this id.
     Renames(EntityKind, String, Vec<u64>),
+    /// A subject whose count had never been dropped before.
+    DroppedCount(DroppedCount),
 }
 
 /// A tenant's settings before an update.

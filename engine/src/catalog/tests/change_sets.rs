@@ -175,7 +175,12 @@ fn a_replica_that_restarts_after_every_step_equals_one_that_never_does() {
     replicas.act("author", "edit", publish, exclusion("o0"));
     assert_eq!(replicas.count_priority(2), OFFERS);
 
-    replicas.act("author", "edit", SetAction::Revert { id: "undo".to_owned(), has_history: false }, exclusion("o1"));
+    replicas.act(
+        "author",
+        "edit",
+        SetAction::Revert { id: "undo".to_owned(), has_history: false, restart: false },
+        exclusion("o1"),
+    );
     assert_eq!(replicas.count_priority(1), OFFERS);
     assert_eq!(replicas.tenant().offers().iter().filter(|offer| offer.body.emergency_excluded).count(), 2);
     assert_eq!(replicas.restarting.hash(), replicas.steady.hash());

@@ -133,7 +133,7 @@ fn caps_are_normalized_from_all_three_places() {
 fn a_cap_keeps_its_key_until_what_it_counts_changes() {
     let mut fixture = Fixture::furnished();
     let key_after = |fixture: &mut Fixture, cap: &str| -> CapKey {
-        fixture.update(EntityKind::Offer, "o1", &format!(r#"{{"caps":[{cap}]}}"#)).unwrap();
+        fixture.update(EntityKind::Offer, "o1", &format!(r#"{{"caps":[{cap}],"restart":true}}"#)).unwrap();
         fixture.tenant().caps(offer_key(fixture, "o1"))[0].cap
     };
     let first = key_after(&mut fixture, r#"{"key":"k","scope":"global","limit":5,"per":"day"}"#);
@@ -217,17 +217,23 @@ fn mandatory_offers_are_written_by_admins_only() {
 }
 
 #[test]
-fn an_edit_says_which_caps_count_from_0() {
+fn a_changed_or_returning_cap_needs_a_restart_also_after_a_snapshot() {
     let mut fixture = Fixture::furnished();
-    let mut caps =
-        |caps: &str| fixture.update(EntityKind::Offer, "o1", &format!(r#"{{"caps":[{caps}]}}"#)).unwrap().new_caps;
-    let shown = r#"{"key":"shown","scope":"global","limit":3}"#;
-    assert_eq!(caps(shown), ["shown"]);
-    assert!(caps(r#"{"key":"shown","scope":"global","limit":9,"enforcement":"soft"}"#).is_empty(), "the count is kept");
-    assert_eq!(caps(r#"{"key":"shown","scope":"global","limit":9,"per":"day"}"#), ["shown"]);
-    assert!(caps("").is_empty());
-    assert_eq!(caps(shown), ["shown"], "gone and made again under its key, it is another cap");
-    assert!(fixture.update(EntityKind::Offer, "o1", r#"{"priority":3}"#).unwrap().new_caps.is_empty());
+    for (patch, is_accepted) in [
+        (r#"{"status":"active","caps":[{"scope":"global","limit":3}]}"#, true),
+        (r#"{"caps":[{"scope":"global","limit":3,"per":"day"}]}"#, false),
+        (r#"{"budget":{"maxImpressions":3}}"#, false),
+        (r#"{"caps":[],"budget":{"maxImpressions":3}}"#, true),
+        (r#"{"budget":null}"#, true),
+        (r#"{"budget":{"maxImpressions":3}}"#, false),
+        (r#"{"budget":{"maxImpressions":3},"restart":"yes"}"#, false),
+        (r#"{"budget":{"maxImpressions":3},"restart":true}"#, true),
+        (r#"{"caps":[{"scope":"global","limit":3,"countOn":"click"}]}"#, true),
+    ] {
+        let records: Vec<_> = fixture.catalog.records().collect();
+        fixture.catalog = crate::catalog::Catalog::from_records(records).unwrap();
+        assert_eq!(fixture.update(EntityKind::Offer, "o1", patch).is_ok(), is_accepted, "{patch}");
+    }
 }
 
 #[test]

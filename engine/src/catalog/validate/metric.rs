@@ -8,6 +8,7 @@ use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::{filter, text};
 use crate::catalog::validate::flow;
 use crate::catalog::value_kind::Kind;
+use crate::catalog::write::restarts::DroppedCount;
 use crate::fields::fault::Faults;
 use crate::keys::MetricKey;
 use crate::limits;
@@ -71,6 +72,16 @@ impl Authored for BehavioralMetric {
         }
 
         self.generation = before.generation + u32::from(!self.counts_like(before));
+    }
+
+    fn restarted_counts(&self, tenant: &TenantCatalog, id: &str) -> Vec<String> {
+        Vec::from_iter(tenant.restarts_metric(id, self).then(|| format!("the metric {}", self.name)))
+    }
+
+    fn update_dependents(tenant: &mut TenantCatalog, _: MetricKey, before: Option<&Self>, after: Option<&Self>) {
+        if let (Some(deleted), None) = (before, after) {
+            tenant.note_dropped(DroppedCount::Metric(deleted.name.clone()));
+        }
     }
 
     fn check_deletion(row: &Entity<MetricKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {

@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::catalog::Catalog;
-use crate::catalog::caps::{CapDefinition, counts_outside_history};
 use crate::catalog::change_sets::Step;
 use crate::catalog::command::{Actor, Command, Op, Stamp};
 use crate::catalog::derived::put;
 use crate::catalog::entity::{Authored, Context, Findings, NewCategory};
-use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
+use crate::catalog::kinds::{EntityKind, for_kind};
 use crate::catalog::refusal::{Changed, Refusal, Touched};
 use crate::catalog::slug::slug;
 use crate::catalog::tenant::TenantCatalog;
@@ -18,7 +17,7 @@ use crate::catalog::validate::common::text;
 use crate::catalog::validate::site;
 use crate::catalog::write::numeric_ids::{NUMERIC_ID, requested_key};
 use crate::catalog::write::stale::FROM_EXPORT;
-use crate::catalog::write::{audit, delete, mandatory, publish, readers, reference, tenancy};
+use crate::catalog::write::{audit, delete, mandatory, publish, readers, reference, restarts, tenancy};
 use crate::codec::decoded_size;
 use crate::fields::fault::{Fault, Faults};
 use crate::fields::record::{Field, Record};
@@ -196,8 +195,7 @@ impl TenantCatalog {
 }
 
 /// Read-only fields that responses add to an entity. Writes ignore them.
-pub(crate) const READ_ONLY: [&str; 8] =
-    ["id", NUMERIC_ID, "createdAt", "updatedAt", "revision", "warnings", "newCaps", "overBy"];
+pub(crate) const READ_ONLY: [&str; 7] = ["id", NUMERIC_ID, "createdAt", "updatedAt", "revision", "warnings", "overBy"];
 
 /// Returns the fields of a write, without those in [`READ_ONLY`] and in the kind's own list `read_only`.
 fn writable(body: &Value, read_only: &[&str]) -> Result<Members, Refusal> {
@@ -240,7 +238,8 @@ fn create<T: Authored>(
     body: &Value,
     stamp: &Stamp<'_>,
 ) -> Result<Changed, Refusal> {
-    let members = writable(body, T::READ_ONLY)?;
+    let mut members = writable(body, T::READ_ONLY)?;
+    let restart = restarts::take_flag(T::KIND, &mut members)?;
     let table = T::table(tenant);
     let wanted_key = if keeps_id(body, id) { requested_key::<T>(tenant, stamp.base, body)? } else { None };
     let is_exported = body.as_map().is_some_and(|sent| T::KIND.is_exported(sent));
@@ -297,31 +296,14 @@ fn create<T: Authored>(
             id.to_owned()
         }
     };
+    restarts::check(tenant, &id, &body, restart)?;
+
     if let Some(slug) = category_slug {
         count_slug(tenant, slug);
     }
 
     let row = Entity { key, id, created_at: stamp.at, updated_at: stamp.at, revision: stamp.revision, body };
-    if T::KIND == EntityKind::Offer && !stamp.is_revert && tenant.offers.is_id_used(&row.id) {
-        check_return(&T::to_any(&Arc::new(row.clone())))?;
-    }
     Ok(store(tenant, row, None, new_category, stamp))
-}
-
-/// Refuses a deleted offer that returns with restarted counts, unless it is a draft. Its deletion cannot decide this,
-/// because the offer may have lost its caps or become a draft before it.
-pub(crate) fn check_return(entity: &AnyEntity) -> Result<(), Refusal> {
-    if let AnyEntity::Offer(row) = entity
-        && row.body.status != Status::Draft
-        && counts_outside_history(&row.body)
-    {
-        return Err(Refusal::conflict(format!(
-            "the id {:?} belonged to a deleted offer, whose budget and caps would restart at 0; \
-             check their limits, and import the offer as a draft or without its id and its opt-outs",
-            row.id
-        )));
-    }
-    Ok(())
 }
 
 fn update<T: Authored>(
@@ -353,6 +335,7 @@ fn update<T: Authored>(
 
     let mut patch = effective_patch(tenant, T::KIND, id, patch, T::READ_ONLY)?;
     let is_exported = patch.remove(FROM_EXPORT).is_some();
+    let restart = restarts::take_flag(T::KIND, &mut patch)?;
     let merged = Value::Map(Arc::new(T::merge(&before.body, &patch)));
     let context =
         Context { tenant, actor: stamp.actor, before: Some(&*before), is_exported, is_revert: stamp.is_revert };
@@ -373,12 +356,10 @@ fn update<T: Authored>(
     if body.bindings() > before.body.bindings() {
         tenant.check_cells(T::KIND)?;
     }
+    restarts::check(tenant, id, &body, restart)?;
 
     let row = stamp.revise(&before, body);
-    let old_caps = caps_of(tenant, T::KIND, id).to_vec();
-    let mut changed = store(tenant, row, Some(&before.body), new_category, stamp);
-    changed.new_caps = new_caps(&old_caps, caps_of(tenant, T::KIND, id));
-    Ok(changed)
+    Ok(store(tenant, row, Some(&before.body), new_category, stamp))
 }
 
 /// Returns the [`writable`] fields of a patch, without those for which the entity keeps its value.
@@ -393,20 +374,6 @@ fn effective_patch(
     let mut patch = writable(patch, read_only)?;
     patch.retain(|name, _| kept.iter().all(|kept| kept.member != &**name));
     Ok(patch)
-}
-
-/// Returns the caps of an entity. Only offers have any.
-fn caps_of<'t>(tenant: &'t TenantCatalog, kind: EntityKind, id: &str) -> &'t [CapDefinition] {
-    match tenant.offers.key_of(id) {
-        Some(offer) if kind == EntityKind::Offer => tenant.caps(offer),
-        Some(_) | None => &[],
-    }
-}
-
-/// Returns the keys of the caps that a write adds, except for those that the history covers.
-fn new_caps(before: &[CapDefinition], after: &[CapDefinition]) -> Vec<String> {
-    let is_new = |cap: &&CapDefinition| !before.iter().any(|old| old.cap == cap.cap) && !cap.is_covered_by_history();
-    after.iter().filter(is_new).map(|cap| cap.key.clone()).collect()
 }
 
 /// Returns the faults that a stored body already has in the fields that `merged` leaves unchanged. They come from

@@ -13,6 +13,7 @@ pub(super) mod publish;
 pub(super) mod quotas;
 pub(crate) mod readers;
 pub(super) mod reference;
+pub(super) mod restarts;
 pub(super) mod revocations;
 pub(super) mod spenders;
 pub(super) mod stale;

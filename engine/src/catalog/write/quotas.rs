@@ -55,7 +55,8 @@ impl TenantCatalog {
     /// Returns the bytes that count toward `catalogBytes`, including the ids of deleted entities.
     fn bytes(&self) -> u64 {
         let ids = EntityKind::ALL.iter().map(|kind| for_kind!(*kind, Body => Body::table(self).ids_used()));
-        (self.index.bytes + self.code_bytes() + ids.sum::<usize>() * ID_BYTES_MAX) as u64
+        let ids = ids.sum::<usize>() + self.dropped_counts.len();
+        (self.index.bytes + self.code_bytes() + ids * ID_BYTES_MAX) as u64
     }
 
     /// Refuses a write that adds bytes to a full catalog.

@@ -43,6 +43,9 @@ enum CatalogCommand {
         /// Let `--prune` delete schemas, metrics and models together with their data. A revert cannot restore it.
         #[arg(long, requires = "prune")]
         discard_data: bool,
+        /// Accept that changed caps and metrics do not count all earlier events.
+        #[arg(long)]
+        restart: bool,
     },
     /// Publish a file as one change set, or save a draft if approval is required.
     Apply {
@@ -57,6 +60,9 @@ enum CatalogCommand {
         /// Let `--prune` delete schemas, metrics and models together with their data. A revert cannot restore it.
         #[arg(long, requires = "prune")]
         discard_data: bool,
+        /// Accept that changed caps and metrics do not count all earlier events.
+        #[arg(long)]
+        restart: bool,
     },
 }
 
@@ -71,15 +77,16 @@ pub async fn run(args: CatalogArgs) -> anyhow::Result<()> {
             let catalog = export::read(&client).await?;
             writeln!(std::io::stdout().lock(), "{catalog}")?;
         }
-        CatalogCommand::Diff { file, publish, prune, discard_data } => {
-            let query = format!("dryRun=true&publish={publish}&prune={prune}&discardData={discard_data}");
+        CatalogCommand::Diff { file, publish, prune, discard_data, restart } => {
+            let query =
+                format!("dryRun=true&publish={publish}&prune={prune}&discardData={discard_data}&restart={restart}");
             let dry_run = import(&client, &file, read(&file)?, &query).await?;
             diff::print(&client, &dry_run).await?;
             warn(&dry_run);
         }
-        CatalogCommand::Apply { file, publish, prune, discard_data } => {
+        CatalogCommand::Apply { file, publish, prune, discard_data, restart } => {
             let body = read(&file)?;
-            let query = format!("publish={publish}&prune={prune}&discardData={discard_data}");
+            let query = format!("publish={publish}&prune={prune}&discardData={discard_data}&restart={restart}");
             let dry_run = import(&client, &file, body.clone(), &format!("dryRun=true&{query}")).await?;
             diff::print(&client, &dry_run).await?;
 

@@ -220,7 +220,7 @@ fn another_meaning_begins_anew_and_another_description_does_not() {
         count
     };
     let edit = |scene: &mut Scene, member: &str, to: Value| {
-        let patch = Value::map([(member, to)]);
+        let patch = Value::map([(member, to), ("restart", Value::Bool(true))]);
         scene.made.apply(Op::Update { kind: EntityKind::Metric, id: "m".to_owned(), patch, expected: None });
     };
     assert_eq!(value(&scene), 4);

@@ -94,7 +94,10 @@ impl Plan {
             }
 
             let set = Value::Map(Arc::new(fields));
-            let change = Change { set, create: rank.is_some(), ..Change::of(&Subject::Entity(kind, id)) };
+            let mut change = Change { set, create: rank.is_some(), ..Change::of(&Subject::Entity(kind, id)) };
+            if self.restart {
+                change.allow_restart();
+            }
             ranked.push((rank, Entry { sent, revocation, ..Entry::new(change, batch, line, Purpose::Entity(kind)) }));
         }
 

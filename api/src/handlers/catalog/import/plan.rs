@@ -23,6 +23,8 @@ pub(super) struct Plan {
     pub(super) dry_run: bool,
     /// True if a line's nested objects replace the stored objects. By default they are merged.
     pub(super) replace: bool,
+    /// True if every line may restart the counts of its caps or metric.
+    pub(super) restart: bool,
     /// True if errors locate a line by kind and number, instead of by number alone.
     pub(super) names_kinds: bool,
     /// The result of each batch.
@@ -103,6 +105,7 @@ impl Plan {
         Ok(Plan {
             dry_run: ctx.query.flag("dryRun")?,
             replace: ctx.query.flag("replace")?,
+            restart: ctx.query.flag("restart")?,
             names_kinds,
             results: Vec::new(),
             entries: Vec::new(),

@@ -128,11 +128,14 @@ impl Imported {
         } else if self.kind == EntityKind::Offer.as_str() {
             let implied = trial.content.writes_of(EntityKind::Category).filter(|write| write.changes.is_empty());
             self.all_warnings.extend(implied.filter_map(|write| warnings::of_category(live, write.name())));
+        }
 
+        if let Some(kind) = EntityKind::parse(&self.kind).filter(|kind| kind.has_counts()) {
             // These are truncated separately, so that other warnings cannot hide a restarted budget.
             let mut of_counts = BTreeSet::new();
-            for write in trial.content.writes_of(EntityKind::Offer) {
-                for warning in write.count_warnings() {
+            for write in trial.content.writes_of(kind) {
+                let id = write.subject.kind_and_id().1.unwrap_or_default();
+                for warning in trial.after.restart_warnings(live, kind, id) {
                     of_counts.insert(format!("{}: {warning}", write.describe()));
                 }
             }

@@ -29,7 +29,9 @@ impl Variant {
     ///
     /// # Errors
     /// A change is invalid, or the requested flow does not exist or cannot decide after the changes.
-    pub(super) fn new(ctx: &RequestContext, changes: Vec<Change>, flow: Option<&str>) -> Result<Self, Problem> {
+    pub(super) fn new(ctx: &RequestContext, mut changes: Vec<Change>, flow: Option<&str>) -> Result<Self, Problem> {
+        changes.iter_mut().for_each(Change::allow_restart);
+
         let view = Arc::clone(&ctx.view);
         let trial =
             view.catalog.try_changes(ctx.tenant(), (&ctx.actor(), ctx.cluster_time()), &changes.into(), None, &|| ());

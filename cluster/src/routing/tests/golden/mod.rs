@@ -384,15 +384,8 @@ pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
         spent: 4,
         as_of: Timestamp(8),
     };
-    let effect = Effect {
-        id: "i".to_owned(),
-        kind: None,
-        also: Vec::new(),
-        new_caps: Vec::new(),
-        effect: Vec::new(),
-        excludes: false,
-        open: None,
-    };
+    let effect =
+        Effect { id: "i".to_owned(), kind: None, also: Vec::new(), effect: Vec::new(), excludes: false, open: None };
     let changed = Changed { revision: Revision(7), id: "i".to_owned(), change: effect, over_by: 1 };
     let row = LedgerRow {
         account: ACCOUNT,

@@ -111,10 +111,19 @@ impl Authored for Offer {
         tenant.index.retag(before.map_or(&[], |body| &body.tags), after.map_or(&[], |body| &body.tags));
     }
 
+    fn restarted_counts(&self, tenant: &TenantCatalog, id: &str) -> Vec<String> {
+        tenant.restarted_caps(id, self)
+    }
+
     fn update_dependents(tenant: &mut TenantCatalog, key: OfferKey, before: Option<&Self>, after: Option<&Self>) {
+        let old_caps = tenant.caps.get(key).cloned().unwrap_or_default();
         match after {
             Some(_) => tenant.define_caps(key, before.is_none()),
             None => drop(tenant.caps.remove(key)),
+        }
+
+        if before.is_some_and(|body| body.status != Status::Draft) {
+            tenant.note_dropped_caps(key, &old_caps);
         }
     }
 

@@ -199,7 +199,7 @@ pub(super) fn edit_offer(known: &Known, dice: &mut Dice) -> Op {
     let patch = match dice.below(8) {
         0 => Value::map([("status", text(dice.pick(&["active", "paused"])))]),
         1 => Value::map([("emergencyExcluded", Value::Bool(dice.chance(50)))]),
-        2 => Value::map(limits(dice)),
+        2 => Value::map(limits(dice).into_iter().chain([("restart", Value::Bool(true))])),
         3 => Value::map([("customFields", Value::map([("rate", number(dice, &[1.0, 2.0]))]))]),
         4 => {
             let category = dice.pick(&[Value::Null, text(CATEGORIES[0]), text(CATEGORIES[2])]);

@@ -153,7 +153,8 @@ pub(super) fn edit_metric(dice: &mut Dice) -> Op {
         _ => ("description", text(dice.pick(&["one", "another"]))),
     };
     let (id, _, _) = dice.pick(&METRICS);
-    Op::Update { kind: EntityKind::Metric, id: id.to_owned(), patch: Value::map([patch]), expected: None }
+    let patch = Value::map([patch, ("restart", Value::Bool(true))]);
+    Op::Update { kind: EntityKind::Metric, id: id.to_owned(), patch, expected: None }
 }
 
 pub(super) fn create_guardrail(dice: &mut Dice) -> Op {

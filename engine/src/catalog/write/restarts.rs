@@ -1,0 +1,133 @@
+//! Refuses a write whose caps or metric would miss earlier events, unless it asks for a restart (docs/adr/0079).
+
+use bincode::{Decode, Encode};
+
+use crate::catalog::caps::{CapDefinition, CapOrigin, predecessors};
+use crate::catalog::entity::Authored;
+use crate::catalog::kinds::EntityKind;
+use crate::catalog::refusal::Refusal;
+use crate::catalog::tables::history::Replaced;
+use crate::catalog::tenant::TenantCatalog;
+use crate::keys::OfferKey;
+use crate::model::Status;
+use crate::model::metric::BehavioralMetric;
+use crate::model::offer::{CapScope, CountOn, Offer};
+use crate::value::{Members, Value};
+
+/// The field by which the write of an offer or a metric accepts that counts start again. It is not stored.
+pub const RESTART: &str = "restart";
+
+/// The subject of a removed cap or metric. A later definition with the same subject is a change, and not a first one.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub(crate) enum DroppedCount {
+    /// A cap with this scope and event, of the offer with this id.
+    Cap(String, CapScope, CountOn),
+    /// The metric with this name.
+    Metric(String),
+}
+
+impl DroppedCount {
+    fn of_cap(offer_id: &str, cap: &CapDefinition) -> Self {
+        DroppedCount::Cap(offer_id.to_owned(), cap.scope, cap.count_on.clone())
+    }
+}
+
+impl EntityKind {
+    /// Returns true if writes of this kind take the field [`RESTART`].
+    pub fn has_counts(self) -> bool {
+        matches!(self, EntityKind::Offer | EntityKind::Metric)
+    }
+}
+
+/// Removes [`RESTART`] from the fields of a write, and returns its value.
+pub(super) fn take_flag(kind: EntityKind, fields: &mut Members) -> Result<bool, Refusal> {
+    if !kind.has_counts() {
+        return Ok(false);
+    }
+
+    match fields.remove(RESTART) {
+        None | Some(Value::Null) => Ok(false),
+        Some(Value::Bool(restart)) => Ok(restart),
+        Some(other) => Err(Refusal::invalid("/restart", format!("must be true or false, not {}", other.kind()))),
+    }
+}
+
+/// Refuses to store `body` under `id` if that restarts a count, unless `restart` is true.
+pub(super) fn check<T: Authored>(tenant: &TenantCatalog, id: &str, body: &T, restart: bool) -> Result<(), Refusal> {
+    let restarted = body.restarted_counts(tenant, id);
+    if restart || restarted.is_empty() {
+        return Ok(());
+    }
+
+    let message = format!(
+        "{} would restart, and not count all earlier events; to accept that, send \"restart\": true, \
+         or use ?restart=true for an import or a revert, or --restart for `proffer catalog`",
+        restarted.join(" and ")
+    );
+    Err(Refusal::conflict_at("/restart", message))
+}
+
+impl TenantCatalog {
+    /// Names the changed caps of `offer` whose past is unknown. The first cap of a scope and event is no change.
+    pub(crate) fn restarted_caps(&self, id: &str, offer: &Offer) -> Vec<String> {
+        let stored = self.offers.by_id(id);
+        let old = stored.map_or(&[][..], |row| self.caps(row.key));
+        let has_been_live = stored.is_some_and(|row| row.body.status != Status::Draft);
+        let was_counted = |cap: &CapDefinition| {
+            let subject = DroppedCount::of_cap(id, cap);
+            let mut limits = old.iter().filter(|old| old.origin != CapOrigin::Codes);
+            self.dropped_counts.contains(&subject)
+                || has_been_live && limits.any(|old| DroppedCount::of_cap(id, old) == subject)
+        };
+
+        let new = self.normalized_caps(offer);
+        let mut restarted = Vec::new();
+        for (cap, predecessor) in new.iter().zip(predecessors(&new, old)) {
+            if predecessor.is_none() && !cap.is_covered_by_history() && was_counted(cap) {
+                restarted.push(format!("the cap {}", cap.key));
+            }
+        }
+        restarted
+    }
+
+    /// Returns true if a validated `metric` counts differently than its stored version, or follows a deleted one.
+    pub(crate) fn restarts_metric(&self, id: &str, metric: &BehavioralMetric) -> bool {
+        match self.metrics.by_id(id) {
+            Some(stored) => stored.body.generation != metric.generation,
+            None => self.dropped_counts.contains(&DroppedCount::Metric(metric.name.clone())),
+        }
+    }
+
+    /// Remembers those of an offer's `old` caps that it no longer has.
+    pub(crate) fn note_dropped_caps(&mut self, offer: OfferKey, old: &[CapDefinition]) {
+        for cap in old.iter().filter(|cap| cap.origin != CapOrigin::Codes) {
+            if self.caps(offer).iter().all(|kept| kept.cap != cap.cap) {
+                let dropped = DroppedCount::of_cap(self.offers.id_of(offer).unwrap_or_default(), cap);
+                self.note_dropped(dropped);
+            }
+        }
+    }
+
+    pub(crate) fn note_dropped(&mut self, count: DroppedCount) {
+        if !self.dropped_counts.contains(&count) {
+            self.dropped_counts.insert_cow(count.clone());
+            self.history.replace(Replaced::DroppedCount(count));
+        }
+    }
+
+    /// Returns a warning for each count of an entity that has begun since `before`, and lacks its past.
+    pub fn restart_warnings(&self, before: &TenantCatalog, kind: EntityKind, id: &str) -> Vec<String> {
+        if kind == EntityKind::Metric {
+            let restarts = self.metrics.by_id(id).is_some_and(|row| before.restarts_metric(id, &row.body));
+            return Vec::from_iter(restarts.then(|| "starts counting at 0".to_owned()));
+        }
+
+        let has_past =
+            kind == EntityKind::Offer && before.offers.is_id_used(id) && before.status(kind, id) != Some(Status::Draft);
+        let Some(offer) = self.offers.key_of(id).filter(|_| has_past) else { return Vec::new() };
+
+        let new = self.caps(offer).iter().filter(|cap| cap.cap.0 >= before.state.next_cap);
+        let restarted = new.filter(|cap| cap.origin != CapOrigin::Codes && !cap.is_covered_by_history());
+        restarted.map(|cap| format!("its cap {} does not count all earlier events", cap.key)).collect()
+    }
+}
