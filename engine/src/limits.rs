@@ -414,3 +414,5 @@ pub const CODE_PIECE_BYTES: usize = 128 * 1_024;
 pub const CODE_UPLOAD_GRACE_MS: i64 = crate::time::HOUR_MS;
 /// Maximum number of personal codes in a profile. Beyond it, the oldest are dropped.
 pub const CODES_PER_PROFILE: usize = 1_024;
+/// Maximum number of promotion codes that one customer holds at a time.
+pub const CODE_HOLDS_PER_PROFILE: usize = 256;

@@ -8,21 +8,25 @@ use crate::decide::context::SlotScope;
 use crate::decide::situation::Situation;
 use crate::decide::suppress::expiry;
 use crate::expr::Spender;
-use crate::keys::{ChannelKey, CreativeKey, OfferKey, PlacementKey};
-use crate::model::Status;
+use crate::keys::{ChannelKey, CreativeKey, OfferKey, PlacementKey, PoolKey};
 use crate::model::code_pool::CodePool;
 use crate::model::settings::Sentiment;
+use crate::model::{Entity, Status};
 use crate::profile::command::measuring::measure_respond;
 use crate::profile::command::planning::{RespondRequest, plan_respond};
 use crate::profile::command::redemption::{Accepted, CodeCall, CodeStep, Hold, Rejection, Shortage};
 use crate::profile::command::{CapTake, CountEvent, DecisionId, Idempotency, Respond, ShardOp, TakeAccount};
 use crate::profile::slots::SlotKey;
-use crate::profile::state::orders::{OrderRecord, OrderReport, RefundId};
+use crate::profile::state::codes::{CodeHold, Promise};
+use crate::profile::state::orders::{Order, OrderRecord, OrderReport, RefundId};
 use crate::profile::state::view::Instant;
 use crate::profile::state::{Profile, Reservation};
 use crate::snapshot::Binding;
 use crate::snapshot::logic::predicate::Predicate;
 use crate::snapshot::logic::rules::Effect;
+use crate::time::Timestamp;
+
+type PoolRow = Entity<PoolKey, CodePool>;
 
 /// The reason why a call about a code has no command.
 #[derive(Clone, Debug, PartialEq)]
@@ -55,33 +59,41 @@ impl Situation<'_> {
         (catalog, secret): (&TenantCatalog, &SlotKey),
         binding: &mut Binding,
     ) -> Result<(Accepted, Option<ShardOp>), Obstacle> {
-        let at = self.snapshot.customer_instant(self.subject, self.at.now).unwrap_or(*self.at);
-        let cart = DecisionId(xxh3_64(call.cart.as_bytes()));
-        let is_in_checkout = |offer: OfferKey| {
-            self.held(offer).any(|held| held.decision == cart)
-                || self.known_order(&self.redemption(catalog, offer, &call.step, &at)).is_some()
-        };
-
         let blocked = call.blocked_until.map(Rejection::TooManyTries);
-        let found = self.find_code(&call.code, catalog, secret, &is_in_checkout)?;
-        let (offer, pool) = found.ok_or(blocked.unwrap_or(Rejection::UnknownCode))?;
+        let cart = DecisionId(xxh3_64(call.cart.as_bytes()));
+        let code = secret.digest(&self.request.tenant, &call.code.to_ascii_uppercase());
+        let of_cart = self.held_promise(catalog, cart, code);
 
-        let respond = self.redemption(catalog, offer, &call.step, &at);
+        // A renewal is judged again, or else a hold could last forever.
+        let held = of_cart.filter(|_| call.step != CodeStep::Hold);
+        let promise = match self.redeemed_promise(&call.step, code).or(held) {
+            Some(promise) => promise.clone(),
+            None => {
+                let found = self.find_code(&call.code, catalog, secret, of_cart.map(|promise| promise.pool))?;
+                let (offer, pool) = found.ok_or(blocked.unwrap_or(Rejection::UnknownCode))?;
+                Promise { offer, pool: pool.key, code, terms: pool.body.terms.clone() }
+            }
+        };
+        let offer = promise.offer;
+
+        let at = self.snapshot.customer_instant(self.subject, self.at.now).unwrap_or(*self.at);
+        let respond = self.redemption(catalog, &promise, &call.step, &at);
         let order = self.known_order(&respond);
-        if let Some(blocked) = blocked.filter(|_| order.is_none() && self.held(offer).next().is_none()) {
+        let holds = || self.code_holds().iter().filter(|hold| hold.promise.offer == offer);
+        if let Some(blocked) = blocked.filter(|_| order.is_none() && holds().next().is_none()) {
             return Err(blocked.into());
         }
 
         let mut accepted = Accepted {
-            offer_id: pool.offer_id.0.clone(),
-            terms: pool.terms.clone(),
+            offer_id: catalog.offers().id_ever(offer).unwrap_or_default().to_owned(),
+            terms: order.and_then(|order| order.promise.as_deref()).unwrap_or(&promise).terms.clone(),
             expires_at: None,
             is_repeat: false,
         };
-        let hold = |units| {
+        let hold = |units, promise| {
             let tenant = self.request.tenant.clone();
             let customer = self.request.customer.clone();
-            Some(ShardOp::Hold(Box::new(Hold { tenant, customer, offer, cart, units })))
+            Some(ShardOp::Hold(Box::new(Hold { tenant, customer, offer, cart, units, promise })))
         };
         let record = |respond| Some(measure_respond(catalog, self.subject.profile, respond, &at));
 
@@ -91,15 +103,15 @@ impl Situation<'_> {
                 return Ok((Accepted { is_repeat: true, ..accepted }, None));
             }
             (CodeStep::Refund(_), Some(false)) => return Ok((accepted, record(respond))),
-            (CodeStep::Release, _) if self.held(offer).any(|held| held.decision == cart) => {
-                return Ok((accepted, hold(Vec::new())));
+            (CodeStep::Release, _) if holds().any(|hold| hold.cart == cart) => {
+                return Ok((accepted, hold(Vec::new(), None)));
             }
             (CodeStep::Check | CodeStep::Hold | CodeStep::Release, _)
             | (CodeStep::Redeem(_) | CodeStep::Refund(_), None) => {}
         }
 
         // No step may reveal a code before its promotion begins.
-        let availability = self.availability(catalog, offer, pool);
+        let availability = self.availability(catalog, &promise, held.is_some());
         match (&call.step, availability) {
             (_, Err(Rejection::UnknownCode)) => return Err(Rejection::UnknownCode.into()),
             (CodeStep::Release, _) => return Ok((accepted, None)),
@@ -107,42 +119,67 @@ impl Situation<'_> {
             (CodeStep::Check | CodeStep::Hold | CodeStep::Redeem(_), availability) => availability?,
         }
 
-        self.check_rules(offer, binding)?;
-        if call.subtotal.zip(pool.terms.minimum).is_some_and(|(subtotal, minimum)| subtotal < minimum.0) {
+        if held.is_none() {
+            self.check_rules(offer, binding)?;
+        }
+        if call.subtotal.zip(promise.terms.minimum).is_some_and(|(subtotal, minimum)| subtotal < minimum.0) {
             return Err(Rejection::BelowMinimum.into());
         }
         self.check_units(offer, &respond.counts, &accepted)?;
 
         let op = match call.step {
             CodeStep::Redeem(_) => record(respond),
-            CodeStep::Hold if !respond.counts.is_empty() => {
-                let units = self.until_hold_ends(catalog, offer, respond.counts);
-                accepted.expires_at = units.first().map(|unit| unit.expires_at);
-                hold(units)
+            CodeStep::Hold => {
+                let expires_at = self.end_of_hold(catalog, offer, &respond.counts);
+                let units = respond.counts.into_iter().map(|unit| CapTake { expires_at, ..unit }).collect();
+                accepted.expires_at = Some(expires_at);
+                hold(units, Some((promise, expires_at)))
             }
-            CodeStep::Check | CodeStep::Hold | CodeStep::Release | CodeStep::Refund(_) => None,
+            CodeStep::Check | CodeStep::Release | CodeStep::Refund(_) => None,
         };
         Ok((accepted, op))
     }
 
+    fn code_holds(&self) -> &[CodeHold] {
+        let history = self.subject.profile.and_then(|profile| profile.interactions.as_ref());
+        history.map_or(&[], |history| &history.code_holds)
+    }
+
+    /// Returns the promise of the cart's hold on the code with this hash. Deleting the pool revokes it.
+    fn held_promise(&self, catalog: &TenantCatalog, cart: DecisionId, code: u64) -> Option<&Promise> {
+        let holds = self.code_holds().iter().filter(|hold| hold.cart == cart && self.at.now < hold.expires_at);
+        let mut promises = holds.map(|hold| &hold.promise);
+        promises.find(|promise| promise.code == code && catalog.code_pools().get(promise.pool).is_some())
+    }
+
+    /// Returns the promise with which the step's order has redeemed the code with this hash.
+    fn redeemed_promise(&self, step: &CodeStep, code: u64) -> Option<&Promise> {
+        let (CodeStep::Redeem(id) | CodeStep::Refund(id)) = step else { return None };
+        let orders = self.subject.profile?.interactions.as_ref()?.orders.records();
+        orders.iter().filter(|order| self.at.now < order.until).find_map(|order| {
+            let promise = order.promise.as_deref()?;
+            (promise.code == code && order.hash == Order::hash_of(id, Some(promise.offer))).then_some(promise)
+        })
+    }
+
     /// Returns the offer and the pool of a code: one of the customer's own, or else a shared one.
-    /// A checkout that began with the shared code keeps it, even if the customer has got an equal code since.
+    /// A cart that renews its hold on the shared code keeps it, even if the customer has got an equal code since.
     fn find_code<'c>(
         &self,
         code: &str,
         catalog: &'c TenantCatalog,
         secret: &SlotKey,
-        is_in_checkout: &dyn Fn(OfferKey) -> bool,
-    ) -> Result<Option<(OfferKey, &'c CodePool)>, Obstacle> {
+        held_pool: Option<PoolKey>,
+    ) -> Result<Option<(OfferKey, &'c PoolRow)>, Obstacle> {
         let shared = catalog.shared_pool(code);
-        let shared = shared.and_then(|pool| Some((catalog.offers().key_of(&pool.body.offer_id.0)?, &pool.body)));
+        let shared = shared.and_then(|pool| Some((catalog.offers().key_of(&pool.body.offer_id.0)?, &**pool)));
 
         let mut is_behind = false;
         for own in self.subject.profile.map_or(&[][..], Profile::codes) {
             match own.text(catalog, &self.request.tenant, secret) {
                 Some(text) if text.eq_ignore_ascii_case(code) => {
-                    let begun = shared.filter(|(offer, _)| is_in_checkout(*offer) && !is_in_checkout(own.offer));
-                    return Ok(begun.or_else(|| catalog.pool_of(own.offer).map(|pool| (own.offer, &pool.body))));
+                    let renewed = shared.filter(|(_, pool)| held_pool == Some(pool.key));
+                    return Ok(renewed.or_else(|| catalog.pool_of(own.offer).map(|pool| (own.offer, &**pool))));
                 }
                 Some(_) => {}
                 None => is_behind |= own.is_newer_than(catalog),
@@ -153,7 +190,7 @@ impl Situation<'_> {
     }
 
     /// Returns the outcome that would redeem or refund the offer's code, with one unit of each cap on redemptions.
-    fn redemption(&self, catalog: &TenantCatalog, offer: OfferKey, step: &CodeStep, at: &Instant) -> Respond {
+    fn redemption(&self, catalog: &TenantCatalog, promise: &Promise, step: &CodeStep, at: &Instant) -> Respond {
         let order = match step {
             CodeStep::Redeem(id) => Some(OrderReport { id: id.clone(), refund: None }),
             CodeStep::Refund(id) => Some(OrderReport { id: id.clone(), refund: Some(RefundId::Given(String::new())) }),
@@ -167,7 +204,7 @@ impl Situation<'_> {
             proposition: None,
             provenance: Default::default(),
             feature_bins: Vec::new(),
-            offer,
+            offer: promise.offer,
             creative: CreativeKey::NONE,
             channel: self.request.channel.unwrap_or(ChannelKey::NONE),
             placement: PlacementKey::NONE,
@@ -182,6 +219,10 @@ impl Situation<'_> {
 
         let mut respond = plan_respond(catalog, self.subject.profile, self.escrow, request, at);
         respond.counts.retain(|unit| unit.count_on == CountEvent::Outcome(REDEMPTION));
+        if let Some(order) = &mut respond.order {
+            order.promise = Some(Box::new(promise.clone()));
+        }
+
         // A held-out customer who has the code uses a unit like anybody else.
         Respond { withheld: false, ..respond }
     }
@@ -198,13 +239,18 @@ impl Situation<'_> {
         all.filter(move |held| held.offer == offer && held.is_hold())
     }
 
-    /// Checks the status of offer and pool, the schedule and the emergency exclusion.
-    fn availability(&self, catalog: &TenantCatalog, offer: OfferKey, pool: &CodePool) -> Result<(), Rejection> {
-        let is_draft = catalog.offers().get(offer).is_none_or(|row| row.body.status == Status::Draft);
-        if is_draft || pool.status == Status::Draft {
+    /// Checks the status of offer and pool, the schedule and the emergency exclusion. Only an exclusion stops a held code.
+    fn availability(&self, catalog: &TenantCatalog, promise: &Promise, is_held: bool) -> Result<(), Rejection> {
+        let offer = &catalog.offers().get(promise.offer).ok_or(Rejection::UnknownCode)?.body;
+        let pool = &catalog.code_pools().get(promise.pool).ok_or(Rejection::UnknownCode)?.body;
+        if is_held {
+            return if offer.emergency_excluded { Err(Rejection::Unavailable) } else { Ok(()) };
+        }
+
+        if offer.status == Status::Draft || pool.status == Status::Draft {
             return Err(Rejection::UnknownCode);
         }
-        let place = self.snapshot.place(offer).ok_or(Rejection::Unavailable)?;
+        let place = self.snapshot.place(promise.offer).ok_or(Rejection::Unavailable)?;
         let part = &self.snapshot.parts[place.part];
         let position = place.position;
         let hours = &part.block.hours[position as usize];
@@ -270,14 +316,13 @@ impl Situation<'_> {
         Err(Obstacle::Short(Box::new(Shortage { offer, accounts, accepted: accepted.clone() })))
     }
 
-    /// Gives all units one expiry time: after the shortest `reservationSeconds` of their caps, or when a global cap's period ends.
-    fn until_hold_ends(&self, catalog: &TenantCatalog, offer: OfferKey, units: Vec<CapTake>) -> Vec<CapTake> {
+    /// Returns the end of a hold: after the shortest `reservationSeconds` of the caps, or when a global cap's period ends.
+    fn end_of_hold(&self, catalog: &TenantCatalog, offer: OfferKey, units: &[CapTake]) -> Timestamp {
         let caps = catalog.caps(offer).iter().filter(|cap| cap.count_on.is_redemption());
         let seconds = caps.filter_map(|cap| cap.reservation_seconds).min();
         let seconds = seconds
             .unwrap_or_else(|| self.snapshot.reservation_seconds(self.request.channel.unwrap_or(ChannelKey::NONE)));
         let period_ends = units.iter().filter_map(|unit| Some(self.escrow.free(unit.cap, self.at.now)?.until));
-        let expires_at = period_ends.fold(expiry(self.at.now, seconds), Ord::min);
-        units.into_iter().map(|unit| CapTake { expires_at, ..unit }).collect()
+        period_ends.fold(expiry(self.at.now, seconds), Ord::min)
     }
 }

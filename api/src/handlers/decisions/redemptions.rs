@@ -97,7 +97,7 @@ struct RedemptionAnswer<'a> {
     /// The discount of a valid code.
     #[serde(skip_serializing_if = "Option::is_none")]
     terms: Option<Terms>,
-    /// The end of a hold. Absent if the offer has no limit to hold.
+    /// The end of a hold. Until then, the cart can redeem the code on these terms.
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_at: Option<String>,
     /// True if the order was already redeemed, or refunded, so that the call changed nothing. Otherwise absent.

@@ -152,7 +152,7 @@ async fn eligibility_schedule_and_exclusion_apply_but_limits_on_showing_do_not()
     assert_eq!((shop.shown("ann").await, shop.try_to("hold", "ann", "a").await.as_str()), (None, VALID));
 
     shop.rule(json!({"expression": "context.country == \"DE\""})).await;
-    assert_eq!(shop.try_to("redeem", "ann", "a").await, "user_ineligible");
+    assert_eq!(shop.try_to("redeem", "ann", "b").await, "user_ineligible");
     let in_germany = async |step| verdict(&shop.code(step, "ann", "a", json!({"context": {"country": "DE"}})).await);
     for (path, change, expected) in [
         ("offers/A", json!({"eligibility": {"requiredSegments": ["vip"]}}), "user_ineligible"),
@@ -164,6 +164,7 @@ async fn eligibility_schedule_and_exclusion_apply_but_limits_on_showing_do_not()
         ("code-pools/P", json!({"status": "active"}), VALID),
         ("offers/A", json!({"emergencyExcluded": true}), "expired"),
     ] {
+        in_germany("release").await;
         shop.put(path, change.clone()).await;
         assert_eq!([in_germany("check").await, in_germany("hold").await], [expected; 2], "{change}");
     }
@@ -207,7 +208,7 @@ async fn a_subtotal_is_checked_against_the_minimum() {
     assert_eq!(verdict(&shop.code("hold", "ann", "a", json!({"subtotal": 49.99})).await), "minimum_not_met");
     assert_eq!(
         shop.code("hold", "ann", "a", json!({"subtotal": 50})).await,
-        json!({"valid": true, "offerId": "a", "terms": terms})
+        json!({"valid": true, "offerId": "a", "terms": terms, "expiresAt": "2026-06-01T12:15:00Z"})
     );
 }
 
@@ -284,4 +285,48 @@ async fn a_used_up_limit_stays_used_up_under_a_new_name() {
     limit["key"] = json!("total");
     shop.import(json!({"offers": [{"id": "a", "caps": [limit]}]})).await;
     assert_eq!(shop.try_to("redeem", "bob", "b").await, LIMIT);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_redemption_keeps_its_terms_and_its_code() {
+    let shop = shop("shared", json!([cap("global", 1)])).await;
+    assert_eq!(shop.try_to("redeem", "ann", "a").await, VALID);
+    shop.put("code-pools/P", json!({"code": "SUMMER", "terms": {"percent": 50}})).await;
+
+    for code in ["SPRING", "SUMMER"] {
+        let retry = shop.code("redeem", "ann", "a", json!({"code": code})).await;
+        assert_eq!([&retry["repeat"], &retry["terms"]["percent"]], [&json!(true), &json!(20)]);
+    }
+    assert_eq!(shop.try_to("redeem", "ann", "other").await, "invalid");
+
+    assert_eq!(shop.try_to("refund", "ann", "a").await, VALID);
+    assert_eq!(shop.get("offers/a/budget?consistency=linearizable").await["spent"], 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hold_keeps_its_terms_until_it_expires_or_its_offer_is_excluded() {
+    for caps in [json!([]), json!([cap("global", 9)])] {
+        let shop = shop("shared", caps).await;
+        shop.put("offers/A", json!({"schedule": {"endDate": "2026-06-01T12:00:08Z"}})).await;
+        for customer in ["lead", "bob"] {
+            assert_eq!(shop.try_to("hold", customer, customer).await, VALID);
+        }
+        shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
+
+        shop.travel_to("2026-06-01T12:00:10Z");
+        shop.put("code-pools/P", json!({"terms": {"percent": 5}})).await;
+        shop.rule(json!({"expression": "customer.age > 17"})).await;
+        assert_eq!(shop.try_to("redeem", "ann", "other").await, "expired");
+        assert_eq!(shop.try_to("hold", "ann", "lead").await, "expired");
+        assert_eq!(shop.code("redeem", "ann", "lead", Value::Null).await["terms"]["percent"], 20);
+        assert_eq!(verdict(&shop.code("redeem", "ann", "lead", json!({"orderId": "second"})).await), "expired");
+
+        shop.put("offers/A", json!({"emergencyExcluded": true})).await;
+        assert_eq!(shop.try_to("redeem", "bob", "bob").await, "expired");
+        shop.put("offers/A", json!({"emergencyExcluded": false})).await;
+        assert_eq!(shop.try_to("check", "bob", "bob").await, VALID);
+
+        shop.travel_to("2026-06-01T12:16:00Z");
+        assert_eq!(shop.try_to("redeem", "bob", "bob").await, "expired");
+    }
 }

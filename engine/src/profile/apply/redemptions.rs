@@ -2,20 +2,33 @@
 
 use crate::budget::message::{AccountId, UnitKind};
 use crate::keys::{OfferKey, PlacementKey};
+use crate::limits::CODE_HOLDS_PER_PROFILE;
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Outcome, Refusal};
 use crate::profile::command::redemption::Hold;
 use crate::profile::command::{CapTake, DecisionId, Respond};
-use crate::profile::state::codes::PersonalCode;
+use crate::profile::state::codes::{CodeHold, PersonalCode};
 use crate::profile::state::{Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader};
 
 impl<L: StateReader> Draft<'_, L> {
-    pub(crate) fn hold(&mut self, Hold { tenant, customer, offer, cart, units }: &Hold) -> Result<(), Refusal> {
+    pub(crate) fn hold(
+        &mut self,
+        Hold { tenant, customer, offer, cart, units, promise }: &Hold,
+    ) -> Result<(), Refusal> {
         let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
         let mut profile = self.open_active(&id)?;
         // After a merge, a profile can have the holds of two carts. A release ends only its own.
-        self.end_hold(&mut profile, *offer, units.is_empty().then_some(*cart));
+        self.end_hold(&mut profile, *offer, promise.is_none().then_some(*cart));
+
+        if let Some((promise, expires_at)) = promise.clone() {
+            let holds = &mut profile.interactions.get_or_insert_default().code_holds;
+            if holds.len() >= CODE_HOLDS_PER_PROFILE {
+                return Err(Refusal::ProfileTooLarge);
+            }
+            holds.push(CodeHold { cart: *cart, expires_at, promise });
+        }
+
         for &CapTake { cap, account, count_on, expires_at } in units {
             let decision = *cart;
             let offer = *offer;
@@ -54,9 +67,10 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(Outcome::Responded(responded))
     }
 
-    /// Frees the units that the customer holds for the offer in `cart`, or else in any cart.
+    /// Ends the customer's hold on the offer in `cart`, or else in any cart, and frees its units.
     fn end_hold(&mut self, profile: &mut Profile, offer: OfferKey, cart: Option<DecisionId>) {
         if let Some(history) = &mut profile.interactions {
+            history.code_holds.retain(|hold| hold.promise.offer != offer || cart.is_some_and(|cart| hold.cart != cart));
             history.give_back(self, |held| {
                 held.offer == offer && held.is_hold() && cart.is_none_or(|cart| held.decision == cart)
             });

@@ -117,7 +117,7 @@ impl ShardOp {
                 Some((&respond.tenant, or_opt_out(Priority::Traffic, respond.opt_out.is_some())))
             }
             ShardOp::Event(event) => Some((&event.tenant, Priority::Traffic)),
-            ShardOp::Hold(hold) => Some((&hold.tenant, Priority::Traffic)).filter(|_| !hold.units.is_empty()),
+            ShardOp::Hold(hold) => Some((&hold.tenant, Priority::Traffic)).filter(|_| hold.promise.is_some()),
             ShardOp::DeleteProfile { .. }
             | ShardOp::TrimHistory { .. }
             | ShardOp::KeepUpEvidence { .. }

@@ -205,6 +205,11 @@ pub fn take_account(escrow: &dyn EscrowView, cap: &CapDefinition, at: &Instant) 
 }
 
 impl Order {
+    /// Returns the hash of an order's record. The redemption of each offer's code has a record of its own.
+    pub(crate) fn hash_of(id: &str, redeemed: Option<OfferKey>) -> u64 {
+        xxh3_64_with_seed(id.as_bytes(), redeemed.map_or(0, |offer| u64::from(offer.0) + 1))
+    }
+
     /// Builds the command data for an order or refund that an outcome or event reports. O(the profile's orders).
     pub(crate) fn plan(
         catalog: &TenantCatalog,
@@ -213,9 +218,8 @@ impl Order {
         (event_type, offer, amount): (&str, Option<OfferKey>, Option<Amount>),
         now: Timestamp,
     ) -> Box<Self> {
-        // Each code of an order is a record of its own, apart from the shop's other reports of the order.
         let of_code = offer.filter(|_| catalog.outcomes().word(REDEMPTION) == Some(event_type));
-        let hash = xxh3_64_with_seed(report.id.as_bytes(), of_code.map_or(0, |offer| u64::from(offer.0) + 1));
+        let hash = Order::hash_of(&report.id, of_code);
         let refund = report.refund.as_ref().map(|refund| {
             let (RefundId::Given(id) | RefundId::Key(id)) = refund;
             let record = profile.and_then(|profile| profile.interactions.as_ref()?.orders.get(hash));
@@ -232,7 +236,7 @@ impl Order {
         });
         let until = now.plus_ms(catalog.outcome_window_ms());
         let reporter = Reporter { event_type: xxh3_64(event_type.as_bytes()), offer };
-        Box::new(Order { id: report.id.as_str().into(), hash, until, reporter, amount, refund })
+        Box::new(Order { id: report.id.as_str().into(), hash, until, reporter, amount, refund, promise: None })
     }
 }
 

@@ -6,6 +6,7 @@ use crate::budget::message::AccountId;
 use crate::keys::{CustomerId, Micros, OfferKey, TenantId};
 use crate::model::code_pool::CodeTerms;
 use crate::profile::command::{CapTake, DecisionId};
+use crate::profile::state::codes::Promise;
 use crate::time::Timestamp;
 
 /// A shop's call about one code of one customer.
@@ -48,7 +49,7 @@ pub struct Accepted {
     pub offer_id: String,
     /// The discount.
     pub terms: CodeTerms,
-    /// The end of a hold; `None` for other steps, and for an offer without limits.
+    /// The end of a hold; `None` for other steps.
     pub expires_at: Option<Timestamp>,
     /// True if the order was already redeemed, or refunded, so that the call changed nothing.
     pub is_repeat: bool,
@@ -99,6 +100,8 @@ pub struct Hold {
     pub offer: OfferKey,
     /// XXH3-64 of the cart's id.
     pub cart: DecisionId,
-    /// One unit of each cap on redemptions. An empty list only ends the hold of this cart.
+    /// One unit of each cap on redemptions.
     pub units: Vec<CapTake>,
+    /// The promise, with its end. `None` only ends the hold of this cart.
+    pub promise: Option<(Promise, Timestamp)>,
 }

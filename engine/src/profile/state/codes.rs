@@ -1,15 +1,44 @@
-//! A customer's personal promotion codes. A profile stores their numbers, and never their text (docs/adr/0068).
+//! A customer's promotion codes and holds. A profile stores numbers and hashes, and never a code's text (docs/adr/0068).
 
 use bincode::{Decode, Encode};
 
 use crate::catalog::{CapOrigin, TenantCatalog};
-use crate::keys::{CapKey, OfferKey, TenantId};
-use crate::model::code_pool::PoolKind;
+use crate::keys::{CapKey, OfferKey, PoolKey, TenantId};
+use crate::model::code_pool::{CodeTerms, PoolKind};
+use crate::profile::command::DecisionId;
 use crate::profile::slots::SlotKey;
 use crate::profile::state::Profile;
+use crate::time::Timestamp;
 
 /// The letters of Crockford's Base32, which has no I, L, O or U.
 const LETTERS: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
+
+/// The code and the discount that a hold or a redemption has accepted. Later edits of the pool do not change them.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Promise {
+    /// The code's offer.
+    pub offer: OfferKey,
+    /// The code's pool.
+    pub pool: PoolKey,
+    /// The keyed hash of the code, in upper case.
+    pub code: u64,
+    /// The discount.
+    pub terms: CodeTerms,
+}
+
+// A validated percentage is never NaN.
+impl Eq for Promise {}
+
+/// A cart's hold on a code. Its units are among the profile's reservations.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct CodeHold {
+    /// XXH3-64 of the cart's id.
+    pub cart: DecisionId,
+    /// The end of the hold.
+    pub expires_at: Timestamp,
+    /// The code and its discount.
+    pub promise: Promise,
+}
 
 /// A code that was given to one customer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]

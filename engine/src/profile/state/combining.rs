@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::collections::SortDyn;
 use crate::keys::{CategoryKey, OfferKey};
 use crate::limits::{
-    INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, PAST_RECORDS_PER_PROFILE, ROLLING_TIMES,
-    ROLLING_TIMES_PER_PROFILE,
+    CODE_HOLDS_PER_PROFILE, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE,
+    PAST_RECORDS_PER_PROFILE, ROLLING_TIMES, ROLLING_TIMES_PER_PROFILE,
 };
 use crate::profile::apply::Refusal;
 use crate::profile::command::Counted;
@@ -108,17 +108,19 @@ impl InteractionHistory {
             self.keyed.push(Keyed { key: keyed.key ^ scope, ..keyed.clone() });
         }
         self.codes.append(&mut other.codes);
+        self.code_holds.append(&mut other.code_holds);
         self.metrics.take_in(other.metrics);
         self.experiments.take_in(other.experiments);
         if self.is_within_limits() { Ok(()) } else { Err(Refusal::ProfileTooLarge) }
     }
 
-    /// Returns true if the cap counters, reservations, policy holds and stored answers are within their limits.
+    /// Returns true if the cap counters, reservations, holds and stored answers are within their limits.
     fn is_within_limits(&self) -> bool {
         let held = self.reservations.len();
         self.cap_uses.len() + held <= INTERACTIONS_PER_PROFILE
             && self.rolling_times() + held <= ROLLING_TIMES_PER_PROFILE
             && self.policy_holds.len() <= INTERACTIONS_PER_PROFILE
+            && self.code_holds.len() <= CODE_HOLDS_PER_PROFILE
             && self.past_records.len() <= PAST_RECORDS_PER_PROFILE
             && self.keyed.len() <= INTERACTIONS_PER_PROFILE
             && self.keyed.bytes() <= KEYED_BYTES_PER_PROFILE

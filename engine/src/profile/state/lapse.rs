@@ -23,6 +23,7 @@ impl Profile {
         let Some(interactions) = self.interactions.as_mut() else { return };
         interactions.give_back(draft, |held| held.expires_at <= now);
         interactions.policy_holds.retain(|hold| now < hold.expires_at);
+        interactions.code_holds.retain(|hold| now < hold.expires_at);
         interactions.keyed.lapse(now);
         interactions.pages.retain(|given| now < given.until);
         interactions.orders.0.retain(|order| now < order.until);
@@ -158,6 +159,7 @@ impl InteractionHistory {
         let decisions = self.decisions.iter().map(|record| record.until);
         let marks = self.pages.iter().map(|given| given.until).chain(self.orders.0.iter().map(|order| order.until));
         Due(held
+            .chain(self.code_holds.iter().map(|hold| hold.expires_at))
             .chain(marks)
             .chain(keyed)
             .chain(decisions)
@@ -257,6 +259,7 @@ impl InteractionHistory {
         self.pages.shrink_to_fit();
         self.orders.shrink_to_fit();
         self.codes.shrink_to_fit();
+        self.code_holds.shrink_to_fit();
         self.past_records.shrink_to_fit();
         self.write_times.shrink_to_fit();
         self.metrics.shrink_to_fit();

@@ -37,7 +37,7 @@ use crate::model::settings::currency::Amount;
 use crate::profile::command::decision::Ghost;
 use crate::profile::command::{CountEvent, Counted, DecisionId, TakeAccount};
 use crate::profile::state::by_cap::{ByCap, OfCap};
-use crate::profile::state::codes::PersonalCode;
+use crate::profile::state::codes::{CodeHold, PersonalCode};
 use crate::profile::state::keyed::KeyedCalls;
 use crate::profile::state::merges::Merges;
 use crate::profile::state::metrics::Metrics;
@@ -215,6 +215,8 @@ pub struct InteractionHistory {
     pub merges: Merges,
     /// The customer's personal promotion codes, oldest first.
     pub codes: Vec<PersonalCode>,
+    /// The holds of the customer's carts on promotion codes.
+    pub code_holds: Vec<CodeHold>,
     /// The hashes of the records that were imported from another system's history, sorted. A record has another
     /// hash for each metric that has counted it.
     pub past_records: Vec<u64>,

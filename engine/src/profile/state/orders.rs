@@ -14,6 +14,7 @@ use crate::limits::INTERACTIONS_PER_PROFILE;
 use crate::model::settings::currency::Amount;
 use crate::profile::command::DecisionId;
 use crate::profile::records::Dimensions;
+use crate::profile::state::codes::Promise;
 use crate::profile::tallies::experiments::ExperimentId;
 use crate::time::Timestamp;
 
@@ -59,6 +60,8 @@ pub struct Order {
     pub amount: Option<Amount>,
     /// Present if the command is a refund.
     pub refund: Option<Refund>,
+    /// The code and the terms of a redemption.
+    pub promise: Option<Box<Promise>>,
 }
 
 /// The id of a refund, and the information from the catalog that is needed to apply the refund.
@@ -89,6 +92,8 @@ pub struct OrderRecord {
     pub entries: Vec<Entry>,
     /// True if a call with an API key has reported or refunded the order. Anybody may have invented the other orders.
     pub is_confirmed: bool,
+    /// The code and the terms of a redemption.
+    pub promise: Option<Box<Promise>>,
 }
 
 /// One refund of an order.
@@ -328,7 +333,8 @@ impl Orders {
         let Order { hash, until, reporter, amount, .. } = *order;
         let place = self.0.iter().position(|record| record.hash == hash).unwrap_or_else(|| {
             let (refunds, entries) = Default::default();
-            self.0.push(OrderRecord { hash, until, amount: None, refunds, entries, is_confirmed: false });
+            let promise = order.promise.clone();
+            self.0.push(OrderRecord { hash, until, amount: None, refunds, entries, is_confirmed: false, promise });
             self.0.len() - 1
         });
         let record = &mut self.0[place];
@@ -390,7 +396,8 @@ impl Orders {
     /// Returns the size of the orders in memory, in bytes.
     pub(crate) fn weight(&self) -> usize {
         let lists = |record: &OrderRecord| size_of_val(&*record.refunds) + size_of_val(&*record.entries);
-        size_of_val(&*self.0) + self.0.iter().map(lists).sum::<usize>()
+        let promises = self.0.iter().filter(|record| record.promise.is_some()).count();
+        size_of_val(&*self.0) + self.0.iter().map(lists).sum::<usize>() + promises * size_of::<Promise>()
     }
 }
 
@@ -406,7 +413,7 @@ mod tests {
             let entry = Entry { counter: Counter::Offer, source: Some(source), at: Timestamp(0), value: Micros(0) };
             let refunds = Vec::new();
             let entries = vec![entry];
-            OrderRecord { hash, until: Timestamp(1), amount: None, refunds, entries, is_confirmed: true }
+            OrderRecord { hash, until: Timestamp(1), amount: None, refunds, entries, is_confirmed: true, promise: None }
         };
         let room = INTERACTIONS_PER_PROFILE as u64 / 2;
         let outcome = |hash| if hash < room { REDEMPTION } else { CONVERSION };

@@ -6,15 +6,16 @@
 use crate::codec::MAX_ENCODED_BYTES;
 use crate::keys::{OfferKey, OptOut, Symbol};
 use crate::limits::{
-    ANSWERS_PER_PROFILE, ATTRIBUTES_PER_PROFILE, CODES_PER_PROFILE, EXPERIMENTS_PER_PROFILE, EXPOSURES_PER_PROFILE,
-    INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, MERGES_PER_PROFILE,
-    METRIC_BUCKETS_PER_SERIES, METRIC_GROUP_BYTES, METRIC_SERIES_PER_PROFILE, MODELS_MAX, OLDER_PER_PROFILE,
-    OUTCOMES_PER_EXPERIMENT, PAST_RECORDS_PER_PROFILE, REACTIONS_PER_EXPERIMENT, ROLLING_TIMES_PER_PROFILE,
-    ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE, WRITE_TIMES_PER_PROFILE,
+    ANSWERS_PER_PROFILE, ATTRIBUTES_PER_PROFILE, CODE_HOLDS_PER_PROFILE, CODES_PER_PROFILE, EXPERIMENTS_PER_PROFILE,
+    EXPOSURES_PER_PROFILE, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE,
+    MERGES_PER_PROFILE, METRIC_BUCKETS_PER_SERIES, METRIC_GROUP_BYTES, METRIC_SERIES_PER_PROFILE, MODELS_MAX,
+    OLDER_PER_PROFILE, OUTCOMES_PER_EXPERIMENT, PAST_RECORDS_PER_PROFILE, REACTIONS_PER_EXPERIMENT,
+    ROLLING_TIMES_PER_PROFILE, ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE,
+    WRITE_TIMES_PER_PROFILE,
 };
 use crate::profile::command::Counted;
 use crate::profile::command::decision::Ghost;
-use crate::profile::state::codes::PersonalCode;
+use crate::profile::state::codes::{CodeHold, PersonalCode, Promise};
 use crate::profile::state::merges::Arrival;
 use crate::profile::state::metrics::{Series, Tally};
 use crate::profile::state::orders::{Entry, OrderRecord};
@@ -41,7 +42,7 @@ const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
             + size_of::<OptOut>()
             + size_of::<PageOffer>()
             + size_of::<OrderRecord>()
-            + size_of::<Entry>()
+            + size_of::<Promise>()
             + size_of::<(OfferKey, Timestamp)>()
             + size_of::<(Ghost, Timestamp)>()
             + size_of::<DecisionRecord>())
@@ -50,12 +51,16 @@ const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
     + ANSWERS_PER_PROFILE * (size_of::<Answer>() + size_of::<Lapsed>())
     + (EXPERIMENTS_PER_PROFILE + 1) * (size_of::<BucketingId>() + ID_BYTES)
     + CODES_PER_PROFILE * size_of::<PersonalCode>()
+    + CODE_HOLDS_PER_PROFILE * size_of::<CodeHold>()
     + PAST_RECORDS_PER_PROFILE * size_of::<u64>()
     + WRITE_TIMES_PER_PROFILE * size_of::<WriteTime>()
     + KEYED_BYTES_PER_PROFILE as usize
     + METRIC_BYTES_MAX
     + EXPERIMENT_BYTES_MAX
     + MERGE_BYTES_MAX;
+
+// Orders and their entries share one limit, and the largest such item is an order with a promise.
+const _: () = assert!(size_of::<Entry>() <= size_of::<OrderRecord>() + size_of::<Promise>());
 
 const METRIC_BYTES_MAX: usize = METRIC_SERIES_PER_PROFILE
     * (size_of::<Series>() + METRIC_GROUP_BYTES + METRIC_BUCKETS_PER_SERIES * size_of::<(Timestamp, Tally)>());
@@ -114,6 +119,7 @@ impl InteractionHistory {
         size_of::<InteractionHistory>()
             + size_of_val(self.crowds.as_slice())
             + size_of_val(self.codes.as_slice())
+            + size_of_val(self.code_holds.as_slice())
             + size_of_val(self.past_records.as_slice())
             + size_of_val(self.write_times.as_slice())
             + size_of_val(self.older.as_slice())
@@ -183,7 +189,8 @@ mod tests {
         insta::assert_snapshot!(sizes! {
             Value, (Symbol, Value), (SchemaKey, Named), Keyed, FirstAnswer, Profile, Visitor, InteractionHistory, Exposure,
             Counted, OutcomeRecord, CapUse, Reservation, PolicyHold, OptOut, PageOffer, OrderRecord, Entry, Ghost, DecisionRecord,
-            Answer, Lapsed, BucketingId, PersonalCode, WriteTime, Series, Tally, Participation, Side, Reaction, Opened, Arrival
+            Answer, Lapsed, BucketingId, PersonalCode, WriteTime, Series, Tally, Participation, Side, Reaction, Opened, Arrival,
+            Promise, CodeHold
         });
     }
 }

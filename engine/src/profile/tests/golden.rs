@@ -277,8 +277,9 @@ fn a_hold_keeps_its_bytes() {
         offer: OfferKey(3),
         cart: DecisionId(4),
         units: Vec::new(),
+        promise: None,
     };
-    assert_eq!(encode(&ShardOp::Hold(Box::new(hold))), [19, 1, b't', 1, b'c', 3, 4, 0]);
+    assert_eq!(encode(&ShardOp::Hold(Box::new(hold))), [19, 1, b't', 1, b'c', 3, 4, 0, 0]);
 }
 
 #[test]
