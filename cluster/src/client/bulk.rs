@@ -1,7 +1,7 @@
 //! Bulk writes of profiles. A write is split by shard, and each shard's share goes through that shard's inbox chunk by chunk, waiting its turn.
 //! This module also lists customers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
 use std::ops::Range;
 
@@ -89,6 +89,7 @@ impl Handle {
 
     /// Writes operations in chunks. Shards work in parallel, and each applies its chunks in order.
     /// An operation about a merged id goes to the merged profile in a later round.
+    /// If that changes the order of a person's operations, they are all written again in the right order.
     async fn write_bulk(
         &self,
         tenant: &TenantId,
@@ -98,14 +99,26 @@ impl Handle {
         self.known(tenant)?;
 
         let mut asked = 0;
-        let mut whole = Written::default();
         let slotted = |(customer, op): (CustomerId, ShardOp)| {
             let first = asked;
             asked += if let ShardOp::Past(past) = &op { past.records.len() } else { 1 };
             (first..asked, self.local().slot(tenant, &customer), op)
         };
-        let mut ops: Vec<Item> = ops.into_iter().map(slotted).collect();
+        let ops: Vec<Item> = ops.into_iter().map(slotted).collect();
+        let mut whole = self.write_rounds(tenant, ops, deadline).await;
 
+        if whole.stopped.is_none() && !whole.merge_targets.is_empty() {
+            let repeated = self.write_rounds(tenant, whole.take_reordered(), deadline).await;
+            whole.applied -= repeated.refused.len();
+            whole.refused.extend(repeated.refused);
+            whole.stopped = repeated.stopped.map(Error::in_doubt);
+        }
+        whole.into_result(asked)
+    }
+
+    /// Routes operations until each is applied or refused, or until an error stops the write.
+    async fn write_rounds(&self, tenant: &TenantId, mut ops: Vec<Item>, deadline: Instant) -> Written {
+        let mut whole = Written::default();
         while !ops.is_empty() {
             let map = self.local().shard_map();
             let mut by_shard = BTreeMap::<ShardId, Vec<Item>>::new();
@@ -123,6 +136,8 @@ impl Handle {
                 whole.applied += part.applied;
                 whole.changed += part.changed;
                 whole.refused.extend(part.refused);
+                whole.sent.extend(part.sent);
+                whole.merge_targets.extend(part.merge_targets);
                 if let Some(error) = part.stopped {
                     whole.stop(error);
                 }
@@ -137,7 +152,7 @@ impl Handle {
             }
         }
 
-        whole.into_result(asked)
+        whole
     }
 }
 
@@ -155,9 +170,33 @@ struct Written {
     refused: Vec<(usize, Error)>,
     /// The retryable error that stopped the write. Later operations were not tried, or have an unknown outcome.
     stopped: Option<Error>,
+    /// The operations that were applied or refused, in the order in which their profiles got them.
+    sent: Vec<Item>,
+    /// The profiles to which merged ids have led.
+    merge_targets: BTreeSet<CustomerId>,
 }
 
 impl Written {
+    /// Returns, in the caller's order, the patches and rows of each profile that has applied them in another order.
+    /// Past records have their own times.
+    fn take_reordered(&mut self) -> Vec<Item> {
+        let refused: BTreeSet<usize> = self.refused.iter().map(|(index, _)| *index).collect();
+        let mut by_profile = BTreeMap::<CustomerId, Vec<Item>>::new();
+        for item in std::mem::take(&mut self.sent) {
+            let (ShardOp::PatchProfile { customer, .. } | ShardOp::PutRow(PutRow { customer, .. })) = &item.2 else {
+                continue;
+            };
+            if self.merge_targets.contains(customer) && !refused.contains(&item.0.start) {
+                by_profile.entry(customer.clone()).or_default().push(item);
+            }
+        }
+
+        by_profile.retain(|_, items| !items.is_sorted_by_key(|item| item.0.start));
+        let mut reordered: Vec<Item> = by_profile.into_values().flatten().collect();
+        reordered.sort_dyn_by_key(|item| item.0.start);
+        reordered
+    }
+
     /// Records the result of a chunk, whose operations have the records at `places`. Returns the positions of the
     /// operations that must be sent again, each with its new customer id if the profile was merged.
     fn count(
@@ -219,7 +258,7 @@ impl Written {
 
     /// Returns the number of changes, or [`Error::Partial`] unless all `asked` were applied.
     fn into_result(self, asked: usize) -> Result<usize, Error> {
-        let Written { applied, changed, mut refused, stopped } = self;
+        let Written { applied, changed, mut refused, stopped, .. } = self;
         refused.sort_dyn_by_key(|(index, _)| *index);
         match stopped.or_else(|| refused.first().map(|(_, error)| error.clone())) {
             None => Ok(changed),
@@ -286,17 +325,24 @@ async fn write_chunks(
         if written.stopped.is_some() {
             break;
         }
-        if let (false, ShardRequest::Write { ops: chunk, .. }) = (postponed.is_empty(), request) {
-            let refused = postponed.into_iter().filter_map(|(at, merged_into)| {
-                let (records, mut slot) = places.get(at)?.clone();
-                let mut op = chunk.get(at)?.clone();
-                if let Some(customer) = merged_into {
-                    slot = handle.local().slot(&tenant, &customer);
-                    readdress(&mut op, customer);
+
+        let ShardRequest::Write { ops: chunk, .. } = request else { unreachable!("the request was built above") };
+        let mut postponed: BTreeMap<_, _> = postponed.into_iter().collect();
+        let mut again = Vec::new();
+        for (at, ((records, slot), mut op)) in places.into_iter().zip(chunk).enumerate() {
+            match postponed.remove(&at) {
+                None => written.sent.push((records, slot, op)),
+                Some(None) => again.push((records, slot, op)),
+                Some(Some(target)) => {
+                    readdress(&mut op, target.clone());
+                    again.push((records, handle.local().slot(&tenant, &target), op));
+                    written.merge_targets.insert(target);
                 }
-                Some((records, slot, op))
-            });
-            return (written, refused.chain(ops).collect());
+            }
+        }
+        if !again.is_empty() {
+            again.extend(ops);
+            return (written, again);
         }
     }
     (written, Vec::new())

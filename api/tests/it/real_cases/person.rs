@@ -57,6 +57,18 @@ async fn an_opt_out_follows_a_chain_of_merges() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_last_imported_line_wins_under_any_id_of_a_person() {
+    let shop = Shop::open().await;
+    assert_eq!(merge(&shop, "old", "ann").await, 200);
+
+    for ids in [["old", "ann"], ["ann", "old"]] {
+        let profiles = ids.map(|id| json!({"customerId": id, "attributes": {"source": id}}));
+        shop.import(json!({"profiles": profiles})).await;
+        assert_eq!(shop.get("profiles/ann").await["attributes"]["source"], ids[1]);
+    }
+}
+
 /// What the model knows about one id.
 #[derive(Default)]
 struct Id {
