@@ -224,6 +224,12 @@ impl Checker {
             return Err(torn("a hash slot that was moving during the backup is in no shard".to_owned()));
         }
 
+        self.check_merges()?;
+        Ok(self.contents)
+    }
+
+    /// Checks that the sources and targets of recent merges agree.
+    fn check_merges(&self) -> Result<(), ArchiveError> {
         let has_come = |merge: &MergeId| self.targets.get(merge).is_some_and(|of| *of != Arriving::Expected);
         if !self.left.iter().all(has_come) {
             return Err(torn("a profile that was being merged is in no shard".to_owned()));
@@ -237,6 +243,68 @@ impl Checker {
                 return Err(torn("an alias of a profile that was being merged leads to the wrong profile".to_owned()));
             }
         }
-        Ok(self.contents)
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proffer_engine::keys::{Revision, TenantId};
+    use proffer_engine::profile::apply::{Outcome, apply};
+    use proffer_engine::profile::command::{Merge, MergeStep, Position, ShardCommand, ShardOp};
+    use proffer_engine::profile::store::access::ProfileId;
+
+    use super::*;
+    use crate::types::founding::Founding;
+
+    const NOW: Timestamp = Timestamp(1_780_000_000_000);
+
+    fn id(name: &str) -> ProfileId {
+        ProfileId { tenant: TenantId::new("t"), customer: CustomerId::new(name) }
+    }
+
+    fn step(state: &mut ShardState, at: &str, merge: u64, step: MergeStep) {
+        let ProfileId { tenant, customer } = id(at);
+        let op = ShardOp::Merge(Box::new(Merge { tenant, customer, merge: MergeId(merge), step }));
+        let position = Position::default();
+        let command =
+            ShardCommand { now: NOW, leader: position.leader, revision: Revision(0), op, caller: Default::default() };
+        assert_eq!(apply(state, position, &command), Outcome::Done);
+    }
+
+    fn merge_without_redirects(state: &mut ShardState, merge: u64, from: &str, into: &str) {
+        step(state, into, merge, MergeStep::Expect { from: CustomerId::new(from) });
+        step(state, from, merge, MergeStep::Seal { into: CustomerId::new(into) });
+        let transfer = state.transfer(&id(from), MergeId(merge)).unwrap();
+        step(state, into, merge, MergeStep::Receive(Box::new(transfer)));
+        step(state, from, merge, MergeStep::Leave);
+        step(state, into, merge, MergeStep::Settle);
+    }
+
+    fn is_torn(state: &ShardState) -> bool {
+        let mut checker = Checker::new(Manifest { founding: Founding::new([9; 16], 1), taken_at: NOW });
+        checker.note_profiles(state);
+        checker.check_merges().is_err()
+    }
+
+    #[test]
+    fn a_backup_is_torn_if_it_has_only_one_of_a_redirect_and_its_merge() {
+        for (has_merge, has_redirect) in [(false, false), (false, true), (true, false), (true, true)] {
+            let mut state = ShardState::new();
+            merge_without_redirects(&mut state, 1, "a", "b");
+            if has_merge {
+                merge_without_redirects(&mut state, 2, "b", "c");
+            }
+            if has_redirect {
+                step(
+                    &mut state,
+                    "a",
+                    1,
+                    MergeStep::Redirect { from: CustomerId::new("b"), into: CustomerId::new("c") },
+                );
+            }
+
+            assert_eq!(is_torn(&state), has_merge != has_redirect);
+        }
     }
 }
