@@ -432,7 +432,7 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Returns the profile that a server's `previousId` names: a customer's only if that exists, and the id is no anonymous one.
+    /// Returns the profile that a server's `previousId` names: the kind that the message states, or else the one that exists.
     async fn previous_profile(self, message: &Message, id: CustomerId) -> Result<CustomerId, Problem> {
         let ctx = self.ctx;
         let visitor = CustomerId(self.servers_visitor(message, &id.0));
@@ -441,19 +441,29 @@ impl Sender<'_> {
         }
 
         let is_anonymous = message.json.at("anonymousId").as_id().as_ref() == Some(&id.0);
-        if is_anonymous || ctx.handle().find_profile(ctx.tenant(), &id, ctx.deadline).await?.profile.is_none() {
+        if is_anonymous {
             return Ok(visitor);
         }
+        if message.json.at("context").at("previousIdType").as_id().as_deref() == Some("userId") {
+            return Ok(id);
+        }
+
+        let Some(named) = ctx.handle().find_profile(ctx.tenant(), &id, ctx.deadline).await?.profile else {
+            return Ok(visitor);
+        };
+        // A page that claims an unknown id creates a profile, but no customer.
+        let is_customer = named.last_visit.is_none();
         if ctx.handle().find_profile(ctx.tenant(), &visitor, ctx.deadline).await?.profile.is_none() {
             return Ok(id);
         }
 
-        // Any page can create a site's visitor under a customer's id.
-        if self.site_key(message).is_some() {
+        // Any page can create a site's visitor under a customer's id. A forged cookie looks the same,
+        // and choosing the customer would merge them into the forger.
+        if is_customer && self.site_key(message).is_some() {
             return Err(Problem::invalid(
                 "/previousId",
                 "names both a customer and a visitor; for the visitor, also send it as anonymousId, and for the \
-                 customer, call POST /api/v1/profiles/{customerId}/merge",
+                 customer, set context.previousIdType to userId",
             ));
         }
         Ok(visitor)

@@ -618,4 +618,8 @@ async fn a_servers_anonymous_id_names_the_visitor_of_the_named_or_only_site() {
 
     let alias = message("alias", "bob", json!({"previousId": "ann"}));
     assert!(shop.as_server(&[alias]).await[0].contains("both a customer and a visitor"));
+
+    let alias = message("alias", "bob", json!({"previousId": "ann", "context": {"previousIdType": "userId"}}));
+    assert_eq!(shop.as_server(&[alias]).await, ALL_ACCEPTED);
+    assert_eq!(shop.profile("ann").await["customerId"], "bob");
 }
