@@ -294,12 +294,17 @@ impl Handle {
         let call = Call::until(deadline);
 
         // The target's record of a visitor expires by itself.
-        let person = if alias.is_visitor() { None } else { Some(self.find_profile(tenant, alias, deadline).await?) };
+        // An ended alias still names its target, so a retry completes a call that failed between the two writes.
+        let target = if alias.is_visitor() { None } else { self.links(tenant, alias, deadline).await?.0 };
+        let person = match target {
+            Some(target) => Some(self.find_profile(tenant, &target, deadline).await?),
+            None => None,
+        };
         self.write_one(tenant, alias, unlink(alias, MergeId::default()), call).await?;
 
         let Some(person) = person else { return Ok(()) };
         for arrival in person.history().map_or(&[][..], |history| history.merges.arrivals()) {
-            if arrival.from == *alias {
+            if arrival.from == *alias && arrival.is_alias && arrival.arriving != Arriving::Expected {
                 let op = unlink(&person.customer, arrival.merge);
                 self.write_one(tenant, &person.customer, op, call).await.map_err(Error::in_doubt)?;
             }

@@ -58,6 +58,20 @@ async fn is_merged(cluster: &Cluster, entry: usize, (source, target): (usize, us
     assert_eq!(shown(cluster, entry, target).await, Ok(both));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_retry_finishes_ending_an_alias() {
+    let cluster = open("merging-ended-alias").await;
+    let node = cluster.node(1);
+    node.merge_profiles(&tenant(), &customer(2), &customer(1), Call::until(soon())).await.unwrap();
+    let first_write =
+        Merge { tenant: tenant(), customer: customer(1), merge: MergeId::default(), step: MergeStep::Unlink };
+    node.write_one(&tenant(), &customer(1), ShardOp::Merge(Box::new(first_write)), Call::until(soon())).await.unwrap();
+
+    node.end_alias(&tenant(), &customer(1), soon()).await.unwrap();
+    let person = node.find_profile(&tenant(), &customer(2), soon()).await.unwrap();
+    assert!(!person.history().unwrap().merges.arrivals()[0].is_alias);
+}
+
 /// The first steps of a merge, and no more: whoever drove it is gone.
 async fn begin(cluster: &Cluster, (source, target): (usize, usize), steps: usize) {
     let tenant = tenant();
