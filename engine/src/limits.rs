@@ -127,8 +127,10 @@ pub const REPORT_DAYS: u32 = 458;
 pub const LOGGED_ATTRIBUTES_MAX: usize = 32;
 /// Maximum stored size of a logged attribute's value, in bytes.
 pub const LOGGED_VALUE_BYTES_MAX: usize = 256;
-/// Maximum number of a profile's aliases, plus its other merges within [`MERGED_MS`].
+/// The number of aliases at which a profile refuses customers, and of merges within [`MERGED_MS`] at which it refuses visitors.
 pub const MERGES_PER_PROFILE: usize = 1_000;
+/// Maximum number of merged ids in a profile, including inherited ones. Two customers fit, however often they have signed in.
+pub const MERGED_IDS_MAX: usize = 3 * MERGES_PER_PROFILE;
 /// Maximum encoded size of a profile that is merged into another, in bytes. The profile must fit in one log record.
 pub const PROFILE_TRANSFER_BYTES: usize = 768 * 1_024;
 /// Maximum number of propositions in one command. The same limit applies to withheld offers, policy holds and units of

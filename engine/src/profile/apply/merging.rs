@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::codec::encoded_len;
 use crate::keys::{CustomerId, OptOut, Symbol, TenantId};
-use crate::limits::{MERGED_MS, MERGED_ORDER_ITEMS, MERGES_PER_PROFILE, PROFILE_TRANSFER_BYTES};
+use crate::limits::{MERGED_MS, MERGED_ORDER_ITEMS, PROFILE_TRANSFER_BYTES};
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::Trust;
@@ -33,7 +33,7 @@ pub enum Unmergeable {
     Busy,
     /// The target would exceed its limit of merged ids.
     #[error(
-        "the target profile would exceed its limit of 1,000 aliases and other merges within 30 days; \
+        "the target profile would exceed 1,000 aliases, 1,000 merges within 30 days or 3,000 ids in total; \
          end aliases that you no longer need, or retry later"
     )]
     TooMany,
@@ -223,7 +223,7 @@ impl<L: StateReader> Draft<'_, L> {
         if merges.arrivals().iter().any(is_same) {
             return Ok(());
         }
-        if merges.arrivals().len() >= MERGES_PER_PROFILE {
+        if !merges.has_room(is_alias) {
             return Err(Refusal::Unmergeable(Unmergeable::TooMany));
         }
         let from = from.clone();

@@ -5,7 +5,7 @@ use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 
 use crate::keys::{CustomerId, OptOut};
-use crate::limits::{MERGED_MS, MERGES_PER_PROFILE};
+use crate::limits::{MERGED_IDS_MAX, MERGED_MS, MERGES_PER_PROFILE};
 use crate::profile::command::trust::Trust;
 use crate::profile::state::{InteractionHistory, Profile, Reservation};
 use crate::time::Timestamp;
@@ -128,7 +128,7 @@ impl<C> Decode<C> for Merges {
             **known != Known::default()
                 && (known.away.as_ref().is_none_or(|away| matches!(away.leaving, Leaving::Sealed(_)))
                     || known.arrivals.is_empty())
-                && known.arrivals.len().max(known.former_ids.len()) <= MERGES_PER_PROFILE
+                && known.arrivals.len().max(known.former_ids.len()) <= MERGED_IDS_MAX
         });
         if is_sound {
             Ok(Merges(known))
@@ -183,7 +183,20 @@ impl Merges {
 
     /// Returns true if there are too many merged ids. None may be dropped, because an erasure must find them all.
     pub(crate) fn is_over_limit(&self) -> bool {
-        self.arrivals().len().max(self.former_ids().len()) > MERGES_PER_PROFILE
+        self.arrivals().len().max(self.former_ids().len()) > MERGED_IDS_MAX
+    }
+
+    /// Returns the number of merge records that are not aliases, and so will expire.
+    pub(crate) fn temporary_links(&self) -> usize {
+        self.arrivals().iter().filter(|arrival| !arrival.is_alias).count()
+    }
+
+    /// Returns true if one more merge may begin. Aliases and device links have separate limits.
+    pub(crate) fn has_room(&self, is_alias: bool) -> bool {
+        let all = self.arrivals().len();
+        let temporary = self.temporary_links();
+        let used = if is_alias { all - temporary } else { temporary.max(self.former_ids().len()) };
+        used < MERGES_PER_PROFILE && all < MERGED_IDS_MAX
     }
 
     /// Returns true if the profile is part of an unfinished merge.

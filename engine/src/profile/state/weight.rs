@@ -7,16 +7,15 @@ use crate::codec::MAX_ENCODED_BYTES;
 use crate::keys::{OfferKey, OptOut, Symbol};
 use crate::limits::{
     ANSWERS_PER_PROFILE, ATTRIBUTES_PER_PROFILE, CODE_HOLDS_PER_PROFILE, CODES_PER_PROFILE, EXPERIMENTS_PER_PROFILE,
-    EXPOSURES_PER_PROFILE, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE,
-    MERGES_PER_PROFILE, METRIC_BUCKETS_PER_SERIES, METRIC_GROUP_BYTES, METRIC_SERIES_PER_PROFILE, MODELS_MAX,
-    OLDER_PER_PROFILE, OUTCOMES_PER_EXPERIMENT, PAST_RECORDS_PER_PROFILE, REACTIONS_PER_EXPERIMENT,
-    ROLLING_TIMES_PER_PROFILE, ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE,
-    WRITE_TIMES_PER_PROFILE,
+    EXPOSURES_PER_PROFILE, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, MERGED_IDS_MAX,
+    METRIC_BUCKETS_PER_SERIES, METRIC_GROUP_BYTES, METRIC_SERIES_PER_PROFILE, MODELS_MAX, OLDER_PER_PROFILE,
+    OUTCOMES_PER_EXPERIMENT, PAST_RECORDS_PER_PROFILE, REACTIONS_PER_EXPERIMENT, ROLLING_TIMES_PER_PROFILE,
+    ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE, WRITE_TIMES_PER_PROFILE,
 };
 use crate::profile::command::Counted;
 use crate::profile::command::decision::Ghost;
 use crate::profile::state::codes::{CodeHold, PersonalCode, Promise};
-use crate::profile::state::merges::Arrival;
+use crate::profile::state::merges::{Arrival, LoggedId};
 use crate::profile::state::metrics::{Series, Tally};
 use crate::profile::state::orders::{Entry, OrderRecord};
 use crate::profile::state::pages::PageOffer;
@@ -71,8 +70,8 @@ const EXPERIMENT_BYTES_MAX: usize = EXPERIMENTS_PER_PROFILE
         + (REACTIONS_PER_EXPERIMENT + OUTCOMES_PER_EXPERIMENT) * size_of::<Reaction>())
     + INTERACTIONS_PER_PROFILE * size_of::<Opened>();
 
-const MERGE_BYTES_MAX: usize =
-    MERGES_PER_PROFILE * (size_of::<Arrival>() + ID_BYTES) + INTERACTIONS_PER_PROFILE * size_of::<Reservation>();
+const MERGE_BYTES_MAX: usize = MERGED_IDS_MAX * (size_of::<Arrival>() + size_of::<LoggedId>() + ID_BYTES)
+    + INTERACTIONS_PER_PROFILE * size_of::<Reservation>();
 
 // The largest profile can be decoded. It is alone in its stored piece, so the margin is for its id and the framing.
 const _: () = assert!(
@@ -87,7 +86,7 @@ const _: () = assert!(
 const MARGIN_BYTES: usize = 128 * 1_024;
 
 /// An upper bound on the length of a customer id, in bytes.
-const ID_BYTES: usize = 1_024;
+const ID_BYTES: usize = 256;
 
 impl Profile {
     /// Returns the size of the customer's own data: attributes, segments and rows. O(values).

@@ -344,11 +344,28 @@ fn a_suppression_names_no_id_and_survives_storage_and_handovers_until_an_opt_in(
 fn a_full_list_of_former_ids_refuses_a_merge_and_erases_no_record() {
     let mut state = ShardState::new();
     let former = LoggedId { hash: 1, after: Timestamp(0), through: START };
-    let former_ids = vec![former; crate::limits::MERGES_PER_PROFILE];
+    let former_ids = vec![former; crate::limits::MERGED_IDS_MAX];
     let transfer = Box::new(ProfileTransfer { former_ids, ..ProfileTransfer::default() });
 
     run(&mut state, START, step("b", MERGE, expect("a")));
     let outcome = run(&mut state, START, step("b", MERGE, MergeStep::Receive(transfer)));
     assert_eq!(outcome, Outcome::Refused(Refusal::Unmergeable(Unmergeable::TooMany)));
     assert!(!state.log().erased.hides(1, START));
+}
+
+#[test]
+fn sign_ins_leave_room_for_merging_two_customers() {
+    let mut state = ShardState::new();
+    for (merge, who) in [(MergeId(1), "ann"), (MergeId(2), "ben")] {
+        let former = LoggedId { hash: 1, after: Timestamp(0), through: START };
+        let former_ids = vec![former; crate::limits::MERGES_PER_PROFILE - 1];
+        let transfer = Box::new(ProfileTransfer { former_ids, ..ProfileTransfer::default() });
+        for next in [expect("visitor:old"), MergeStep::Receive(transfer), MergeStep::Settle] {
+            assert_eq!(run(&mut state, START, step(who, merge, next)), Outcome::Done);
+        }
+    }
+
+    let refused = Err(Refusal::Unmergeable(Unmergeable::TooMany));
+    assert_eq!(merge_within(&mut state, START, 3, "visitor:new", "ann"), refused);
+    assert_eq!(merge_within(&mut state, START, 4, "ben", "ann"), Ok(()));
 }
