@@ -174,6 +174,7 @@ pub(crate) fn is_exclusion(command: &catalog::Command) -> bool {
         | Op::AddCodes { .. }
         | Op::PutCodes { .. }
         | Op::ReserveKeys { .. }
+        | Op::AuditSuppressionRemoval
         | Op::DeleteRows { .. }
         | Op::UpdateSettings { .. }
         | Op::UpdateQuotas { .. }

@@ -59,6 +59,7 @@ impl Space {
             | Op::AddCodes { .. }
             | Op::PutCodes { .. }
             | Op::ReserveKeys { .. }
+            | Op::AuditSuppressionRemoval
             | Op::DeleteRows { .. }
             | Op::CreateApiKey(_)
             | Op::RotateApiKey { .. }

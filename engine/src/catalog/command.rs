@@ -228,6 +228,8 @@ pub enum Op {
         /// The ids that the entities will have.
         ids: Vec<String>,
     },
+    /// Only writes an audit entry: the actor removes an erased customer's opt-outs. The entry must not identify that customer.
+    AuditSuppressionRemoval,
 }
 
 impl Op {

@@ -7,7 +7,7 @@ use axum::response::Response;
 use proffer_cluster::client::opt_outs::ListedOptOuts;
 use proffer_cluster::requests::{Found, Listing};
 use proffer_engine::calendar::iso;
-use proffer_engine::catalog::{EntityKind, TenantCatalog};
+use proffer_engine::catalog::{EntityKind, Op, TenantCatalog};
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::keys::{CustomerId, OptOut};
@@ -101,10 +101,20 @@ pub async fn patch(ctx: Arc<RequestContext>) -> HandlerResult {
     write(&ctx, SetPatch { clear: false, remove, add }).await
 }
 
-/// Removes all opt-outs of a customer.
+/// Removes all opt-outs of a customer. An admin's removal of a suppression is audited first.
 pub async fn clear(ctx: Arc<RequestContext>) -> HandlerResult {
+    let customer = written_customer(&ctx)?;
+    // A channel's key passes on opt-ins, and must not be able to push other entries out of the audit trail.
+    if ctx.actor().admin {
+        let found = ctx.handle().find_profile(ctx.tenant(), &customer, ctx.deadline).await?;
+        if found.profile.is_some() && !found.exists() {
+            let revision = ctx.handle().change(ctx.command(Op::AuditSuppressionRemoval), ctx.deadline).await?.revision;
+            ctx.handle().wait_for_revision(ctx.tenant(), revision, ctx.deadline).await?;
+        }
+    }
+
     let patch = ProfilePatch { opt_outs: SetPatch { clear: true, ..SetPatch::default() }, ..ProfilePatch::default() };
-    patch_once(&ctx, &written_customer(&ctx)?, patch, || Ok(Value::Null)).await?;
+    patch_once(&ctx, &customer, patch, || Ok(Value::Null)).await?;
     Ok(no_content())
 }
 

@@ -69,6 +69,19 @@ async fn the_last_imported_line_wins_under_any_id_of_a_person() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_admins_removal_of_a_suppression_is_audited_without_the_id() {
+    let shop = Shop::open().await;
+    opt_out(&shop, "ann").await;
+    for path in ["profiles/ann", "profiles/ann/opt-outs", "profiles/ann/opt-outs"] {
+        assert_eq!(status(&shop, "DELETE", path, Value::Null).await, 204);
+    }
+
+    let audit = shop.get("audit?limit=100").await;
+    let removals = audit["items"].as_array().unwrap().iter().filter(|entry| entry["kind"] == "suppressions");
+    assert_eq!(removals.map(|entry| entry["id"].as_str()).collect::<Vec<_>>(), [Some("")]);
+}
+
 /// What the model knows about one id.
 #[derive(Default)]
 struct Id {

@@ -63,6 +63,7 @@ impl TenantCatalog {
             | Op::PutModelFile { .. }
             | Op::PutCodes { .. }
             | Op::ReserveKeys { .. }
+            | Op::AuditSuppressionRemoval
             | Op::PutRow { .. }
             | Op::PutRows { .. }
             | Op::DeleteRows { .. } => return Ok(Cow::Borrowed(op)),
@@ -83,6 +84,7 @@ impl Op {
                 | Op::RevokeApiKey { .. }
                 | Op::RevokeAdminKeys
                 | Op::UpdateQuotas { .. }
+                | Op::AuditSuppressionRemoval
         )
     }
 

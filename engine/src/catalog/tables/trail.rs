@@ -48,8 +48,8 @@ pub struct TrailEntry {
     pub key: Option<String>,
     /// The action performed.
     pub action: Action,
-    /// The kind of subject: the path segment of an entity kind, `rows`, `settings`, `quotas`, `api-keys`, `change-sets`
-    /// or `tenants`.
+    /// The kind of subject: the path segment of an entity kind, `rows`, `settings`, `quotas`, `api-keys`, `change-sets`,
+    /// `suppressions` or `tenants`.
     pub kind: String,
     /// The subject's id.
     pub id: String,

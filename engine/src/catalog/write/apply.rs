@@ -185,6 +185,7 @@ impl TenantCatalog {
             }
             Op::AddCodes { pool, hash } => self.add_codes(pool, hash)?,
             Op::ReserveKeys { kind, ids } => self.reserve_keys(*kind, ids)?,
+            Op::AuditSuppressionRemoval => Changed::plain("", Vec::new()),
             Op::CreateTenant | Op::ChangeSet { .. } | Op::Transaction { .. } => {
                 unreachable!("the whole catalog applies this operation")
             }

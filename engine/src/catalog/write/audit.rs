@@ -28,6 +28,7 @@ pub(crate) fn current_value(tenant: &TenantCatalog, op: &Op) -> Value {
         | Op::Transaction { .. }
         | Op::PutCodes { .. }
         | Op::ReserveKeys { .. }
+        | Op::AuditSuppressionRemoval
         | Op::PutModelFile { .. } => Value::Null,
         Op::Update { id, .. } | Op::Delete { id, .. } | Op::RotateApiKey { id, .. } | Op::RevokeApiKey { id } => {
             audited(tenant, op, id)
@@ -61,6 +62,7 @@ fn audited(tenant: &TenantCatalog, op: &Op, id: &str) -> Value {
         | Op::Transaction { .. }
         | Op::PutCodes { .. }
         | Op::ReserveKeys { .. }
+        | Op::AuditSuppressionRemoval
         | Op::PutModelFile { .. } => None,
     };
     found.unwrap_or_default()
@@ -116,6 +118,7 @@ impl TenantCatalog {
     pub(crate) fn note(&mut self, op: &Op, before: Value, changed: &Changed, stamp: &Stamp<'_>) {
         let (action, kind) = match op {
             Op::Transaction { .. } | Op::PutCodes { .. } | Op::ReserveKeys { .. } | Op::PutModelFile { .. } => return,
+            Op::AuditSuppressionRemoval => (Action::Delete, "suppressions"),
             Op::CreateTenant => (Action::Create, "tenants"),
             Op::Create { kind, .. } => (Action::Create, kind.as_str()),
             Op::Update { kind, .. } => (Action::Update, kind.as_str()),
