@@ -201,6 +201,7 @@ pub async fn change(ctx: &RequestContext, kind: EntityKind, status: StatusCode, 
     let mut entity = None;
     if let Some(view) = view {
         let mut found = view.catalog.warnings(kind, &changed.id, &sent, ctx.now());
+        found.extend(view.catalog.restart_warnings(&ctx.view.catalog, kind, &changed.id));
         found.extend(view.catalog.opt_out_warnings(&ctx.view.catalog, kind, &changed.id));
         for (kind, id) in &changed.change.also {
             found.extend(view.catalog.opt_out_warnings(&ctx.view.catalog, *kind, id));

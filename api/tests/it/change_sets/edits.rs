@@ -56,6 +56,16 @@ async fn a_changed_or_returning_metric_needs_a_restart() {
     shop.post("behavioral-metrics", metric).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_first_global_cap_on_a_live_offer_warns_once() {
+    let shop = Shop::open().await;
+
+    for is_new in [true, false] {
+        let answer = shop.put("offers/a", json!({"caps": [daily_cap()]})).await;
+        assert_eq!(answer["warnings"].to_string().contains("does not count all earlier events"), is_new);
+    }
+}
+
 fn daily_cap() -> Value {
     json!({"scope": "global", "limit": 1000, "per": "day", "countOn": "conversion"})
 }
