@@ -66,6 +66,15 @@ async fn a_first_global_cap_on_a_live_offer_warns_once() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_budget_changes_its_event_only_with_a_restart() {
+    let shop = Shop::open().await;
+    let budget = |event: &str| json!({"budget": {"maxDailyBudget": 5, "costPerAction": 5, "countOn": event}});
+    shop.put("offers/a", budget("conversion")).await;
+
+    assert_refused(&shop.by(Role::Admin, "PUT", "offers/a", budget("click")).await, 409, "would restart");
+}
+
 fn daily_cap() -> Value {
     json!({"scope": "global", "limit": 1000, "per": "day", "countOn": "conversion"})
 }

@@ -68,7 +68,8 @@ pub(super) fn check<T: Authored>(tenant: &TenantCatalog, id: &str, body: &T, res
 }
 
 impl TenantCatalog {
-    /// Names the changed caps of `offer` whose past is unknown. The first cap of a scope and event is no change.
+    /// Names the changed caps of `offer` whose past is unknown.
+    /// The first cap of a scope and event is no change, unless it takes over the name of a present cap.
     pub(crate) fn restarted_caps(&self, id: &str, offer: &Offer) -> Vec<String> {
         let stored = self.offers.by_id(id);
         let old = stored.map_or(&[][..], |row| self.caps(row.key));
@@ -77,7 +78,7 @@ impl TenantCatalog {
             let subject = DroppedCount::of_cap(id, cap);
             let mut limits = old.iter().filter(|old| old.origin != CapOrigin::Codes);
             self.dropped_counts.contains(&subject)
-                || has_been_live && limits.any(|old| DroppedCount::of_cap(id, old) == subject)
+                || has_been_live && limits.any(|old| old.key == cap.key || DroppedCount::of_cap(id, old) == subject)
         };
 
         let new = self.normalized_caps(offer);
