@@ -1,5 +1,6 @@
 //! Counts belong to what they count: the law "Edits" of docs/adr/0079, and its known cases.
 
+use proffer_engine::limits::CHANGE_SET_WARNINGS_MAX;
 use proffer_fuzz::{Choices, soak};
 
 use super::laws::random_bytes;
@@ -73,6 +74,23 @@ async fn a_budget_changes_its_event_only_with_a_restart() {
     shop.put("offers/a", budget("conversion")).await;
 
     assert_refused(&shop.by(Role::Admin, "PUT", "offers/a", budget("click")).await, 409, "would restart");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_list_of_warnings_still_tells_of_restarts() {
+    let shop = Shop::open().await;
+    let mut offers = Vec::new();
+    let mut changes = Vec::new();
+    for number in 0..=CHANGE_SET_WARNINGS_MAX {
+        let id = format!("o{number}");
+        let cap = json!({"key": id, "scope": "global", "limit": 100});
+        offers.push(json!({"id": id, "name": id, "status": "active"}));
+        changes.push(json!({"kind": "offers", "id": id, "set": {"caps": [cap]}}));
+    }
+    shop.import(json!({"offers": offers})).await;
+
+    let set = shop.draft(Role::Editor, json!(changes)).await;
+    assert!(set["warnings"].to_string().contains("restart their counts"), "{set}");
 }
 
 fn daily_cap() -> Value {

@@ -58,6 +58,17 @@ impl Review {
         }
     }
 
+    /// Warns even if the list is full, because the effects of a set do not show a restart.
+    fn warn_about_restart(&mut self, write: &Write, warning: &str) {
+        self.warn_about(write, warning);
+
+        if let Some(last) = self.warnings.get_mut(CHANGE_SET_WARNINGS_MAX) {
+            *last = "further warnings are not listed, and some are about caps or metrics that restart their counts; \
+                     split the change set to see them"
+                .to_owned();
+        }
+    }
+
     pub(super) fn warn(&mut self, warning: String) {
         if self.warnings.len() < CHANGE_SET_WARNINGS_MAX {
             self.warnings.push(warning);
@@ -204,14 +215,19 @@ impl Run {
         let Subject::Entity(kind, id) = &write.subject else { return };
         // Nobody reviews a set that is published at once.
         let is_unread = self.publishes && u64::from(self.review.next) > AUDITED_CHANGES_MAX;
-        let is_full = self.review.warnings.len() > CHANGE_SET_WARNINGS_MAX;
-        if is_unread || is_full || matches!(self.source, Source::Saved(_)) {
+        if is_unread || matches!(self.source, Source::Saved(_)) {
+            return;
+        }
+
+        for warning in self.copy.restart_warnings(&self.base, *kind, id) {
+            self.review.warn_about_restart(write, &warning);
+        }
+        if self.review.warnings.len() > CHANGE_SET_WARNINGS_MAX {
             return;
         }
 
         self.work += WRITE_WORK_BYTES / 2;
-        let mut found = self.copy.warnings(*kind, id, &write.difference().1, runner.stamp.at);
-        found.extend(self.copy.restart_warnings(&self.base, *kind, id));
+        let found = self.copy.warnings(*kind, id, &write.difference().1, runner.stamp.at);
         found.into_iter().for_each(|warning| self.review.warn_about(write, &warning));
     }
 
