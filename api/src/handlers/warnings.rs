@@ -133,7 +133,8 @@ fn shown(value: &Value) -> String {
 
 /// Warns of an event that no metric counts. O(metrics).
 pub fn of_event(catalog: &TenantCatalog, event_type: &str) -> Option<String> {
-    let is_counted = catalog.metrics().iter().any(|metric| metric.body.events.iter().any(|known| known == event_type));
+    let mut counting = catalog.metrics().iter().filter(|metric| metric.body.is_counting());
+    let is_counted = counting.any(|metric| metric.body.events.iter().any(|known| known == event_type));
     (!is_counted)
         .then(|| format!("no metric counts the event type {event_type:?}; check its spelling, or add a metric"))
 }

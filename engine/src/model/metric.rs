@@ -13,7 +13,7 @@ record! {
         pub name: String => "name",
         /// Notes for your team. Decisions do not use them.
         pub description: String => "description" = String::new(),
-        /// Only active metrics have a value. The others keep counting.
+        /// Only active metrics have a value. All but archived metrics keep counting.
         pub status: Status => "status" = Status::Active,
         /// The function that aggregates the outcomes and events.
         pub aggregation: Aggregation => "aggregation" = Aggregation::Count,
@@ -107,6 +107,11 @@ impl BehavioralMetric {
     /// Returns true if the metric's value depends on the candidate offer.
     pub fn is_by_candidate(&self) -> bool {
         self.group_by.iter().any(|by| matches!(by, Dimension::Offer | Dimension::Category))
+    }
+
+    /// Returns true if the metric collects new outcomes and events.
+    pub fn is_counting(&self) -> bool {
+        self.status != Status::Archived
     }
 
     /// Returns the event property that the metric is grouped by, if any.

@@ -93,6 +93,26 @@ async fn a_full_list_of_warnings_still_tells_of_restarts() {
     assert!(set["warnings"].to_string().contains("restart their counts"), "{set}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_archived_metric_collects_nothing_and_returns_only_with_a_restart() {
+    let shop = Shop::open().await;
+    shop.add_spent_metric().await;
+    shop.convert(1, 900).await;
+
+    shop.put("behavioral-metrics/m", json!({"status": "archived"})).await;
+    let before = shop.get("profiles/ann/export").await["metricSeries"].take();
+    shop.convert(2, 7).await;
+    assert!(before.is_array());
+    assert_eq!(shop.get("profiles/ann/export").await["metricSeries"], before);
+
+    let reply = shop.by(Role::Admin, "PUT", "behavioral-metrics/m", json!({"status": "paused"})).await;
+    assert_refused(&reply, 409, "would restart");
+
+    shop.put("behavioral-metrics/m", json!({"status": "active", "restart": true})).await;
+    shop.convert(3, 50).await;
+    assert_eq!(shop.spent_metric().await, 50);
+}
+
 fn daily_cap() -> Value {
     json!({"scope": "global", "limit": 1000, "per": "day", "countOn": "conversion"})
 }
@@ -114,7 +134,7 @@ fn edits() -> Vec<(&'static str, &'static str, &'static str, Value)> {
         cap("key", json!("renamed")),
         cap("limit", json!(1)),
         metric("status", json!("paused")),
-        metric("status", json!("archived")),
+        metric("description", json!("Revenue")),
         metric("outcomes", json!(["click", "conversion"])),
         metric("outcomes", json!(["click"])),
         metric("aggregation", json!("max")),

@@ -71,7 +71,8 @@ impl Authored for BehavioralMetric {
             findings.conflicts.add_at("groupBy", "the groupBy of a metric cannot be changed; create another metric");
         }
 
-        self.generation = before.generation + u32::from(!self.counts_like(before));
+        let resumes = self.is_counting() && !before.is_counting();
+        self.generation = before.generation + u32::from(resumes || !self.counts_like(before));
     }
 
     fn restarted_counts(&self, tenant: &TenantCatalog, id: &str) -> Vec<String> {

@@ -144,8 +144,10 @@ pub fn metric_over_budget(catalog: &TenantCatalog, request: &EventRequest) -> Op
         })
     }
     let meter = Meter::new(EVENT_STEPS_MAX);
-    let mut listening =
-        catalog.metrics().iter().filter(|row| row.body.events.iter().any(|word| **word == *request.event_type));
+    let mut listening = catalog
+        .metrics()
+        .iter()
+        .filter(|row| row.body.is_counting() && row.body.events.iter().any(|word| **word == *request.event_type));
     let is_paid = listening.all(|row| {
         meter.charge(Spender::Metric(row.key), || {
             row.body.filters.iter().all(|filters| pay(&meter, filters, &request.properties))
@@ -227,7 +229,7 @@ pub(super) fn feeds_of(
     at: &Instant,
     feeds: &mut Vec<Feed>,
 ) {
-    for row in catalog.metrics().iter() {
+    for row in catalog.metrics().iter().filter(|row| row.body.is_counting()) {
         let metric = &row.body;
         let (listens, word) = match happening.what {
             EventKind::Outcome(word) => (&metric.outcomes, word),
