@@ -417,3 +417,17 @@ async fn a_soft_cap_counts_past_its_limit_so_one_refund_does_not_reopen_it() {
     assert_eq!(spent(&shop).await, 3);
     assert_eq!(names(&shop.recommend("ann").await), NOTHING);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_profile_cap_counts_past_its_limit() {
+    let cap = |limit: u64| json!({"scope": "profile", "limit": limit, "countOn": "conversion"});
+    let shop = Shop::with_cap(cap(1)).await;
+    shop.report("respond", outcome("1", 80)).await;
+    assert_eq!(shop.report("respond", outcome("2", 80)).await["overCap"], true);
+
+    shop.put("offers/a", json!({"caps": [cap(2)]})).await;
+    assert_eq!(names(&shop.simulate("ann").await), NOTHING);
+
+    shop.report("respond", outcome("1", -80)).await;
+    assert_eq!(names(&shop.simulate("ann").await), ["A"]);
+}

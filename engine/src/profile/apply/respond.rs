@@ -277,7 +277,10 @@ impl<L: StateReader> Draft<'_, L> {
                 .any(|lapsed| lapsed.cap == unit.cap);
             let is_used = self.use_unit(profile, unit);
             charge.is_over_cap |= !is_used;
-            if is_used || self.count_past_limit(unit) {
+
+            // The command does not say whether a profile cap is strict, as caps on impressions are by default.
+            let may_exceed = event != CountEvent::Impression || matches!(unit.account, TakeAccount::Global { .. });
+            if is_used || may_exceed && self.count_past_limit(profile, unit) {
                 confirmed.push((unit.cap, unit.account));
             }
         }

@@ -284,7 +284,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
         for (rank, unit) in &take.counts {
             let is_used = self.use_unit(profile, unit);
-            let is_counted = is_used || self.count_past_limit(unit);
+            let is_counted = is_used || self.count_past_limit(profile, unit);
             let Some(charges) = charges.get_mut(usize::from(*rank).wrapping_sub(1)) else { continue };
             let charge = &mut charges[usize::from(unit.count_on == CountEvent::Impression)];
             charge.is_over_cap |= !is_used;
@@ -385,11 +385,18 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// Counts an event for which its cap has no unit left. Returns false unless the cap is global and soft.
-    pub(super) fn count_past_limit(&mut self, unit: &CapTake) -> bool {
-        let TakeAccount::Global { account, amount } = unit.account else { return false };
+    /// Counts an event for which its cap has no unit left. Returns false for a strict global cap, or a full profile.
+    pub(super) fn count_past_limit(&mut self, profile: &mut Profile, unit: &CapTake) -> bool {
         let now = self.now();
-        self.account(account).is_some_and(|held| held.overspend(amount, now))
+        match unit.account {
+            TakeAccount::Profile { window, .. } => {
+                let account = TakeAccount::Profile { limit: u64::MAX, window };
+                self.use_unit(profile, &CapTake { account, ..*unit })
+            }
+            TakeAccount::Global { account, amount } => {
+                self.account(account).is_some_and(|held| held.overspend(amount, now))
+            }
+        }
     }
 
     fn take_mandatory(

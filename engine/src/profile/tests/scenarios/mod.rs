@@ -245,18 +245,18 @@ fn what_is_no_evidence_is_not_counted_as_shown() {
 }
 
 #[test]
-fn soft_caps_count_what_the_decision_shows_as_far_as_they_have_units() {
+fn soft_caps_count_what_the_decision_shows_also_past_their_limit() {
     let mut fixture = Fixture::new();
     for decision in 1..=3 {
         let implied = TakenProposition { implied_impression: true, ..proposition(1, Vec::new()) };
         let counts = vec![(1, fixture.own(2, Window::Lifetime))];
         took(fixture.taking(Take { counts, ..fixture.take(decision, vec![implied]) }));
-        assert_eq!(fixture.ann().cap_used(CAP, Window::Lifetime, fixture.now), decision.min(2));
+        assert_eq!(fixture.ann().cap_used(CAP, Window::Lifetime, fixture.now), decision);
     }
     // Said again by the channel, it is a repeat and counts nowhere twice.
     let again = fixture.outcome(Some((3, 1)), IMPRESSION, vec![fixture.own(9, Window::Lifetime)]);
     assert!(fixture.responding(again).repeat);
-    assert_eq!(fixture.ann().cap_used(CAP, Window::Lifetime, fixture.now), 2);
+    assert_eq!(fixture.ann().cap_used(CAP, Window::Lifetime, fixture.now), 3);
 }
 
 #[test]
