@@ -330,3 +330,23 @@ async fn a_hold_keeps_its_terms_until_it_expires_or_its_offer_is_excluded() {
         assert_eq!(shop.try_to("redeem", "bob", "bob").await, "expired");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_renewed_hold_on_a_shared_code_does_not_switch_to_an_equal_personal_code() {
+    let shop = shop("imported", json!([])).await;
+    assert_eq!(shop.upload("P", "SPRING").await.status, 200);
+    let shared = shop.post("offers", json!({"name": "B", "status": "active"})).await;
+    shop.post("code-pools", json!({"name": "Q", "offerId": "B", "kind": "shared", "code": "SPRING"})).await;
+    assert_eq!(shop.code("hold", "ann", "early", Value::Null).await["offerId"], shared["id"]);
+
+    shop.put("offers/B", json!({"status": "paused"})).await;
+    while shop.shown("ann").await.is_none() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    shop.put("offers/B", json!({"status": "active"})).await;
+
+    assert_eq!(shop.code("check", "ann", "late", Value::Null).await["offerId"], "a");
+    for step in ["hold", "redeem"] {
+        assert_eq!(shop.code(step, "ann", "early", Value::Null).await["offerId"], shared["id"], "{step}");
+    }
+}
