@@ -240,8 +240,6 @@ pub const TRACKING_TIMEOUT: Duration = Duration::from_secs(8);
 pub const UNFINISHED_BATCHES_MAX: usize = 64;
 /// Time for which a node keeps the progress of an unfinished tracking batch.
 pub const UNFINISHED_BATCH_LIFETIME: Duration = Duration::from_secs(600);
-/// Time for which a refund from a tracking SDK waits for its unknown order.
-pub const OVERTAKEN_ORDER_WAIT: Duration = Duration::from_millis(500);
 /// Maximum number of events in one call of Adobe's Web SDK (alloy), which itself sends one.
 pub const SITE_EVENTS_MAX: usize = 10;
 /// Maximum number of identities that are read from one alloy event.

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use proffer_cluster::{Error, Outcome};
 use proffer_engine::catalog::Refusal;
 use proffer_engine::fields::fault::{Fault, Faults};
-use proffer_engine::profile::apply::refunds::OrderError;
+use proffer_engine::profile::ledger::contribution::OrderError;
 use serde::{Deserialize, Serialize};
 
 /// The reason why a request failed.

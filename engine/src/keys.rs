@@ -116,6 +116,14 @@ impl CustomerId {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Micros(pub i64);
 
+impl Micros {
+    /// Returns `self · part / whole`, rounded toward 0. Returns 0 if `whole` is 0, or if the result is too large.
+    pub(crate) fn share(self, part: Micros, whole: Micros) -> Micros {
+        let exact = (i128::from(self.0) * i128::from(part.0)).checked_div(whole.0.into());
+        Micros(exact.and_then(|exact| exact.try_into().ok()).unwrap_or(0))
+    }
+}
+
 /// The scope that an opt-out blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum OptOut {

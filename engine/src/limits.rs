@@ -11,9 +11,16 @@ pub const EXPOSURES_PER_PROFILE: usize = 4_096;
 /// Maximum number of entries in each of a profile's other lists: outcomes, reservations, holds, decisions, opt-outs,
 /// ghosts, cap uses and idempotency keys. profile/state/room.rs handles a full list.
 pub const INTERACTIONS_PER_PROFILE: usize = 4_096;
-/// Maximum number of entries to which a merge may add up the orders of two profiles. Pages may have filled half of each
-/// profile, so the rest stays free for the orders that servers report.
-pub const MERGED_ORDER_ITEMS: usize = INTERACTIONS_PER_PROFILE / 4 * 3;
+/// Maximum size of one profile's orders and refunds, in bytes. A profile must stay readable in one piece.
+pub const FACT_BYTES_PER_PROFILE: u32 = 960 * 1_024;
+/// Size of a profile's facts from servers and imports, in bytes, beyond which their orders are refused.
+pub const SERVER_FACT_BYTES: u32 = FACT_BYTES_PER_PROFILE / 4 * 3;
+/// Size of a profile's facts from web pages, in bytes, beyond which pages add none. A server's merges can double it.
+pub const PAGE_FACT_BYTES: u32 = FACT_BYTES_PER_PROFILE / 16;
+/// Size of a profile's facts, in bytes, beyond which merges add none. The rest stays free for refunds.
+pub const MERGED_FACT_BYTES: u32 = SERVER_FACT_BYTES + 2 * PAGE_FACT_BYTES;
+/// Maximum number of different reports and refunds of one order from one source.
+pub const FACTS_PER_ORDER: usize = 256;
 /// Maximum number of hashes of imported history in one profile: one for each impression or outcome, and one for each
 /// record that each metric has counted.
 pub const PAST_RECORDS_PER_PROFILE: usize = 32_768;

@@ -33,8 +33,12 @@ record! {
         pub properties: Facts => "properties" = Facts::default(),
         /// Your id for the record. Records with the same id, customer, offer and outcome or type count once.
         pub id: Option<Name> => "id" = None,
-        /// The order that the line reports, with its total after past refunds as `value`. Later refunds lower it.
+        /// The order that the line reports, with its total as `value`, or that the line refunds.
         pub order_id: Option<Name> => "orderId" = None,
+        /// Your id for a refund of the order. The line then has a negative `value`.
+        pub refund_id: Option<Name> => "refundId" = None,
+        /// The value in the reporting currency, at the rate of its time. The default uses today's rate.
+        pub converted_value: Option<f64> => "convertedValue" = None,
         /// Numbers equal lines that have no `id`, from 1. Otherwise they count once.
         pub occurrence: u32 => "occurrence" = 1,
         /// Set by an export of profiles. The tenant that exported a record has counted it, and refuses it.

@@ -9,8 +9,10 @@ use std::time::Duration;
 use proffer_engine::budget::escrow::{EscrowAccount, EscrowReport};
 use proffer_engine::budget::message::{AccountId, EscrowMessage, Recall, UnitKind};
 use proffer_engine::keys::{CustomerId, TenantId};
-use proffer_engine::profile::command::{CountEvent, MergeStep, Respond, ShardCommand, ShardOp, Take, TakeAccount};
-use proffer_engine::profile::state::orders::{Counter, Order, OrderRecord};
+use proffer_engine::profile::command::{
+    CapTake, CountEvent, MergeStep, Respond, ShardCommand, ShardOp, Take, TakeAccount,
+};
+use proffer_engine::profile::ledger::facts::Order;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::Timestamp;
@@ -90,7 +92,7 @@ impl EscrowClient {
             ShardOp::Respond(respond) => self.note_respond(state, respond),
             ShardOp::Event(event) => {
                 self.note_held(state, &event.tenant, &event.customer);
-                self.note_refund(state, &event.tenant, &event.customer, event.order.as_deref());
+                self.note_refund(state, &event.tenant, &event.customer, event.order.as_deref(), &[]);
             }
             ShardOp::Hold(hold) => {
                 self.note_held(state, &hold.tenant, &hold.customer);
@@ -132,7 +134,12 @@ impl EscrowClient {
                 self.used.extend(held.iter().filter_map(|unit| global(&unit.account)));
                 // An order that both profiles have counted returns a unit.
                 if let MergeStep::Receive(transfer) = &merge.step {
-                    self.note_returns(transfer.interactions.iter().flat_map(|history| history.orders.records()));
+                    let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
+                    let own = state.profile(&id).and_then(|profile| profile.interactions.as_ref());
+                    for order in transfer.interactions.iter().flat_map(|history| history.orders.iter()) {
+                        let known = own.and_then(|history| history.orders.get(order.hash)).unwrap_or_default();
+                        self.note_returns(order.accounts().chain(known.accounts()));
+                    }
                 }
             }
             ShardOp::Fence(_)
@@ -158,24 +165,33 @@ impl EscrowClient {
             let accounts = if take.count_on == CountEvent::Impression { &mut self.used } else { &mut self.touched };
             accounts.extend(global(&take.account));
         }
-        self.note_refund(state, &respond.tenant, &respond.customer, respond.order.as_deref());
+        self.note_refund(state, &respond.tenant, &respond.customer, respond.order.as_deref(), &respond.counts);
     }
 
-    /// Marks the global accounts of a refunded order, whose pools may be about to get units.
-    fn note_refund(&mut self, state: &ShardState, tenant: &TenantId, customer: &CustomerId, order: Option<&Order>) {
-        let Some(order) = order.filter(|order| order.refund.is_some()) else { return };
+    /// Marks the global accounts of an order with refunds, whose pools may be about to get units. A refund that has waited
+    /// for its order returns the units in `counts`.
+    fn note_refund(
+        &mut self,
+        state: &ShardState,
+        tenant: &TenantId,
+        customer: &CustomerId,
+        order: Option<&Order>,
+        counts: &[CapTake],
+    ) {
+        let Some(order) = order else { return };
         let id = ProfileId { tenant: tenant.clone(), customer: customer.clone() };
-        let record = state.profile(&id).and_then(|profile| profile.interactions.as_ref()?.orders.get(order.hash));
-        self.note_returns(record);
+        let known = state.profile(&id).and_then(|profile| profile.interactions.as_ref()?.orders.get(order.hash));
+        let Some(known) = known.filter(|known| order.is_refund() || known.has_refunds()) else { return };
+
+        let taken = counts.iter().filter(|_| !order.is_refund()).filter_map(|take| global(&take.account));
+        self.note_returns(known.accounts().chain(taken));
     }
 
-    fn note_returns<'a>(&mut self, orders: impl IntoIterator<Item = &'a OrderRecord>) {
-        for entry in orders.into_iter().flat_map(|record| &record.entries) {
-            if let Counter::GlobalCap(account, _) = entry.counter {
-                self.touched.insert(account);
-                self.refunded.insert(account);
-                self.empty.remove(&account);
-            }
+    fn note_returns(&mut self, accounts: impl Iterator<Item = AccountId>) {
+        for account in accounts {
+            self.touched.insert(account);
+            self.refunded.insert(account);
+            self.empty.remove(&account);
         }
     }
 

@@ -205,7 +205,7 @@ impl ShardLeader {
         };
 
         let respond = plan_respond(&view.catalog, subject.profile, &reader.escrow(view.number), planned, &at);
-        let is_refund = respond.order.as_ref().is_some_and(|order| order.refund.is_some());
+        let is_refund = respond.order.as_ref().is_some_and(|order| order.is_refund());
 
         let history = subject.profile.and_then(|profile| profile.interactions.as_ref());
         let is_held =

@@ -7,7 +7,7 @@ use proffer_engine::catalog::{Refusal, TenantCatalog};
 use proffer_engine::expr::Spender;
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::settings::quotas::ShardTable;
-use proffer_engine::profile::apply::refunds::OrderError;
+use proffer_engine::profile::ledger::contribution::OrderError;
 
 use crate::types::limits::RETRY_AFTER_START_MS;
 use crate::types::remedy::{self, REPLACE_OR_RESTORE};

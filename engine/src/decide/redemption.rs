@@ -16,9 +16,9 @@ use crate::profile::command::measuring::measure_respond;
 use crate::profile::command::planning::{RespondRequest, plan_respond};
 use crate::profile::command::redemption::{Accepted, CodeCall, CodeStep, Hold, Rejection, Shortage};
 use crate::profile::command::{CapTake, CountEvent, DecisionId, Idempotency, Respond, ShardOp, TakeAccount};
+use crate::profile::ledger::facts::{OrderFacts, OrderReport, RefundId};
 use crate::profile::slots::SlotKey;
 use crate::profile::state::codes::{CodeHold, Promise};
-use crate::profile::state::orders::{Order, OrderRecord, OrderReport, RefundId};
 use crate::profile::state::view::Instant;
 use crate::profile::state::{Profile, Reservation};
 use crate::snapshot::Binding;
@@ -66,8 +66,8 @@ impl Situation<'_> {
 
         // A renewal is judged again, or else a hold could last forever.
         let held = of_cart.filter(|_| call.step != CodeStep::Hold);
-        let promise = match self.redeemed_promise(&call.step, code).or(held) {
-            Some(promise) => promise.clone(),
+        let promise = match self.redeemed_promise(&call.step, code).or_else(|| held.cloned()) {
+            Some(promise) => promise,
             None => {
                 let found = self.find_code(&call.code, catalog, secret, of_cart.map(|promise| promise.pool))?;
                 let (offer, pool) = found.ok_or(blocked.unwrap_or(Rejection::UnknownCode))?;
@@ -86,7 +86,7 @@ impl Situation<'_> {
 
         let mut accepted = Accepted {
             offer_id: catalog.offers().id_ever(offer).unwrap_or_default().to_owned(),
-            terms: order.and_then(|order| order.promise.as_deref()).unwrap_or(&promise).terms.clone(),
+            terms: order.as_ref().and_then(|order| order.promise.as_deref()).unwrap_or(&promise).terms.clone(),
             expires_at: None,
             is_repeat: false,
         };
@@ -97,7 +97,7 @@ impl Situation<'_> {
         };
         let record = |respond| Some(measure_respond(catalog, self.subject.profile, respond, &at));
 
-        match (&call.step, order.map(OrderRecord::is_refunded)) {
+        match (&call.step, order.as_ref().map(OrderFacts::has_refunds)) {
             (CodeStep::Redeem(_), Some(true)) => return Err(Rejection::Refunded.into()),
             (CodeStep::Redeem(_), Some(false)) | (CodeStep::Refund(_), Some(true)) => {
                 return Ok((Accepted { is_repeat: true, ..accepted }, None));
@@ -153,13 +153,11 @@ impl Situation<'_> {
     }
 
     /// Returns the promise with which the step's order has redeemed the code with this hash.
-    fn redeemed_promise(&self, step: &CodeStep, code: u64) -> Option<&Promise> {
+    fn redeemed_promise(&self, step: &CodeStep, code: u64) -> Option<Promise> {
         let (CodeStep::Redeem(id) | CodeStep::Refund(id)) = step else { return None };
-        let orders = self.subject.profile?.interactions.as_ref()?.orders.records();
-        orders.iter().filter(|order| self.at.now < order.until).find_map(|order| {
-            let promise = order.promise.as_deref()?;
-            (promise.code == code && order.hash == Order::hash_of(id, Some(promise.offer))).then_some(promise)
-        })
+        let orders = &self.subject.profile?.interactions.as_ref()?.orders;
+        let own = orders.iter().filter(|order| order.id == *id && self.at.now < order.until);
+        own.filter_map(|order| order.promise).find(|promise| promise.code == code).map(|promise| *promise)
     }
 
     /// Returns the offer and the pool of a code: one of the customer's own, or else a shared one.
@@ -193,7 +191,7 @@ impl Situation<'_> {
     fn redemption(&self, catalog: &TenantCatalog, promise: &Promise, step: &CodeStep, at: &Instant) -> Respond {
         let order = match step {
             CodeStep::Redeem(id) => Some(OrderReport { id: id.clone(), refund: None }),
-            CodeStep::Refund(id) => Some(OrderReport { id: id.clone(), refund: Some(RefundId::Given(String::new())) }),
+            CodeStep::Refund(id) => Some(OrderReport { id: id.clone(), refund: Some(RefundId::Given(id.clone())) }),
             CodeStep::Check | CodeStep::Hold | CodeStep::Release => None,
         };
 
@@ -227,7 +225,7 @@ impl Situation<'_> {
         Respond { withheld: false, ..respond }
     }
 
-    fn known_order(&self, respond: &Respond) -> Option<&OrderRecord> {
+    fn known_order(&self, respond: &Respond) -> Option<OrderFacts> {
         let orders = &self.subject.profile?.interactions.as_ref()?.orders;
         orders.get(respond.order.as_ref()?.hash).filter(|order| self.at.now < order.until)
     }

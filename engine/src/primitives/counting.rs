@@ -59,6 +59,11 @@ pub enum Window {
 }
 
 impl Window {
+    /// Like [`Window::contains`], for a stored window, whose calendar period may have ended by `now`.
+    pub(crate) fn still_counts(self, at: Timestamp, now: Timestamp) -> bool {
+        self.contains(at, now) && self.contains(now, now)
+    }
+
     /// Returns true if an event at time `at` is inside the window at time `now`.
     #[inline]
     pub fn contains(self, at: Timestamp, now: Timestamp) -> bool {

@@ -13,6 +13,7 @@ mod tests;
 
 pub mod apply;
 pub mod command;
+pub mod ledger;
 pub mod records;
 pub mod slots;
 pub mod state;

@@ -220,7 +220,6 @@ impl Case<'_> {
         let category = self.category_of(&offer.body);
         self.profile.outcomes().iter().any(|record| {
             is_named(record.outcome)
-                && !record.is_refund
                 && self.now().since_ms(record.at) < days_ms(config.lookback_days)
                 && match config.action {
                     OutcomeAction::SuppressOffer => record.offer == offer.key,

@@ -7,8 +7,10 @@ use proffer_cluster::requests::{Found, Listing, ProfileView};
 use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::{IMPRESSION, OPT_OUT};
-use proffer_engine::keys::CustomerId;
-use proffer_engine::limits::{INTERACTIONS_PER_PROFILE, PAST_RECORDS_PER_PROFILE};
+use proffer_engine::keys::{CustomerId, Micros};
+use proffer_engine::limits::PAST_RECORDS_PER_PROFILE;
+use proffer_engine::profile::ledger::facts::{Fact, RefundId};
+use proffer_engine::value::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::context::request::{HandlerResult, RequestContext};
@@ -40,18 +42,22 @@ struct ListedProfile<'a> {
     attributes: Values<'a>,
     segments: &'a [Arc<str>],
     rows: Rows<'a>,
-    /// With `history=true`: the impressions and outcomes of offers that still exist.
+    /// With `history=true`: the impressions and outcomes of offers that still exist, and all orders and refunds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     history: Vec<ListedRecord<'a>>,
 }
 
-/// An impression or outcome, as a line of an import of history without its `customerId`.
+/// An impression, outcome, order or refund, as a line of an import of history without its `customerId`.
 #[derive(Clone, Default, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ListedRecord<'a> {
     timestamp: String,
-    outcome: &'a str,
-    offer_id: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    outcome: Option<&'a str>,
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    event_type: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    offer_id: Option<&'a str>,
     /// Identifies this tenant and its cluster, which refuses to import the record again.
     exported_by: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -60,9 +66,32 @@ struct ListedRecord<'a> {
     channel: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     placement_id: Option<&'a str>,
-    /// The value in the reporting currency, before partial refunds.
+    /// The value in `currency`, or else in the reporting currency. That of a refund is negative.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<Number>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    currency: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    converted_value: Option<Number>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    order_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refund_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    properties: Option<Properties>,
+}
+
+/// The properties of an event, by name.
+#[derive(Clone, schemars::JsonSchema)]
+#[schemars(inline)]
+pub(super) struct Properties(#[schemars(with = "Values<'static>")] pub(super) Vec<(Arc<str>, Value)>);
+
+impl serde::Serialize for Properties {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serde::Serialize::serialize(&Values(&self.0), serializer)
+    }
 }
 
 /// Returns an id of the tenant that no other cluster has. A restored cluster keeps the id, as it keeps the profiles.
@@ -72,31 +101,85 @@ pub(crate) fn exporter_id(ctx: &RequestContext) -> String {
     format!("{:016x}", ctx.handle().customer_hash(ctx.tenant(), &name))
 }
 
-/// Returns the impressions and outcomes of a profile that caps and policies count.
+/// Returns the impressions, outcomes, orders and refunds of a profile.
 fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &'a str) -> Vec<ListedRecord<'a>> {
     let record = |at, outcome, offer| {
-        let outcome = catalog.outcomes().word(outcome)?;
-        let offer_id = catalog.offers().id_of(offer)?;
+        let outcome = Some(catalog.outcomes().word(outcome)?);
+        let offer_id = Some(catalog.offers().id_of(offer)?);
         Some(ListedRecord { timestamp: iso(at), outcome, offer_id, exported_by, ..ListedRecord::default() })
     };
 
     let impressions = profile.exposures.iter().filter_map(|seen| {
         let record = record(seen.at(), IMPRESSION, seen.offer)?;
-        let creative = catalog.creatives().get(seen.creative).filter(|row| row.body.offer_id.0 == record.offer_id);
+        let creative =
+            catalog.creatives().get(seen.creative).filter(|row| Some(&*row.body.offer_id.0) == record.offer_id);
         let channel = catalog.channels().id_of(seen.channel);
         let placement_id = catalog.placements().id_of(seen.placement());
         Some(ListedRecord { creative_id: creative.map(|row| &*row.id), channel, placement_id, ..record })
     });
 
     let outcomes = profile.interactions.iter().flat_map(|history| &history.outcomes);
-    let counted = outcomes.filter(|of| !of.repeat && !of.is_refund && ![IMPRESSION, OPT_OUT].contains(&of.outcome));
+    let counted = outcomes.filter(|of| !of.repeat && !of.has_order && ![IMPRESSION, OPT_OUT].contains(&of.outcome));
     let outcomes = counted.filter_map(|of| {
-        let value = of.value.map(|amount| Number(amount.value.0 as f64 / 1e6));
-        let times = (of.times.saturating_sub(of.refunded) as usize).min(INTERACTIONS_PER_PROFILE);
-        Some(std::iter::repeat_n(ListedRecord { value, ..record(of.at, of.outcome, of.offer)? }, times))
+        // A folded record has the sum of its outcomes.
+        let record = record(of.at, of.outcome, of.offer)?;
+        let times = i64::from(of.times);
+        Some((0..times).map(move |index| {
+            let share = |sum: i64| Micros(sum.div_euclid(times) + i64::from(index < sum.rem_euclid(times)));
+            ListedRecord { value: of.value.map(|sum| money(share(sum.value.0))), ..record.clone() }
+        }))
     });
 
-    impressions.chain(outcomes.flatten()).take(PAST_RECORDS_PER_PROFILE).collect()
+    let mut of_orders = Vec::new();
+    for order in profile.interactions.iter().flat_map(|history| history.orders.iter()) {
+        // As an event, the refund of a deleted offer's code would cancel the whole order.
+        let has_offer = |fact: &Fact| fact.message.offer.is_some_and(|offer| catalog.offers().get(offer).is_some());
+        let facts = order.for_export().into_iter().filter(|fact| !order.is_redemption() || has_offer(fact));
+        for (number, fact) in facts.enumerate() {
+            of_orders.push(ListedRecord {
+                order_id: Some(order.id.clone()),
+                exported_by,
+                ..line_of(catalog, fact, number)
+            });
+        }
+    }
+
+    of_orders.into_iter().chain(impressions).chain(outcomes.flatten()).take(PAST_RECORDS_PER_PROFILE).collect()
+}
+
+fn money(micros: Micros) -> Number {
+    Number(micros.0 as f64 / 1e6)
+}
+
+/// Returns the line for the fact with this `number` in its order. An outcome whose offer or type is gone becomes an event.
+fn line_of(catalog: &TenantCatalog, fact: Fact, number: usize) -> ListedRecord<'_> {
+    let Fact { at, message, claim, .. } = fact;
+    let offer_id = message.offer.and_then(|offer| catalog.offers().id_of(offer));
+    let outcome = offer_id.and(claim).and_then(|claim| catalog.outcomes().word(claim.outcome));
+    let channel = claim.map(|claim| claim.shown.channel).or(message.channel);
+    let currency = message.amount.and_then(|amount| amount.currency);
+
+    let (refund_id, id) = match message.refund {
+        Some(RefundId::Given(id)) => (Some(id), None),
+        Some(RefundId::Key(key)) => (None, Some(key)),
+        None => (None, Some(number.to_string())),
+    };
+
+    ListedRecord {
+        timestamp: iso(at),
+        outcome,
+        event_type: outcome.is_none().then_some(message.name),
+        offer_id,
+        channel: channel.and_then(|channel| catalog.channels().id_of(channel)),
+        placement_id: claim.and_then(|claim| catalog.placements().id_of(claim.shown.placement)),
+        value: message.amount.map(|amount| money(amount.original)),
+        currency: currency.map(|currency| currency.to_string()),
+        converted_value: currency.and(message.amount).map(|amount| money(amount.value)),
+        refund_id,
+        id,
+        properties: (!message.properties.is_empty()).then_some(Properties(message.properties)),
+        ..ListedRecord::default()
+    }
 }
 
 impl<'a> ListedProfile<'a> {

@@ -6,11 +6,12 @@ use proffer_engine::fields::record::Field;
 use proffer_engine::model::settings::Settings;
 use proffer_engine::model::settings::currency::{Amount, Currency};
 use proffer_engine::profile::command::measuring::micros;
-use proffer_engine::profile::state::orders::{OrderReport, RefundId};
+use proffer_engine::profile::ledger::facts::{OrderReport, RefundId};
 use proffer_engine::value::{Members, Value};
 
+use crate::limits::NAME_BYTES_MAX;
 use crate::problem::Problem;
-use crate::wire::field::Name;
+use crate::wire::field::{Name, fits};
 
 /// The amount, currency, order id and refund id in the body of an outcome or event.
 pub(crate) struct Reported<'a> {
@@ -46,9 +47,16 @@ impl Reported<'_> {
         faults: &mut Faults,
     ) -> (Option<Amount>, Option<OrderReport>) {
         let (member, value, _) = self.value;
-        let id = |given: Option<&Name>, name| given.map(|id| id.0.to_string()).or_else(|| readable(self.detail(name)?));
+        let id = |given: Option<&Name>, name| {
+            given.map(|id| id.0.to_string()).or_else(|| readable(self.detail(name)?).filter(|id| !id.is_empty()))
+        };
         let order_id = id(self.order_id, "orderId");
         let refund_id = id(self.refund_id, "refundId");
+        for (name, id) in [("orderId", &order_id), ("refundId", &refund_id)] {
+            if id.as_deref().is_some_and(|id| !fits(id)) {
+                faults.add_at(name, format!("must be at most {NAME_BYTES_MAX} bytes long"));
+            }
+        }
 
         let is_money = self.is_money || self.currency.is_some() || order_id.is_some();
         let is_refund = refund_id.is_some() || is_money && value.is_some_and(|value| value < 0.0);

@@ -84,11 +84,11 @@ pub struct Row<'a> {
     /// The number of counted clicks.
     pub clicks: u64,
     /// The number of counted conversions. Refunds do not lower it.
-    pub conversions: u64,
+    pub conversions: i64,
     /// The number of redemptions of promotion codes, minus their refunds.
     pub redemptions: i64,
     /// The number of refunds, full or partial.
-    pub refunds: u64,
+    pub refunds: i64,
     /// The value of outcomes in the reporting currency, net of refunds.
     pub revenue: Number,
     /// The money that budgets have spent.

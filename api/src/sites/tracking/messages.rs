@@ -12,7 +12,6 @@ use proffer_engine::fields::fault::{Faults, abbreviate};
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::metric::PROPERTIES;
 use proffer_engine::profile::apply::merging::Unmergeable;
-use proffer_engine::profile::apply::refunds::OrderError;
 use proffer_engine::profile::apply::visitors::VISITOR_PREFIX;
 use proffer_engine::profile::command::Idempotency;
 use proffer_engine::profile::command::measuring::EventRequest;
@@ -21,7 +20,6 @@ use proffer_engine::profile::records::{LogRecord, RecordBody, RejectedEvent};
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use serde::Serialize;
-use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
@@ -29,9 +27,7 @@ use crate::context::unfinished::{BatchId, Failure};
 use crate::handlers::customers::profiles::{Replaces, read_patch};
 use crate::handlers::decisions::events;
 use crate::handlers::warnings;
-use crate::limits::{
-    CUSTOMER_ID_BYTES_MAX, NAME_BYTES_MAX, OVERTAKEN_ORDER_WAIT, TRACKING_PERSONS_AT_ONCE, TRACKING_TIMEOUT,
-};
+use crate::limits::{CUSTOMER_ID_BYTES_MAX, NAME_BYTES_MAX, TRACKING_PERSONS_AT_ONCE};
 use crate::problem::Problem;
 use crate::response::json_ok;
 use crate::sites::json::{Lenient, members};
@@ -77,10 +73,6 @@ fn in_message(pointer: &str) -> String {
     .to_owned()
 }
 
-fn is_refund(message: &Message) -> bool {
-    ShopEvent::of(message.name()).is_some_and(ShopEvent::is_refund)
-}
-
 impl Sender<'_> {
     /// Applies the messages of the request. Answers 200 unless a retry can help one of them.
     pub(super) async fn receive(self, action: Action) -> HandlerResult {
@@ -107,13 +99,11 @@ impl Sender<'_> {
         let id = self.batch_id(messages);
         let unfinished = &self.ctx.app.unfinished_batches;
         let mut failures = unfinished.take(id).unwrap_or_default();
-        let mut remaining: BTreeSet<usize> = match first_retryable(&failures) {
+        let remaining: BTreeSet<usize> = match first_retryable(&failures) {
             // A later rejection is tried again too, because the message that is missing may have caused it.
             Some(place) => failures.drain(place..).map(|(index, _)| index).collect(),
             None => (0..messages.len()).collect(),
         };
-        // The order of a rejected refund may have arrived in another batch since.
-        remaining.extend(failures.extract_if(.., |(index, _)| is_refund(&messages[*index])).map(|(index, _)| index));
         failures.extend(self.apply_batch(messages, &remaining).await);
 
         let Some(place) = first_retryable(&failures) else { return Ok(failures) };
@@ -168,10 +158,10 @@ impl Sender<'_> {
         failures
     }
 
-    /// Applies one person's messages in the order of their time, so that a refund follows its order.
+    /// Applies one person's messages in the order of their time.
     /// After a failure that a retry can help, the remaining messages fail with the same problem.
     async fn apply_in_order(self, mut messages: Vec<Indexed<'_>>) -> Vec<Failure> {
-        messages.sort_by_cached_key(|&(_, message)| (message.time.as_ref().ok(), is_refund(message)));
+        messages.sort_by_cached_key(|&(_, message)| message.time.as_ref().ok());
         let mut failures: Vec<Failure> = Vec::new();
         for (index, message) in messages {
             let problem = match failures.last() {
@@ -380,15 +370,7 @@ impl Sender<'_> {
 
         if is_counted || event.order.is_some() {
             let call = self.call(&message.id, "event", &person).0;
-            let mut recorded = ctx.handle().event(event.clone(), call).await;
-            // Segment's Node.js SDK sends batches side by side, so a refund can overtake its order.
-            if recorded == Err(Error::Order(OrderError::UnknownOrder))
-                && Instant::now() + TRACKING_TIMEOUT / 2 < ctx.deadline
-            {
-                sleep(OVERTAKEN_ORDER_WAIT).await;
-                recorded = ctx.handle().event(event.clone(), call).await;
-            }
-            recorded?;
+            ctx.handle().event(event.clone(), call).await?;
         }
 
         match shop {

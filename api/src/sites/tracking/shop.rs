@@ -11,6 +11,7 @@ use proffer_engine::model::Status;
 use proffer_engine::model::offer::CapScope;
 use proffer_engine::profile::command::CountEvent;
 use proffer_engine::profile::command::measuring::EventRequest;
+use proffer_engine::profile::ledger::facts::Order;
 use proffer_engine::profile::state::Reservation;
 use proffer_engine::time::{Day, Timestamp};
 use proffer_engine::value::Value;
@@ -180,8 +181,11 @@ impl Sender<'_> {
             false => Ok(()),
         };
 
-        offers.extend(promoted);
-        for offer in offers {
+        // The first offer gets the revenue.
+        let mut named = self.redeemed_offers(shop, event, person).await?;
+        named.extend(promoted.filter(|offer| !named.contains(offer)));
+        offers.retain(|offer| !named.contains(offer));
+        for &offer in named.iter().chain(&offers) {
             let offer_id = catalog.offers().id_of(offer).unwrap_or_default();
             let mut body = vec![
                 ("customerId", Value::Text(Arc::clone(&person.customer.0))),
@@ -198,12 +202,32 @@ impl Sender<'_> {
                 body.extend(token.map(|token| ("recommendationId", Value::Text(token))));
             }
 
-            match self.record_outcome((message, event), &Value::map(body), promoted == Some(offer), person).await {
+            match self.record_outcome((message, event), &Value::map(body), named.contains(&offer), person).await {
                 Err(problem) if problem.retryable() => return Err(problem),
                 recorded => result = result.and(recorded),
             }
         }
         result
+    }
+
+    /// Returns the offers whose codes were redeemed for the order that a server's `event` reports.
+    async fn redeemed_offers(
+        self,
+        shop: ShopEvent,
+        event: &EventRequest,
+        person: &Person,
+    ) -> Result<Vec<OfferKey>, Problem> {
+        let ctx = self.ctx;
+        let catalog = &ctx.view.catalog;
+        let may_have_code =
+            shop == ShopEvent::Completed && self.page.is_none() && catalog.code_pools().iter().next().is_some();
+        let Some(order) = event.order.as_ref().filter(|_| may_have_code) else { return Ok(Vec::new()) };
+
+        let profile = ctx.handle().find_profile(ctx.tenant(), &person.customer, ctx.deadline).await?.profile;
+        let Some(history) = profile.and_then(|profile| profile.interactions) else { return Ok(Vec::new()) };
+
+        let offers = catalog.code_pools().iter().filter_map(|pool| catalog.offers().key_of(&pool.body.offer_id.0));
+        Ok(offers.filter(|offer| history.orders.get(Order::hash_of(&order.id, Some(*offer))).is_some()).collect())
     }
 
     /// Records one outcome, given as a body of `POST /respond`. A conversion gets the value and the order of `event`.

@@ -73,16 +73,18 @@ async fn a_refund_returns_the_units_once_and_only_those_of_its_code() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_merge_of_profiles_with_one_order_id_frees_no_unit() {
-    let shop = shop("shared", json!([cap("global", 3)])).await;
-    for (step, customer) in [("redeem", "ann"), ("redeem", "bob"), ("redeem", "cy"), ("refund", "cy")] {
-        assert_eq!(shop.try_to(step, customer, "order-1").await, VALID);
+async fn a_merge_of_profiles_with_one_order_id_frees_no_unit_and_one_refund_frees_both() {
+    let shop = shop("shared", json!([cap("global", 2)])).await;
+    for customer in ["ann", "bob"] {
+        assert_eq!(shop.try_to("redeem", customer, "order-1").await, VALID);
     }
-    for source in ["ann", "bob"] {
-        shop.post("profiles/cy/merge", json!({"from": source})).await;
-    }
-    assert_eq!(shop.code("redeem", "cy", "order-1", Value::Null).await["repeat"], true);
-    assert_eq!([shop.try_to("redeem", "dan", "d").await, shop.try_to("redeem", "eve", "e").await], [VALID, LIMIT]);
+    shop.post("profiles/ann/merge", json!({"from": "bob"})).await;
+    assert_eq!(shop.code("redeem", "ann", "order-1", Value::Null).await["repeat"], true);
+    assert_eq!(shop.try_to("redeem", "dan", "d").await, LIMIT);
+
+    assert_eq!(shop.try_to("refund", "ann", "order-1").await, VALID);
+    assert_eq!(shop.get("offers/a/budget?consistency=linearizable").await["spent"], 0);
+    assert_eq!(shop.get("reports?groupBy=offer").await["items"][0]["redemptions"], 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,6 +5,7 @@ mod counting;
 mod explaining;
 mod history;
 mod importing;
+mod orders;
 mod person;
 mod phases;
 mod profiles;

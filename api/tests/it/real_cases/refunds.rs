@@ -25,16 +25,16 @@ fn caps(limit: u64, more: Value) -> Value {
         .into()
 }
 
-fn with(mut body: Value, more: Value) -> Value {
+pub(super) fn with(mut body: Value, more: Value) -> Value {
     body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
     body
 }
 
-fn outcome(order: &str, value: impl Into<Value>) -> Value {
+pub(super) fn outcome(order: &str, value: impl Into<Value>) -> Value {
     json!({"customerId": "ann", "offerId": "A", "outcome": "conversion", "orderId": order, "conversionValue": value.into()})
 }
 
-fn event(order: &str, value: impl Into<Value>) -> Value {
+pub(super) fn event(order: &str, value: impl Into<Value>) -> Value {
     json!({"customerId": "ann", "type": "buy", "orderId": order, "value": value.into()})
 }
 
@@ -89,7 +89,7 @@ async fn a_full_refund_returns_the_units_once_and_a_partial_one_only_lowers_the_
         assert_eq!(shop.report("respond", outcome("1001", -80)).await["repeat"], true);
         assert_eq!(shop.report("respond", outcome("1001", 80)).await["repeat"], true, "a nightly job");
         assert_eq!((spent(&shop).await, revenue(&shop).await), (json!(1), json!(80)), "{more}");
-        assert_eq!(metrics(&shop).await, json!({"spent": 0, "orders": 1, "mean": 0, "least": 80}));
+        assert_eq!(metrics(&shop).await, json!({"spent": 0, "orders": 0, "mean": null, "least": null}));
         assert_eq!(names(&shop.simulate("ann").await), ["A"], "{more}");
     }
 }
@@ -108,7 +108,7 @@ async fn an_event_refunds_an_order_that_came_as_an_outcome_and_counts_under_its_
     shop.report("events", with(event("1001", -30), json!({"type": "refund"}))).await;
     shop.report("events", json!({"customerId": "ann", "type": "refund", "orderId": "1001", "refundId": "rest"})).await;
     let now = metrics(&shop).await;
-    assert_eq!([&now["net"], &now["returns"], &now["back"], &now["orders"]], [0, 2, -80, 1]);
+    assert_eq!([&now["net"], &now["returns"], &now["back"], &now["orders"]], [0, 2, -80, 0]);
     assert_eq!((spent(&shop).await, revenue(&shop).await), (json!(0), json!(0)));
     assert_eq!(names(&shop.simulate("ann").await), ["A"]);
 }
@@ -142,7 +142,7 @@ async fn equal_refunds_add_up_unless_they_share_an_id_or_a_key_and_never_exceed_
         shop.report(route, body("1", -10)).await;
         shop.report(route, body("1", -10)).await;
         assert_eq!(metrics(&shop).await["spent"], 30, "{route}");
-        assert_eq!(revenue(&shop).await, if route == "respond" { 30 } else { 0 });
+        assert_eq!(revenue(&shop).await, 30);
 
         let named = with(body("1", -5), json!({"refundId": "re_1"}));
         shop.report(route, named.clone()).await;
@@ -158,7 +158,7 @@ async fn equal_refunds_add_up_unless_they_share_an_id_or_a_key_and_never_exceed_
         for _ in 0..2 {
             assert_eq!(shop.post(route, excess.clone()).await["exceedsOrder"], true);
         }
-        assert_eq!(metrics(&shop).await, json!({"spent": 0, "orders": 1, "mean": 0, "least": 50}));
+        assert_eq!(metrics(&shop).await, json!({"spent": 0, "orders": 0, "mean": null, "least": null}));
     }
 }
 
@@ -199,10 +199,10 @@ async fn a_unit_stays_spent_while_another_order_stands_and_a_new_order_takes_a_u
     let shop = shop(caps(100, json!({}))).await;
     let first = buy(&shop, "ann", "1").await;
     let order = |id: &str, value: i32| with(first.clone(), json!({"orderId": id, "conversionValue": value}));
-    for (id, value, is_capped) in [("2", 20, true), ("1", -80, true), ("2", -20, false), ("3", 10, true)] {
+    for (id, value, standing) in [("2", 20, 2), ("1", -80, 1), ("2", -20, 0), ("3", 10, 1)] {
         shop.report("respond", order(id, value)).await;
-        assert_eq!(names(&shop.simulate("ann").await).is_empty(), is_capped, "{id}: {value}");
-        assert_eq!(spent(&shop).await, u8::from(is_capped), "{id}: {value}");
+        assert_eq!(names(&shop.simulate("ann").await).is_empty(), standing > 0, "{id}: {value}");
+        assert_eq!(spent(&shop).await, standing, "{id}: {value}");
     }
     assert_eq!(shop.report("respond", outcome("4", 10)).await["overCap"], true);
     shop.report("respond", outcome("3", -10)).await;
@@ -251,13 +251,11 @@ async fn the_last_unit_is_sold_again_after_a_refund_on_any_shard_that_the_order_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refund_that_fits_no_order_is_refused_and_changes_nothing() {
+async fn a_refund_that_does_not_fit_its_order_is_refused_and_changes_nothing() {
     let shop = shop(caps(100, json!({}))).await;
     shop.report("respond", outcome("free", Value::Null)).await;
     let before = shop.get("profiles/ann/export").await;
     for (route, body, pointer) in [
-        ("respond", outcome("unknown", -80), "/orderId"),
-        ("events", event("unknown", -80), "/orderId"),
         ("respond", outcome("free", -80), "/orderId"),
         ("respond", with(outcome("", -80), json!({"orderId": null})), "/orderId"),
         ("events", with(event("", -80), json!({"orderId": null, "refundId": "1"})), "/orderId"),
@@ -351,7 +349,10 @@ async fn an_order_that_both_profiles_of_a_merge_have_counted_counts_once() {
         }
         shop.post("profiles/ann/merge", json!({"from": "visitor"})).await;
         let now = metrics(&shop).await;
-        assert_eq!([&now["spent"], &now["orders"], &revenue(&shop).await, &spent(&shop).await], [left, 1, left, units]);
+        assert_eq!(
+            [&now["spent"], &now["orders"], &revenue(&shop).await, &spent(&shop).await],
+            [left, units, left, units]
+        );
         shop.report("events", event("1", -80)).await;
         assert_eq!([&metrics(&shop).await["spent"], &revenue(&shop).await, &spent(&shop).await], [0, 0, 0]);
         assert_eq!(names(&shop.simulate("ann").await), ["A"]);
@@ -359,10 +360,10 @@ async fn an_order_that_both_profiles_of_a_merge_have_counted_counts_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_higher_total_raises_an_experiments_revenue_until_the_first_refund() {
+async fn a_higher_total_raises_an_experiments_revenue_even_after_a_refund() {
     let shop = shop(json!([])).await;
     buy(&shop, "ann", "1001").await;
-    for (total, expected) in [(100, 100), (90, 100), (-30, 70), (200, 70)] {
+    for (total, expected) in [(100, 100), (90, 100), (-30, 70), (200, 170)] {
         shop.report("respond", outcome("1001", total)).await;
         assert_eq!([&revenue(&shop).await, &metrics(&shop).await["spent"]], [expected; 2], "{total}");
     }

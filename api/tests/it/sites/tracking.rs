@@ -14,7 +14,7 @@ use proffer_engine::keys::ShardId;
 use serde_json::{Value, json};
 
 use super::{Shop, browse, with};
-use crate::node::{Node, Reply, in_batches, key_of};
+use crate::node::{Node, Reply, key_of};
 
 const ALL_ACCEPTED: [&str; 0] = [];
 
@@ -51,16 +51,6 @@ impl Shop {
         let metric = json!({"name": "spent", "aggregation": "sum", "events": ["Order Completed", "Donated"]});
         shop.node.ok("POST", "/api/v1/behavioral-metrics?wait=all", &metric.to_string()).await;
         shop
-    }
-
-    /// Makes each later order take `entries` entries of a profile, so that fewer orders fill the profile.
-    /// An order takes one entry itself, one for its type, one for `spent`, and one for each further metric.
-    async fn set_entries_per_order(&self, entries: u32) {
-        let creations = (3..entries).map(async |number| {
-            let metric = json!({"name": format!("spent{number}"), "aggregation": "sum", "events": ["Order Completed"]});
-            self.node.ok("POST", "/api/v1/behavioral-metrics?wait=all", &metric.to_string()).await;
-        });
-        in_batches(creations).await;
     }
 
     async fn send_bytes(&self, key: &str, headers: &[(&str, &str)], body: Vec<u8>) -> Reply {
@@ -204,7 +194,7 @@ async fn bad_messages_cost_no_good_one_and_are_counted_and_logged() {
         track("ann", "Donated", json!({"card": 12_345_678_901_234_567_891_u64})),
         track("ann", "Promotion Viewed", json!({"promotion_id": "Car"})),
         track("ann", "Order Completed", json!({"order_id": 1, "total": "$5"})),
-        track("ann", "Order Refunded", json!({"order_id": "never"})),
+        track("ann", "Order Refunded", json!({"order_id": "never", "total": 0})),
         message("dance", "ann", json!({})),
     ];
     let batch = [&bad[..], &[good.clone(), good, message("page", "ann", json!({}))]].concat();
@@ -399,7 +389,7 @@ async fn an_order_counts_with_its_largest_total_whoever_reports_it_first() {
         (order("ann", 120), 120),
         (order("ann", 100), 120),
         (track("ann", "Order Refunded", json!({"order_id": 1, "total": 110})), 10),
-        (order("ann", 500), 10),
+        (order("ann", 500), 390),
     ] {
         assert_eq!(shop.as_server(&[message]).await, ALL_ACCEPTED);
         assert_eq!(shop.profile("ann").await["metrics"]["spent"], spent);
@@ -467,67 +457,44 @@ async fn a_page_must_retry_a_message_whose_key_has_no_room_and_it_then_counts_on
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_page_cannot_push_an_order_out_of_a_profile() {
+async fn a_full_profile_refuses_new_orders_and_accepts_repeats_and_refunds() {
     let shop = Shop::tracking(json!([])).await;
-    shop.set_entries_per_order(15).await;
     let token = shop.token("Web", json!({})).await;
-    let order = |user: &str, id: u32| track(user, "Order Completed", json!({"order_id": id, "total": 1}));
-    // Each order takes 15 of the 4,096 entries. The server fills half of them, and then all.
-    for ids in [1..=136, 137..=273] {
-        let last = *ids.end();
-        assert_eq!(shop.as_server(&ids.map(|id| order("ann", id)).collect::<Vec<_>>()).await, ALL_ACCEPTED);
-        assert!(shop.as_page(&[order(&token, 9_000)]).await.concat().contains("half of each limit"), "{last}");
-        let visitor = format!("v{last}");
-        let sign_in = message("alias", &token, json!({"previousId": visitor}));
-        assert_eq!(shop.as_page(&[order(&visitor, 9_001), sign_in]).await.len(), 1);
 
-        let harmless = [order(&token, 1), identify(&token, 1, json!({"color": "red"}))];
-        assert_eq!(shop.as_page(&harmless).await, ALL_ACCEPTED);
-        assert_eq!(shop.profile("ann").await["metrics"]["spent"], last);
+    // A profile keeps the properties that a metric reads, so each order takes just under 10 KiB.
+    let metric =
+        json!({"name": "notes", "aggregation": "sum", "events": ["Order Completed"], "field": "properties.note"});
+    shop.node.ok("POST", "/api/v1/behavioral-metrics?wait=all", &metric.to_string()).await;
+    let note = vec!["x".repeat(249); 40];
+    let order = |user: &str, id: u32| track(user, "Order Completed", json!({"order_id": id, "total": 1, "note": note}));
+
+    for id in 1..=7 {
+        assert_eq!(shop.as_page(&[order(&token, 100 + id)]).await.len(), usize::from(id > 6), "{id}");
     }
-    assert_eq!(shop.as_page(&[identify("w", 1, json!({"color": "red"}))]).await, ALL_ACCEPTED);
-    for (visitor, status) in [("visitor:web:v136", 409), ("visitor:web:w", 200)] {
-        let merge = json!({"from": visitor}).to_string();
-        assert_eq!(shop.node.call("POST", "/api/v1/profiles/ann/merge", &merge).await.status, status, "{visitor}");
+    let sign_in = message("alias", &token, json!({"previousId": "v"}));
+    assert_eq!(shop.as_page(&[order("v", 200), sign_in]).await.len(), 1);
+
+    for id in 1..=72 {
+        assert_eq!(shop.as_server(&[order("ann", id)]).await, ALL_ACCEPTED, "{id}");
     }
-    assert_eq!(shop.profile("visitor:web:v136").await["metrics"]["spent"], 1);
-    assert_eq!(shop.as_server(&[track("ann", "Order Refunded", json!({"order_id": 1}))]).await, ALL_ACCEPTED);
+    assert!(shop.as_server(&[order("ann", 73)]).await.concat().contains("no room for more orders"));
+
+    let refund = track("ann", "Order Refunded", json!({"order_id": 2}));
+    assert_eq!(shop.as_server(&[order("ann", 1), refund]).await, ALL_ACCEPTED);
+    assert_eq!(shop.profile("ann").await["metrics"]["spent"], 6 + 72 - 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_merge_may_fill_three_quarters_of_the_room_for_orders() {
+async fn a_page_neither_raises_nor_refunds_the_order_of_a_server() {
     let shop = Shop::tracking(json!([])).await;
-    let order = |(user, id)| track(user, "Order Completed", json!({"order_id": id, "total": 1}));
-    // Bob and Eve have 3 entries each. Ann has 3,069, so one merge reaches the limit of 3,072.
-    assert_eq!(shop.as_server(&[order(("bob", 94)), order(("eve", 95))]).await, ALL_ACCEPTED);
-    shop.set_entries_per_order(33).await;
-    let orders = (1..=93).map(|id| ("ann", id));
-    assert_eq!(shop.as_server(&orders.map(order).collect::<Vec<_>>()).await, ALL_ACCEPTED);
+    let token = shop.token("Web", json!({})).await;
+    let order = |user: &str, total: u32| track(user, "Order Completed", json!({"order_id": 1, "total": total}));
+    let refund = || track(&token, "Order Refunded", json!({"order_id": 1}));
 
-    for (from, status) in [("bob", 200), ("eve", 409)] {
-        let merge = json!({"from": from}).to_string();
-        assert_eq!(shop.node.call("POST", "/api/v1/profiles/ann/merge", &merge).await.status, status, "{from}");
-        assert_eq!(shop.profile("ann").await["metrics"]["spent"], 94);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_full_profile_forgets_the_orders_that_only_pages_reported_first() {
-    let shop = Shop::tracking(json!([])).await;
-    shop.set_entries_per_order(15).await;
-    let order = |user: &str, id: u32| track(user, "Order Completed", json!({"order_id": id, "total": 1}));
-    // Both report order 2. The page's total is higher, so the merge keeps the page's record.
-    let higher = track("v", "Order Completed", json!({"order_id": 2, "total": 2}));
-    assert_eq!(shop.as_server(&[order("ann", 1), order("ann", 2)]).await, ALL_ACCEPTED);
-    assert_eq!(shop.as_page(&[higher, order("v", 3), order("v", 9_000), order("v", 9_001)]).await, ALL_ACCEPTED);
-    shop.node.ok("POST", "/api/v1/profiles/ann/merge", r#"{"from": "visitor:web:v"}"#).await;
-    // The profile has room for 273 orders, so it must forget one.
-    assert_eq!(shop.as_server(&(3..=272).map(|id| order("ann", id)).collect::<Vec<_>>()).await, ALL_ACCEPTED);
-
-    for (id, rejections) in [(9_000, 1), (1, 0), (2, 0), (3, 0)] {
-        let refund = track("ann", "Order Refunded", json!({"order_id": id}));
-        assert_eq!(shop.as_server(&[refund]).await.len(), rejections, "{id}");
-    }
+    assert_eq!(shop.as_page(&[order(&token, 100), refund()]).await, ALL_ACCEPTED);
+    assert_eq!(shop.as_server(&[order("ann", 20)]).await, ALL_ACCEPTED);
+    assert!(shop.as_page(&[refund()]).await.concat().contains("a server has reported"));
+    assert_eq!(shop.profile("ann").await["metrics"]["spent"], 20);
 }
 
 #[tokio::test(start_paused = true)]
@@ -542,21 +509,18 @@ async fn retries_finish_a_batch_that_takes_longer_than_its_time_limit() {
     // An order with an unknown offer counts, and is rejected in part.
     for (user, offer, rejections) in [("ann", Value::Null, 0), ("bob", json!("Unknown"), 200)] {
         let order = |_| track(user, "Order Completed", json!({"total": 1, "promotion_id": offer}));
-        // The alias makes the refund run first. Its order arrives only after the first attempt.
-        let refund = track("eve", "Order Refunded", json!({"order_id": user}));
         let without_id = json!({"type": "alias", "userId": "joe", "previousId": "joe"});
-        let batch: Vec<_> = [refund, without_id].into_iter().chain((0..200).map(order)).collect();
+        let batch: Vec<_> = [without_id].into_iter().chain((0..200).map(order)).collect();
         let body = json!({"batch": batch}).to_string();
         let send = async || shop.send_bytes(&key_of(Role::Channel), &[], body.clone().into()).await;
         let mut reply = send().await;
         assert_eq!(reply.status, 503);
         let error = reply.json();
         let stored = shop.profile(user).await["metrics"]["spent"].as_u64().unwrap();
-        let (applied, _) = error["message"].as_str().unwrap().split_once(" of 202 applied: ").unwrap();
+        let (applied, _) = error["message"].as_str().unwrap().split_once(" of 201 applied: ").unwrap();
         // The count includes the alias. The last stored order may have had no answer in time.
         let expected = if rejections == 0 { stored..=stored + 1 } else { 1..=1 };
         assert!(expected.contains(&applied.parse::<u64>().unwrap()), "{stored} stored: {error}");
-        shop.as_server(&[track("eve", "Order Completed", json!({"order_id": user, "total": 1}))]).await;
         for _ in 0..4 {
             if reply.status == 503 {
                 reply = send().await;

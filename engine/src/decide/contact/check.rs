@@ -176,9 +176,9 @@ pub(super) fn recent_outcomes<'b>(
     lookback_ms: i64,
 ) -> impl Iterator<Item = &'b OutcomeRecord> {
     let records = ctx.profile.map_or(&[][..], |profile| profile.outcomes());
-    records.iter().filter(move |record| {
-        !record.is_refund && outcomes.contains(&record.outcome) && ctx.at.now.since_ms(record.at) < lookback_ms
-    })
+    records
+        .iter()
+        .filter(move |record| outcomes.contains(&record.outcome) && ctx.at.now.since_ms(record.at) < lookback_ms)
 }
 
 /// Returns the first offer that matches `holds` and was shown within `lookback_ms`, and true if there are more.

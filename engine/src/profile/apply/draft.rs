@@ -167,12 +167,16 @@ impl Charge {
         self.has_global_unit |= matches!(account, TakeAccount::Global { .. });
     }
 
-    /// Returns `outcome` with this charge. An outcome past one cap still counts if a global cap has counted it, so that
-    /// reports agree with budgets.
+    /// Returns why reports do not count the outcome. An outcome past one cap still counts if a global cap has counted it,
+    /// so that reports agree with budgets.
+    pub(crate) fn uncounted(self) -> Option<Uncounted> {
+        (self.is_over_cap && !self.has_global_unit).then_some(Uncounted::OverCap)
+    }
+
+    /// Returns `outcome` with this charge.
     pub(crate) fn on(self, outcome: LoggedOutcome) -> LoggedOutcome {
-        let over_cap = (self.is_over_cap && !self.has_global_unit).then_some(Uncounted::OverCap);
         let flags = Responded { late: self.is_late, over_cap: self.is_over_cap, ..outcome.flags };
-        LoggedOutcome { flags, uncounted: outcome.uncounted.or(over_cap), spend: self.spend, ..outcome }
+        LoggedOutcome { flags, uncounted: outcome.uncounted.or(self.uncounted()), spend: self.spend, ..outcome }
     }
 }
 

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::codec::encoded_len;
 use crate::keys::{CustomerId, OptOut, Symbol, TenantId};
-use crate::limits::{MERGED_MS, MERGED_ORDER_ITEMS, PROFILE_TRANSFER_BYTES};
+use crate::limits::{MERGED_MS, PROFILE_TRANSFER_BYTES};
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::Trust;
@@ -299,8 +299,7 @@ impl<L: StateReader> Draft<'_, L> {
         profile.inherit_buckets(&other, &from);
         let stored: Vec<&str> = profile.attributes.iter().map(|(symbol, _)| names.name(*symbol)).collect();
         profile.inherit_write_times(&other, &stored);
-        let order_items = |of: &Profile| of.interactions.as_ref().map_or(0, |history| history.orders.items());
-        let room_for_orders = MERGED_ORDER_ITEMS.max(order_items(profile)).max(order_items(&other));
+        let facts = other.interactions.as_ref().map(|history| history.orders.clone()).unwrap_or_default();
         profile.take_in(other, key_scope(&from))?;
         names.check_bytes(profile)?;
         let fresh = names.fresh();
@@ -308,10 +307,7 @@ impl<L: StateReader> Draft<'_, L> {
         let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
         self.log(&id, RecordBody::Merge(from.clone()));
         if let Some(history) = &mut profile.interactions {
-            self.unite_orders(&id, history);
-        }
-        if order_items(profile) > room_for_orders {
-            return Err(Refusal::ProfileTooLarge);
+            self.merge_facts(&id, history, &facts)?;
         }
 
         for (id, terms) in &transfer.accounts {

@@ -1,16 +1,17 @@
 //! Applies commands to a shard. A command has the same outcome on every replica and on the leader's pending view. A
 //! refused command changes nothing.
 
+mod booking;
 pub(super) mod draft;
 pub mod erasures;
 mod events;
 pub(super) mod generation;
 pub mod merging;
 pub mod opt_outs;
+mod orders;
 mod past;
 mod patch;
 mod redemptions;
-pub mod refunds;
 pub mod respond;
 pub(super) mod retries;
 pub(super) mod take;
@@ -35,8 +36,8 @@ use crate::limits::{
 use crate::model::settings::quotas::ShardTable;
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::merging::Unmergeable;
-use crate::profile::apply::refunds::OrderError;
 use crate::profile::command::{DecisionId, FirstAnswer, Position, PutProfile, PutRow, ShardCommand, ShardOp};
+use crate::profile::ledger::contribution::OrderError;
 use crate::profile::records::LogRecord;
 use crate::profile::state::codes::PersonalCode;
 use crate::profile::state::combining::fill;

@@ -20,14 +20,17 @@ impl<L: StateReader> Draft<'_, L> {
         let mut records = 0;
         for record in &past.records {
             let at = record.counts_at(now);
+            if let Some(order) = record.order.as_deref() {
+                let history = profile.interactions.get_or_insert_default();
+                records += u32::from(self.import_order(&id, history, (record, order), at)?);
+                continue;
+            }
+
             let has_entry = profile.add_entry(record, at, now)?;
             let history = profile.interactions.get_or_insert_default();
             let updates = MetricUpdates { feeds: history.new_feeds(record, at, now)?, deleted: Vec::new() };
             if has_entry || !updates.feeds.is_empty() {
-                if let Some(order) = &record.order {
-                    history.orders.open(order, at).is_confirmed = true;
-                }
-                profile.update_metrics(&updates, Trigger::Itself, record.order.as_deref(), at);
+                profile.update_metrics(&updates, Trigger::Itself, at);
                 records += 1;
             }
         }
@@ -85,7 +88,7 @@ impl InteractionHistory {
     }
 
     /// Remembers the hash of an imported record. Returns false if the hash was known.
-    fn note_past(&mut self, hash: u64) -> Result<bool, Refusal> {
+    pub(super) fn note_past(&mut self, hash: u64) -> Result<bool, Refusal> {
         let Err(place) = self.past_records.binary_search(&hash) else { return Ok(false) };
         if self.past_records.len() >= PAST_RECORDS_PER_PROFILE {
             return Err(Refusal::HistoryFull);

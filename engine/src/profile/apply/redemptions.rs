@@ -50,16 +50,11 @@ impl<L: StateReader> Draft<'_, L> {
             .ok_or_else(|| Refusal::Malformed("a redemption needs an order; send its orderId".to_owned()))?;
         let id = ProfileId { tenant: respond.tenant.clone(), customer: respond.customer.clone() };
         let mut profile = self.open_active(&id)?;
-        let responded = match &order.refund {
-            Some(refund) => {
-                let history = profile.interactions.get_or_insert_default();
-                self.refund(&id, history, (order, refund), &respond.metrics.feeds, None)?.answer
-            }
-            None => {
-                self.end_hold(&mut profile, respond.offer, None);
-                self.record(&id, &mut profile, respond)?
-            }
-        };
+        if !order.is_refund() {
+            self.end_hold(&mut profile, respond.offer, None);
+        }
+
+        let responded = self.record_order(&id, &mut profile, respond, order)?;
         if responded.over_cap {
             return Err(Refusal::CapRefused { offers: vec![respond.offer], caps: Vec::new() });
         }

@@ -8,13 +8,11 @@ use crate::keys::{CapKey, Micros, OfferKey, OptOut, OutcomeKey};
 use crate::model::settings::Sentiment;
 use crate::primitives::counting::Window;
 use crate::profile::apply::draft::{Charge, Draft};
-use crate::profile::apply::refunds::OrderError;
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CountEvent, Respond, TakeAccount};
 use crate::profile::records::{Dimensions, LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::metrics::Trigger;
-use crate::profile::state::orders::{Counter, Entry, Order, Source};
 use crate::profile::state::{
     Answer, DecisionRecord, Exposure, InteractionHistory, OutcomeRecord, Profile, Reservation,
 };
@@ -22,6 +20,9 @@ use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::key_table::KeyKind;
 use crate::profile::tallies::evidence::Observation;
 use crate::time::{Day, Timestamp};
+
+/// The caps that have counted an outcome, each with the account of its unit.
+type Taken = Vec<(CapKey, TakeAccount)>;
 
 impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn respond(&mut self, respond: &Respond) -> Result<Outcome, Refusal> {
@@ -39,27 +40,8 @@ impl<L: StateReader> Draft<'_, L> {
             self.note_answer(&mut profile, respond, IMPRESSION, false, is_evidence);
         }
         let responded = match respond.order.as_deref() {
-            Some(order @ Order { refund: Some(refund), .. }) => {
-                let history = profile.interactions.get_or_insert_default();
-                let refunded =
-                    self.refund(&id, history, (order, refund), &respond.metrics.feeds, respond.client_time)?;
-                if !refunded.is_logged {
-                    let uncounted = Some(if refunded.answer.repeat { Uncounted::Repeat } else { Uncounted::Ignored });
-                    let refund = LoggedOutcome {
-                        kind: OutcomeKind::Refund,
-                        flags: refunded.answer,
-                        uncounted,
-                        ..respond.logged(self.day)
-                    };
-                    self.log(&id, RecordBody::Outcome(Box::new(refund)));
-                }
-                if refunded.is_occurrence {
-                    history.note_outcome(OutcomeRecord { value: None, ..respond.record(self.now()) });
-                }
-                refunded.answer
-            }
-
-            Some(_) | None => self.record(&id, &mut profile, respond)?,
+            Some(order) => self.record_order(&id, &mut profile, respond, order)?,
+            None => self.record(&id, &mut profile, respond),
         };
         if let Some(opt_out) = respond.opt_out {
             profile.interactions.get_or_insert_default().bar(opt_out);
@@ -69,55 +51,27 @@ impl<L: StateReader> Draft<'_, L> {
         Ok(Outcome::Responded(responded))
     }
 
-    /// Counts an outcome that is not a refund, and adds it to the history.
-    ///
-    /// # Errors
-    /// Another offer has reported the same order with another value.
-    pub(super) fn record(
-        &mut self,
-        id: &ProfileId,
-        profile: &mut Profile,
-        respond: &Respond,
-    ) -> Result<Responded, OrderError> {
+    /// Counts an outcome without an order, and adds it to the history.
+    fn record(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond) -> Responded {
         let now = self.now();
-        let mut is_answered = is_repeat(profile, respond);
-        let mut is_known_order = false;
+        let is_answered = is_repeat(profile, respond);
         let is_revenue = !respond.withheld && respond.outcome != IMPRESSION && respond.sentiment != Sentiment::Negative;
         let value = respond.value.filter(|_| is_revenue).unwrap_or_default().value;
-        let mut revenue = if is_answered { Micros(0) } else { value };
-        if let Some(order) = &respond.order {
-            let orders = &mut profile.interactions.get_or_insert_default().orders;
-            if orders.get(order.hash).is_some_and(|known| known.contradicts(order, respond.source())) {
-                return Err(OrderError::OtherValue);
-            }
-            // The refunds have returned the proposition's units, so its next order must take units again.
-            is_answered &= !orders.are_all_refunded(respond.source());
-            let order = orders.open(order, now);
-            let entry = respond.entry(Counter::Offer, now);
-            order.is_confirmed |= self.trust == Trust::Key;
-            if !respond.withheld {
-                order.forget_withheld(&entry);
-            }
-            is_known_order = order.count_once(entry).is_none();
-            revenue = order.add_revenue(&Entry { value, ..entry });
-        }
-        let mut responded = Responded { repeat: is_known_order || is_answered, ..Responded::default() };
+        let revenue = if is_answered { Micros(0) } else { value };
+        let mut responded = Responded { repeat: is_answered, ..Responded::default() };
         // A page can repeat an outcome at will, so experiments hear it once for each offer and day.
         let is_heard = respond.provenance.trust == Trust::Key
             || respond.is_first_of_day(profile, now, |answer| answer.outcome == respond.outcome);
         let counts = !is_answered && !respond.withheld;
-        let charge = if counts { self.count(id, profile, respond, &mut responded) } else { Charge::default() };
+        let charge = if counts { self.count(id, profile, respond, &mut responded).0 } else { Charge::default() };
         let uncounted =
             if respond.withheld { Some(Uncounted::Holdout) } else { responded.repeat.then_some(Uncounted::Repeat) };
         let logged = charge.on(LoggedOutcome { uncounted, revenue, ..respond.logged(self.day) });
         self.log(id, RecordBody::Outcome(Box::new(LoggedOutcome { flags: responded, ..logged })));
-        if !responded.repeat {
-            respond.note_unit(profile, Counter::History, now);
-        }
-        // One proposition may lead to several orders. A held-out customer has acted too, although not because of the offer.
+        // A held-out customer has acted too, although not because of the offer.
         let is_unprompted = respond.withheld && respond.outcome != IMPRESSION && respond.opt_out.is_none();
-        if is_unprompted || responded.repeat && respond.order.is_some() {
-            profile.update_metrics(&respond.metrics, Trigger::Itself, respond.order.as_deref(), self.now());
+        if is_unprompted {
+            profile.update_metrics(&respond.metrics, Trigger::Itself, self.now());
         }
         if is_heard {
             self.hear(profile, respond);
@@ -127,28 +81,22 @@ impl<L: StateReader> Draft<'_, L> {
                 OutcomeRecord { over_cap: responded.over_cap, repeat: responded.repeat, ..respond.record(now) };
             profile.interactions.get_or_insert_default().note_outcome(record);
         }
-        Ok(responded)
+        responded
     }
 
     /// Counts an outcome in experiments, once per idempotency key. Repeated, late, over-cap and withheld outcomes count
     /// too, so that both arms are treated alike: a held-out customer's outcome is never repeated, late or over a cap.
     /// Impressions do not count, because only treated customers have them.
-    fn hear(&mut self, profile: &mut Profile, respond: &Respond) {
+    pub(super) fn hear(&mut self, profile: &mut Profile, respond: &Respond) {
         if let Some(interactions) = profile.interactions.as_mut().filter(|_| respond.outcome != IMPRESSION) {
             let positive = respond.sentiment == Sentiment::Positive;
             let now = self.now();
-            let value_in = |experiment| {
-                let value = respond.value?.value;
-                let Some(order) = &respond.order else { return Some(value) };
-                let entry = Entry { value, ..respond.entry(Counter::Experiment(experiment), now) };
-                let record = interactions.orders.open(order, now);
-                record.count_once(entry).or_else(|| Some(record.raise(&entry)?.1))
-            };
+            let value = respond.value.unwrap_or_default().value;
             let converted = interactions.experiments.hear(
                 respond.offer,
                 (respond.outcome, positive),
                 respond.provenance,
-                value_in,
+                value,
                 now,
             );
             self.tally(&respond.tenant, converted.into_iter().map(TallyUpdate::Contribution));
@@ -157,8 +105,14 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// Counts the reported or implied impression, and then the outcome itself unless it repeats an order. Returns the
     /// units that the outcome itself has used.
-    fn count(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond, responded: &mut Responded) -> Charge {
-        let mut own = Charge::default();
+    pub(super) fn count(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        respond: &Respond,
+        responded: &mut Responded,
+    ) -> (Charge, Taken) {
+        let mut own = Default::default();
         let is_impression = respond.outcome == IMPRESSION;
         let observe = |draft: &mut Self, shown, positive| {
             let offer = respond.offer;
@@ -171,9 +125,9 @@ impl<L: StateReader> Draft<'_, L> {
         };
         // A code may come from a flyer or a friend, so its redemption implies no impression.
         if is_impression || respond.outcome != REDEMPTION && !was_shown(profile, respond) {
-            let charge = self.use_cap_units(profile, respond, CountEvent::Impression, responded);
+            let (charge, taken) = self.use_cap_units(profile, respond, CountEvent::Impression, responded);
             if is_impression {
-                own = charge;
+                own = (charge, taken);
             } else {
                 let shown = LoggedOutcome::new(
                     self.day,
@@ -195,7 +149,7 @@ impl<L: StateReader> Draft<'_, L> {
                 && self.may_count(id, respond.provenance, respond.day(self.now()))
                 && respond.is_first_of_day(profile, self.now(), |answer| answer.is_evidence);
             self.note_answer(profile, respond, IMPRESSION, false, is_evidence);
-            profile.update_metrics(&respond.metrics, Trigger::Impression(0), None, self.now());
+            profile.update_metrics(&respond.metrics, Trigger::Impression(0), self.now());
             if is_evidence {
                 observe(self, true, false);
             }
@@ -213,8 +167,12 @@ impl<L: StateReader> Draft<'_, L> {
             {
                 observe(self, false, true);
             }
-            self.note_answer(profile, respond, respond.outcome, positive, false);
-            profile.update_metrics(&respond.metrics, Trigger::Itself, respond.order.as_deref(), self.now());
+            if !answers(profile, respond).any(|answer| answer.outcome == respond.outcome) {
+                self.note_answer(profile, respond, respond.outcome, positive, false);
+            }
+            if respond.order.is_none() {
+                profile.update_metrics(&respond.metrics, Trigger::Itself, self.now());
+            }
         }
         if respond.sentiment == Sentiment::Positive {
             profile.interactions.get_or_insert_default().note_positive(respond.offer, self.now());
@@ -230,10 +188,10 @@ impl<L: StateReader> Draft<'_, L> {
         respond: &Respond,
         event: CountEvent,
         responded: &mut Responded,
-    ) -> Charge {
+    ) -> (Charge, Taken) {
         let now = self.now();
         let mut charge = Charge::default();
-        let mut confirmed: Vec<(CapKey, TakeAccount)> = Vec::new();
+        let mut confirmed = Taken::new();
         // A shop's back end seldom knows the decision. Its order uses a unit that the customer holds for this outcome of the offer.
         let held = || {
             let mut held = profile.interactions.iter().flat_map(|interactions| interactions.reservations.iter());
@@ -287,15 +245,7 @@ impl<L: StateReader> Draft<'_, L> {
         confirmed.iter().for_each(|(_, account)| charge.add(*account));
         responded.late |= charge.is_late;
         responded.over_cap |= charge.is_over_cap;
-        // A refund does not undo the impression.
-        for (cap, account) in confirmed.into_iter().filter(|_| event != CountEvent::Impression) {
-            let counter = match account {
-                TakeAccount::Profile { .. } => Counter::ProfileCap(cap),
-                TakeAccount::Global { account, amount } => Counter::GlobalCap(account, amount),
-            };
-            respond.note_unit(profile, counter, now);
-        }
-        charge
+        (charge, confirmed)
     }
 
     fn is_of_another_period(&self, account: AccountId) -> bool {
@@ -338,36 +288,16 @@ impl Respond {
         profile.interactions.as_ref().is_none_or(|history| history.has_none_on(self.offer, self.day(now), matches))
     }
 
-    fn dimensions(&self) -> Dimensions {
+    pub(super) fn dimensions(&self) -> Dimensions {
         let Respond { offer, category, creative, channel, placement, .. } = *self;
         Dimensions { offer, category, creative, channel, placement }
     }
 
     /// Returns the outcome's record for the decision log, as far as the command tells it.
-    fn logged(&self, day: Day) -> LoggedOutcome {
+    pub(super) fn logged(&self, day: Day) -> LoggedOutcome {
         let outcome = LoggedOutcome::new(day, OutcomeKind::Reported(self.outcome), self.dimensions(), self.proposition);
         let order = self.order.as_ref().map(|order| Arc::clone(&order.id));
         LoggedOutcome { client_time: self.client_time, value: self.value, order, ..outcome }
-    }
-
-    fn source(&self) -> Source {
-        Source {
-            shown: self.dimensions(),
-            withheld: self.withheld,
-            outcome: self.outcome,
-            proposition: self.proposition,
-        }
-    }
-
-    fn entry(&self, counter: Counter, at: Timestamp) -> Entry {
-        Entry { counter, source: Some(self.source()), at, value: Micros(0) }
-    }
-
-    /// Adds a unit to the record of the reported order, if there is one, so that a full refund can return the unit.
-    fn note_unit(&self, profile: &mut Profile, counter: Counter, now: Timestamp) {
-        if let Some(order) = &self.order {
-            profile.interactions.get_or_insert_default().orders.open(order, now).entries.push(self.entry(counter, now));
-        }
     }
 
     fn record(&self, now: Timestamp) -> OutcomeRecord {
@@ -409,7 +339,7 @@ fn answers<'a>(profile: &'a Profile, respond: &Respond) -> impl Iterator<Item = 
 
 /// Returns true if the proposition already had this outcome, or if its outcomes were dropped for lack of room. An
 /// outcome without a proposition is never a repeat.
-fn is_repeat(profile: &Profile, respond: &Respond) -> bool {
+pub(super) fn is_repeat(profile: &Profile, respond: &Respond) -> bool {
     answers(profile, respond).any(|answer| answer.outcome == respond.outcome) || is_forgotten(profile, respond)
 }
 

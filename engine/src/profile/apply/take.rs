@@ -426,7 +426,7 @@ impl<L: StateReader> Draft<'_, L> {
     fn show(&mut self, id: &ProfileId, profile: &mut Profile, take: &Take, rank: u16, shown: &TakenProposition) {
         let exposure = Exposure::new(self.now(), shown.offer, shown.creative, shown.channel, shown.placement);
         profile.expose(exposure.in_category(shown.category));
-        profile.update_metrics(&take.metrics, Trigger::Impression(rank), None, self.now());
+        profile.update_metrics(&take.metrics, Trigger::Impression(rank), self.now());
         let interactions = profile.interactions.get_or_insert_default();
         let offer = shown.offer;
         let day = Day::of(self.now());

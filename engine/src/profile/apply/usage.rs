@@ -11,9 +11,9 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::{Evictions, Trust};
 use crate::profile::command::{MergeStep, ShardOp};
+use crate::profile::ledger::facts::Order;
 use crate::profile::slots::SLOTS;
 use crate::profile::state::Profile;
-use crate::profile::state::orders::OrderRecord;
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::overlay::View;
 
@@ -50,7 +50,7 @@ pub enum Priority {
     Data,
     /// A decision, an outcome or an event.
     Traffic,
-    /// A write that adds an opt-out.
+    /// A write that adds an opt-out, or a server's refund.
     OptOut,
     /// The step of a merge that moves the data. It is never refused if a call with an API key began the merge.
     Transfer,
@@ -86,6 +86,11 @@ impl ShardOp {
         matches!(self, ShardOp::Event(_))
             || matches!(self, ShardOp::Respond(respond) if respond.client_time.is_some())
             || matches!(self, ShardOp::PatchProfile { patch, .. } if patch.as_of.is_some())
+    }
+
+    fn is_refund(&self) -> bool {
+        matches!(self, ShardOp::Event(event) if event.order.as_deref().is_some_and(Order::is_refund))
+            || matches!(self, ShardOp::Respond(respond) if respond.order.as_deref().is_some_and(Order::is_refund))
     }
 
     /// Returns the tenant whose tables the operation may fill, and the priority of the write.
@@ -164,6 +169,9 @@ impl Allowance<'_> {
             return Ok(None);
         }
         let writes = &draft.writes;
+        // Refunds for unknown customers must not use up the room for opt-outs.
+        let is_known = || writes.profiles.iter().all(|(id, _)| reader.profile(id).is_some());
+        let priority = if has_key && op.is_refund() && is_known() { Priority::OptOut } else { priority };
         let before = reader.usage(tenant);
         let limit = |table| self.limit(table, priority, has_key);
         let names = writes.names.as_ref().map(|(_, fresh)| before[Names] + fresh.len() as u64);
@@ -305,17 +313,6 @@ fn check_half_of_profile(
     let mut names = Names::of(draft.reader(), &id.tenant);
     for fresh in draft.writes.names.iter().flat_map(|(_, fresh)| fresh) {
         names.symbol(fresh)?;
-    }
-    // A full list of orders drops its oldest instead of growing, so its length cannot tell whether the write adds to it.
-    let orders = [old, Some(new)].map(|profile| {
-        let history = profile.and_then(|profile| profile.interactions.as_deref());
-        history.into_iter().flat_map(|of| of.orders.records()).filter(|order| draft.now() < order.until)
-    });
-    let is_crowded =
-        orders.iter().any(|of| of.clone().map(OrderRecord::items).sum::<usize>() > INTERACTIONS_PER_PROFILE / 2);
-    let [old_orders, new_orders] = orders;
-    if is_crowded && old_orders.ne(new_orders) {
-        return Err(Refusal::ProfileTooLarge);
     }
     let before = |part: usize| old.map_or(0, |old| lengths(old, priority, &names)[part].0);
     let mut parts = lengths(new, priority, &names).into_iter().enumerate();

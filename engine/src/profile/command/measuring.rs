@@ -1,11 +1,13 @@
 //! Derives the inputs to metrics from events and the catalog. The leader plans them; `apply` counts them.
 
 use bincode::{Decode, Encode};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::calendar::Calendar;
 use crate::catalog::caps::effective_window;
 use crate::catalog::outcomes::IMPRESSION;
 use crate::catalog::tenant::TenantCatalog;
+use crate::codec::encode;
 use crate::expr::meter::condition_steps;
 use crate::expr::{Meter, Spender, readable};
 use crate::keys::{CategoryKey, ChannelKey, CustomerId, MetricKey, Micros, OfferKey, PlacementKey, TenantId};
@@ -16,9 +18,9 @@ use crate::model::metric::{Aggregation, BehavioralMetric, Dimension, PROPERTIES,
 use crate::model::settings::currency::Amount;
 use crate::primitives::counting::cap_window;
 use crate::profile::command::{Event, Idempotency, Respond, ShardOp, Take};
+use crate::profile::ledger::facts::{Message, Order, OrderReport};
 use crate::profile::state::Profile;
 use crate::profile::state::metrics::{Feed, Group, GroupRef, MetricUpdates, Metrics, Trigger, aggregate};
-use crate::profile::state::orders::{Order, OrderReport};
 use crate::profile::state::view::Instant;
 use crate::time::Timestamp;
 use crate::value::{Members, Value};
@@ -75,8 +77,8 @@ pub fn micros(number: f64) -> Option<Micros> {
 }
 
 /// Returns the `value` that metrics read. A refund without an amount gives 0; `apply` gets its value from the order.
-fn metric_value(amount: Option<Amount>, order: Option<&Order>) -> Option<Micros> {
-    let is_refund = order.is_some_and(|order| order.refund.is_some());
+pub(super) fn metric_value(amount: Option<Amount>, order: Option<&Order>) -> Option<Micros> {
+    let is_refund = order.is_some_and(Order::is_refund);
     amount.map(|amount| amount.value).or(is_refund.then_some(Micros(0)))
 }
 
@@ -167,7 +169,7 @@ pub fn measure_event(
     let offer = request.offer.and_then(|offer| catalog.offers().get(offer));
     let category = offer.and_then(|offer| catalog.categories().key_of(&offer.body.category_id.as_ref()?.0));
     let reported = (&*request.event_type, None, request.value);
-    let order = request.order.as_ref().map(|report| Order::plan(catalog, profile, report, reported, at.now));
+    let mut order = request.order.as_ref().map(|report| Order::plan(catalog, report, reported, at.now));
     let happening = MetricEvent {
         what: EventKind::Event(&request.event_type),
         value: metric_value(request.value, order.as_deref()),
@@ -179,13 +181,45 @@ pub fn measure_event(
     };
     let mut feeds = Vec::new();
     feeds_of(catalog, &happening, Trigger::Itself, at, &mut feeds);
-    let is_refund = order.as_ref().is_some_and(|order| order.refund.is_some());
+    if let Some(order) = &mut order {
+        order.message.keep_details(catalog, &happening);
+    }
+
+    let is_refund = order.as_deref().is_some_and(Order::is_refund);
     let past = request.at.filter(|past| *past < at.now && !is_refund);
     feeds.retain(|feed| past.is_none_or(|past| feed.window.contains(past, at.now)));
     let tenant = request.tenant.clone();
     let customer = request.customer.clone();
     let metrics = MetricUpdates { feeds, deleted: gone(catalog, profile) };
     ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order, metrics, at: past }))
+}
+
+impl Message {
+    /// Adds the parts of an event that metrics read, so that an export can print them.
+    pub(super) fn keep_details(&mut self, catalog: &TenantCatalog, event: &MetricEvent<'_>) {
+        let listening = || catalog.metrics().iter().filter(|row| row.body.events.contains(&self.name));
+        let properties = event.properties.into_iter().flatten();
+        let read = properties.filter(|(name, _)| listening().any(|row| reads_property(&row.body, name)));
+        self.properties = read.map(|(name, value)| (name.clone(), value.clone())).collect();
+
+        self.offer = event.offer;
+        self.channel = event.channel;
+        self.variant = xxh3_64(&encode(&(self.offer, self.channel, &self.properties)));
+    }
+}
+
+/// Returns true if the metric aggregates, groups or filters by the property `name`.
+fn reads_property(metric: &BehavioralMetric, name: &str) -> bool {
+    fn filters_by(filters: &FilterGroup, name: &str) -> bool {
+        filters.conditions.iter().any(|term| match term {
+            FilterTerm::Group(group) => filters_by(group, name),
+            FilterTerm::Condition(condition) => condition.field.strip_prefix(PROPERTIES) == Some(name),
+        })
+    }
+
+    metric.field.strip_prefix(PROPERTIES) == Some(name)
+        || metric.group_by.iter().any(|by| matches!(by, Dimension::Property(own) if own.as_str() == name))
+        || metric.filters.as_ref().is_some_and(|filters| filters_by(filters, name))
 }
 
 /// Returns each active metric with its value at `now`: one value, or one for each group that has counts.

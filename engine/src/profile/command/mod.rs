@@ -33,12 +33,12 @@ use crate::profile::command::past::PastRecords;
 use crate::profile::command::patch::ProfilePatch;
 use crate::profile::command::redemption::Hold;
 use crate::profile::command::trust::Caller;
+use crate::profile::ledger::facts::Order;
 use crate::profile::records::state::LogUpdate;
 use crate::profile::records::{DecisionFacts, LoggedSelection};
 use crate::profile::slots::{Slot, SlotKey};
 use crate::profile::state::merges::MergeId;
 use crate::profile::state::metrics::{MetricUpdates, Series};
-use crate::profile::state::orders::Order;
 use crate::profile::state::pages::PageKey;
 use crate::profile::tallies::evidence::Upkeep;
 use crate::profile::tallies::evidence_rules::Provenance;
@@ -522,7 +522,7 @@ pub struct Respond {
 }
 
 /// A customer event that is not the outcome of a proposition. Only behavioral metrics and orders record it.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct Event {
     /// The id of the tenant.
     pub tenant: TenantId,

@@ -12,10 +12,11 @@ use crate::model::settings::Sentiment;
 use crate::model::settings::currency::Amount;
 use crate::primitives::counting::{Window, cap_window};
 use crate::profile::command::CountEvent;
-use crate::profile::command::measuring::{EventKind, MetricEvent, feeds_of};
+use crate::profile::command::measuring::{EventKind, MetricEvent, feeds_of, metric_value};
 use crate::profile::command::planning::counted_event;
+use crate::profile::ledger::facts::{Claim, Order, OrderReport};
+use crate::profile::records::Dimensions;
 use crate::profile::state::metrics::{Feed, Trigger};
-use crate::profile::state::orders::{Order, OrderReport};
 use crate::profile::state::view::Instant;
 use crate::profile::state::{Exposure, OutcomeRecord};
 use crate::time::{CalendarFrame, DAY_MS, Day, Span, Timestamp};
@@ -30,8 +31,8 @@ pub struct PastRequest<'a> {
     pub at: Timestamp,
     /// The date of a record that has no time of day.
     pub day: Option<Day>,
-    /// The id of the order that the record reports.
-    pub order: Option<&'a str>,
+    /// The order that the record reports or refunds.
+    pub order: Option<OrderReport>,
     /// The name of the outcome, or the type of the event.
     pub kind: EventKind<'a>,
     /// The offer. An outcome without one counts only in metrics.
@@ -82,8 +83,10 @@ pub struct PastRecord {
     pub(crate) caps: Vec<(CapKey, Window)>,
     /// The metrics that count the record if it is in their window.
     pub(crate) feeds: Vec<Feed>,
-    /// The order that the record reports, if the record is within the outcome window.
+    /// The order that the record reports or refunds. Such a record becomes a fact instead of an entry.
     pub(crate) order: Option<Box<Order>>,
+    /// The offer and the outcome of an order.
+    pub(crate) claim: Option<Claim>,
 }
 
 /// The entry that a past record adds to its profile's history.
@@ -104,35 +107,46 @@ impl PastRecord {
         let row = offer.and_then(|offer| catalog.offers().get(offer));
         let category = row.and_then(|row| catalog.categories().key_of(&row.body.category_id.as_ref()?.0));
         let mut entry = PastEntry::None;
+        let mut claim = None;
         let mut caps = Vec::new();
         let mut feeds = Vec::new();
         if let (EventKind::Outcome(word), Some(offer)) = (kind, offer)
             && let Some(outcome) = catalog.outcomes().get(word)
         {
             caps = profile_caps(catalog, (offer, placement), outcome.key, &now.frame);
+            let creative = creative.unwrap_or(CreativeKey::NONE);
+            let channel = channel.unwrap_or(ChannelKey::NONE);
+            let placement = placement.unwrap_or(PlacementKey::NONE);
             entry = if outcome.key == IMPRESSION {
-                let creative = creative.unwrap_or(CreativeKey::NONE);
-                let channel = channel.unwrap_or(ChannelKey::NONE);
-                let exposure = Exposure::new(at, offer, creative, channel, placement.unwrap_or(PlacementKey::NONE));
+                let exposure = Exposure::new(at, offer, creative, channel, placement);
                 PastEntry::Impression(exposure.in_category(category))
+            } else if order.is_some() {
+                let shown = Dimensions { offer, category, creative, channel, placement };
+                claim = Some(Claim::new(shown, outcome.key, outcome.sentiment));
+                PastEntry::None
             } else {
                 let record = OutcomeRecord { category, value, ..OutcomeRecord::new(at, offer, outcome.key) };
                 PastEntry::Outcome(record, outcome.sentiment == Sentiment::Positive)
             };
         }
-        let order = order.filter(|_| now.now.since_ms(at) < catalog.outcome_window_ms()).map(|id| {
+        let mut order = order.filter(|_| entry == PastEntry::None).map(|report| {
             let (EventKind::Outcome(name) | EventKind::Event(name)) = kind;
             let offer = offer.filter(|_| matches!(kind, EventKind::Outcome(_)));
-            Order::plan(catalog, None, &OrderReport { id: id.to_owned(), refund: None }, (name, offer, value), at)
+            Order::plan(catalog, &report, (name, offer, value), now.now)
         });
-        let value = value.map(|amount| amount.value);
+        let value = metric_value(value, order.as_deref());
         let properties = Some(properties);
         let happening = MetricEvent { what: kind, value, offer, category, channel, placement, properties };
         feeds_of(catalog, &happening, Trigger::Itself, now, &mut feeds);
+        if let Some(order) = &mut order {
+            order.message.keep_details(catalog, &happening);
+            order.message.variant = digest;
+        }
+
         let latest = at.plus_ms(if day.is_some() { 2 * DAY_MS } else { 0 }).min(now.now);
         caps.retain(|(_, window)| may_contain(*window, latest, now.now));
         feeds.retain(|feed| may_contain(feed.window, latest, now.now));
-        PastRecord { digest, at, day, entry, caps, feeds, order }
+        PastRecord { digest, at, day, entry, caps, feeds, order, claim }
     }
 
     /// Returns the time at which the record counts. It is never after `now`.

@@ -1,6 +1,6 @@
 //! Determines which of the catalog's caps an outcome counts on. The leader plans this; `apply` checks it again.
 
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::budget::message::AccountId;
 use crate::catalog::caps::CapDefinition;
@@ -12,10 +12,10 @@ use crate::model::settings::currency::Amount;
 use crate::model::settings::{GLOBAL_HOLDOUT, Sentiment};
 use crate::primitives::counting::cap_window;
 use crate::profile::command::{CapTake, CountEvent, DecisionId, Idempotency, Respond, TakeAccount};
+use crate::profile::ledger::facts::{Fact, Message, Order, OrderReport};
 use crate::profile::state::Profile;
 use crate::profile::state::backfill::Backfill;
 use crate::profile::state::metrics::MetricUpdates;
-use crate::profile::state::orders::{Counter, Entry, Order, OrderReport, Refund, RefundId, Reporter};
 use crate::profile::state::view::{EscrowView, Instant};
 use crate::profile::tallies::evidence_rules::Provenance;
 use crate::profile::tallies::experiments::ExperimentId;
@@ -117,9 +117,9 @@ pub fn plan_respond(
         })
         .collect();
     let reported = (catalog.outcomes().word(request.outcome).unwrap_or_default(), Some(request.offer), request.value);
-    // Each impression counts, also on the page of one order.
-    let report = request.order.as_ref().filter(|_| request.outcome != IMPRESSION);
-    let order = report.map(|report| Order::plan(catalog, profile, report, reported, at.now));
+    // Each impression counts, also on the page of one order. An opt-out must not fail for lack of room for orders.
+    let report = request.order.as_ref().filter(|_| request.outcome != IMPRESSION && request.opt_out.is_none());
+    let order = report.map(|report| Order::plan(catalog, report, reported, at.now));
     let withheld = request.withheld
         || profile.is_some_and(|profile| was_withheld(catalog, profile, (&request, order.as_deref()), at.now));
     Respond {
@@ -161,12 +161,12 @@ fn was_withheld(
     // An order stays withheld when it is sent again, unless it now names a proposition that came before it.
     // A later proposition cannot have led to the order, whatever its offer.
     let known = order.and_then(|order| history.orders.get(order.hash));
-    let is_withheld = |entry: &Entry| {
-        entry.source.filter(|source| source.withheld).is_some_and(|source| {
-            request.proposition.map_or(source.shown.offer == request.offer, |proposed| proposed.decided_at >= entry.at)
+    let is_withheld = |report: &Fact| {
+        report.claim.filter(|claim| claim.is_withheld()).is_some_and(|claim| {
+            request.proposition.map_or(claim.shown.offer == request.offer, |proposed| proposed.decided_at >= report.at)
         })
     };
-    if known.is_some_and(|order| order.entries.iter().any(is_withheld)) {
+    if known.is_some_and(|order| order.reports().any(is_withheld)) {
         return true;
     }
     let is_held_out_of_all = || {
@@ -205,38 +205,29 @@ pub fn take_account(escrow: &dyn EscrowView, cap: &CapDefinition, at: &Instant) 
 }
 
 impl Order {
-    /// Returns the hash of an order's record. The redemption of each offer's code has a record of its own.
-    pub(crate) fn hash_of(id: &str, redeemed: Option<OfferKey>) -> u64 {
+    /// Returns the key of an order's facts. The redemption of each offer's code has a key of its own.
+    pub fn hash_of(id: &str, redeemed: Option<OfferKey>) -> u64 {
         xxh3_64_with_seed(id.as_bytes(), redeemed.map_or(0, |offer| u64::from(offer.0) + 1))
     }
 
-    /// Builds the command data for an order or refund that an outcome or event reports. O(the profile's orders).
+    /// Translates an outcome of `offer`, or else an event, that reports or refunds an order. O(caps of the offer).
     pub(crate) fn plan(
         catalog: &TenantCatalog,
-        profile: Option<&Profile>,
         report: &OrderReport,
-        (event_type, offer, amount): (&str, Option<OfferKey>, Option<Amount>),
+        (name, offer, amount): (&str, Option<OfferKey>, Option<Amount>),
         now: Timestamp,
     ) -> Box<Self> {
-        let of_code = offer.filter(|_| catalog.outcomes().word(REDEMPTION) == Some(event_type));
+        let of_code = offer.filter(|_| catalog.outcomes().word(REDEMPTION) == Some(name));
         let hash = Order::hash_of(&report.id, of_code);
-        let refund = report.refund.as_ref().map(|refund| {
-            let (RefundId::Given(id) | RefundId::Key(id)) = refund;
-            let record = profile.and_then(|profile| profile.interactions.as_ref()?.orders.get(hash));
-            let entries = record.iter().flat_map(|record| &record.entries);
-            let offers = entries.filter(|entry| entry.counter == Counter::Offer).filter_map(|entry| entry.source);
-            let caps = offers.flat_map(|source| catalog.caps(source.shown.offer));
-            let outcome = catalog.outcomes().get(event_type);
-            Refund {
-                id: xxh3_64(id.as_bytes()),
-                is_keyed: matches!(refund, RefundId::Key(_)),
-                has_positive_type: outcome.is_some_and(|outcome| outcome.sentiment == Sentiment::Positive),
-                kept_caps: caps.filter(|cap| !cap.return_on_refund).map(|cap| cap.cap).collect(),
-            }
-        });
-        let until = now.plus_ms(catalog.outcome_window_ms());
-        let reporter = Reporter { event_type: xxh3_64(event_type.as_bytes()), offer };
-        Box::new(Order { id: report.id.as_str().into(), hash, until, reporter, amount, refund, promise: None })
+        let until = now.plus_ms(catalog.quotas().history_ms());
+
+        let is_positive = catalog.outcomes().get(name).is_some_and(|outcome| outcome.sentiment == Sentiment::Positive);
+        let refund = report.refund.clone();
+        let message = Message { name: name.to_owned(), is_positive, offer, amount, refund, ..Message::default() };
+
+        let caps = offer.into_iter().flat_map(|offer| catalog.caps(offer));
+        let kept_caps = caps.filter(|cap| !cap.return_on_refund).map(|cap| cap.cap).collect();
+        Box::new(Order { id: report.id.as_str().into(), hash, until, message, kept_caps, promise: None })
     }
 }
 

@@ -278,10 +278,14 @@ pub enum OutcomeKind {
     Reported(OutcomeKey),
     /// A refund of an order.
     Refund,
-    /// Revenue or spend was taken back, because a merge showed that two profiles had reported the same order.
+    /// A later report or a merge changed the revenue or the spend of an order.
     Correction,
     /// A refund of the redemption of a promotion code.
     RedemptionRefund,
+    /// A conversion no longer counts, because a merge showed that two profiles had reported the same order.
+    WithdrawnConversion,
+    /// A refund no longer counts, for example because two merged profiles had both reported it.
+    WithdrawnRefund,
 }
 
 choice! {
@@ -362,6 +366,8 @@ impl LogRecord {
                 (None, OutcomeKind::Reported(REDEMPTION)) => sums.redemptions = 1,
                 (None, OutcomeKind::RedemptionRefund) => sums.redemptions = -1,
                 (None, OutcomeKind::Refund) => sums.refunds = 1,
+                (None, OutcomeKind::WithdrawnConversion) => sums.conversions = -1,
+                (None, OutcomeKind::WithdrawnRefund) => sums.refunds = -1,
                 (None, OutcomeKind::Reported(_) | OutcomeKind::Correction) => {}
             }
             add((outcome.day, outcome.dimensions), sums);

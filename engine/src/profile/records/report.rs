@@ -37,11 +37,11 @@ pub struct ReportSums {
     /// The number of counted clicks.
     pub clicks: u64,
     /// The number of counted conversions.
-    pub conversions: u64,
+    pub conversions: i64,
     /// The number of redemptions of promotion codes, net of refunds.
     pub redemptions: i64,
     /// The number of refunds, full or partial.
-    pub refunds: u64,
+    pub refunds: i64,
     /// The value of outcomes, net of refunds.
     pub revenue: i64,
     /// The money that budgets have spent, net of refunds.

@@ -26,9 +26,6 @@ pub struct Promise {
     pub terms: CodeTerms,
 }
 
-// A validated percentage is never NaN.
-impl Eq for Promise {}
-
 /// A cart's hold on a code. Its units are among the profile's reservations.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct CodeHold {

@@ -19,7 +19,7 @@ use crate::time::Timestamp;
 
 impl Profile {
     /// Merges `other` into this profile. Expired data must already be removed from `other`. The idempotency keys of
-    /// `other` are XORed with `scope`. O(size of both · log).
+    /// `other` are XORed with `scope`. The caller adds the facts of orders. O(size of both · log).
     ///
     /// # Errors
     /// The combined profile exceeds a limit. The caller must then discard `self`.
@@ -76,7 +76,6 @@ impl InteractionHistory {
         other.reservations.iter().for_each(|unit| self.reservations.insert(*unit));
         self.policy_holds.append(&mut other.policy_holds);
         self.pages = in_order(self.pages.drain(..).chain(other.pages), |given| given.until);
-        self.orders.0 = in_order(self.orders.0.drain(..).chain(other.orders.0), |order| order.until);
         for opt_out in other.opt_outs {
             self.bar(opt_out);
         }

@@ -26,7 +26,7 @@ impl Profile {
         interactions.code_holds.retain(|hold| now < hold.expires_at);
         interactions.keyed.lapse(now);
         interactions.pages.retain(|given| now < given.until);
-        interactions.orders.0.retain(|order| now < order.until);
+        interactions.orders.lapse(now);
         interactions.forget_decisions(|record| record.until <= now);
         interactions.cap_uses.retain(|use_of| match &use_of.used {
             Used::Lifetime(_) => true,
@@ -157,7 +157,7 @@ impl InteractionHistory {
         let held = global.map(|held| held.expires_at);
         let keyed = self.keyed.iter().map(|keyed| keyed.until);
         let decisions = self.decisions.iter().map(|record| record.until);
-        let marks = self.pages.iter().map(|given| given.until).chain(self.orders.0.iter().map(|order| order.until));
+        let marks = self.pages.iter().map(|given| given.until).chain(self.orders.due());
         Due(held
             .chain(self.code_holds.iter().map(|hold| hold.expires_at))
             .chain(marks)
@@ -257,7 +257,6 @@ impl InteractionHistory {
         self.lapsed.shrink_to_fit();
         self.keyed.shrink_to_fit();
         self.pages.shrink_to_fit();
-        self.orders.shrink_to_fit();
         self.codes.shrink_to_fit();
         self.code_holds.shrink_to_fit();
         self.past_records.shrink_to_fit();

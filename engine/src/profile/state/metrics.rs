@@ -9,9 +9,7 @@ use std::collections::BTreeMap;
 use bincode::de::Decoder;
 use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
-use xxhash_rust::xxh3::xxh3_64;
 
-use crate::codec::encode;
 use crate::keys::{CategoryKey, ChannelKey, MetricKey, Micros, OfferKey};
 use crate::limits::{METRIC_BUCKETS_PER_SERIES, METRIC_SERIES_PER_PROFILE};
 use crate::model::metric::Aggregation;
@@ -34,13 +32,6 @@ pub struct Group {
     pub channel: Option<ChannelKey>,
     /// The value of an event property, if grouped by one.
     pub property: Option<Box<str>>,
-}
-
-impl Group {
-    /// Returns the XXH3-64 hash of the encoded group. Order records refer to a group by this hash.
-    pub fn digest(&self) -> u64 {
-        xxh3_64(&encode(self))
-    }
 }
 
 /// The changes that a command makes to the customer's behavioral metrics, as planned by the leader.
@@ -71,6 +62,13 @@ pub struct Feed {
     pub window: Window,
 }
 
+impl Feed {
+    /// Returns the metric, the version of its definition, and the group.
+    pub(crate) fn series(&self) -> (MetricKey, u32, &Group) {
+        (self.metric, self.generation, &self.group)
+    }
+}
+
 /// The part of a command that triggers a metric update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Trigger {
@@ -99,12 +97,11 @@ impl Tally {
         Tally { count: 1, sum: i128::from(number.0), least: number, most: number }
     }
 
-    /// Raises one of the numbers by `more`, to `number`. Among several numbers the minimum stays, as the others are unknown.
-    pub(crate) fn raise(&mut self, more: Micros, number: Micros) {
-        (self.sum, self.most) = (self.sum.saturating_add(more.0.into()), self.most.max(number));
-        if self.count == 1 {
-            self.least = number;
-        }
+    /// Removes one of the numbers. Returns true if the minimum or the maximum may now be out of date.
+    fn remove(&mut self, number: Micros) -> bool {
+        self.count = self.count.saturating_sub(1);
+        self.sum = self.sum.saturating_sub(number.0.into());
+        self.count > 0 && self.least != self.most && (number == self.least || number == self.most)
     }
 
     fn with(self, other: Tally) -> Self {
@@ -330,22 +327,44 @@ impl Metrics {
         !is_outdated
     }
 
-    /// Returns the tally that includes an occurrence counted at time `at`, or `None` if the occurrence has left the
-    /// metric's window. O(series + buckets).
-    pub(crate) fn tally_at(
-        &mut self,
-        (metric, generation, group): (MetricKey, u32, u64),
-        at: Timestamp,
-        now: Timestamp,
-    ) -> Option<&mut Tally> {
-        let mut of_metric =
-            self.0.iter_mut().filter(|series| (series.metric, series.generation) == (metric, generation));
-        match &mut of_metric.find(|series| series.group.digest() == group)?.kept {
-            Kept::Ever(tally) => Some(tally),
-            Kept::Period(span, tally) => span.contains(at).then_some(tally),
-            // A bucket has the time of its last occurrence.
-            Kept::Rolling(ms, buckets) => {
-                buckets.iter_mut().find(|(last, _)| *last >= at && now.since_ms(at) < *ms).map(|(_, tally)| tally)
+    /// Undoes a [`Metrics::feed`] at time `at`, which must still be in the window. Returns true if the series'
+    /// minimum or maximum may now be out of date. O(series + tallies).
+    pub(crate) fn retract(&mut self, feed: &Feed, at: Timestamp) -> bool {
+        let is_fed = |series: &Series| (series.metric, series.generation, &series.group) == feed.series();
+        let Some(place) = self.0.iter().position(is_fed) else { return false };
+
+        let (has_lost_extreme, is_empty) = match &mut self.0[place].kept {
+            Kept::Period(span, _) if at < span.from => return false,
+            Kept::Ever(tally) | Kept::Period(_, tally) => (tally.remove(feed.number), tally.count == 0),
+            Kept::Rolling(_, buckets) => {
+                // A bucket has the time of its last occurrence.
+                let Some((_, tally)) = buckets.iter_mut().find(|(last, _)| *last >= at) else { return false };
+                let has_lost_extreme = tally.remove(feed.number);
+
+                // A late occurrence can have its own bucket among merged ones. No part of the sum may go with it.
+                let rest = if tally.count == 0 { tally.sum } else { 0 };
+                buckets.retain(|(_, tally)| tally.count > 0);
+                if let Some((_, next)) = buckets.iter_mut().find(|(last, _)| *last >= at) {
+                    next.sum = next.sum.saturating_add(rest);
+                }
+                (has_lost_extreme, buckets.is_empty())
+            }
+        };
+
+        if is_empty {
+            self.0.remove(place);
+        }
+        has_lost_extreme
+    }
+
+    /// Takes the tallies of `rebuilt` for each series of which it has all occurrences.
+    pub(crate) fn adopt_extremes(&mut self, rebuilt: Metrics, now: Timestamp) {
+        let totals = |series: &Series| series.kept.at(now).map(|tally| (series.generation, tally.count, tally.sum));
+        for series in rebuilt.0 {
+            if let Ok(place) = self.0.binary_search_by(|known| key(known).cmp(&key(&series)))
+                && totals(&self.0[place]) == totals(&series)
+            {
+                self.0[place].kept = series.kept;
             }
         }
     }

@@ -14,7 +14,6 @@ pub mod keyed;
 pub(super) mod lapse;
 pub mod merges;
 pub mod metrics;
-pub mod orders;
 pub mod pages;
 mod queries;
 pub(super) mod room;
@@ -36,12 +35,12 @@ use crate::keys::{
 use crate::model::settings::currency::Amount;
 use crate::profile::command::decision::Ghost;
 use crate::profile::command::{CountEvent, Counted, DecisionId, TakeAccount};
+use crate::profile::ledger::fact_set::FactSet;
 use crate::profile::state::by_cap::{ByCap, OfCap};
 use crate::profile::state::codes::{CodeHold, PersonalCode};
 use crate::profile::state::keyed::KeyedCalls;
 use crate::profile::state::merges::Merges;
 use crate::profile::state::metrics::Metrics;
-use crate::profile::state::orders::Orders;
 use crate::profile::state::pages::PageOffer;
 use crate::profile::state::write_times::WriteTime;
 use crate::profile::tallies::experiments::{ExperimentId, Experiments};
@@ -203,8 +202,8 @@ pub struct InteractionHistory {
     pub keyed: KeyedCalls,
     /// The offers proposed for each `pageKey`, oldest first.
     pub pages: Vec<PageOffer>,
-    /// The customer's orders that are still within the outcome window, with their refunds.
-    pub orders: Orders,
+    /// The reports and refunds of the customer's orders.
+    pub orders: FactSet,
     /// The customer's earlier ids that seed the assignment to experiment arms and creative variants.
     pub bucketing_ids: Vec<BucketingId>,
     /// The counts of the behavioral metrics.
@@ -251,8 +250,8 @@ pub struct OutcomeRecord {
     pub times: u32,
     /// Number of this record's outcomes whose order was refunded in full.
     pub refunded: u32,
-    /// True if this is the refund of an earlier outcome of this type. No cap or policy counts a refund.
-    pub is_refund: bool,
+    /// True if the record is derived from the facts of an order.
+    pub has_order: bool,
 }
 
 impl OutcomeRecord {
@@ -269,7 +268,7 @@ impl OutcomeRecord {
             repeat: false,
             times: 1,
             refunded: 0,
-            is_refund: false,
+            has_order: false,
         }
     }
 }

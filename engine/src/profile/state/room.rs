@@ -4,7 +4,7 @@
 //! impression of the same kind, or into totals if there are too many kinds. Merged impressions count at a later time
 //! than they happened. So a policy may count one slightly longer than its window (by a 64th of its age, unless the
 //! history is very crowded), but never counts too few. Caps have their own counters, and a cap without room for a
-//! counter has no unit. All other history is dropped oldest first.
+//! counter has no unit. Orders are never dropped. All other history is dropped oldest first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,7 @@ fn drop_oldest<T>(list: &mut Vec<T>, limit: usize) {
 }
 
 impl Profile {
-    /// Trims or compacts each list of the profile that exceeds its limit. O(orders) if no list does.
+    /// Trims or compacts each list of the profile that exceeds its limit. O(1) if no list does.
     pub(crate) fn make_room(&mut self, now: Timestamp) {
         if self.exposures.len() > EXPOSURES_PER_PROFILE {
             self.compact_impressions(now);
@@ -62,7 +62,6 @@ impl Profile {
         drop_oldest(&mut interactions.ghosts, INTERACTIONS_PER_PROFILE);
         drop_oldest(&mut interactions.pages, INTERACTIONS_PER_PROFILE);
         drop_oldest(&mut interactions.codes, CODES_PER_PROFILE);
-        interactions.orders.make_room();
         if interactions.answered.len() > INTERACTIONS_PER_PROFILE {
             self.prune_answered();
         }
@@ -118,15 +117,40 @@ impl InteractionHistory {
         self.older_rest = self.older_rest.max(most);
     }
 
-    /// Merges outcomes of the same kind into one record with a count, and then drops the oldest records.
+    /// Folds the older half of the outcomes, or else all of them, and then drops the oldest records.
     fn compact_outcomes(&mut self) {
+        self.fold_outcomes(self.outcomes.len() - INTERACTIONS_PER_PROFILE / 2);
+        if self.outcomes.len() > kept(INTERACTIONS_PER_PROFILE) {
+            self.fold_outcomes(self.outcomes.len());
+        }
+        drop_oldest(&mut self.outcomes, kept(INTERACTIONS_PER_PROFILE));
+    }
+
+    /// Merges the `count` oldest outcomes into one record for each kind.
+    fn fold_outcomes(&mut self, count: usize) {
         let mut seen: BTreeMap<_, OutcomeRecord> = BTreeMap::new();
-        for outcome in self.outcomes.drain(..) {
+        for outcome in self.outcomes.drain(..count) {
             seen.entry(outcome.kind()).and_modify(|earlier| *earlier = outcome.after(earlier)).or_insert(outcome);
         }
-        self.outcomes = seen.into_values().collect();
+        self.outcomes.extend(seen.into_values());
         self.outcomes.sort_by_key(|outcome| outcome.at);
-        drop_oldest(&mut self.outcomes, kept(INTERACTIONS_PER_PROFILE));
+    }
+
+    /// Removes one outcome, also from a record that it was folded into.
+    pub(crate) fn retract_outcome(&mut self, outcome: &OutcomeRecord) {
+        if let Some(place) = self.outcomes.iter().position(|known| known == outcome) {
+            self.outcomes.remove(place);
+            return;
+        }
+
+        let mut folded = self.outcomes.iter_mut().filter(|known| known.times > 1 && known.at >= outcome.at);
+        let Some(record) = folded.find(|known| known.kind() == outcome.kind()) else { return };
+        record.times -= 1;
+        record.refunded = record.refunded.saturating_sub(outcome.refunded);
+        if let Some((sum, own)) = record.value.as_mut().zip(outcome.value) {
+            sum.value.0 = sum.value.0.saturating_sub(own.value.0);
+            sum.original.0 = sum.original.0.saturating_sub(own.original.0);
+        }
     }
 
     /// Appends an outcome. A repeat is merged with the earlier repeats of its kind.
@@ -209,7 +233,7 @@ impl OutcomeRecord {
     /// Returns the fields that must be equal for two outcomes to be merged into one record.
     fn kind(&self) -> impl Ord + use<> {
         let currency = self.value.and_then(|amount| amount.currency);
-        (self.offer, self.category, self.outcome, self.over_cap, self.repeat, self.is_refund, currency)
+        (self.offer, self.category, self.outcome, self.over_cap, self.repeat, self.has_order, currency)
     }
 
     /// Returns this record merged with an earlier record of the same kind.

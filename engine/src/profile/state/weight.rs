@@ -7,17 +7,17 @@ use crate::codec::MAX_ENCODED_BYTES;
 use crate::keys::{OfferKey, OptOut, Symbol};
 use crate::limits::{
     ANSWERS_PER_PROFILE, ATTRIBUTES_PER_PROFILE, CODE_HOLDS_PER_PROFILE, CODES_PER_PROFILE, EXPERIMENTS_PER_PROFILE,
-    EXPOSURES_PER_PROFILE, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, MERGED_IDS_MAX,
-    METRIC_BUCKETS_PER_SERIES, METRIC_GROUP_BYTES, METRIC_SERIES_PER_PROFILE, MODELS_MAX, OLDER_PER_PROFILE,
-    OUTCOMES_PER_EXPERIMENT, PAST_RECORDS_PER_PROFILE, REACTIONS_PER_EXPERIMENT, ROLLING_TIMES_PER_PROFILE,
-    ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE, WRITE_TIMES_PER_PROFILE,
+    EXPOSURES_PER_PROFILE, FACT_BYTES_PER_PROFILE, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE,
+    MANDATORY_PER_PROFILE, MERGED_IDS_MAX, METRIC_BUCKETS_PER_SERIES, METRIC_GROUP_BYTES, METRIC_SERIES_PER_PROFILE,
+    MODELS_MAX, OLDER_PER_PROFILE, OUTCOMES_PER_EXPERIMENT, PAST_RECORDS_PER_PROFILE, REACTIONS_PER_EXPERIMENT,
+    ROLLING_TIMES_PER_PROFILE, ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE,
+    WRITE_TIMES_PER_PROFILE,
 };
 use crate::profile::command::Counted;
 use crate::profile::command::decision::Ghost;
-use crate::profile::state::codes::{CodeHold, PersonalCode, Promise};
+use crate::profile::state::codes::{CodeHold, PersonalCode};
 use crate::profile::state::merges::{Arrival, LoggedId};
 use crate::profile::state::metrics::{Series, Tally};
-use crate::profile::state::orders::{Entry, OrderRecord};
 use crate::profile::state::pages::PageOffer;
 use crate::profile::state::write_times::WriteTime;
 use crate::profile::state::{
@@ -40,8 +40,6 @@ const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
             + size_of::<PolicyHold>()
             + size_of::<OptOut>()
             + size_of::<PageOffer>()
-            + size_of::<OrderRecord>()
-            + size_of::<Promise>()
             + size_of::<(OfferKey, Timestamp)>()
             + size_of::<(Ghost, Timestamp)>()
             + size_of::<DecisionRecord>())
@@ -54,12 +52,10 @@ const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
     + PAST_RECORDS_PER_PROFILE * size_of::<u64>()
     + WRITE_TIMES_PER_PROFILE * size_of::<WriteTime>()
     + KEYED_BYTES_PER_PROFILE as usize
+    + FACT_BYTES_PER_PROFILE as usize
     + METRIC_BYTES_MAX
     + EXPERIMENT_BYTES_MAX
     + MERGE_BYTES_MAX;
-
-// Orders and their entries share one limit, and the largest such item is an order with a promise.
-const _: () = assert!(size_of::<Entry>() <= size_of::<OrderRecord>() + size_of::<Promise>());
 
 const METRIC_BYTES_MAX: usize = METRIC_SERIES_PER_PROFILE
     * (size_of::<Series>() + METRIC_GROUP_BYTES + METRIC_BUCKETS_PER_SERIES * size_of::<(Timestamp, Tally)>());
@@ -175,6 +171,7 @@ mod tests {
     use super::*;
     use crate::keys::SchemaKey;
     use crate::profile::command::FirstAnswer;
+    use crate::profile::ledger::fact_set::Packed;
     use crate::profile::state::Visitor;
     use crate::profile::state::keyed::Keyed;
 
@@ -187,9 +184,9 @@ mod tests {
         }
         insta::assert_snapshot!(sizes! {
             Value, (Symbol, Value), (SchemaKey, Named), Keyed, FirstAnswer, Profile, Visitor, InteractionHistory, Exposure,
-            Counted, OutcomeRecord, CapUse, Reservation, PolicyHold, OptOut, PageOffer, OrderRecord, Entry, Ghost, DecisionRecord,
+            Counted, OutcomeRecord, CapUse, Reservation, PolicyHold, OptOut, PageOffer, Packed, Ghost, DecisionRecord,
             Answer, Lapsed, BucketingId, PersonalCode, WriteTime, Series, Tally, Participation, Side, Reaction, Opened, Arrival,
-            Promise, CodeHold
+            CodeHold
         });
     }
 }

@@ -16,9 +16,9 @@ use crate::keys::{Revision, ShardId, Symbol};
 use crate::limits::PARCEL_BYTES;
 use crate::profile::command::TakeAccount;
 use crate::profile::command::handover::{HandoverStep, ParcelLabel, ParcelPart};
+use crate::profile::ledger::facts::UnitState;
 use crate::profile::slots::{Slot, Slots};
 use crate::profile::state::Profile;
-use crate::profile::state::orders::Counter;
 use crate::profile::store::access::StateReader;
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
 use crate::profile::store::parcel::{Parcel, Parcels};
@@ -130,11 +130,12 @@ impl ShardState {
                     self.put_account(*id, lender);
                 }
             }
-            for entry in history.orders.0.iter().flat_map(|order| &order.entries) {
-                if let Counter::GlobalCap(id, amount) = entry.counter
+            for unit in history.orders.iter().flat_map(|order| order.units) {
+                if let TakeAccount::Global { account: id, amount } = unit.account
+                    && unit.state == UnitState::Taken
                     && let (Some(mut lender), Some(borrower)) = (self.account(id).cloned(), borrowers.get_mut(&id))
                 {
-                    lender.lend_cooling(amount, entry.at, borrower);
+                    lender.lend_cooling(amount, unit.at, borrower);
                     self.put_account(id, lender);
                 }
             }
@@ -197,9 +198,12 @@ impl ShardState {
                     *amount = 0;
                 }
             }
-            for order in &mut history.orders.0 {
-                order.entries.retain(|entry| !matches!(entry.counter, Counter::GlobalCap(..)));
+
+            let mut orders: Vec<_> = history.orders.iter().filter(|order| order.accounts().next().is_some()).collect();
+            for order in &mut orders {
+                order.units.retain(|unit| matches!(unit.account, TakeAccount::Profile { .. }));
             }
+            history.orders.put(&orders);
         });
     }
 

@@ -490,7 +490,7 @@ impl ShardState {
                     .profile
                     .interactions
                     .as_ref()
-                    .is_some_and(|of| !of.reservations.is_empty() || !of.orders.0.is_empty())
+                    .is_some_and(|of| !of.reservations.is_empty() || !of.orders.is_empty())
             };
             if !chunk.table.iter().any(|entry| holds(entry)) {
                 continue;

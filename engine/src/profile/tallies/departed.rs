@@ -8,7 +8,7 @@ use immutable_chunkmap::map::Map;
 use crate::limits::RETENTION_MS;
 use crate::profile::tallies::evidence_rules::Source;
 use crate::profile::tallies::experiment_tally::{ArmTally, PhaseTally, PhasedTally};
-use crate::profile::tallies::experiments::{ExperimentId, Participation, Slice};
+use crate::profile::tallies::experiments::{EVERY_OFFER, ExperimentId, Participation, Slice};
 use crate::profile::tallies::phases::{Contest, Phase};
 use crate::time::{Day, Timestamp};
 
@@ -43,9 +43,11 @@ impl Departed {
             self.0.into_iter().map(|(cell, _)| *cell).take_while(|cell| cell.is_expired(now)).collect();
         expired.iter().for_each(|cell| _ = self.0.remove_cow(cell));
         let first = part.windows.iter().filter(|window| window.first).map(|window| Some(window.offer));
-        let mut slices: BTreeSet<_> = first.chain([None]).map(|offer| Slice { offer, ..Slice::default() }).collect();
+        let mut slices: BTreeSet<_> =
+            first.clone().chain([None]).map(|offer| Slice { offer, ..Slice::default() }).collect();
         for reaction in &part.reactions {
-            slices.extend([None, reaction.offer].map(|offer| Slice {
+            let of_order = first.clone().filter(|_| reaction.offer == Some(EVERY_OFFER));
+            slices.extend(of_order.chain([None, reaction.offer]).map(|offer| Slice {
                 offer,
                 outcome: Some(reaction.outcome),
                 source: None,

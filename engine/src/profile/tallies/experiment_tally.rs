@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bincode::{Decode, Encode};
 
 use crate::limits::EXPERIMENT_REVENUE_MAX;
-use crate::profile::tallies::experiments::{Participation, Reaction, Slice};
+use crate::profile::tallies::experiments::{EVERY_OFFER, Participation, Reaction, Slice};
 use crate::profile::tallies::phases::{Contest, Phase};
 use crate::time::Timestamp;
 
@@ -115,7 +115,8 @@ impl ExperimentTally {
             return;
         }
         let is_asked = |reaction: &&Reaction| {
-            (offer.is_none() || reaction.offer == offer) && outcome.is_none_or(|asked| reaction.outcome == asked)
+            (offer.is_none() || [offer, Some(EVERY_OFFER)].contains(&reaction.offer))
+                && outcome.is_none_or(|asked| reaction.outcome == asked)
         };
         let asked = || part.reactions.iter().filter(is_asked);
         let is_hit = |reaction: &Reaction| outcome.is_some() || reaction.positive;

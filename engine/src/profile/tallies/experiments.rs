@@ -20,6 +20,9 @@ use crate::profile::tallies::phases::{Contest, Phase, Side};
 use crate::profile::tallies::strata::{Contribution, Stratum, StratumKey};
 use crate::time::{DAY_MS, Day, Timestamp};
 
+/// The offer of the reaction to an order, which counts for each offer that the customer was enrolled with.
+pub(crate) const EVERY_OFFER: OfferKey = OfferKey(u32::MAX);
+
 /// Identifies an experiment within its tenant: XXH3-64 of the experiment's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct ExperimentId(pub u64);
@@ -110,7 +113,7 @@ pub struct Reaction {
 /// The part of an experiment that a query covers. An empty slice covers the whole experiment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Slice {
-    /// Limits the query to customers who were enrolled with this offer, and to the outcomes of this offer.
+    /// Limits the query to customers who were enrolled with this offer, and to its outcomes and all orders.
     pub offer: Option<OfferKey>,
     /// Counts this outcome type as the conversion, instead of any positive outcome.
     pub outcome: Option<OutcomeKey>,
@@ -126,6 +129,11 @@ impl Opened {
     /// Returns true if the window is still open at `now`.
     fn is_open(&self, now: Timestamp) -> bool {
         now.since_ms(self.at) < i64::from(self.days) * DAY_MS
+    }
+
+    /// Returns true if the window had opened by `at`, and was still open.
+    fn holds(&self, at: Timestamp) -> bool {
+        self.at <= at && self.is_open(at)
     }
 
     /// Returns true if the window opened less than `RETENTION_MS` ago, so that the profile still keeps its record.
@@ -343,7 +351,7 @@ impl Experiments {
         offer: OfferKey,
         (outcome, positive): (OutcomeKey, bool),
         provenance: Provenance,
-        mut value_in: impl FnMut(ExperimentId) -> Option<Micros>,
+        value: Micros,
         now: Timestamp,
     ) -> Vec<Contribution> {
         let mut converted = Vec::new();
@@ -369,20 +377,57 @@ impl Experiments {
                 part.windows[place].awaited = false;
                 converted.extend(part.contribution(&part.windows[place], true));
             }
-            let value = value_in(part.experiment).unwrap_or_default();
             part.hear(Reaction { offer: Some(offer), outcome, positive, times: 1, value });
         }
         converted
     }
 
-    /// Adds `change` to the revenue of an offer's outcomes in an experiment, even after the offer's window has closed.
-    /// The number of outcomes is unchanged.
-    pub(crate) fn correct(&mut self, experiment: ExperimentId, offer: OfferKey, outcome: OutcomeKey, change: Micros) {
+    /// Returns the experiments that count an order at time `at`. O(windows).
+    pub(crate) fn open_at(&self, at: Timestamp) -> Vec<ExperimentId> {
+        let open = self.0.iter().filter(|part| part.windows.iter().any(|window| window.holds(at)));
+        open.map(|part| part.experiment).collect()
+    }
+
+    /// Returns the conversions that an order in these experiments adds for uplift: that of `offer`, or else of each offer.
+    pub(crate) fn convert(
+        &mut self,
+        experiments: &[ExperimentId],
+        offer: Option<OfferKey>,
+        outcome: OutcomeKey,
+        at: Timestamp,
+    ) -> Vec<Contribution> {
+        let mut converted = Vec::new();
+        let measuring = self.0.iter_mut().filter(|part| part.stratum.is_some_and(|stratum| stratum.outcome == outcome));
+        for part in measuring.filter(|part| experiments.contains(&part.experiment)) {
+            for place in 0..part.windows.len() {
+                let window = part.windows[place];
+                if window.awaited && window.holds(at) && offer.is_none_or(|offer| offer == window.offer) {
+                    part.windows[place].awaited = false;
+                    converted.extend(part.contribution(&window, true));
+                }
+            }
+        }
+        converted
+    }
+
+    /// Adds a reaction to an experiment, even after its windows have closed.
+    pub(crate) fn count(&mut self, experiment: ExperimentId, reaction: Reaction) {
+        if let Some(part) = self.0.iter_mut().find(|part| part.experiment == experiment) {
+            part.hear(reaction);
+        }
+    }
+
+    /// Undoes an [`Experiments::count`].
+    pub(crate) fn retract(&mut self, experiment: ExperimentId, reaction: Reaction) {
         let Some(part) = self.0.iter_mut().find(|part| part.experiment == experiment) else { return };
-        let find = |offer| part.reactions.binary_search_by_key(&(offer, outcome), key);
-        if let Ok(place) = find(Some(offer)).or_else(|_| find(None)) {
-            let value = &mut part.reactions[place].value;
-            *value = Micros(value.0.saturating_add(change.0));
+        let find = |offer| part.reactions.binary_search_by_key(&(offer, reaction.outcome), key);
+        let Ok(place) = find(reaction.offer).or_else(|_| find(None)) else { return };
+
+        let known = &mut part.reactions[place];
+        known.times = known.times.saturating_sub(reaction.times);
+        known.value = Micros(known.value.0.saturating_sub(reaction.value.0));
+        if known.times == 0 {
+            part.reactions.remove(place);
         }
     }
 

@@ -310,7 +310,7 @@ impl Full {
             outcome: OutcomeKey(5),
             value: Some(Micros(1).into()),
             refunded: 0,
-            is_refund: false,
+            has_order: false,
             client_lag_ms: 0,
             over_cap: false,
             repeat: false,

@@ -108,7 +108,7 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
         );
     }
 
-    // A bad line may be a refund, and no later import can lower its order.
+    // A bad line may be a refund.
     ensure!(
         upload.faults.lines() == 0 || !upload.has_orders(),
         "{}; nothing was written: correct every line of a history with orders, because a rejected refund would leave its order too high",

@@ -426,7 +426,7 @@ fn happen(
             client_lag_ms: 0,
             over_cap: dice.chance(10),
             refunded: dice.chance(10).into(),
-            is_refund: dice.chance(10),
+            has_order: dice.chance(10),
             repeat: false,
             times: 1,
         }),

@@ -35,7 +35,7 @@ fn scene() -> Scene {
         client_lag_ms: 0,
         over_cap: false,
         refunded: 0,
-        is_refund: false,
+        has_order: false,
         repeat: false,
         times: 1,
     };

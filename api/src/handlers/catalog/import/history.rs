@@ -11,12 +11,14 @@ use proffer_engine::codec;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
 use proffer_engine::keys::{ChannelKey, CustomerId, OfferKey, Revision, TenantId};
-use proffer_engine::profile::command::measuring::{EventKind, NUMBER_MAX};
+use proffer_engine::model::settings::currency::Amount;
+use proffer_engine::profile::command::measuring::{EventKind, NUMBER_MAX, micros};
 use proffer_engine::profile::command::past::{PastRecord, PastRecords, PastRequest};
+use proffer_engine::profile::ledger::facts::{OrderReport, RefundId};
 use proffer_engine::profile::state::view::Instant;
 use proffer_engine::time::{DAY_MS, Day, Timestamp};
 use proffer_engine::value::{Members, Value};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::context::request::RequestContext;
 use crate::handlers::catalog::writing::part_written;
@@ -126,6 +128,8 @@ struct Planner<'a> {
     dry_run: bool,
     offers: Known<OfferKey>,
     channels: Known<ChannelKey>,
+    /// The first line number and the value of each order and refund, by the hash of its customer and its identity.
+    orders: HashMap<u64, (usize, Option<Amount>)>,
     planned: Planned,
 }
 
@@ -142,13 +146,14 @@ impl<'a> Planner<'a> {
             dry_run,
             offers: Known(HashMap::new()),
             channels: Known(HashMap::new()),
+            orders: HashMap::new(),
             planned: Planned { commands: Vec::new(), under: None, skipped: 0, warnings: BTreeSet::new() },
         }
     }
 
     /// Adds a line's record to the commands. Returns false if the line is skipped, or is invalid and added to `bad`.
     fn add(&mut self, line: &Line, bad: &mut BadLines) -> bool {
-        bad.check(line.number, |faults| self.plan(PastLine::read(&line.value, faults)?, faults)).is_some()
+        bad.check(line.number, |faults| self.plan(line.number, PastLine::read(&line.value, faults)?, faults)).is_some()
     }
 
     fn push(&mut self, customer: CustomerId, record: PastRecord) {
@@ -162,7 +167,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn plan(&mut self, line: PastLine, faults: &mut Faults) -> Option<()> {
+    fn plan(&mut self, number: usize, line: PastLine, faults: &mut Faults) -> Option<()> {
         let catalog = self.catalog;
         let at = self.time(&line, faults);
         let kind = self.kind(&line, faults);
@@ -190,14 +195,11 @@ impl<'a> Planner<'a> {
         let details = ("properties", Some(&properties));
         let reported =
             Reported { value, currency: line.currency, order_id: None, refund_id: None, details, is_money: false };
-        let value = reported.amount(catalog.settings(), faults);
-        // A refund's result depends on the order of the lines, which a file does not promise.
-        if line.order_id.is_some() && line.value.is_some_and(|value| value < 0.0) {
-            faults.add_at(
-                "value",
-                "must not be negative; import each order as one line, with the total that is left after its refunds",
-            );
-        }
+        let value = match line.converted_value {
+            Some(converted) => converted_amount(&line, converted, faults),
+            None => reported.amount(catalog.settings(), faults),
+        };
+        let order = order_of(&line, faults);
         if line.exported_by.as_ref().is_some_and(|exporter| *exporter.0 == self.exporter) {
             faults.add_at(
                 "exportedBy",
@@ -210,21 +212,37 @@ impl<'a> Planner<'a> {
         let offer = offer.or(owner);
         let channel = channel.or(implied);
         if let EventKind::Event(event_type) = kind
+            && order.is_none()
             && let Some(warning) = warnings::of_event(catalog, event_type)
         {
             self.planned.warnings.insert(format!("{warning}; until then, its lines are skipped"));
             self.planned.skipped += 1;
             return None;
         }
-        if self.dry_run {
+        if self.dry_run && order.is_none() {
             return Some(());
         }
         // The hash has keys, because a line can name an offer by id or by name. It lacks the customer, whose id changes in a merge.
         let id = line.order_id.as_ref().or(line.id.as_ref());
         let subject = (id, line.order_id.is_some(), &line.outcome, &line.event_type, offer);
         let content = (at, creative, channel, placement, line.value, &line.properties, line.occurrence);
-        let digest = xxh3_64(&codec::encode(&(subject, id.is_none().then_some(content))));
-        let order = line.order_id.as_ref().map(|id| &*id.0);
+        let mut digest = xxh3_64(&codec::encode(&(subject, id.is_none().then_some(content))));
+        if let Some(order) = &order {
+            // An export numbers the reports of an order. In other files, an id may be that of an item.
+            let exported_id = line.exported_by.as_ref().and(line.id.as_ref());
+            digest = xxh3_64(&codec::encode(&(digest, &order.refund, exported_id)));
+
+            let key = xxh3_64_with_seed(line.customer_id.0.as_bytes(), digest);
+            let (first, known) = *self.orders.entry(key).or_insert((number, value));
+            if known != value {
+                let remedy = "write one line for each order, with its total, and give each refund its own refundId";
+                faults.add_at("value", format!("differs from line {first}, which has the same orderId; {remedy}"));
+            }
+        }
+        if self.dry_run {
+            return Some(());
+        }
+
         let properties = &properties;
         let request =
             PastRequest { digest, at, day, order, kind, offer, creative, channel, placement, value, properties };
@@ -271,4 +289,38 @@ impl<'a> Planner<'a> {
         faults.add_at("outcome", fault);
         None
     }
+}
+
+/// Returns the amount of a line that has its own exchange rate.
+fn converted_amount(line: &PastLine, converted: f64, faults: &mut Faults) -> Option<Amount> {
+    let original = line.value.filter(|value| line.currency.is_some() && value * converted >= 0.0);
+    let Some((original, value)) = original.and_then(micros).zip(micros(converted)) else {
+        faults.add_at(
+            "convertedValue",
+            format!("needs a currency and a value of the same sign, both up to {NUMBER_MAX}"),
+        );
+        return None;
+    };
+    Some(Amount { value, original, currency: line.currency })
+}
+
+/// Returns the order that a line reports or refunds.
+fn order_of(line: &PastLine, faults: &mut Faults) -> Option<OrderReport> {
+    if line.refund_id.is_some() && line.order_id.is_none() {
+        faults.add_at("orderId", "is required for a refund");
+    }
+    let id = line.order_id.as_ref()?.0.to_string();
+
+    let is_negative = line.value.is_some_and(|value| value < 0.0);
+    let given = line.refund_id.as_ref().map(|id| RefundId::Given(id.0.to_string()));
+    let refund = given.or_else(|| line.id.as_ref().filter(|_| is_negative).map(|id| RefundId::Key(id.0.to_string())));
+
+    if is_negative && refund.is_none() {
+        faults.add_at("value", "is negative, so the line is a refund; give it a refundId");
+    }
+    // An empty cell must not cancel an order.
+    if refund.is_some() && !is_negative && (line.value.is_some() || line.exported_by.is_none()) {
+        faults.add_at("value", "must be negative in a refund");
+    }
+    Some(OrderReport { id, refund })
 }

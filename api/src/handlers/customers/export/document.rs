@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::handlers::customers::listing::Properties;
 use crate::handlers::customers::profiles::{Metrics, OptOutEntry, Rows, Values};
 use crate::wire::value::Number;
 
@@ -114,7 +115,7 @@ pub(super) struct Outcome<'a> {
     pub(super) outcome: Option<&'a str>,
     #[serde(flatten)]
     pub(super) ids: EntityIds<'a>,
-    /// The outcome's value in the reporting currency. A refund is negative.
+    /// The outcome's value in the reporting currency.
     pub(super) conversion_value: Option<Number>,
     /// The reported amount before currency conversion. Absent if its currency is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -310,14 +311,16 @@ pub(super) struct Original {
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "ExportedOrder")]
+#[serde(rename_all = "camelCase")]
 pub(super) struct Order {
-    /// A hash of the `orderId`.
-    pub(super) hash: String,
+    pub(super) order_id: String,
     /// The order's value in the reporting currency, before refunds.
     pub(super) value: Option<Number>,
     /// The reported amount before currency conversion. Absent if its currency is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) original: Option<Original>,
+    /// Empty while refunds wait for their order.
+    pub(super) reports: Vec<Report>,
     pub(super) refunds: Vec<Refund>,
     /// The deadline for refunding the order.
     pub(super) until: String,
@@ -325,12 +328,28 @@ pub(super) struct Order {
 
 #[derive(schemars::JsonSchema, serde::Serialize)]
 #[schemars(rename = "ExportedRefund")]
+#[serde(rename_all = "camelCase")]
 pub(super) struct Refund {
-    /// A hash of the `refundId`, or of the idempotency key.
-    pub(super) hash: String,
+    /// The `refundId`, or else the idempotency key.
+    pub(super) refund_id: String,
+    /// False if the refund waits for its order, does not fit it, or found nothing left to refund.
+    pub(super) counted: bool,
+    #[serde(flatten)]
+    pub(super) report: Report,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "ExportedOrderReport")]
+pub(super) struct Report {
+    /// The outcome, or the type of the event.
+    pub(super) name: String,
+    /// One of `server`, `import`, `token` and `anonymous`.
+    pub(super) source: &'static str,
     pub(super) at: String,
-    /// The requested refund amount, in the order's original currency.
-    pub(super) amount: Number,
+    /// The amount as it was sent. That of a refund is negative, or null for the rest of the order.
+    pub(super) amount: Option<Number>,
+    /// The properties that a metric reads.
+    pub(super) properties: Properties,
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]

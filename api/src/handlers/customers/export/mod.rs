@@ -18,9 +18,10 @@ use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::model::settings::currency::Amount;
 use proffer_engine::primitives::counting::Window;
 use proffer_engine::profile::command::{CountEvent, Counted, DecisionId, TakeAccount};
+use proffer_engine::profile::ledger::fact_set::FactSet;
+use proffer_engine::profile::ledger::facts::{Fact, OrderFacts};
 use proffer_engine::profile::state::keyed::Keyed;
 use proffer_engine::profile::state::metrics::{Kept, Series, Tally};
-use proffer_engine::profile::state::orders::{OrderRecord, RefundRecord};
 use proffer_engine::profile::state::{CapUse, Exposure, InteractionHistory, Profile, Reservation, Used};
 use proffer_engine::profile::tallies::experiments::{ExperimentId, Participation};
 use proffer_engine::time::{Span, Timestamp};
@@ -30,6 +31,7 @@ use self::document::{
     Mandatory, Mark, Merged, Opened, Outcome, Period, PolicyHeld, Reaction, SeriesEntry, Shown, TallyEntry, TraceEntry,
 };
 use crate::context::request::{HandlerResult, RequestContext};
+use crate::handlers::customers::listing::Properties;
 use crate::handlers::customers::profiles::{Metrics, Values, customer, describe_opt_out, rows};
 use crate::problem::Problem;
 use crate::response::json_ok;
@@ -275,18 +277,33 @@ fn original(amount: Amount) -> Option<document::Original> {
     Some(document::Original { value: money(amount.original), currency: amount.currency?.to_string() })
 }
 
-fn order(record: &OrderRecord) -> document::Order {
-    let refund = |refund: &RefundRecord| document::Refund {
-        hash: format!("{:016x}", refund.id),
-        at: iso(refund.at),
-        amount: money(refund.amount),
+fn orders(facts: &FactSet) -> Vec<document::Order> {
+    let mut orders: Vec<OrderFacts> = facts.iter().collect();
+    orders.sort_dyn_by_key(|order| (order.facts.first().map(|fact| fact.at), order.id.clone()));
+    orders.iter().map(order).collect()
+}
+
+fn order(order: &OrderFacts) -> document::Order {
+    let balance = order.balance();
+    let report = |fact: &Fact| document::Report {
+        name: fact.message.name.clone(),
+        source: fact.source.as_str(),
+        at: iso(fact.at),
+        amount: fact.message.amount.map(|amount| money(amount.original)),
+        properties: Properties(fact.message.properties.clone()),
     };
+    let refund = |fact: &Fact| {
+        let refund_id = fact.refund_id()?.to_owned();
+        Some(document::Refund { refund_id, counted: balance.counts(fact), report: report(fact) })
+    };
+
     document::Order {
-        hash: format!("{:016x}", record.hash),
-        value: record.amount.map(|amount| money(amount.value)),
-        original: record.amount.and_then(original),
-        refunds: record.refunds.iter().map(refund).collect(),
-        until: iso(record.until),
+        order_id: order.id.clone(),
+        value: balance.amount.map(|amount| money(amount.value)),
+        original: balance.amount.and_then(original),
+        reports: order.reports().map(report).collect(),
+        refunds: order.facts.iter().filter_map(refund).collect(),
+        until: iso(order.until),
     }
 }
 
@@ -409,7 +426,7 @@ fn describe<'a>(
             .map(|given| mark(given.page.0, names.offer(given.offer), given.until))
             .collect(),
         promotion_codes: interactions.codes.iter().filter_map(|code| names.offer(code.offer)).collect(),
-        orders: interactions.orders.records().iter().map(order).collect(),
+        orders: orders(&interactions.orders),
         bucketing_ids: interactions.bucketing_ids.iter().map(|known| &*known.id.0).collect(),
         merged: interactions
             .merges

@@ -255,7 +255,7 @@ struct Outcome<'a> {
     rank: Option<u16>,
     #[serde(flatten)]
     place: OfferPlace<'a>,
-    /// The key of the outcome; `refund` for a refund; `correction` when a merge shows that an order was reported twice.
+    /// The key of the outcome, `refund`, or a later change: `correction`, `conversion_withdrawn` or `refund_withdrawn`.
     outcome: Option<&'a str>,
     /// The reason why reports do not count the outcome.
     not_counted_reason: Option<&'static str>,
@@ -565,6 +565,8 @@ impl<'a> Renderer<'a> {
                 OutcomeKind::Reported(key) => self.view.catalog.outcomes().word(key),
                 OutcomeKind::Refund | OutcomeKind::RedemptionRefund => Some("refund"),
                 OutcomeKind::Correction => Some("correction"),
+                OutcomeKind::WithdrawnConversion => Some("conversion_withdrawn"),
+                OutcomeKind::WithdrawnRefund => Some("refund_withdrawn"),
             },
             not_counted_reason: outcome.uncounted.map(|reason| reason.as_str()),
             currency: outcome.value.and_then(|value| value.currency).map(|currency| currency.to_string()),

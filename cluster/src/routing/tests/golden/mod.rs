@@ -478,7 +478,7 @@ pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
         Err(Error::QuotaExceeded(ShardTable::Names)),
         Err(Error::OverBudget { rule: "r".to_owned(), message: why() }),
         Err(Error::AnswerTooLarge),
-        Err(Error::Order(proffer_engine::profile::apply::refunds::OrderError::UnknownOrder)),
+        Err(Error::Order(proffer_engine::profile::ledger::contribution::OrderError::ProfileFull)),
         Ok(PeerAnswer::Decided(Box::new(decided()))),
         Ok(PeerAnswer::Called(
             ShardAnswer::Profile(Some(Box::new(ProfileView {

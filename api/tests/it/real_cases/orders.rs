@@ -1,0 +1,227 @@
+//! Orders and refunds count the same in any order of arrival, after a merge, and after a move (docs/adr/0079).
+
+use axum::body::Body;
+use axum::http::Request;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use proffer_engine::catalog::Role;
+use serde_json::{Value, json};
+
+use super::refunds::{event, outcome, with};
+use super::{NOTHING, Shop, names};
+use crate::node::{in_batches, key_of};
+
+/// Opens a shop whose offer has these caps, with the metrics `spent` and `most`.
+async fn shop(caps: Value) -> Shop {
+    let shop = Shop::open().await;
+    shop.put("offers/a", json!({"caps": caps})).await;
+    for (name, aggregation) in [("spent", "sum"), ("most", "max")] {
+        let metric = json!({"name": name, "aggregation": aggregation, "outcomes": ["conversion"], "events": ["buy"]});
+        shop.post("behavioral-metrics", metric).await;
+    }
+    shop
+}
+
+fn cap(scope: &str, limit: u32) -> Value {
+    json!({"scope": scope, "limit": limit, "countOn": "conversion", "enforcement": "strict"})
+}
+
+fn line(order: impl Into<Value>, value: i32) -> Value {
+    json!({"customerId": "ann", "timestamp": "2026-05-01", "outcome": "conversion", "offerId": "A",
+        "orderId": order.into(), "value": value})
+}
+
+async fn metrics(shop: &Shop) -> Value {
+    shop.get("profiles/ann").await["metrics"].clone()
+}
+
+async fn units(shop: &Shop) -> Value {
+    shop.get("offers/a/budget?consistency=linearizable").await["spent"].clone()
+}
+
+/// Returns the offer's conversions, refunds and revenue.
+async fn sums(shop: &Shop) -> [Value; 3] {
+    let report = shop.get("reports?groupBy=offer").await;
+    ["conversions", "refunds", "revenue"].map(|name| report["items"][0][name].clone())
+}
+
+async fn import(shop: &Shop, lines: &[Value]) {
+    for some in lines.chunks(500) {
+        shop.import(json!({"history": some})).await;
+    }
+}
+
+/// Returns Ann's history, as `proffer export profiles --history` writes it in another cluster.
+async fn export(shop: &Shop) -> Vec<Value> {
+    let mut page = shop.get("profiles?history=true").await;
+    while page["items"][0].is_null() {
+        page = shop.get(&format!("profiles?history=true&cursor={}", page["nextCursor"].as_str().unwrap())).await;
+    }
+
+    let numbered = page["items"][0]["history"].as_array().unwrap().iter().zip(1_u32..);
+    let more = |number| json!({"customerId": "ann", "occurrence": number, "exportedBy": "another cluster"});
+    numbered.map(|(line, number)| with(line.clone(), more(number))).collect()
+}
+
+/// Sends Order Completed as a server with Segment's SDK does.
+async fn complete_order(shop: &Shop, customer: &str, properties: Value) {
+    let message = json!({"type": "track", "event": "Order Completed", "userId": customer, "messageId": customer,
+        "properties": with(json!({"order_id": "1"}), properties)});
+    let credentials = STANDARD.encode(format!("{}:", key_of(Role::Channel)));
+    let request = Request::post("/v1/batch").header("Authorization", format!("Basic {credentials}"));
+
+    let reply = shop.node.send(request.body(Body::from(json!({"batch": [message]}).to_string())).unwrap()).await;
+    assert_eq!(reply.json()["rejected"], json!([]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn nine_hundred_orders_that_are_reported_twice_count_once() {
+    let shop = shop(json!([])).await;
+    for _ in 0..2 {
+        in_batches((0..900).map(|order| shop.report("respond", outcome(&order.to_string(), 10)))).await;
+        assert_eq!(sums(&shop).await, [900, 0, 9_000]);
+    }
+
+    shop.report("events", event("0", -10)).await;
+    assert_eq!(metrics(&shop).await["spent"], 8_990);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sum_of_41_000_survives_a_move_with_and_without_order_ids() {
+    for has_ids in [true, false] {
+        let old = shop(json!([])).await;
+        let numbered = |number: u32| with(line(has_ids.then(|| number.to_string()), 10), json!({"occurrence": number}));
+        import(&old, &(1..=4_100).map(numbered).collect::<Vec<_>>()).await;
+
+        let new = shop(json!([])).await;
+        import(&new, &export(&old).await).await;
+        assert_eq!(metrics(&new).await, json!({"spent": 41_000, "most": 10}), "{has_ids}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_keeps_refunds_events_properties_and_exchange_rates() {
+    let old = shop(json!([])).await;
+    let new = shop(json!([])).await;
+    for (shop, rate) in [(&old, 0.01), (&new, 0.02)] {
+        let items = json!({"name": "items", "aggregation": "sum", "events": ["buy"], "field": "properties.items"});
+        shop.post("behavioral-metrics", items).await;
+        shop.put("settings", json!({"reportingCurrency": "EUR", "exchangeRates": {"JPY": rate}})).await;
+    }
+
+    for value in [100, -60] {
+        old.report("respond", outcome("1", value)).await;
+        old.report("events", event("1", value)).await;
+    }
+    old.report("events", with(event("2", 5_000), json!({"currency": "JPY", "properties": {"items": 3}}))).await;
+    old.report("events", event("canceled", 500)).await;
+    old.report("events", json!({"customerId": "ann", "type": "refund", "orderId": "canceled", "refundId": "all"}))
+        .await;
+
+    let mut lines = export(&old).await;
+    for _ in 0..2 {
+        import(&new, &lines).await;
+        lines.reverse();
+    }
+
+    for shop in [&old, &new] {
+        assert_eq!(metrics(shop).await, json!({"spent": 90, "most": 50, "items": 3}));
+        shop.report("events", event("2", -2_000)).await;
+        assert_eq!(metrics(shop).await, json!({"spent": 70, "most": 40, "items": 3}));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_that_overtakes_its_order_waits_for_it() {
+    for (refund, left, taken) in [(-30, 50, 1), (-80, 0, 0)] {
+        let shop = shop(json!([cap("global", 100)])).await;
+        shop.report("events", event("1", refund)).await;
+        assert_eq!(metrics(&shop).await["spent"], 0);
+
+        shop.report("respond", outcome("1", 80)).await;
+        assert_eq!(metrics(&shop).await["spent"], left);
+        assert_eq!(sums(&shop).await, [1, 1, left]);
+        assert_eq!(units(&shop).await, taken);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_keeps_one_order_and_each_of_its_refunds_once() {
+    let shop = shop(json!([cap("global", 100)])).await;
+    for (customer, refund) in [("ann", -30), ("lead", -20)] {
+        for (value, id) in [(100, None), (refund, Some(customer)), (-5, Some("both"))] {
+            shop.report("respond", with(outcome("1", value), json!({"customerId": customer, "refundId": id}))).await;
+        }
+    }
+
+    shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
+    assert_eq!(metrics(&shop).await, json!({"spent": 45, "most": 45}));
+    assert_eq!(sums(&shop).await, [1, 3, 45]);
+    assert_eq!(units(&shop).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_imported_order_and_its_live_report_use_a_cap_once_and_a_refund_frees_it() {
+    let shop = shop(json!([cap("profile", 2), cap("global", 100)])).await;
+    import(&shop, &[line("1", 80)]).await;
+    shop.report("respond", outcome("1", 70)).await;
+    assert_eq!(names(&shop.simulate("ann").await), ["A"]);
+
+    import(&shop, &[line("2", 20)]).await;
+    assert_eq!(names(&shop.simulate("ann").await), NOTHING);
+
+    shop.report("events", event("2", -20)).await;
+    assert_eq!(names(&shop.simulate("ann").await), ["A"]);
+    assert_eq!(metrics(&shop).await["spent"], 70);
+    assert_eq!(sums(&shop).await, [1, 0, 70]);
+    assert_eq!(units(&shop).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_import_corrects_an_order_and_refuses_lines_that_disagree() {
+    let shop = shop(json!([])).await;
+    import(&shop, &[line("1", 8_000), line("2", 20)]).await;
+    import(&shop, &[line("1", 80)]).await;
+
+    let problem = shop.refused("POST", "import", json!({"history": [line("3", 5), line("3", 195)]})).await;
+    assert!(problem.contains("differs from line 1"), "{problem}");
+    assert_eq!(metrics(&shop).await, json!({"spent": 100, "most": 80}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_counts_in_both_arms_although_only_the_treated_have_the_coupon() {
+    let shop = Shop::open().await;
+    shop.post("code-pools", json!({"name": "P", "offerId": "A", "kind": "shared", "code": "SPRING"})).await;
+    shop.flow(json!([]), json!({"experiment": {"enabled": true, "key": "test", "holdoutPercent": 50}})).await;
+
+    let mut customers = [0, 0];
+    for number in 0..60 {
+        let customer = format!("c{number}");
+        let is_held_out = names(&shop.recommend(&customer).await).is_empty();
+        customers[usize::from(is_held_out)] += 1;
+        if customers[usize::from(is_held_out)] % 3 == 0 {
+            let order = if is_held_out { json!({"total": 100}) } else { json!({"total": 80, "coupon": "SPRING"}) };
+            complete_order(&shop, &customer, order).await;
+        }
+    }
+
+    for query in ["outcome=conversion", "offerId=a"] {
+        let results = shop.get(&format!("experiments/test/results?{query}")).await;
+        for (arm, buyers, total) in [("treatment", customers[0] / 3, 80), ("control", customers[1] / 3, 100)] {
+            let arm = &results["arms"][arm];
+            assert!(buyers > 0);
+            assert_eq!([&arm["converted"], &arm["revenue"]], [buyers, buyers * total], "{query}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_converts_the_offer_whose_code_it_has_redeemed() {
+    let shop = Shop::open().await;
+    shop.post("code-pools", json!({"name": "P", "offerId": "A", "kind": "shared", "code": "SPRING"})).await;
+    shop.post("redemptions/redeem", json!({"customerId": "ann", "code": "SPRING", "cartId": "1", "orderId": "1"}))
+        .await;
+
+    complete_order(&shop, "ann", json!({"total": 80})).await;
+    assert_eq!(sums(&shop).await, [1, 0, 80]);
+}

@@ -1,0 +1,262 @@
+//! Keeps counters equal to what the facts contribute: each change of an order books *after − before* (docs/adr/0079).
+
+use std::collections::BTreeMap;
+
+use crate::catalog::outcomes::{CONVERSION, REDEMPTION};
+use crate::collections::SortDyn;
+use crate::keys::{CapKey, Micros};
+use crate::profile::apply::draft::Draft;
+use crate::profile::command::TakeAccount;
+use crate::profile::ledger::contribution::{Contribution, Line, contribution};
+use crate::profile::ledger::facts::{OrderFacts, Unit, UnitState};
+use crate::profile::records::{LoggedOutcome, OutcomeKind};
+use crate::profile::state::InteractionHistory;
+use crate::profile::state::metrics::Metrics;
+use crate::profile::store::access::StateReader;
+use crate::time::{Day, Timestamp};
+
+/// A change of one order's facts.
+pub(super) struct Change {
+    /// The versions of the order that are counted now. A merge has up to two.
+    pub(super) before: Vec<OrderFacts>,
+    pub(super) after: OrderFacts,
+}
+
+impl<L: StateReader> Draft<'_, L> {
+    /// Stores the changes, each of another order, and updates every counter. Returns the records that update the
+    /// reports, for the caller to log. O(orders + changed facts), or O(facts) if a metric loses its minimum or maximum.
+    pub(super) fn book(&mut self, history: &mut InteractionHistory, mut changes: Vec<Change>) -> Vec<LoggedOutcome> {
+        let now = self.now();
+        let mut records = Vec::new();
+        let mut freed = Vec::new();
+        let mut has_lost_extreme = false;
+        for Change { before, after: order } in &mut changes {
+            let before: Vec<Contribution> = before.iter().map(contribution).collect();
+            let after = contribution(order);
+            has_lost_extreme |= history.update_counters(&before, &after, now);
+
+            let mut own = report_changes(&before, &after, self.day);
+            let (taken, surplus) = self.settle_units(history, order, &after);
+            for unit in taken {
+                add_spend(&mut own, order, &unit, unit.account.spend(), self.day);
+            }
+            records.push(own);
+            freed.push(surplus);
+        }
+        history.orders.put(changes.iter().map(|change| &change.after));
+
+        history.pass_on(&mut freed);
+        for ((change, own), units) in changes.iter().zip(&mut records).zip(freed) {
+            for unit in units {
+                let returned = self.return_unit(history, &unit);
+                add_spend(own, &change.after, &unit, Micros(-returned.0), self.day);
+            }
+            own.iter_mut().for_each(|record| record.order = Some(change.after.id.as_str().into()));
+        }
+
+        if has_lost_extreme {
+            history.restore_extremes(now);
+        }
+        records.concat()
+    }
+
+    /// Leaves the order with the units that it needs. Returns the units that were taken, and those that it gives up.
+    fn settle_units(
+        &mut self,
+        history: &mut InteractionHistory,
+        order: &mut OrderFacts,
+        needs: &Contribution,
+    ) -> (Vec<Unit>, Vec<Unit>) {
+        let mut taken = Vec::new();
+        let mut surplus = Vec::new();
+        let mut seen = BTreeMap::<CapKey, usize>::new();
+        order.units.sort_dyn_by_key(|unit| (unit.state, unit.at));
+        order.units.retain_mut(|unit| {
+            let number = *seen.entry(unit.cap).and_modify(|count| *count += 1).or_insert(1);
+            let needed = match unit.account {
+                TakeAccount::Profile { .. } | TakeAccount::Global { .. } if unit.is_kept => needs.kept_units,
+                TakeAccount::Profile { .. } => needs.profile_units,
+                TakeAccount::Global { .. } => needs.global_units,
+            };
+
+            if number > needed {
+                surplus.extend((unit.state == UnitState::Taken).then_some(*unit));
+                unit.state = UnitState::Idle;
+            } else if unit.state == UnitState::Idle {
+                let is_taken = self.take_idle_unit(history, unit);
+                unit.state = if is_taken { UnitState::Taken } else { UnitState::Refused };
+                taken.extend(is_taken.then_some(*unit));
+            }
+            number <= needs.kept_units
+        });
+        (taken, surplus)
+    }
+
+    /// Counts an order that was imported, or that stands again. A strict global cap counts it only if escrow has a unit.
+    fn take_idle_unit(&mut self, history: &mut InteractionHistory, unit: &mut Unit) -> bool {
+        let now = self.now();
+        match unit.account {
+            TakeAccount::Profile { window, .. } => {
+                let can_count = window.still_counts(unit.at, now) && history.can_count(unit.cap, window);
+                if can_count {
+                    history.count_use(unit.cap, window, unit.at);
+                }
+                can_count
+            }
+            TakeAccount::Global { account, amount } => {
+                unit.at = now;
+                self.account(account).is_some_and(|held| held.spend(amount, now) || held.overspend(amount, now))
+            }
+        }
+    }
+
+    /// Returns a unit to its cap. Returns the money that a budget got back.
+    fn return_unit(&mut self, history: &mut InteractionHistory, unit: &Unit) -> Micros {
+        let now = self.now();
+        match unit.account {
+            TakeAccount::Profile { .. } => {
+                history.uncount_use(unit.cap, unit.at);
+                Micros(0)
+            }
+            TakeAccount::Global { account, amount } => {
+                let amount = self.account(account).map_or(0, |held| held.refund(amount, unit.at, now));
+                TakeAccount::Global { account, amount }.spend()
+            }
+        }
+    }
+}
+
+impl InteractionHistory {
+    /// Books a difference in outcomes, experiments and metrics. Returns true if a metric lost its minimum or maximum.
+    fn update_counters(&mut self, before: &[Contribution], after: &Contribution, now: Timestamp) -> bool {
+        let (removed, added) = difference(before, after, |counts| &counts.outcomes);
+        removed.into_iter().for_each(|outcome| self.retract_outcome(outcome));
+        for outcome in added {
+            self.outcomes.insert(self.outcomes.partition_point(|known| known.at <= outcome.at), *outcome);
+        }
+
+        let (removed, added) = difference(before, after, |counts| &counts.reactions);
+        removed.into_iter().for_each(|&(experiment, reaction)| self.experiments.retract(experiment, reaction));
+        added.into_iter().for_each(|&(experiment, reaction)| self.experiments.count(experiment, reaction));
+
+        let (removed, added) = difference(before, after, |counts| &counts.metrics);
+        let mut has_lost_extreme = false;
+        for (feed, at) in removed.into_iter().filter(|(feed, at)| feed.window.still_counts(*at, now)) {
+            has_lost_extreme |= self.metrics.retract(feed, *at);
+        }
+        for (feed, at) in added.into_iter().filter(|(feed, at)| feed.window.still_counts(*at, now)) {
+            self.metrics.feed(feed, *at);
+        }
+        has_lost_extreme
+    }
+
+    /// Computes the minimums and maximums of metrics again from the facts.
+    fn restore_extremes(&mut self, now: Timestamp) {
+        let mut rebuilt = Metrics::default();
+        for (feed, at) in self.orders.iter().flat_map(|order| contribution(&order).metrics) {
+            if feed.window.still_counts(at, now) {
+                rebuilt.feed(&feed, at);
+            }
+        }
+        self.metrics.adopt_extremes(rebuilt, now);
+    }
+
+    /// Gives freed units to later orders that their caps have refused, and removes those units from `freed`.
+    fn pass_on(&mut self, freed: &mut [Vec<Unit>]) {
+        let mut donors: Vec<_> = freed.iter_mut().filter(|units| !units.is_empty()).collect();
+        if donors.is_empty() {
+            return;
+        }
+
+        let mut heirs = Vec::new();
+        for mut order in self.orders.over_cap() {
+            let mut inherits = false;
+            for lacking in order.units.iter_mut().filter(|unit| unit.state == UnitState::Refused) {
+                let fits = |unit: &Unit| unit.cap == lacking.cap && unit.at <= lacking.at;
+                let found = donors.iter_mut().find_map(|units| {
+                    let place = units.iter().position(fits)?;
+                    Some(units.remove(place))
+                });
+                if let Some(unit) = found {
+                    *lacking = unit;
+                    inherits = true;
+                }
+            }
+            heirs.extend(inherits.then_some(order));
+        }
+        self.orders.put(&heirs);
+    }
+}
+
+/// Returns the items of `part` that only `before` has, and those that only `after` has.
+fn difference<'a, T: PartialEq>(
+    before: &'a [Contribution],
+    after: &'a Contribution,
+    part: fn(&Contribution) -> &Vec<T>,
+) -> (Vec<&'a T>, Vec<&'a T>) {
+    let mut removed = Vec::new();
+    let mut added: Vec<&T> = part(after).iter().collect();
+    for item in before.iter().flat_map(part) {
+        match added.iter().position(|other| *other == item) {
+            Some(place) => _ = added.remove(place),
+            None => removed.push(item),
+        }
+    }
+    (removed, added)
+}
+
+/// Returns the records whose sums turn the report lines of `before` into those of `after`.
+fn report_changes(before: &[Contribution], after: &Contribution, day: Day) -> Vec<LoggedOutcome> {
+    let added = after.lines.iter().map(|line| (line, 1_i64));
+    let removed = before.iter().flat_map(|counts| &counts.lines).map(|line| (line, -1));
+    let mut changes = BTreeMap::new();
+    for (line, sign) in added.chain(removed) {
+        let claim = line.claim;
+        let key = (line.refund, claim.shown, claim.outcome, claim.proposition, claim.uncounted.map(|why| why as u8));
+        let (_, count, revenue) = changes.entry(key).or_insert((line, 0_i64, 0_i64));
+        *count += sign;
+        *revenue = revenue.saturating_add(line.revenue.0.saturating_mul(sign));
+    }
+
+    let mut records = Vec::new();
+    for (line, count, mut revenue) in changes.into_values() {
+        let Line { claim, value, client_time, .. } = *line;
+        let mut record = LoggedOutcome::new(day, kind_of(line, count), claim.shown, claim.proposition);
+        if count > 0 {
+            record = LoggedOutcome { value, client_time, uncounted: claim.uncounted, ..record };
+        }
+
+        let times = if record.kind == OutcomeKind::Correction { i64::from(revenue != 0) } else { count.abs() };
+        for _ in 0..times {
+            records.push(LoggedOutcome { revenue: Micros(std::mem::take(&mut revenue)), ..record.clone() });
+        }
+    }
+    records
+}
+
+/// Returns the type of the records that change the count of a line by `count`.
+fn kind_of(line: &Line, count: i64) -> OutcomeKind {
+    let is_withdrawn = count < 0 && line.claim.uncounted.is_none();
+    match (line.refund, line.claim.outcome) {
+        (0, outcome) if count > 0 => OutcomeKind::Reported(outcome),
+        (1.., REDEMPTION) if count > 0 => OutcomeKind::RedemptionRefund,
+        (1.., _) if count > 0 => OutcomeKind::Refund,
+        (0, CONVERSION) if is_withdrawn => OutcomeKind::WithdrawnConversion,
+        (1.., _) if is_withdrawn => OutcomeKind::WithdrawnRefund,
+        (_, _) => OutcomeKind::Correction,
+    }
+}
+
+/// Adds a change of a budget to the last record of the unit's offer, or else to a new correction.
+fn add_spend(records: &mut Vec<LoggedOutcome>, order: &OrderFacts, unit: &Unit, spend: Micros, day: Day) {
+    if spend.0 == 0 {
+        return;
+    }
+
+    if let Some(record) = records.iter_mut().rfind(|record| record.dimensions.offer == unit.offer) {
+        record.spend.0 = record.spend.0.saturating_add(spend.0);
+    } else if let Some(claim) = order.live_claims().find(|claim| claim.shown.offer == unit.offer) {
+        let correction = LoggedOutcome::new(day, OutcomeKind::Correction, claim.shown, claim.proposition);
+        records.push(LoggedOutcome { spend, ..correction });
+    }
+}

@@ -1,0 +1,326 @@
+//! Adds the orders and refunds of outcomes, events, imports and merges to a profile's facts (docs/adr/0079).
+
+use std::collections::BTreeMap;
+
+use crate::catalog::outcomes::{CONVERSION, REDEMPTION};
+use crate::limits::FACTS_PER_ORDER;
+use crate::profile::apply::booking::Change;
+use crate::profile::apply::draft::{Charge, Draft};
+use crate::profile::apply::respond::is_repeat;
+use crate::profile::apply::{Refusal, Responded};
+use crate::profile::command::past::PastRecord;
+use crate::profile::command::trust::Trust;
+use crate::profile::command::{CountEvent, Respond, TakeAccount};
+use crate::profile::ledger::contribution::OrderError;
+use crate::profile::ledger::fact_set::{FactSet, Write};
+use crate::profile::ledger::facts::{Claim, Fact, Order, OrderFacts, Source, Unit, UnitState};
+use crate::profile::records::{LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
+use crate::profile::state::{InteractionHistory, Profile};
+use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
+use crate::time::{Day, Timestamp};
+
+/// The result of adding a fact.
+#[derive(Default)]
+pub(super) struct Recorded {
+    /// False if the profile already knew all that the fact says.
+    pub(super) is_new: bool,
+    /// The flags of a refund.
+    pub(super) answer: Responded,
+    /// The changes of the reports, for the caller to log.
+    pub(super) records: Vec<LoggedOutcome>,
+}
+
+impl<L: StateReader> Draft<'_, L> {
+    /// Adds a fact and the cap units that it came with, and books the difference. Every route ends here.
+    ///
+    /// # Errors
+    /// The fact contradicts its order, or there is no room for it.
+    pub(super) fn record_fact(
+        &mut self,
+        id: &ProfileId,
+        history: &mut InteractionHistory,
+        order: &Order,
+        fact: &Fact,
+        units: Vec<Unit>,
+    ) -> Result<Recorded, OrderError> {
+        let before = history.orders.get(order.hash).unwrap_or_default();
+        check_fit(&before, fact)?;
+
+        let mut after = OrderFacts { id: order.id.to_string(), hash: order.hash, ..before.clone() };
+        if before.reports().next().is_none() {
+            after.until = order.until;
+        }
+        after.promise = after.promise.or_else(|| order.promise.clone());
+        after.add(fact.clone());
+        after.units.extend(units);
+
+        let is_crowded = after.facts.iter().filter(|known| known.source == fact.source).count() > FACTS_PER_ORDER;
+        if is_crowded && after.facts.len() > before.facts.len() {
+            return Err(OrderError::OrderFull);
+        }
+
+        if fact.is_live() && !order.is_refund() && !after.is_redemption() {
+            self.join_experiments(id, history, &before, &mut after, fact);
+        }
+
+        let answer = answer_to(fact, &before, &after);
+        if after == before {
+            return Ok(Recorded { answer, ..Recorded::default() });
+        }
+
+        let write = match (fact.source.is_page(), order.is_refund()) {
+            (true, _) => Write::Page,
+            (false, true) => Write::Refund,
+            (false, false) => Write::Order,
+        };
+        let size = history.orders.size();
+        let is_new = after.facts != before.facts;
+        let records = self.book(history, vec![Change { before: vec![before], after }]);
+        if !history.orders.size().is_allowed(size, write) {
+            return Err(OrderError::ProfileFull);
+        }
+        Ok(Recorded { is_new, answer, records })
+    }
+
+    /// Links an order to the experiments whose window holds its time, and counts its new `report` for uplift.
+    fn join_experiments(
+        &mut self,
+        id: &ProfileId,
+        history: &mut InteractionHistory,
+        before: &OrderFacts,
+        after: &mut OrderFacts,
+        report: &Fact,
+    ) {
+        let origin = |order: &OrderFacts| order.leading_report().map(|first| (first.source, first.at));
+        let Some((source, at)) = origin(after) else { return };
+
+        if origin(before) != Some((source, at)) {
+            after.experiments = history.experiments.open_at(at);
+
+            // A page can invent orders at will, so experiments count one a day.
+            let is_rival = |other: OrderFacts| {
+                let is_same_day = origin(&other).is_some_and(|(by, time)| by.is_page() && Day::of(time) == Day::of(at));
+                is_same_day && other.hash != after.hash && !other.experiments.is_empty()
+            };
+            if source.is_page() && !after.experiments.is_empty() && history.orders.iter().any(is_rival) {
+                after.experiments.clear();
+            }
+        }
+
+        let offer = report.claim.map(|claim| claim.shown.offer);
+        let outcome = report.claim.map_or(CONVERSION, |claim| claim.outcome);
+        let converted = history.experiments.convert(&after.experiments, offer, outcome, at);
+        self.tally(&id.tenant, converted.into_iter().map(TallyUpdate::Contribution));
+    }
+
+    /// Records an outcome that reports or refunds an order.
+    pub(super) fn record_order(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        respond: &Respond,
+        order: &Order,
+    ) -> Result<Responded, OrderError> {
+        let mut claim = Claim::new(respond.dimensions(), respond.outcome, respond.sentiment);
+        claim.proposition = respond.proposition;
+        claim.client_time = respond.client_time;
+
+        let mut answer = Responded::default();
+        let (charge, units) = match order.is_refund() {
+            true => Default::default(),
+            false => self.charge_order(id, profile, (respond, order), &mut claim, &mut answer),
+        };
+
+        let history = profile.interactions.get_or_insert_default();
+        let fact = order.fact(self.trust.into(), self.now(), Some(claim), &respond.metrics.feeds);
+        let Recorded { answer: of_refund, mut records, .. } = self.record_fact(id, history, order, &fact, units)?;
+        history.metrics.forget(&respond.metrics.deleted);
+
+        // The log has a record of each call, even if the call changes no report.
+        let mut call = respond.logged(self.day);
+        if order.is_refund() {
+            answer = of_refund;
+            call.kind = OutcomeKind::Refund;
+            call.uncounted = Some(if answer.repeat { Uncounted::Repeat } else { Uncounted::Ignored });
+        } else {
+            call.uncounted = claim.uncounted.or(Some(Uncounted::Repeat));
+        }
+        let is_logged = records.iter().any(|record| order.is_refund() || record.kind == call.kind);
+        if !is_logged {
+            records.insert(0, call.clone());
+        }
+
+        if let Some(own) = records.iter_mut().find(|record| record.kind == call.kind) {
+            own.spend.0 = own.spend.0.saturating_add(charge.spend.0);
+        }
+        self.log_outcomes(id, records, answer);
+        Ok(answer)
+    }
+
+    /// Counts the impression that an order's outcome implies, and asks the caps for units unless the outcome is a repeat.
+    fn charge_order(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        (respond, order): (&Respond, &Order),
+        claim: &mut Claim,
+        answer: &mut Responded,
+    ) -> (Charge, Vec<Unit>) {
+        let orders = profile.interactions.as_ref().map(|history| history.orders.clone()).unwrap_or_default();
+        let known = orders.get(order.hash).unwrap_or_default();
+        let is_same = |other: &Claim| other.subject() == claim.subject() && (respond.withheld || !other.is_withheld());
+        let is_sibling = |other: OrderFacts| {
+            other.live_claims().any(|other| is_same(&other) && other.proposition == claim.proposition)
+        };
+
+        // A proposition's first order is the outcome that a pixel may have reported without an order id.
+        let is_answered = is_repeat(profile, respond);
+        answer.repeat =
+            known.live_claims().any(|other| is_same(&other)) || is_answered && !orders.iter().any(is_sibling);
+
+        claim.uncounted =
+            if respond.withheld { Some(Uncounted::Holdout) } else { answer.repeat.then_some(Uncounted::Repeat) };
+        if respond.withheld || is_answered && answer.repeat {
+            return Default::default();
+        }
+
+        // An import may have counted the order in the profile's caps.
+        let mut respond = respond.clone();
+        respond.counts.retain(|take| known.units.iter().all(|unit| unit.cap != take.cap));
+        let (charge, taken) = self.count(id, profile, &respond, answer);
+        if answer.repeat {
+            return Default::default();
+        }
+
+        claim.is_over_cap = answer.over_cap;
+        claim.uncounted = charge.uncounted();
+        if respond.outcome == REDEMPTION {
+            self.hear(profile, &respond);
+        }
+
+        // A refund does not undo the impression.
+        let needed = respond.counts.iter().filter(|take| take.count_on != CountEvent::Impression);
+        let units = needed.map(|take| {
+            let account = taken.iter().find(|(cap, _)| *cap == take.cap).map(|(_, account)| *account);
+            Unit {
+                offer: respond.offer,
+                cap: take.cap,
+                account: account.unwrap_or(take.account),
+                at: self.now(),
+                is_kept: order.kept_caps.contains(&take.cap),
+                state: if account.is_some() { UnitState::Taken } else { UnitState::Refused },
+            }
+        });
+        (charge, units.collect())
+    }
+
+    /// Records an imported order or refund, or corrects it. Returns false if nothing changes.
+    pub(super) fn import_order(
+        &mut self,
+        id: &ProfileId,
+        history: &mut InteractionHistory,
+        (record, order): (&PastRecord, &Order),
+        at: Timestamp,
+    ) -> Result<bool, Refusal> {
+        // The hash of a line outlasts its fact, so that an old file counts nothing again.
+        if !history.note_past(record.digest)? && history.orders.get(order.hash).is_none() {
+            return Ok(false);
+        }
+
+        let mut units = Vec::new();
+        if let Some(claim) = record.claim.filter(|_| !order.is_refund()) {
+            let offer = claim.shown.offer;
+            for &(cap, window) in record.caps.iter().filter(|(_, window)| window.contains(at, self.now())) {
+                let account = TakeAccount::Profile { limit: 0, window };
+                let is_kept = order.kept_caps.contains(&cap);
+                units.push(Unit { offer, cap, account, at, is_kept, state: UnitState::Idle });
+            }
+            if order.message.is_positive {
+                history.note_positive(offer, at);
+            }
+        }
+
+        let fact = order.fact(Source::Import, at, record.claim, &record.feeds);
+        Ok(self.record_fact(id, history, order, &fact, units)?.is_new)
+    }
+
+    /// Adds the facts of a merged profile, whose counters `history` already includes. O(facts of both profiles).
+    pub(super) fn merge_facts(
+        &mut self,
+        id: &ProfileId,
+        history: &mut InteractionHistory,
+        incoming: &FactSet,
+    ) -> Result<(), Refusal> {
+        let mut versions = BTreeMap::<u64, Vec<OrderFacts>>::new();
+        for order in history.orders.iter().chain(incoming.iter()) {
+            versions.entry(order.hash).or_default().push(order);
+        }
+
+        let mut changes = Vec::new();
+        for before in versions.into_values() {
+            let mut after = before.iter().cloned().reduce(|own, other| own.union(&other)).unwrap_or_default();
+
+            // One id may have been enrolled, while the other has ordered.
+            let report = after.leading_report().filter(|report| !report.source.is_page() && !after.is_redemption());
+            if let Some(at) = report.map(|report| report.at) {
+                after.experiments = history.experiments.open_at(at);
+            }
+
+            if after != before[0] || incoming.get(after.hash).is_some() {
+                changes.push(Change { before, after });
+            }
+        }
+
+        let size = history.orders.size();
+        let records = self.book(history, changes);
+        self.log_outcomes(id, records, Responded::default());
+
+        let write = if self.trust == Trust::Key { Write::Merge } else { Write::Page };
+        if history.orders.size().is_allowed(size, write) { Ok(()) } else { Err(Refusal::ProfileTooLarge) }
+    }
+
+    pub(super) fn log_outcomes(&mut self, id: &ProfileId, records: Vec<LoggedOutcome>, flags: Responded) {
+        for record in records {
+            self.log(id, RecordBody::Outcome(Box::new(LoggedOutcome { flags, ..record })));
+        }
+    }
+}
+
+/// Refuses a live fact that is a mistake, while its sender can still correct it.
+fn check_fit(order: &OrderFacts, fact: &Fact) -> Result<(), OrderError> {
+    if !fact.is_live() {
+        return Ok(());
+    }
+
+    if fact.message.refund.is_some() {
+        // Until a server reports the order, its amount and currency can change.
+        let balance = order.balance();
+        return if balance.is_confirmed() { balance.requested(fact).map(|_| ()) } else { Ok(()) };
+    }
+
+    // A further offer with another value means that the shop sends the prices of items, which would not add up.
+    // After an event, a value may differ by tax or currency.
+    let Some((claim, sent)) = fact.claim.zip(fact.message.amount) else { return Ok(()) };
+    let rivals = || order.live_claims().filter(|known| known.outcome == claim.outcome);
+    let is_item = rivals().next().is_some()
+        && rivals().all(|known| known.shown.offer != claim.shown.offer)
+        && order.reports().all(|report| report.claim.is_some())
+        && order.balance().amount.is_some_and(|known| known.original != sent.original);
+    if is_item { Err(OrderError::OtherValue) } else { Ok(()) }
+}
+
+/// Returns the flags for the sender of a refund. A refund that waits for its order is no repeat.
+fn answer_to(fact: &Fact, before: &OrderFacts, after: &OrderFacts) -> Responded {
+    let Some(refund) = fact.refund_id() else { return Responded::default() };
+    if before.facts.iter().any(|known| known.refund_id() == Some(refund) && known.source >= fact.source) {
+        return Responded { repeat: true, ..Responded::default() };
+    }
+
+    let balance = after.balance();
+    let deduction = balance.deductions.iter().find(|deduction| deduction.refund == fact);
+    Responded {
+        repeat: deduction.is_none() && balance.is_confirmed(),
+        exceeds_order: deduction.is_some_and(|deduction| deduction.exceeds_order),
+        ..Responded::default()
+    }
+}

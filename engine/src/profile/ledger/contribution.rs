@@ -1,0 +1,381 @@
+//! What the facts of one order count. Nothing here reads a catalog, a clock or a counter.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
+
+use crate::catalog::outcomes::CONVERSION;
+use crate::keys::{Micros, OutcomeKey};
+use crate::model::settings::Sentiment;
+use crate::model::settings::currency::{Amount, Currency};
+use crate::profile::ledger::facts::{Claim, Fact, OrderFacts, RefundId, largest};
+use crate::profile::records::Uncounted;
+use crate::profile::state::OutcomeRecord;
+use crate::profile::state::metrics::Feed;
+use crate::profile::tallies::experiments::{EVERY_OFFER, ExperimentId, Reaction};
+use crate::time::Timestamp;
+
+/// The reason why a report or a refund does not fit the customer's orders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
+pub enum OrderError {
+    /// The profile has no room for the fact.
+    #[error(
+        "the profile has no room for more orders, so nothing was recorded; orders leave it after historySeconds, \
+         and web pages may fill only a small part; check whether several people share this customer id"
+    )]
+    ProfileFull,
+    /// The refund has an amount, so it may be partial, but the order has no amount to compare it with.
+    #[error("the order was reported without a value; to cancel the order, send a refundId and no value")]
+    OrderWithoutValue,
+    /// The refund is in another currency than its order.
+    #[error("must be {0}, the currency of the order")]
+    OtherCurrency(Currency),
+    /// The offers of one order have different values.
+    #[error(
+        "another offer has reported this order with another value; send the order's total with each offer, or an orderId for each item"
+    )]
+    OtherValue,
+    /// A web page tried to refund a server's order.
+    #[error("names an order that a server has reported; send its refund from a server too")]
+    ReportedByServer,
+    /// The order has no room for the fact.
+    #[error("already has 256 different reports and refunds; give each order its own id")]
+    OrderFull,
+}
+
+/// The counts of one order.
+#[derive(Debug, Default)]
+pub(crate) struct Contribution {
+    /// The occurrences that metrics count, each with its time.
+    pub(crate) metrics: Vec<(Feed, Timestamp)>,
+    /// The outcomes that contact policies and later caps read.
+    pub(crate) outcomes: Vec<OutcomeRecord>,
+    /// The outcomes that experiments count.
+    pub(crate) reactions: Vec<(ExperimentId, Reaction)>,
+    /// The outcomes and refunds that reports count.
+    pub(crate) lines: Vec<Line>,
+    /// The units that the order needs of each cap that keeps them after a refund. Only a redemption can need several.
+    pub(crate) kept_units: usize,
+    /// The units that the order needs of each other profile cap.
+    pub(crate) profile_units: usize,
+    /// The units that the order needs of each other global cap.
+    pub(crate) global_units: usize,
+}
+
+/// An outcome or a refund in the reports of one offer.
+#[derive(Debug)]
+pub(crate) struct Line {
+    pub(crate) claim: Claim,
+    /// The number of the refund, from 1; 0 for the outcome itself.
+    pub(crate) refund: usize,
+    pub(crate) value: Option<Amount>,
+    pub(crate) client_time: Option<Timestamp>,
+    pub(crate) revenue: Micros,
+}
+
+/// An order's amount, and what its refunds leave of it.
+#[derive(Debug)]
+pub struct Balance<'a> {
+    reports: Vec<&'a Fact>,
+    /// The amount before refunds, if it is above 0.
+    pub amount: Option<Amount>,
+    /// The amount after refunds, in the order's own currency.
+    left: Micros,
+    /// False if the order was refunded in full, or was not reported yet.
+    stands: bool,
+    /// The refunds that have lowered or canceled the order, oldest first.
+    pub(crate) deductions: Vec<Deduction<'a>>,
+}
+
+/// The effect of one refund.
+#[derive(Debug)]
+pub(crate) struct Deduction<'a> {
+    pub(crate) refund: &'a Fact,
+    /// The negative amount that was refunded.
+    amount: Amount,
+    /// True if the refund asked for more than was left.
+    pub(crate) exceeds_order: bool,
+}
+
+impl OrderFacts {
+    /// Returns the order's amount and refunds, from all of its facts.
+    pub fn balance(&self) -> Balance<'_> {
+        Balance::of(self.facts.iter())
+    }
+
+    /// Returns the reports and refunds from which an import, which trusts all of its lines alike, gets the same counts.
+    pub fn for_export(&self) -> Vec<Fact> {
+        let balance = self.balance();
+        let is_outranked = |fact: &Fact| {
+            let mut better = self.facts.iter().filter(|other| other.source > fact.source);
+            better.any(|other| match fact.refund_id() {
+                Some(id) => other.refund_id() == Some(id),
+                None => {
+                    let has_amount = other.message.amount.is_some() || fact.message.amount.is_none();
+                    other.refund_id().is_none() && other.way() == fact.way() && has_amount
+                }
+            })
+        };
+        let is_ignored = |fact: &Fact| {
+            fact.refund_id().is_some()
+                && fact.source.is_page()
+                && (balance.reports.is_empty() || balance.is_confirmed())
+        };
+
+        let mut facts = self.facts.clone();
+        facts.retain(|fact| !is_outranked(fact) && !is_ignored(fact));
+
+        let total = balance.amount.unwrap_or_default();
+        for amount in facts.iter_mut().filter_map(|fact| fact.message.amount.as_mut()) {
+            if amount.value > total.value {
+                *amount = total;
+            }
+        }
+        facts
+    }
+}
+
+/// Returns what the facts of an order count. Budgets, reports and experiments see only its live facts.
+pub(crate) fn contribution(order: &OrderFacts) -> Contribution {
+    let mut counts = Contribution::default();
+    if !order.is_redemption() {
+        counts.add_purchase(order.facts.iter(), &order.experiments);
+        return counts;
+    }
+
+    // Each redemption was a discount of its own, and the code's refund undoes them all.
+    let source = order.reports().map(|report| report.source).max();
+    let refunds: Vec<&Fact> = order.facts.iter().filter(|fact| fact.message.refund.is_some()).collect();
+    for redemption in order.reports().filter(|report| Some(report.source) == source) {
+        counts.add_purchase(refunds.iter().copied().chain([redemption]), &[]);
+    }
+    counts
+}
+
+impl Contribution {
+    fn add_purchase<'a>(&mut self, facts: impl Iterator<Item = &'a Fact> + Clone, experiments: &[ExperimentId]) {
+        let all = Balance::of(facts.clone());
+        self.metrics.extend(all.metrics());
+        self.outcomes.extend(all.outcomes());
+        self.kept_units += 1;
+        self.profile_units += usize::from(all.stands);
+
+        let live = Balance::of(facts.filter(|fact| fact.is_live()));
+        self.lines.extend(live.lines());
+        self.global_units += usize::from(live.stands);
+        for reaction in live.reactions() {
+            self.reactions.extend(experiments.iter().map(|experiment| (*experiment, reaction)));
+        }
+    }
+}
+
+impl<'a> Balance<'a> {
+    fn of(facts: impl Iterator<Item = &'a Fact>) -> Self {
+        let (refunds, reports): (Vec<&Fact>, Vec<&Fact>) = facts.partition(|fact| fact.message.refund.is_some());
+
+        let priced = || reports.iter().filter(|report| report.message.amount.is_some());
+        let source = priced().map(|report| report.source).max();
+        let trusted = priced().filter(|report| Some(report.source) == source);
+        let amount = largest(trusted.filter_map(|report| report.message.amount)).filter(|amount| amount.original.0 > 0);
+
+        let left = amount.unwrap_or_default().original;
+        let mut balance = Balance { stands: !reports.is_empty(), reports, amount, left, deductions: Vec::new() };
+        balance.deduct(&refunds);
+        balance
+    }
+
+    /// Subtracts the refunds that fit the order. A shop may report one refund in each way in which it reported the order.
+    /// So refunds without a `refundId` are summed for each of those ways, and only the largest sum counts.
+    fn deduct(&mut self, refunds: &[&'a Fact]) {
+        let total = self.amount.unwrap_or_default();
+        let mut by_way = BTreeMap::new();
+        let mut distinct = 0_i64;
+        for &refund in refunds {
+            let is_outranked =
+                refunds.iter().any(|other| other.source > refund.source && other.refund_id() == refund.refund_id());
+            let Some(asked) = self.requested(refund).ok().filter(|_| self.stands && !is_outranked) else { continue };
+
+            let may_be_copy = matches!(refund.message.refund, Some(RefundId::Key(_)))
+                && self.reports.iter().any(|report| report.way() == refund.way());
+            let sum = if may_be_copy { by_way.entry(refund.way()).or_insert(0_i64) } else { &mut distinct };
+            *sum = sum.saturating_add(asked.0);
+
+            let refunded = distinct.saturating_add(by_way.values().copied().max().unwrap_or(0));
+            let left = Micros((total.original.0 - refunded).max(0));
+            if left == self.left && left.0 > 0 {
+                continue;
+            }
+
+            let value = Micros(total.value.share(left, total.original).0 - self.net(total.value).0);
+            let amount = Amount { value, original: Micros(left.0 - self.left.0), ..total };
+            self.deductions.push(Deduction { refund, amount, exceeds_order: refunded > total.original.0 });
+            self.left = left;
+            self.stands = left.0 > 0;
+        }
+    }
+
+    /// Returns true if a server or an import has reported the order. Anybody may have invented the other orders.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.reports.iter().any(|report| !report.source.is_page())
+    }
+
+    /// Returns true if `refund` has lowered or canceled the order.
+    pub fn counts(&self, refund: &Fact) -> bool {
+        self.deductions.iter().any(|deduction| deduction.refund == refund)
+    }
+
+    /// Returns the amount that a refund asks for, 0 or more, in the order's own currency.
+    pub(crate) fn requested(&self, refund: &Fact) -> Result<Micros, OrderError> {
+        if refund.source.is_page() && self.is_confirmed() {
+            return Err(OrderError::ReportedByServer);
+        }
+
+        let Some(refund) = refund.message.amount else { return Ok(self.left) };
+        let order = self.amount.ok_or(OrderError::OrderWithoutValue)?;
+        match (order.currency, refund.currency) {
+            (Some(own), Some(other)) if own != other => Err(OrderError::OtherCurrency(own)),
+            // An order without a currency is in the reporting currency.
+            (None, _) => Ok(Micros(refund.value.0.saturating_abs())),
+            (Some(_), _) => Ok(Micros(refund.original.0.saturating_abs())),
+        }
+    }
+
+    /// Returns `value`, at most the order's, scaled by the share of the order that was not refunded.
+    fn net(&self, value: Micros) -> Micros {
+        let total = self.amount.unwrap_or_default();
+        value.min(total.value).share(self.left, total.original)
+    }
+
+    /// Returns the refunds that are also events or outcomes of a type of their own, such as `refund`.
+    fn own_occurrences(&self) -> impl Iterator<Item = &Deduction<'a>> {
+        self.deductions.iter().filter(|deduction| {
+            let message = &deduction.refund.message;
+            !message.is_positive && self.reports.iter().all(|report| report.message.name != message.name)
+        })
+    }
+
+    /// Each group of a metric counts a standing order once: at the earliest time and with the largest number of the
+    /// most trusted reports that it selects.
+    fn metrics(&self) -> Vec<(Feed, Timestamp)> {
+        let mut selected = BTreeMap::new();
+        for &report in &self.reports {
+            for feed in &report.feeds {
+                let (first, best) = selected.entry(feed.series()).or_insert_with(|| (report, feed.clone()));
+                if report.source > first.source {
+                    *first = report;
+                    *best = feed.clone();
+                } else if report.source == first.source {
+                    best.number = best.number.max(feed.number);
+                }
+            }
+        }
+
+        let mut counted = Vec::new();
+        for (report, feed) in selected.values().filter(|_| self.stands) {
+            let number = if feed.is_value { self.net(feed.number) } else { self.net_property(feed) };
+            counted.push((Feed { number, ..feed.clone() }, report.at));
+        }
+
+        for Deduction { refund, amount, .. } in self.own_occurrences() {
+            for feed in refund.feeds.iter().filter(|feed| selected.keys().all(|(metric, ..)| *metric != feed.metric)) {
+                let number = if feed.is_value { amount.value } else { feed.number };
+                counted.push((Feed { number, ..feed.clone() }, refund.at));
+            }
+        }
+        counted
+    }
+
+    /// Returns the number of a property, lowered by the refunds' own negative numbers for it.
+    fn net_property(&self, feed: &Feed) -> Micros {
+        let of_refunds = self.deductions.iter().flat_map(|deduction| &deduction.refund.feeds);
+        let changes = of_refunds.filter(|own| own.series() == feed.series()).map(|own| own.number.0.min(0));
+        Micros(changes.fold(feed.number.0, i64::saturating_add).max(feed.number.0.min(0)))
+    }
+
+    /// Returns one report for each offer and outcome type, oldest first. A claim that counts outranks the others.
+    fn claims(&self) -> Vec<(&'a Fact, Claim)> {
+        let rank = |claim: &Claim| (claim.is_withheld(), claim.uncounted.is_some());
+        let mut claims: Vec<(&Fact, Claim)> = Vec::new();
+        for &report in &self.reports {
+            let Some(claim) = report.claim else { continue };
+            match claims.iter_mut().find(|(_, known)| known.subject() == claim.subject()) {
+                Some(known) if rank(&claim) < rank(&known.1) => *known = (report, claim),
+                Some(_) => {}
+                None => claims.push((report, claim)),
+            }
+        }
+        claims
+    }
+
+    fn outcomes(&self) -> Vec<OutcomeRecord> {
+        let record = |fact: &Fact, claim: Claim| OutcomeRecord {
+            category: claim.shown.category,
+            client_lag_ms: claim.client_time.map_or(0, |sent_at| fact.at.since_ms(sent_at)),
+            over_cap: claim.is_over_cap,
+            repeat: claim.uncounted == Some(Uncounted::Repeat),
+            has_order: true,
+            ..OutcomeRecord::new(fact.at, claim.shown.offer, claim.outcome)
+        };
+
+        let refunded = u32::from(!self.stands);
+        let claims = self.claims().into_iter();
+        let reported = claims.map(|(report, claim)| OutcomeRecord {
+            value: report.message.amount,
+            refunded,
+            ..record(report, claim)
+        });
+        let refunds = self.own_occurrences().filter_map(|own| Some(record(own.refund, own.refund.claim?)));
+        reported.chain(refunds).collect()
+    }
+
+    /// Each claimed offer gets the outcome and its refunds. The first one that came with a value also gets the revenue.
+    fn lines(&self) -> Vec<Line> {
+        let claims = self.claims();
+        let earning = claims.iter().filter(|(_, claim)| !claim.is_withheld() && claim.sentiment != Sentiment::Negative);
+        let earner =
+            earning.min_by_key(|(report, _)| report.message.amount.is_none()).map(|(_, claim)| claim.subject());
+
+        let mut lines = Vec::new();
+        for (report, claim) in claims {
+            let earned = |amount: Amount| if earner == Some(claim.subject()) { amount.value } else { Micros(0) };
+            let revenue = earned(self.amount.unwrap_or_default());
+            lines.push(Line {
+                claim,
+                refund: 0,
+                value: report.message.amount,
+                client_time: claim.client_time,
+                revenue,
+            });
+
+            let claim = Claim { uncounted: claim.uncounted.filter(|_| claim.is_withheld()), ..claim };
+            for (deduction, refund) in self.deductions.iter().zip(1..) {
+                let client_time = deduction.refund.claim.and_then(|own| own.client_time);
+                let revenue = earned(deduction.amount);
+                lines.push(Line { claim, refund, value: Some(deduction.amount), client_time, revenue });
+            }
+        }
+        lines
+    }
+
+    /// An experiment counts the order once for each outcome type, and its revenue once. An event is a conversion.
+    /// The offers do not matter, because a control group cannot name them.
+    fn reactions(&self) -> Vec<Reaction> {
+        let mut types = BTreeMap::<OutcomeKey, bool>::new();
+        let mut earners = Vec::new();
+        for report in &self.reports {
+            let outcome = report.claim.map_or(CONVERSION, |claim| claim.outcome);
+            let positive = report.claim.is_none_or(|claim| claim.sentiment == Sentiment::Positive);
+            *types.entry(outcome).or_default() |= positive;
+            earners.extend(report.message.amount.map(|_| (Reverse(positive), outcome != CONVERSION, outcome)));
+        }
+
+        let earner = earners.into_iter().min().map(|(.., outcome)| outcome);
+        let net = self.net(self.amount.unwrap_or_default().value);
+        let reaction = |(outcome, positive)| {
+            let value = if earner == Some(outcome) { net } else { Micros(0) };
+            Reaction { offer: Some(EVERY_OFFER), outcome, positive, times: 1, value }
+        };
+        types.into_iter().map(reaction).collect()
+    }
+}

@@ -1,0 +1,190 @@
+//! The storage of a profile's facts. No other module knows their layout.
+
+use std::sync::Arc;
+
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::{Decode, Encode};
+
+use crate::codec;
+use crate::limits::{FACT_BYTES_PER_PROFILE, MERGED_FACT_BYTES, PAGE_FACT_BYTES, SERVER_FACT_BYTES};
+use crate::profile::ledger::facts::{OrderFacts, UnitState};
+use crate::time::Timestamp;
+
+/// The facts of a profile, by order. A clone is O(1), and shares the facts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FactSet {
+    /// Sorted by hash; `None` instead of an empty list.
+    orders: Option<Arc<Vec<Packed>>>,
+    size: Size,
+    /// The earliest expiry time of an order.
+    due: Timestamp,
+}
+
+/// The encoded facts of one order, and what a search needs to know without decoding them.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Packed {
+    hash: u64,
+    until: Timestamp,
+    /// The part of the order's weight that web pages have caused.
+    page_bytes: u32,
+    lacks_unit: bool,
+    bytes: Arc<[u8]>,
+}
+
+/// The bytes that facts take, by who sent them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Size {
+    of_servers: u32,
+    of_pages: u32,
+}
+
+/// The kind of a write, which determines how much of the quota it may fill.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Write {
+    /// Any call of a web page, including a sign-in.
+    Page,
+    /// A server's order, or an imported one.
+    Order,
+    /// A server's merge.
+    Merge,
+    /// A server's refund, or an imported one.
+    Refund,
+}
+
+impl Size {
+    fn total(self) -> u32 {
+        self.of_servers + self.of_pages
+    }
+
+    /// Returns true if a write may change the size from `before` to `self`. Pages cannot use up the room of servers.
+    pub(crate) fn is_allowed(self, before: Size, write: Write) -> bool {
+        let (of_servers, of_pages, total) = match write {
+            Write::Page => (SERVER_FACT_BYTES, PAGE_FACT_BYTES, MERGED_FACT_BYTES),
+            Write::Order => (SERVER_FACT_BYTES, u32::MAX, FACT_BYTES_PER_PROFILE),
+            Write::Merge => (u32::MAX, 2 * PAGE_FACT_BYTES, MERGED_FACT_BYTES),
+            Write::Refund => (u32::MAX, u32::MAX, FACT_BYTES_PER_PROFILE),
+        };
+        self.of_servers <= of_servers.max(before.of_servers)
+            && self.of_pages <= of_pages.max(before.of_pages)
+            && self.total() <= total.max(before.total())
+    }
+}
+
+impl Packed {
+    fn new(order: &OrderFacts) -> Self {
+        let bytes: Arc<[u8]> = codec::encode(order).into();
+        let page_bytes = if order.facts.iter().all(|fact| fact.source.is_page()) {
+            size_of::<Packed>() + bytes.len()
+        } else {
+            order.facts.iter().filter(|fact| fact.source.is_page()).map(codec::encoded_len).sum()
+        };
+
+        let lacks_unit = order.units.iter().any(|unit| unit.state == UnitState::Refused);
+        Packed { hash: order.hash, until: order.until, page_bytes: page_bytes as u32, lacks_unit, bytes }
+    }
+
+    fn unpack(&self) -> Option<OrderFacts> {
+        codec::decode("an order", &self.bytes).ok()
+    }
+
+    fn size(&self) -> Size {
+        let weight = (size_of::<Packed>() + self.bytes.len()) as u32;
+        let of_pages = self.page_bytes.min(weight);
+        Size { of_servers: weight - of_pages, of_pages }
+    }
+}
+
+impl FactSet {
+    fn new(mut orders: Vec<Packed>) -> Self {
+        let Some(due) = orders.iter().map(|order| order.until).min() else { return FactSet::default() };
+
+        let mut size = Size::default();
+        for part in orders.iter().map(Packed::size) {
+            size.of_servers += part.of_servers;
+            size.of_pages += part.of_pages;
+        }
+
+        orders.shrink_to_fit();
+        FactSet { orders: Some(Arc::new(orders)), size, due }
+    }
+
+    fn packed(&self) -> &[Packed] {
+        self.orders.as_ref().map_or(&[], |orders| orders.as_slice())
+    }
+
+    /// Returns true if the set has no facts.
+    pub fn is_empty(&self) -> bool {
+        self.orders.is_none()
+    }
+
+    /// Returns the facts of the order with this hash. O(log orders + the order's facts).
+    pub fn get(&self, hash: u64) -> Option<OrderFacts> {
+        let place = self.packed().binary_search_by_key(&hash, |order| order.hash).ok()?;
+        self.packed()[place].unpack()
+    }
+
+    /// Returns the facts of each order, by hash. O(facts).
+    pub fn iter(&self) -> impl Iterator<Item = OrderFacts> {
+        self.packed().iter().filter_map(Packed::unpack)
+    }
+
+    /// Returns the orders that a cap has refused.
+    pub(crate) fn over_cap(&self) -> impl Iterator<Item = OrderFacts> {
+        self.packed().iter().filter(|order| order.lacks_unit).filter_map(Packed::unpack)
+    }
+
+    /// Inserts or replaces the facts of some orders. O(orders), without copying the facts of other orders.
+    pub(crate) fn put<'a>(&mut self, changed: impl IntoIterator<Item = &'a OrderFacts>) {
+        let mut changed = changed.into_iter().map(Packed::new).peekable();
+        if changed.peek().is_none() {
+            return;
+        }
+
+        let mut orders = self.orders.take().map(Arc::unwrap_or_clone).unwrap_or_default();
+        for order in changed {
+            match orders.binary_search_by_key(&order.hash, |known| known.hash) {
+                Ok(place) => orders[place] = order,
+                Err(place) => orders.insert(place, order),
+            }
+        }
+        *self = FactSet::new(orders);
+    }
+
+    /// Returns the time at which the next order expires. O(1).
+    pub(crate) fn due(&self) -> Option<Timestamp> {
+        (!self.is_empty()).then_some(self.due)
+    }
+
+    /// Drops the expired orders. What they have counted stays counted. O(1) if there are none.
+    pub(crate) fn lapse(&mut self, now: Timestamp) {
+        if self.due().is_some_and(|due| due <= now) {
+            *self = FactSet::new(self.packed().iter().filter(|order| now < order.until).cloned().collect());
+        }
+    }
+
+    pub(crate) fn size(&self) -> Size {
+        self.size
+    }
+
+    /// Returns the size of the facts in memory, in bytes. O(1).
+    pub(crate) fn weight(&self) -> usize {
+        self.size.total() as usize
+    }
+}
+
+impl Encode for FactSet {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        self.packed().encode(encoder)
+    }
+}
+
+impl<C> Decode<C> for FactSet {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let orders = Vec::<Packed>::decode(decoder)?;
+        let is_sorted = orders.windows(2).all(|pair| pair[0].hash < pair[1].hash);
+        if is_sorted { Ok(FactSet::new(orders)) } else { Err(DecodeError::Other("unsorted orders")) }
+    }
+}
+bincode::impl_borrow_decode!(FactSet);

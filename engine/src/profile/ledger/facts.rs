@@ -1,0 +1,353 @@
+//! The facts of one order: its reports and refunds, each with an identity, a time and a source.
+
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+
+use crate::budget::message::AccountId;
+use crate::catalog::outcomes::REDEMPTION;
+use crate::collections::SortDyn;
+use crate::keys::{CapKey, ChannelKey, OfferKey, OutcomeKey};
+use crate::model::settings::Sentiment;
+use crate::model::settings::currency::Amount;
+use crate::profile::command::trust::Trust;
+use crate::profile::command::{DecisionId, TakeAccount};
+use crate::profile::records::{Dimensions, Uncounted};
+use crate::profile::state::codes::Promise;
+use crate::profile::state::metrics::{Feed, Trigger};
+use crate::profile::tallies::experiments::ExperimentId;
+use crate::time::Timestamp;
+use crate::value::Value;
+
+/// The order id of an outcome or event, and the refund id if there is one, as sent by the caller.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct OrderReport {
+    /// The `orderId` that the caller sent.
+    pub id: String,
+    /// Present if the call is a refund.
+    pub refund: Option<RefundId>,
+}
+
+/// The id by which a refund is deduplicated.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum RefundId {
+    /// The call's `refundId`.
+    Given(String),
+    /// The idempotency key of a call without a `refundId`, or the `id` of such a history line.
+    Key(String),
+}
+
+/// The part of a command that reports an order or a refund.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Order {
+    /// The `orderId`.
+    pub id: Arc<str>,
+    /// The key of the order's facts, from [`Order::hash_of`].
+    pub hash: u64,
+    /// The expiry time of the order's facts, if this is the first report.
+    pub until: Timestamp,
+    /// What the sender said.
+    pub message: Message,
+    /// The caps of the message's offer that have `returnOnRefund: false`.
+    pub kept_caps: Vec<CapKey>,
+    /// The code and the terms of a redemption.
+    pub promise: Option<Box<Promise>>,
+}
+
+/// A report or a refund of an order, in the form that all routes translate to.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct Message {
+    /// The name of the outcome, or the type of the event.
+    pub name: String,
+    /// True if `name` is that of a positive outcome, such as `conversion`.
+    pub is_positive: bool,
+    /// The offer of the outcome, or the offer that the event is about.
+    pub offer: Option<OfferKey>,
+    /// The channel of an event.
+    pub channel: Option<ChannelKey>,
+    /// The properties of an event that a metric reads.
+    pub properties: Vec<(Arc<str>, Value)>,
+    /// The order's amount, or the refund's negative amount. A refund without an amount cancels the rest of the order.
+    pub amount: Option<Amount>,
+    /// Present if the message is a refund.
+    pub refund: Option<RefundId>,
+    /// Tells apart the reports of one type and offer: a hash of an event's details, or of a history line's identity.
+    pub variant: u64,
+}
+
+/// The origin of a fact, in rising order of trust.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub enum Source {
+    /// A web page without a customer token.
+    Anonymous,
+    /// A web page with a customer token.
+    Token,
+    /// A line of a history. Budgets, reports and experiments do not see it.
+    Import,
+    /// A call with an API key.
+    Server,
+}
+
+/// A stored report or refund.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Fact {
+    /// The origin of the message.
+    pub source: Source,
+    /// The time at which the fact counts.
+    pub at: Timestamp,
+    /// What the sender said.
+    pub message: Message,
+    /// Present if the message is an outcome of an offer.
+    pub claim: Option<Claim>,
+    /// The metrics that select the message, each with the number that it reads.
+    pub feeds: Vec<Feed>,
+}
+
+/// The attribution of an order to an offer.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub struct Claim {
+    /// The offer, and where it was shown.
+    pub shown: Dimensions,
+    /// The outcome type.
+    pub outcome: OutcomeKey,
+    /// The outcome's sentiment.
+    pub sentiment: Sentiment,
+    /// The decision and the rank, if the outcome named a proposition.
+    pub proposition: Option<(DecisionId, u16)>,
+    /// The reason why reports do not count the outcome; `None` if they do.
+    pub uncounted: Option<Uncounted>,
+    /// True if a cap had no unit left.
+    pub is_over_cap: bool,
+    /// Time of the outcome by the client's clock.
+    pub client_time: Option<Timestamp>,
+}
+
+/// The unit that an order needs of one cap. Whether a cap had a unit depends on other customers, so the answer is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+pub(crate) struct Unit {
+    pub(crate) offer: OfferKey,
+    pub(crate) cap: CapKey,
+    pub(crate) account: TakeAccount,
+    /// The time at which the cap counts the unit.
+    pub(crate) at: Timestamp,
+    /// True if the cap has `returnOnRefund: false`.
+    pub(crate) is_kept: bool,
+    pub(crate) state: UnitState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub(crate) enum UnitState {
+    /// The cap counts the order.
+    Taken,
+    /// The cap had no unit left.
+    Refused,
+    /// The unit is taken as soon as the order stands.
+    Idle,
+}
+
+/// Everything that is known about one order, or about its redemption of one offer's code.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct OrderFacts {
+    /// The `orderId`.
+    pub id: String,
+    /// The key of these facts, from [`Order::hash_of`].
+    pub hash: u64,
+    /// The time at which the facts are dropped.
+    pub until: Timestamp,
+    /// The reports and refunds, oldest first.
+    pub facts: Vec<Fact>,
+    /// The code and the terms of a redemption.
+    pub promise: Option<Box<Promise>>,
+    pub(crate) units: Vec<Unit>,
+    /// The experiments whose window holds the order's time.
+    pub(crate) experiments: Vec<ExperimentId>,
+}
+
+impl From<Trust> for Source {
+    fn from(trust: Trust) -> Self {
+        match trust {
+            Trust::Key => Source::Server,
+            Trust::Token => Source::Token,
+            Trust::Anonymous(_) => Source::Anonymous,
+        }
+    }
+}
+
+impl Source {
+    /// Returns the name that exports show.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Source::Anonymous => "anonymous",
+            Source::Token => "token",
+            Source::Import => "import",
+            Source::Server => "server",
+        }
+    }
+
+    pub(crate) fn is_page(self) -> bool {
+        self < Source::Import
+    }
+}
+
+impl Order {
+    /// Returns true if the command is a refund.
+    pub fn is_refund(&self) -> bool {
+        self.message.refund.is_some()
+    }
+
+    /// Returns the message as a fact. `feeds` may include those of an implied impression.
+    pub(crate) fn fact(&self, source: Source, at: Timestamp, claim: Option<Claim>, feeds: &[Feed]) -> Fact {
+        let feeds = feeds.iter().filter(|feed| feed.trigger == Trigger::Itself).cloned().collect();
+        Fact { source, at, message: self.message.clone(), claim, feeds }
+    }
+}
+
+impl Claim {
+    /// Returns the claim of a counted outcome without a proposition.
+    pub(crate) fn new(shown: Dimensions, outcome: OutcomeKey, sentiment: Sentiment) -> Self {
+        Claim { shown, outcome, sentiment, proposition: None, uncounted: None, is_over_cap: false, client_time: None }
+    }
+
+    /// Returns the offer and the outcome type. An order counts once for each such pair.
+    pub(crate) fn subject(&self) -> (OfferKey, OutcomeKey) {
+        (self.shown.offer, self.outcome)
+    }
+
+    /// Returns true if a holdout kept the offer from the customer.
+    pub(crate) fn is_withheld(&self) -> bool {
+        self.uncounted == Some(Uncounted::Holdout)
+    }
+}
+
+impl Fact {
+    /// Returns the id of a refund; `None` for a report.
+    pub fn refund_id(&self) -> Option<&str> {
+        self.message.refund.as_ref().map(|(RefundId::Given(id) | RefundId::Key(id))| id.as_str())
+    }
+
+    pub(crate) fn is_live(&self) -> bool {
+        self.source != Source::Import
+    }
+
+    /// Returns the way in which the shop reported the fact: an event type, or an outcome type and its offer.
+    pub(super) fn way(&self) -> (&str, Option<OfferKey>) {
+        (&self.message.name, self.claim.map(|claim| claim.shown.offer))
+    }
+
+    /// Returns what makes two messages about one order the same fact.
+    fn identity(&self) -> impl PartialEq {
+        let report = (self.way(), self.message.variant, self.claim.is_some_and(|claim| claim.is_withheld()));
+        (self.source, self.refund_id().ok_or(report))
+    }
+
+    /// Adds what a repeat of this report knows: a larger amount, further metrics, and a claim that counts.
+    fn absorb(&mut self, repeat: Fact) {
+        self.message.amount = largest([self.message.amount, repeat.message.amount].into_iter().flatten());
+
+        let is_counted = |claim: Option<Claim>| claim.is_some_and(|claim| claim.uncounted.is_none());
+        if is_counted(repeat.claim) && !is_counted(self.claim) {
+            self.claim = repeat.claim;
+        }
+
+        for feed in repeat.feeds {
+            match self.feeds.iter_mut().find(|known| known.series() == feed.series()) {
+                Some(known) => known.number = known.number.max(feed.number),
+                None => self.feeds.push(feed),
+            }
+        }
+    }
+}
+
+/// Returns the largest amount in the currency of the first one above 0, and at its exchange rate.
+pub(super) fn largest(amounts: impl Iterator<Item = Amount>) -> Option<Amount> {
+    amounts.reduce(|first, next| {
+        if first.original.0 <= 0 {
+            return next;
+        }
+
+        let is_comparable = first.currency.is_none() || next.currency.is_none() || first.currency == next.currency;
+        let original = match (first.currency, next.currency) {
+            (None, _) => next.value,
+            (Some(_), None) => first.original.share(next.value, first.value),
+            (Some(_), Some(_)) => next.original,
+        };
+        if !is_comparable || original <= first.original {
+            return first;
+        }
+        Amount { value: first.value.share(original, first.original), original, ..first }
+    })
+}
+
+impl OrderFacts {
+    /// Returns the reports, oldest first.
+    pub fn reports(&self) -> impl Iterator<Item = &Fact> {
+        self.facts.iter().filter(|fact| fact.message.refund.is_none())
+    }
+
+    /// Returns the claims of the reports that were not imported.
+    pub(crate) fn live_claims(&self) -> impl Iterator<Item = Claim> {
+        self.reports().filter(|report| report.is_live()).filter_map(|report| report.claim)
+    }
+
+    /// Returns the earliest of the most trusted live reports, which sets the order's time.
+    pub(crate) fn leading_report(&self) -> Option<&Fact> {
+        self.reports().filter(|report| report.is_live()).min_by_key(|report| std::cmp::Reverse(report.source))
+    }
+
+    /// Returns true if these are the facts of a code's redemption.
+    pub fn is_redemption(&self) -> bool {
+        self.facts.iter().any(|fact| fact.claim.is_some_and(|claim| claim.outcome == REDEMPTION))
+    }
+
+    /// Returns true if a refund was reported, whether or not it counts.
+    pub fn has_refunds(&self) -> bool {
+        self.facts.iter().any(|fact| fact.message.refund.is_some())
+    }
+
+    /// Returns the accounts of the global caps that the order has a unit of, or may need one of.
+    pub fn accounts(&self) -> impl Iterator<Item = AccountId> {
+        self.units.iter().filter_map(|unit| match unit.account {
+            TakeAccount::Global { account, .. } => Some(account),
+            TakeAccount::Profile { .. } => None,
+        })
+    }
+
+    /// Adds a fact. An imported fact replaces its earlier version. A live fact keeps its earliest time.
+    pub(crate) fn add(&mut self, mut fact: Fact) {
+        let place = self.facts.iter().position(|known| known.identity() == fact.identity());
+        match place.map(|place| &mut self.facts[place]) {
+            None => self.facts.push(fact),
+            Some(known) if !fact.is_live() => *known = fact,
+            Some(known) => {
+                if fact.at < known.at {
+                    std::mem::swap(known, &mut fact);
+                }
+                if fact.message.refund.is_none() {
+                    known.absorb(fact);
+                }
+            }
+        }
+
+        self.facts.sort_dyn_by_key(|fact| fact.at);
+    }
+
+    /// Returns the union with the facts that another profile has of the same order. Where imports differ, `self` wins.
+    pub(crate) fn union(&self, other: &OrderFacts) -> OrderFacts {
+        let mut union = other.clone();
+        let is_redemption = self.is_redemption();
+        for fact in self.facts.iter().cloned() {
+            // Two profiles that redeemed for one order got two discounts.
+            if is_redemption && fact.is_live() && fact.message.refund.is_none() {
+                union.facts.insert(union.facts.partition_point(|known| known.at <= fact.at), fact);
+            } else {
+                union.add(fact);
+            }
+        }
+
+        union.until = self.until.max(other.until);
+        union.promise = self.promise.clone().or(union.promise);
+        union.units.extend(&self.units);
+        union.experiments.extend(self.experiments.iter().filter(|id| !other.experiments.contains(id)));
+        union
+    }
+}
