@@ -4,6 +4,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::catalog::TenantCatalog;
 use crate::catalog::outcomes::REDEMPTION;
+use crate::codec::encode;
 use crate::decide::context::SlotScope;
 use crate::decide::situation::Situation;
 use crate::decide::suppress::expiry;
@@ -62,14 +63,14 @@ impl Situation<'_> {
         let blocked = call.blocked_until.map(Rejection::TooManyTries);
         let cart = DecisionId(xxh3_64(call.cart.as_bytes()));
         let code = secret.digest(&self.request.tenant, &call.code.to_ascii_uppercase());
-        let of_cart = self.held_promise(catalog, cart, code);
+        let of_cart = self.hold_of(catalog, cart, code);
 
         // A renewal is judged again, or else a hold could last forever.
         let held = of_cart.filter(|_| call.step != CodeStep::Hold);
-        let promise = match self.redeemed_promise(&call.step, code).or_else(|| held.cloned()) {
+        let promise = match self.redeemed_promise(&call.step, code).or_else(|| held.map(|hold| hold.promise.clone())) {
             Some(promise) => promise,
             None => {
-                let found = self.find_code(&call.code, catalog, secret, of_cart.map(|promise| promise.pool))?;
+                let found = self.find_code(&call.code, catalog, secret, of_cart.map(|hold| hold.promise.pool))?;
                 let (offer, pool) = found.ok_or(blocked.unwrap_or(Rejection::UnknownCode))?;
                 Promise { offer, pool: pool.key, code, terms: pool.body.terms.clone() }
             }
@@ -119,7 +120,9 @@ impl Situation<'_> {
             (CodeStep::Check | CodeStep::Hold | CodeStep::Redeem(_), availability) => availability?,
         }
 
-        if held.is_none() {
+        // A buyer must not hold with a qualifying cart, and then swap its items.
+        let inputs = self.hash_of_inputs(secret);
+        if held.is_none_or(|hold| hold.inputs != inputs) {
             self.check_rules(offer, binding)?;
         }
         if call.subtotal.zip(promise.terms.minimum).is_some_and(|(subtotal, minimum)| subtotal < minimum.0) {
@@ -133,7 +136,7 @@ impl Situation<'_> {
                 let expires_at = self.end_of_hold(catalog, offer, &respond.counts);
                 let units = respond.counts.into_iter().map(|unit| CapTake { expires_at, ..unit }).collect();
                 accepted.expires_at = Some(expires_at);
-                hold(units, Some((promise, expires_at)))
+                hold(units, Some(CodeHold { cart, expires_at, inputs, promise }))
             }
             CodeStep::Check | CodeStep::Release | CodeStep::Refund(_) => None,
         };
@@ -145,11 +148,17 @@ impl Situation<'_> {
         history.map_or(&[], |history| &history.code_holds)
     }
 
-    /// Returns the promise of the cart's hold on the code with this hash. Deleting the pool revokes it.
-    fn held_promise(&self, catalog: &TenantCatalog, cart: DecisionId, code: u64) -> Option<&Promise> {
-        let holds = self.code_holds().iter().filter(|hold| hold.cart == cart && self.at.now < hold.expires_at);
-        let mut promises = holds.map(|hold| &hold.promise);
-        promises.find(|promise| promise.code == code && catalog.code_pools().get(promise.pool).is_some())
+    /// Returns the cart's hold on the code with this hash. Deleting the pool revokes it.
+    fn hold_of(&self, catalog: &TenantCatalog, cart: DecisionId, code: u64) -> Option<&CodeHold> {
+        let mut holds = self.code_holds().iter().filter(|hold| hold.cart == cart && self.at.now < hold.expires_at);
+        holds.find(|hold| hold.promise.code == code && catalog.code_pools().get(hold.promise.pool).is_some())
+    }
+
+    /// Returns the keyed hash of the parts of the request that rules read.
+    fn hash_of_inputs(&self, secret: &SlotKey) -> u64 {
+        let request = &self.request;
+        let bytes = encode(&(request.channel, &request.attributes, &request.context, &request.segments));
+        secret.digest(&request.tenant, &bytes.escape_ascii().to_string())
     }
 
     /// Returns the promise with which the step's order has redeemed the code with this hash.

@@ -352,3 +352,14 @@ async fn a_renewed_hold_on_a_shared_code_does_not_switch_to_an_equal_personal_co
         assert_eq!(shop.code(step, "ann", "early", Value::Null).await["offerId"], shared["id"], "{step}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_held_cart_whose_items_change_must_pass_the_rules_again() {
+    let shop = shop("shared", json!([])).await;
+    shop.rule(json!({"expression": "context.bikes > 0"})).await;
+
+    for (step, bikes, expected) in [("hold", 1, VALID), ("redeem", 0, "user_ineligible"), ("redeem", 2, VALID)] {
+        let answer = shop.code(step, "ann", "a", json!({"context": {"bikes": bikes}})).await;
+        assert_eq!(verdict(&answer), expected, "{step} {bikes}");
+    }
+}

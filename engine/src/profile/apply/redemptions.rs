@@ -7,7 +7,7 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Outcome, Refusal};
 use crate::profile::command::redemption::Hold;
 use crate::profile::command::{CapTake, DecisionId, Respond};
-use crate::profile::state::codes::{CodeHold, PersonalCode};
+use crate::profile::state::codes::PersonalCode;
 use crate::profile::state::{Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader};
 
@@ -21,12 +21,12 @@ impl<L: StateReader> Draft<'_, L> {
         // After a merge, a profile can have the holds of two carts. A release ends only its own.
         self.end_hold(&mut profile, *offer, promise.is_none().then_some(*cart));
 
-        if let Some((promise, expires_at)) = promise.clone() {
+        if let Some(hold) = promise.clone() {
             let holds = &mut profile.interactions.get_or_insert_default().code_holds;
             if holds.len() >= CODE_HOLDS_PER_PROFILE {
                 return Err(Refusal::ProfileTooLarge);
             }
-            holds.push(CodeHold { cart: *cart, expires_at, promise });
+            holds.push(hold);
         }
 
         for &CapTake { cap, account, count_on, expires_at } in units {

@@ -6,7 +6,7 @@ use crate::budget::message::AccountId;
 use crate::keys::{CustomerId, Micros, OfferKey, TenantId};
 use crate::model::code_pool::CodeTerms;
 use crate::profile::command::{CapTake, DecisionId};
-use crate::profile::state::codes::Promise;
+use crate::profile::state::codes::CodeHold;
 use crate::time::Timestamp;
 
 /// A shop's call about one code of one customer.
@@ -103,5 +103,5 @@ pub struct Hold {
     /// One unit of each cap on redemptions.
     pub units: Vec<CapTake>,
     /// The promise, with its end. `None` only ends the hold of this cart.
-    pub promise: Option<(Promise, Timestamp)>,
+    pub promise: Option<CodeHold>,
 }
