@@ -142,7 +142,7 @@ async fn equal_refunds_add_up_unless_they_share_an_id_or_a_key_and_never_exceed_
         shop.report(route, body("1", -10)).await;
         shop.report(route, body("1", -10)).await;
         assert_eq!(metrics(&shop).await["spent"], 30, "{route}");
-        assert_eq!(revenue(&shop).await, 30);
+        assert_eq!(revenue(&shop).await, if route == "respond" { 30 } else { 0 });
 
         let named = with(body("1", -5), json!({"refundId": "re_1"}));
         shop.report(route, named.clone()).await;
@@ -431,4 +431,18 @@ async fn a_profile_cap_counts_past_its_limit() {
 
     shop.report("respond", outcome("1", -80)).await;
     assert_eq!(names(&shop.simulate("ann").await), ["A"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_started_checkout_neither_converts_nor_raises_the_revenue() {
+    let shop = shop(json!([])).await;
+    shop.recommend("ann").await;
+    shop.report("events", with(event("1", 120), json!({"type": "Checkout Started"}))).await;
+    assert_eq!(shop.get("experiments/test/results").await["arms"]["treatment"]["converted"], 0);
+
+    for (value, expected) in [(80, 80), (-120, 0)] {
+        shop.report("respond", outcome("1", value)).await;
+        assert_eq!(revenue(&shop).await, expected);
+        assert_eq!(shop.get("reports?groupBy=offer").await["items"][0]["revenue"], expected);
+    }
 }

@@ -59,7 +59,7 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(OrderError::OrderFull);
         }
 
-        if fact.is_live() && !order.is_refund() && !after.is_redemption() {
+        if fact.is_live() && fact.is_outcome() && !order.is_refund() && !after.is_redemption() {
             self.join_experiments(id, history, &before, &mut after, fact);
         }
 

@@ -170,15 +170,19 @@ impl Contribution {
     }
 }
 
+/// Returns the largest amount of the most trusted reports that have one, if it is above 0.
+fn trusted_amount<'a>(reports: impl Iterator<Item = &'a Fact> + Clone) -> Option<Amount> {
+    let priced = reports.filter(|report| report.message.amount.is_some());
+    let source = priced.clone().map(|report| report.source).max();
+    let trusted = priced.filter(|report| Some(report.source) == source);
+    largest(trusted.filter_map(|report| report.message.amount)).filter(|amount| amount.original.0 > 0)
+}
+
 impl<'a> Balance<'a> {
     fn of(facts: impl Iterator<Item = &'a Fact>) -> Self {
         let (refunds, reports): (Vec<&Fact>, Vec<&Fact>) = facts.partition(|fact| fact.message.refund.is_some());
 
-        let priced = || reports.iter().filter(|report| report.message.amount.is_some());
-        let source = priced().map(|report| report.source).max();
-        let trusted = priced().filter(|report| Some(report.source) == source);
-        let amount = largest(trusted.filter_map(|report| report.message.amount)).filter(|amount| amount.original.0 > 0);
-
+        let amount = trusted_amount(reports.iter().copied());
         let left = amount.unwrap_or_default().original;
         let mut balance = Balance { stands: !reports.is_empty(), reports, amount, left, deductions: Vec::new() };
         balance.deduct(&refunds);
@@ -239,6 +243,13 @@ impl<'a> Balance<'a> {
             (None, _) => Ok(Micros(refund.value.0.saturating_abs())),
             (Some(_), _) => Ok(Micros(refund.original.0.saturating_abs())),
         }
+    }
+
+    /// Returns the revenue before refunds. An event with the value of the cart does not raise what the outcomes say.
+    fn revenue(&self) -> Micros {
+        let total = self.amount.unwrap_or_default().value;
+        let outcomes = self.reports.iter().copied().filter(|report| report.is_outcome());
+        trusted_amount(outcomes).map_or(total, |amount| amount.value.min(total))
     }
 
     /// Returns `value`, at most the order's, scaled by the share of the order that was not refunded.
@@ -336,10 +347,10 @@ impl<'a> Balance<'a> {
         let earner =
             earning.min_by_key(|(report, _)| report.message.amount.is_none()).map(|(_, claim)| claim.subject());
 
+        let total = self.amount.unwrap_or_default().original;
         let mut lines = Vec::new();
         for (report, claim) in claims {
-            let earned = |amount: Amount| if earner == Some(claim.subject()) { amount.value } else { Micros(0) };
-            let revenue = earned(self.amount.unwrap_or_default());
+            let revenue = if earner == Some(claim.subject()) { self.revenue() } else { Micros(0) };
             lines.push(Line {
                 claim,
                 refund: 0,
@@ -349,21 +360,25 @@ impl<'a> Balance<'a> {
             });
 
             let claim = Claim { uncounted: claim.uncounted.filter(|_| claim.is_withheld()), ..claim };
+            let mut left = total;
             for (deduction, refund) in self.deductions.iter().zip(1..) {
                 let client_time = deduction.refund.claim.and_then(|own| own.client_time);
-                let revenue = earned(deduction.amount);
+                let before = revenue.share(left, total);
+                left.0 += deduction.amount.original.0;
+
+                let revenue = Micros(revenue.share(left, total).0 - before.0);
                 lines.push(Line { claim, refund, value: Some(deduction.amount), client_time, revenue });
             }
         }
         lines
     }
 
-    /// An experiment counts the order once for each outcome type, and its revenue once. An event is a conversion.
+    /// An experiment counts the order once for each outcome type, and its revenue once. A purchase event is a conversion.
     /// The offers do not matter, because a control group cannot name them.
     fn reactions(&self) -> Vec<Reaction> {
         let mut types = BTreeMap::<OutcomeKey, bool>::new();
         let mut earners = Vec::new();
-        for report in &self.reports {
+        for report in self.reports.iter().filter(|report| report.is_outcome()) {
             let outcome = report.claim.map_or(CONVERSION, |claim| claim.outcome);
             let positive = report.claim.is_none_or(|claim| claim.sentiment == Sentiment::Positive);
             *types.entry(outcome).or_default() |= positive;
@@ -371,7 +386,7 @@ impl<'a> Balance<'a> {
         }
 
         let earner = earners.into_iter().min().map(|(.., outcome)| outcome);
-        let net = self.net(self.amount.unwrap_or_default().value);
+        let net = self.net(self.revenue());
         let reaction = |(outcome, positive)| {
             let value = if earner == Some(outcome) { net } else { Micros(0) };
             Reaction { offer: Some(EVERY_OFFER), outcome, positive, times: 1, value }

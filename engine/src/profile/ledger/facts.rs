@@ -19,6 +19,9 @@ use crate::profile::tallies::experiments::ExperimentId;
 use crate::time::Timestamp;
 use crate::value::Value;
 
+/// The types of the events that say that an order was placed, in lower case.
+const PURCHASE_EVENTS: [&str; 4] = ["order completed", "completed order", "purchase", "conversion"];
+
 /// The order id of an outcome or event, and the refund id if there is one, as sent by the caller.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct OrderReport {
@@ -229,6 +232,12 @@ impl Fact {
         self.source != Source::Import
     }
 
+    /// Returns true for an outcome or a purchase event. Other events, such as Checkout Started, only mention their order.
+    pub(crate) fn is_outcome(&self) -> bool {
+        self.claim.is_some()
+            || PURCHASE_EVENTS.contains(&self.message.name.to_ascii_lowercase().replace('_', " ").as_str())
+    }
+
     /// Returns the way in which the shop reported the fact: an event type, or an outcome type and its offer.
     pub(super) fn way(&self) -> (&str, Option<OfferKey>) {
         (&self.message.name, self.claim.map(|claim| claim.shown.offer))
@@ -289,9 +298,10 @@ impl OrderFacts {
         self.reports().filter(|report| report.is_live()).filter_map(|report| report.claim)
     }
 
-    /// Returns the earliest of the most trusted live reports, which sets the order's time.
+    /// Returns the earliest of the most trusted live outcomes, which sets the order's time in experiments.
     pub(crate) fn leading_report(&self) -> Option<&Fact> {
-        self.reports().filter(|report| report.is_live()).min_by_key(|report| std::cmp::Reverse(report.source))
+        let outcomes = self.reports().filter(|report| report.is_live() && report.is_outcome());
+        outcomes.min_by_key(|report| std::cmp::Reverse(report.source))
     }
 
     /// Returns true if these are the facts of a code's redemption.
