@@ -98,7 +98,7 @@ impl Situation<'_> {
         };
         let record = |respond| Some(measure_respond(catalog, self.subject.profile, respond, &at));
 
-        match (&call.step, order.as_ref().map(OrderFacts::has_refunds)) {
+        match (&call.step, order.as_ref().map(OrderFacts::is_undone)) {
             (CodeStep::Redeem(_), Some(true)) => return Err(Rejection::Refunded.into()),
             (CodeStep::Redeem(_), Some(false)) | (CodeStep::Refund(_), Some(true)) => {
                 return Ok((Accepted { is_repeat: true, ..accepted }, None));

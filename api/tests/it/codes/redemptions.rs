@@ -363,3 +363,20 @@ async fn a_held_cart_whose_items_change_must_pass_the_rules_again() {
         assert_eq!(verdict(&answer), expected, "{step} {bikes}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_from_before_a_merge_frees_no_unit_of_the_other_profiles() {
+    let shop = shop("shared", json!([cap("global", 3)])).await;
+    for (step, customer) in [("redeem", "ann"), ("redeem", "bob"), ("redeem", "cy"), ("refund", "cy")] {
+        assert_eq!(shop.try_to(step, customer, "order-1").await, VALID);
+    }
+    for source in ["ann", "bob"] {
+        shop.post("profiles/cy/merge", json!({"from": source})).await;
+    }
+
+    for (step, standing) in [("redeem", 2), ("refund", 0), ("refund", 0)] {
+        assert_eq!(shop.try_to(step, "cy", "order-1").await, VALID);
+        assert_eq!(shop.get("offers/a/budget?consistency=linearizable").await["spent"], standing);
+        assert_eq!(shop.get("reports?groupBy=offer").await["items"][0]["redemptions"], standing);
+    }
+}

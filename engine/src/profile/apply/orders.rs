@@ -312,6 +312,10 @@ fn check_fit(order: &OrderFacts, fact: &Fact) -> Result<(), OrderError> {
 /// Returns the flags for the sender of a refund. A refund that waits for its order is no repeat.
 fn answer_to(fact: &Fact, before: &OrderFacts, after: &OrderFacts) -> Responded {
     let Some(refund) = fact.refund_id() else { return Responded::default() };
+    if after.is_redemption() {
+        return Responded { repeat: before.is_undone(), ..Responded::default() };
+    }
+
     if before.facts.iter().any(|known| known.refund_id() == Some(refund) && known.source >= fact.source) {
         return Responded { repeat: true, ..Responded::default() };
     }

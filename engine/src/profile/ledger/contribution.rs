@@ -106,6 +106,11 @@ impl OrderFacts {
 
     /// Returns the reports and refunds from which an import, which trusts all of its lines alike, gets the same counts.
     pub fn for_export(&self) -> Vec<Fact> {
+        // An imported refund would undo the redemptions of all merged profiles.
+        if self.is_redemption() && !self.is_undone() {
+            return self.redemptions().filter(|redemption| self.refunds_of(redemption).is_empty()).cloned().collect();
+        }
+
         let balance = self.balance();
         let is_outranked = |fact: &Fact| {
             let mut better = self.facts.iter().filter(|other| other.source > fact.source);
@@ -144,11 +149,9 @@ pub(crate) fn contribution(order: &OrderFacts) -> Contribution {
         return counts;
     }
 
-    // Each redemption was a discount of its own, and the code's refund undoes them all.
-    let source = order.reports().map(|report| report.source).max();
-    let refunds: Vec<&Fact> = order.facts.iter().filter(|fact| fact.message.refund.is_some()).collect();
-    for redemption in order.reports().filter(|report| Some(report.source) == source) {
-        counts.add_purchase(refunds.iter().copied().chain([redemption]), &[]);
+    // Each redemption was a discount of its own.
+    for redemption in order.redemptions() {
+        counts.add_purchase(order.refunds_of(redemption).into_iter().chain([redemption]), &[]);
     }
     counts
 }

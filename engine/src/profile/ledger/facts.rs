@@ -75,6 +75,7 @@ pub struct Message {
     /// Present if the message is a refund.
     pub refund: Option<RefundId>,
     /// Tells apart the reports of one type and offer: a hash of an event's details, or of a history line's identity.
+    /// A live redemption and its refund have the number of their profile among the merged ones.
     pub variant: u64,
 }
 
@@ -246,7 +247,13 @@ impl Fact {
     /// Returns what makes two messages about one order the same fact.
     fn identity(&self) -> impl PartialEq {
         let report = (self.way(), self.message.variant, self.claim.is_some_and(|claim| claim.is_withheld()));
-        (self.source, self.refund_id().ok_or(report))
+        let profile = self.is_live_redemption().then_some(self.message.variant);
+        (self.source, profile, self.refund_id().ok_or(report))
+    }
+
+    /// Returns true for a checkout's redemption of a code, or its refund.
+    fn is_live_redemption(&self) -> bool {
+        self.is_live() && self.claim.is_some_and(|claim| claim.outcome == REDEMPTION)
     }
 
     /// Adds what a repeat of this report knows: a larger amount, further metrics, and a claim that counts.
@@ -314,6 +321,23 @@ impl OrderFacts {
         self.facts.iter().any(|fact| fact.message.refund.is_some())
     }
 
+    /// Returns the redemptions that count, if these are the facts of a code.
+    pub(super) fn redemptions(&self) -> impl Iterator<Item = &Fact> {
+        let source = self.reports().map(|report| report.source).max();
+        self.reports().filter(move |report| Some(report.source) == source)
+    }
+
+    /// Returns the refunds that undo a redemption. Those of another profile, from before a merge, do not.
+    pub(super) fn refunds_of(&self, redemption: &Fact) -> Vec<&Fact> {
+        let is_own = |refund: &Fact| !redemption.is_live() || refund.message.variant == redemption.message.variant;
+        self.facts.iter().filter(|fact| fact.message.refund.is_some() && is_own(fact)).collect()
+    }
+
+    /// Returns true if each redemption of the code was refunded.
+    pub(crate) fn is_undone(&self) -> bool {
+        self.redemptions().all(|redemption| !self.refunds_of(redemption).is_empty())
+    }
+
     /// Returns the accounts of the global caps that the order has a unit of, or may need one of.
     pub fn accounts(&self) -> impl Iterator<Item = AccountId> {
         self.units.iter().filter_map(|unit| match unit.account {
@@ -322,8 +346,23 @@ impl OrderFacts {
         })
     }
 
-    /// Adds a fact. An imported fact replaces its earlier version. A live fact keeps its earliest time.
-    pub(crate) fn add(&mut self, mut fact: Fact) {
+    /// Adds a reported fact. A code's refund undoes each redemption that is known by now.
+    pub(crate) fn add(&mut self, fact: Fact) {
+        if fact.is_live_redemption() && fact.message.refund.is_some() {
+            let live = self.reports().filter(|report| report.is_live());
+            let profiles: Vec<u64> = live.map(|report| report.message.variant).collect();
+            for variant in profiles {
+                let mut refund = fact.clone();
+                refund.message.variant = variant;
+                self.insert(refund);
+            }
+        }
+
+        self.insert(fact);
+    }
+
+    /// Stores a fact. An imported fact replaces its earlier version. A live fact keeps its earliest time.
+    fn insert(&mut self, mut fact: Fact) {
         let place = self.facts.iter().position(|known| known.identity() == fact.identity());
         match place.map(|place| &mut self.facts[place]) {
             None => self.facts.push(fact),
@@ -344,14 +383,14 @@ impl OrderFacts {
     /// Returns the union with the facts that another profile has of the same order. Where imports differ, `self` wins.
     pub(crate) fn union(&self, other: &OrderFacts) -> OrderFacts {
         let mut union = other.clone();
-        let is_redemption = self.is_redemption();
-        for fact in self.facts.iter().cloned() {
+        let redemptions = other.facts.iter().filter(|fact| fact.is_live_redemption());
+        let profiles = redemptions.map(|fact| fact.message.variant.saturating_add(1)).max().unwrap_or(0);
+        for mut fact in self.facts.iter().cloned() {
             // Two profiles that redeemed for one order got two discounts.
-            if is_redemption && fact.is_live() && fact.message.refund.is_none() {
-                union.facts.insert(union.facts.partition_point(|known| known.at <= fact.at), fact);
-            } else {
-                union.add(fact);
+            if fact.is_live_redemption() {
+                fact.message.variant = fact.message.variant.saturating_add(profiles);
             }
+            union.insert(fact);
         }
 
         union.until = self.until.max(other.until);

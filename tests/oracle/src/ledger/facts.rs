@@ -88,6 +88,7 @@ impl Entry {
             (Fact::Refund { order, refund, .. }, Fact::Refund { order: other_order, refund: other_refund, .. }) => {
                 order == other_order && refund == other_refund
             }
+            (Fact::CodeRefund { .. }, _) => self == other,
             _ => self.key == other.key && self.source == other.source,
         }
     }

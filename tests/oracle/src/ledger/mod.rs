@@ -28,18 +28,19 @@ pub struct Ledger {
 impl Ledger {
     /// Appends an entry, unless a checkout would decline it: a profile redeems once for an order, and a code's refund never waits.
     pub fn record(&mut self, entry: Entry) {
-        let has_redeemed = |order, offer| {
-            self.entries_of(entry.customer).any(|earlier| earlier.fact == Fact::Redemption { order, offer })
+        let redeemers = |order, offer| -> Vec<Customer> {
+            let own =
+                self.entries_of(entry.customer).filter(|earlier| earlier.fact == Fact::Redemption { order, offer });
+            own.map(|earlier| earlier.customer).collect()
         };
-        let is_accepted = match entry.fact {
-            Fact::Redemption { order, offer } => !has_redeemed(order, offer),
-            Fact::CodeRefund { order, offer } => has_redeemed(order, offer),
-            _ => true,
+        let customers = match entry.fact {
+            Fact::Redemption { order, offer } if !redeemers(order, offer).is_empty() => Vec::new(),
+            // The refund is noted under each id that has redeemed, so that a later merge does not extend it.
+            Fact::CodeRefund { order, offer } => redeemers(order, offer),
+            _ => vec![entry.customer],
         };
 
-        if is_accepted {
-            self.entries.push(entry);
-        }
+        self.entries.extend(customers.into_iter().map(|customer| Entry { customer, ..entry }));
     }
 
     /// Returns the customers that were not merged into another one.

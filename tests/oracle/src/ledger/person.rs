@@ -143,12 +143,13 @@ impl Person {
 
     /// Counts the redemptions of an offer's code that were not refunded.
     pub(super) fn redemptions(&self, wanted: Offer) -> usize {
-        let stands = |fact: &Fact| match *fact {
+        let stands = |entry: &&Entry| match entry.fact {
             Fact::Redemption { order, offer } if offer == wanted => {
-                !self.facts().any(|other| other == Fact::CodeRefund { order, offer })
+                let refund = Fact::CodeRefund { order, offer };
+                !self.entries.iter().any(|other| other.fact == refund && other.customer == entry.customer)
             }
             _ => false,
         };
-        self.facts().filter(stands).count()
+        self.entries.iter().filter(stands).count()
     }
 }

@@ -120,3 +120,11 @@ fn a_view_labels_the_oldest_proposition_and_a_click_the_shown_one() {
     ledger.report("ann", &[PROPOSED, PROPOSED, unnamed(Action::Impression, KIT), unnamed(Action::Click, KIT)]);
     ledger.assert(&[("label 0 impression", 1), ("label 0 click", 1), ("label 1 impression", 0), ("label 1 click", 0)]);
 }
+
+#[test]
+fn a_code_refund_from_before_a_merge_leaves_the_other_redemption() {
+    let mut ledger = Ledger::default();
+    ledger.report("lead", &[REDEEMED]);
+    ledger.report("ann", &[REDEEMED, Fact::CodeRefund { order: 1, offer: KIT }, MERGED]);
+    ledger.assert(&[("ann cap kit redemption", 1)]);
+}
