@@ -8,7 +8,7 @@ use proffer_engine::keys::CustomerId;
 use proffer_engine::profile::command::measuring::{EventRequest, NUMBER_MAX};
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
-use crate::handlers::decisions::orders::{Reported, refuse_null_refund};
+use crate::handlers::decisions::orders::{Reported, WAITING, must_wait, refuse_null_refund};
 use crate::handlers::decisions::respond::timestamp;
 use crate::handlers::warnings;
 use crate::problem::Problem;
@@ -28,6 +28,9 @@ pub(super) struct EventAnswer {
     /// True if a refund exceeded the order's remaining value, so that only the remainder counted. Otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     exceeds_order: bool,
+    /// True if a refund has changed nothing yet, because the customer has no order with its `orderId`. Otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    waiting_for_order: bool,
     /// Warnings about likely mistakes, such as an event type that no metric counts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
@@ -57,8 +60,11 @@ pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
         );
     }
 
+    let waiting_for_order = must_wait(&ctx, &request.customer, request.order.as_ref()).await?;
+    warnings.extend(waiting_for_order.then(|| WAITING.to_owned()));
+
     let Responded { duplicate, repeat, exceeds_order, .. } = ctx.handle().event(request, call).await?;
-    Ok(json_ok(&EventAnswer { recorded: true, duplicate, repeat, exceeds_order, warnings }))
+    Ok(json_ok(&EventAnswer { recorded: true, duplicate, repeat, exceeds_order, waiting_for_order, warnings }))
 }
 
 /// Resolves the names in an event, and checks its order. `key` is the default id of a refund.

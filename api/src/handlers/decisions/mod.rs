@@ -4,7 +4,7 @@ mod adobe;
 mod batch;
 mod batch_run;
 pub(crate) mod events;
-pub(super) mod orders;
+pub(crate) mod orders;
 mod recommend;
 pub(crate) mod redemptions;
 pub(crate) mod respond;

@@ -3,15 +3,40 @@
 use proffer_engine::expr::readable;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::fields::record::Field;
+use proffer_engine::keys::CustomerId;
 use proffer_engine::model::settings::Settings;
 use proffer_engine::model::settings::currency::{Amount, Currency};
 use proffer_engine::profile::command::measuring::micros;
-use proffer_engine::profile::ledger::facts::{OrderReport, RefundId};
+use proffer_engine::profile::ledger::facts::{Order, OrderReport, RefundId};
 use proffer_engine::value::{Members, Value};
 
+use crate::context::request::RequestContext;
 use crate::limits::NAME_BYTES_MAX;
 use crate::problem::Problem;
 use crate::wire::field::{Name, fits};
+
+/// The warning about a refund whose order is unknown.
+pub(crate) const WAITING: &str = "the refund is stored, but is waiting for its order and has changed nothing, because this \
+    customer has no such order; check the ids, but do not report an expired order again, which counts it twice";
+
+/// Returns true if nobody has reported the customer's order with this id.
+pub(crate) async fn is_unknown(ctx: &RequestContext, customer: &CustomerId, id: &str) -> Result<bool, Problem> {
+    let profile = Box::pin(ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline)).await?.profile;
+    let order = profile.and_then(|profile| profile.interactions?.orders.get(Order::hash_of(id, None)));
+    Ok(order.is_none_or(|order| order.until <= ctx.now() || order.reports().next().is_none()))
+}
+
+/// Returns true if `order` is a refund that has to wait for its order.
+pub(super) async fn must_wait(
+    ctx: &RequestContext,
+    customer: &CustomerId,
+    order: Option<&OrderReport>,
+) -> Result<bool, Problem> {
+    match order {
+        Some(order) if order.refund.is_some() => is_unknown(ctx, customer, &order.id).await,
+        _ => Ok(false),
+    }
+}
 
 /// The amount, currency, order id and refund id in the body of an outcome or event.
 pub(crate) struct Reported<'a> {

@@ -25,7 +25,7 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::context::request::{HandlerResult, RequestContext, typed};
 use crate::context::unfinished::{BatchId, Failure};
 use crate::handlers::customers::profiles::{Replaces, read_patch};
-use crate::handlers::decisions::events;
+use crate::handlers::decisions::{events, orders};
 use crate::handlers::warnings;
 use crate::limits::{CUSTOMER_ID_BYTES_MAX, NAME_BYTES_MAX, TRACKING_PERSONS_AT_ONCE};
 use crate::problem::Problem;
@@ -49,6 +49,8 @@ pub(super) struct Sender<'a> {
 struct TrackingResponse {
     success: bool,
     rejected: Vec<Rejected>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    waiting: Vec<Rejected>,
 }
 
 #[derive(Serialize)]
@@ -87,7 +89,34 @@ impl Sender<'_> {
             let logged = some.iter().map(|(index, problem)| self.reject(&messages[*index], problem));
             rejected.extend(join_all(logged).await);
         }
-        Ok(json_ok(&TrackingResponse { success: true, rejected }))
+
+        let failed: BTreeSet<usize> = failures.iter().map(|(index, _)| *index).collect();
+        let mut refunds = Vec::new();
+        for (index, message) in messages.iter().enumerate() {
+            let is_refund = ShopEvent::of(message.name()).is_some_and(ShopEvent::is_refund);
+            if is_refund && self.page.is_none() && !failed.contains(&index) {
+                refunds.push(self.report_if_waiting(message));
+            }
+        }
+
+        let mut waiting = Vec::new();
+        while !refunds.is_empty() {
+            let next = refunds.split_off(refunds.len().saturating_sub(TRACKING_PERSONS_AT_ONCE));
+            waiting.extend(join_all(next).await.into_iter().flatten());
+        }
+        Ok(json_ok(&TrackingResponse { success: true, rejected, waiting }))
+    }
+
+    /// Logs a stored refund whose order is still unknown, because the SDKs show no answers.
+    async fn report_if_waiting(self, refund: &Message) -> Option<Rejected> {
+        let person = self.subject(refund).ok()?;
+        let order = refund.json.at("properties").at("order_id").as_id()?;
+        let is_waiting = orders::is_unknown(self.ctx, &person.customer, &order).await.ok()?;
+        if !is_waiting {
+            return None;
+        }
+
+        Some(self.reject(refund, &Problem::invalid("/orderId", orders::WAITING)).await)
     }
 
     /// Applies the messages that no earlier attempt at this node has settled. Returns all rejections of the batch.

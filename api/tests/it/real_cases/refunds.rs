@@ -446,3 +446,14 @@ async fn a_started_checkout_neither_converts_nor_raises_the_revenue() {
         assert_eq!(shop.get("reports?groupBy=offer").await["items"][0]["revenue"], expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_answer_says_that_a_refund_is_waiting_for_its_order() {
+    let shop = shop(json!([])).await;
+    shop.report("respond", outcome("1", 80)).await;
+
+    for (order, expected) in [("typo", json!(true)), ("1", Value::Null)] {
+        assert_eq!(shop.report("respond", outcome(order, -5)).await["waitingForOrder"], expected);
+        assert_eq!(shop.report("events", event(order, -5)).await["waitingForOrder"], expected);
+    }
+}

@@ -587,3 +587,12 @@ async fn a_servers_anonymous_id_names_the_visitor_of_the_named_or_only_site() {
     assert_eq!(shop.as_server(&[alias]).await, ALL_ACCEPTED);
     assert_eq!(shop.profile("ann").await["customerId"], "bob");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_answer_lists_a_refund_that_is_waiting_for_its_order() {
+    let shop = Shop::tracking(json!([])).await;
+    let refund = track("ann", "Order Refunded", json!({"order_id": "typo"}));
+
+    let reply = shop.send_bytes(&key_of(Role::Channel), &[], json!({"batch": [&refund]}).to_string().into()).await;
+    assert_eq!(reply.json()["waiting"][0]["messageId"], refund["messageId"]);
+}
