@@ -232,3 +232,13 @@ fn an_edit_and_its_inverse_are_refused_or_change_no_count() {
         PausedRuntime::new().block_on(check_edits(Choices::new(&bytes)));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_saved_restart_has_a_warning_even_while_its_offer_is_a_draft() {
+    let shop = Shop::open().await;
+    shop.import(json!({"offers": [{"id": "new", "name": "New", "status": "draft"}]})).await;
+
+    let changes = json!([{"kind": "offers", "id": "new", "set": {"caps": [daily_cap()], "restart": true}}]);
+    let set = shop.draft(Role::Editor, changes).await;
+    assert!(set["warnings"].to_string().contains("publishing may reset"), "{set}");
+}

@@ -113,6 +113,10 @@ impl Change {
         }
     }
 
+    pub(super) fn has_restart(&self) -> bool {
+        matches!(self.set.as_map().and_then(|fields| fields.get(RESTART)), Some(Value::Bool(true)))
+    }
+
     /// Lets the change restart counts, if it writes a metric or the caps of an offer.
     pub fn allow_restart(&mut self) {
         let Value::Map(fields) = &mut self.set else { return };

@@ -29,6 +29,11 @@ impl Content {
         is_replaced.then_some(holder)
     }
 
+    /// Returns true if a change of `write` has `restart`.
+    pub(super) fn allows_restart(&self, write: &Write) -> bool {
+        write.changes.iter().filter_map(|place| self.change(*place)).any(|change| change.has_restart())
+    }
+
     /// Returns true if a change of `write` has `force`.
     pub fn is_forced(&self, write: &Write) -> bool {
         write.changes.iter().filter_map(|place| self.change(*place)).any(|change| change.force)

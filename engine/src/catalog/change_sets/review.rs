@@ -219,7 +219,14 @@ impl Run {
             return;
         }
 
-        for warning in self.copy.restart_warnings(&self.base, *kind, id) {
+        // A draft offer can go live and spend before the set is published.
+        let mut restarts = self.copy.restart_warnings(&self.base, *kind, id);
+        if restarts.is_empty() && !self.publishes && kind.has_counts() && self.content.allows_restart(write) {
+            restarts
+                .push("has \"restart\": true, so publishing may reset what it has counted or spent by then".to_owned());
+        }
+
+        for warning in restarts {
             self.review.warn_about_restart(write, &warning);
         }
         if self.review.warnings.len() > CHANGE_SET_WARNINGS_MAX {
