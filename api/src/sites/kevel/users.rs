@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderValue, Method, StatusCode};
+use proffer_cluster::Error;
 use proffer_engine::collections::CollectByInsert;
 use proffer_engine::fields::fault::Faults;
 use proffer_engine::value::Value;
@@ -134,12 +135,17 @@ pub(super) async fn serve(visit: &Visit, call: UserCall, body: &Value) -> Handle
             // Each erasure resets the customer's caps, so one token must not erase twice.
             visit.check_token(&person).await?;
             // The customer goes first, so that a full list of erased visitors cannot keep them.
+            let named = &person.customer;
             for person in people.iter().rev() {
                 // A browser may be signed in as somebody else.
                 if person.is_visitor() && !visit.has_key() {
                     visit.own_profile(person).await?;
                 }
-                ctx.handle().delete_profile(ctx.tenant(), &person.customer, visit.call(person)).await?;
+                match ctx.handle().delete_profile(ctx.tenant(), &person.customer, visit.call(person)).await {
+                    // The visitor with the same key is another customer's device, and has no data of its own.
+                    Err(Error::Moved { .. }) if person.customer != *named => {}
+                    erased => erased?,
+                }
             }
             Ok(no_content())
         }

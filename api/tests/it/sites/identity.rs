@@ -231,3 +231,16 @@ async fn one_customer_merges_only_so_many_visitors_an_hour() {
     }
     assert_eq!(shop.export("ann").await["merged"].as_array().unwrap().len(), 20);
 }
+
+#[tokio::test(start_paused = true)]
+async fn forgetting_a_user_succeeds_if_the_visitor_with_that_key_is_somebody_else() {
+    let shop = Shop::plain().await;
+    let key = key_of(Role::Channel);
+    let call = async |method, path| browse(&shop.node, method, path, &[("X-Adzerk-ApiKey", &key)], &Value::Null).await;
+    call("GET", "/udb/23/optout/i.gif?userKey=ann").await;
+    shop.node.ok("POST", "/api/v1/profiles/bob/merge", r#"{"from": "visitor:23:ann"}"#).await;
+
+    assert_eq!(call("DELETE", "/udb/23?userKey=ann").await.status, 204);
+    assert_eq!(shop.export("ann").await["status"], 404);
+    assert_ne!(shop.export("bob").await["status"], 404);
+}
