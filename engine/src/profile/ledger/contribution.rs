@@ -252,7 +252,9 @@ impl<'a> Balance<'a> {
     fn revenue(&self) -> Micros {
         let total = self.amount.unwrap_or_default().value;
         let outcomes = self.reports.iter().copied().filter(|report| report.is_outcome());
-        trusted_amount(outcomes).map_or(total, |amount| amount.value.min(total))
+        let is_confirmed = self.is_confirmed();
+        let trusted = outcomes.filter(|report| !(is_confirmed && report.source.is_page()));
+        trusted_amount(trusted).map_or(total, |amount| amount.value.min(total))
     }
 
     /// Returns `value`, at most the order's, scaled by the share of the order that was not refunded.
