@@ -24,8 +24,12 @@ pub(super) struct Change {
 
 impl<L: StateReader> Draft<'_, L> {
     /// Stores the changes, each of another order, and updates every counter. Returns the records that update the
-    /// reports, for the caller to log. O(orders + changed facts), or O(facts) if a metric loses its minimum or maximum.
-    pub(super) fn book(&mut self, history: &mut InteractionHistory, mut changes: Vec<Change>) -> Vec<LoggedOutcome> {
+    /// reports, for the caller to log, and true if the caller must call `restore_extremes`. O(orders + changed facts).
+    pub(super) fn book(
+        &mut self,
+        history: &mut InteractionHistory,
+        mut changes: Vec<Change>,
+    ) -> (Vec<LoggedOutcome>, bool) {
         let now = self.now();
         let mut records = Vec::new();
         let mut freed = Vec::new();
@@ -54,10 +58,7 @@ impl<L: StateReader> Draft<'_, L> {
             own.iter_mut().for_each(|record| record.order = Some(change.after.id.as_str().into()));
         }
 
-        if has_lost_extreme {
-            history.restore_extremes(now);
-        }
-        records.concat()
+        (records.concat(), has_lost_extreme)
     }
 
     /// Leaves the order with the units that it needs. Returns the units that were taken, and those that it gives up.
@@ -150,8 +151,8 @@ impl InteractionHistory {
         has_lost_extreme
     }
 
-    /// Computes the minimums and maximums of metrics again from the facts.
-    fn restore_extremes(&mut self, now: Timestamp) {
+    /// Computes the minimums and maximums of metrics again from the facts. O(facts).
+    pub(super) fn restore_extremes(&mut self, now: Timestamp) {
         let mut rebuilt = Metrics::default();
         for (feed, at) in self.orders.iter().flat_map(|order| contribution(&order).metrics) {
             if feed.window.still_counts(at, now) {

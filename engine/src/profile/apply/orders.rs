@@ -24,6 +24,8 @@ use crate::time::{Day, Timestamp};
 pub(super) struct Recorded {
     /// False if the profile already knew all that the fact says.
     pub(super) is_new: bool,
+    /// True if a metric lost its minimum or maximum. An import restores them once, after all of its facts.
+    pub(super) has_lost_extreme: bool,
     /// The flags of a refund.
     pub(super) answer: Responded,
     /// The changes of the reports, for the caller to log.
@@ -75,11 +77,15 @@ impl<L: StateReader> Draft<'_, L> {
         };
         let size = history.orders.size();
         let is_new = after.facts != before.facts;
-        let records = self.book(history, vec![Change { before: vec![before], after }]);
+        let (records, has_lost_extreme) = self.book(history, vec![Change { before: vec![before], after }]);
         if !history.orders.size().is_allowed(size, write) {
             return Err(OrderError::ProfileFull);
         }
-        Ok(Recorded { is_new, answer, records })
+
+        if has_lost_extreme && fact.is_live() {
+            history.restore_extremes(self.now());
+        }
+        Ok(Recorded { is_new, has_lost_extreme, answer, records })
     }
 
     /// Links an order to the experiments whose window holds its time, and counts its new `report` for uplift.
@@ -214,17 +220,17 @@ impl<L: StateReader> Draft<'_, L> {
         (charge, units.collect())
     }
 
-    /// Records an imported order or refund, or corrects it. Returns false if nothing changes.
+    /// Records an imported order or refund, or corrects it.
     pub(super) fn import_order(
         &mut self,
         id: &ProfileId,
         history: &mut InteractionHistory,
         (record, order): (&PastRecord, &Order),
         at: Timestamp,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<Recorded, Refusal> {
         // The hash of a line outlasts its fact, so that an old file counts nothing again.
         if !history.note_past(record.digest)? && history.orders.get(order.hash).is_none() {
-            return Ok(false);
+            return Ok(Recorded::default());
         }
 
         let mut units = Vec::new();
@@ -241,7 +247,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let fact = order.fact(Source::Import, at, record.claim, &record.feeds);
-        Ok(self.record_fact(id, history, order, &fact, units)?.is_new)
+        Ok(self.record_fact(id, history, order, &fact, units)?)
     }
 
     /// Adds the facts of a merged profile, whose counters `history` already includes. O(facts of both profiles).
@@ -272,7 +278,10 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let size = history.orders.size();
-        let records = self.book(history, changes);
+        let (records, has_lost_extreme) = self.book(history, changes);
+        if has_lost_extreme {
+            history.restore_extremes(self.now());
+        }
         self.log_outcomes(id, records, Responded::default());
 
         let write = if self.trust == Trust::Key { Write::Merge } else { Write::Page };

@@ -18,11 +18,14 @@ impl<L: StateReader> Draft<'_, L> {
         let mut profile = self.open_active(&id)?;
         let now = self.now();
         let mut records = 0;
+        let mut has_lost_extreme = false;
         for record in &past.records {
             let at = record.counts_at(now);
             if let Some(order) = record.order.as_deref() {
                 let history = profile.interactions.get_or_insert_default();
-                records += u32::from(self.import_order(&id, history, (record, order), at)?);
+                let recorded = self.import_order(&id, history, (record, order), at)?;
+                records += u32::from(recorded.is_new);
+                has_lost_extreme |= recorded.has_lost_extreme;
                 continue;
             }
 
@@ -34,6 +37,11 @@ impl<L: StateReader> Draft<'_, L> {
                 records += 1;
             }
         }
+
+        if has_lost_extreme {
+            profile.interactions.get_or_insert_default().restore_extremes(now);
+        }
+
         if records > 0 {
             profile.trim_history(now, past.history_ms);
             self.store_profile(id, profile);
