@@ -225,3 +225,14 @@ async fn an_order_converts_the_offer_whose_code_it_has_redeemed() {
     complete_order(&shop, "ann", json!({"total": 80})).await;
     assert_eq!(sums(&shop).await, [1, 0, 80]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_shipping_event_does_not_lower_an_imported_total() {
+    let shop = shop(json!([])).await;
+    import(&shop, &[line("1", 80)]).await;
+    shop.report("events", with(event("1", 5), json!({"type": "shipped"}))).await;
+    assert_eq!(metrics(&shop).await["spent"], 80);
+
+    shop.report("events", event("1", -30)).await;
+    assert_eq!(metrics(&shop).await["spent"], 50);
+}

@@ -27,6 +27,11 @@ fn track(user: &str, event: &str, properties: Value) -> Value {
     message("track", user, json!({"event": event, "properties": properties}))
 }
 
+fn visitors_order(visitor: &str) -> Value {
+    json!({"type": "track", "event": "Order Completed", "anonymousId": visitor, "messageId": visitor,
+        "properties": {"order_id": "1", "total": 80}})
+}
+
 /// Returns an `identify` from this minute before now.
 fn identify(user: &str, minute: u8, traits: Value) -> Value {
     message("identify", user, json!({"traits": traits, "timestamp": format!("2026-06-01T11:{minute:02}:00Z")}))
@@ -595,4 +600,16 @@ async fn the_answer_lists_a_refund_that_is_waiting_for_its_order() {
 
     let reply = shop.send_bytes(&key_of(Role::Channel), &[], json!({"batch": [&refund]}).to_string().into()).await;
     assert_eq!(reply.json()["waiting"][0]["messageId"], refund["messageId"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_servers_purchase_lowers_the_total_of_a_page() {
+    let shop = Shop::tracking(json!([])).await;
+    assert_eq!(shop.as_page(&[visitors_order("v")]).await, ALL_ACCEPTED);
+
+    for (event, value, spent) in [("Shipped", 5, 80), ("Donated", 2, 80), ("Order Completed", 70, 70)] {
+        let body = json!({"customerId": "visitor:web:v", "type": event, "orderId": "1", "value": value, "idempotencyKey": value.to_string()});
+        shop.node.ok("POST", "/api/v1/events", &body.to_string()).await;
+        assert_eq!(shop.profile("visitor:web:v").await["metrics"]["spent"], spent, "{event}");
+    }
 }

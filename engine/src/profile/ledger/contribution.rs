@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use bincode::{Decode, Encode};
 
 use crate::catalog::outcomes::CONVERSION;
+use crate::collections::SortDyn;
 use crate::keys::{Micros, OutcomeKey};
 use crate::model::settings::Sentiment;
 use crate::model::settings::currency::{Amount, Currency};
-use crate::profile::ledger::facts::{Claim, Fact, OrderFacts, RefundId, largest};
+use crate::profile::ledger::facts::{Claim, Fact, OrderFacts, RefundId, Source, largest};
 use crate::profile::records::Uncounted;
 use crate::profile::state::OutcomeRecord;
 use crate::profile::state::metrics::Feed;
@@ -173,12 +174,31 @@ impl Contribution {
     }
 }
 
+/// Returns the reports that no more trusted one outranks. An event that only mentions its order, as one about shipping does,
+/// outranks only its own type, and such events from pages.
+fn most_trusted<'a>(mut reports: Vec<&'a Fact>) -> Vec<&'a Fact> {
+    let of_all = reports.iter().map(|report| report.source).max();
+    let of_outcomes = reports.iter().filter(|report| report.is_outcome()).map(|report| report.source).max();
+    let mut by_type: BTreeMap<&'a str, Source> = BTreeMap::new();
+    for &report in &reports {
+        let best = by_type.entry(report.message.name.as_str()).or_insert(report.source);
+        *best = report.source.max(*best);
+    }
+
+    reports.retain(|report| {
+        let needed = if report.source.is_page() && !report.is_outcome() { of_all } else { of_outcomes };
+        Some(report.source) >= needed && by_type.get(report.message.name.as_str()) == Some(&report.source)
+    });
+    reports
+}
+
 /// Returns the largest amount of the most trusted reports that have one, if it is above 0.
-fn trusted_amount<'a>(reports: impl Iterator<Item = &'a Fact> + Clone) -> Option<Amount> {
-    let priced = reports.filter(|report| report.message.amount.is_some());
-    let source = priced.clone().map(|report| report.source).max();
-    let trusted = priced.filter(|report| Some(report.source) == source);
-    largest(trusted.filter_map(|report| report.message.amount)).filter(|amount| amount.original.0 > 0)
+fn trusted_amount<'a>(reports: impl Iterator<Item = &'a Fact>) -> Option<Amount> {
+    let mut trusted = most_trusted(reports.filter(|report| report.message.amount.is_some()).collect());
+
+    // The first amount sets the currency, which a page must not choose for a server.
+    trusted.sort_dyn_by_key(|report| report.source.is_page());
+    largest(trusted.iter().filter_map(|report| report.message.amount)).filter(|amount| amount.original.0 > 0)
 }
 
 impl<'a> Balance<'a> {
@@ -274,21 +294,19 @@ impl<'a> Balance<'a> {
     /// Each group of a metric counts a standing order once: at the earliest time and with the largest number of the
     /// most trusted reports that it selects.
     fn metrics(&self) -> Vec<(Feed, Timestamp)> {
-        let mut selected = BTreeMap::new();
+        let mut selected: BTreeMap<_, Vec<&Fact>> = BTreeMap::new();
         for &report in &self.reports {
             for feed in &report.feeds {
-                let (first, best) = selected.entry(feed.series()).or_insert_with(|| (report, feed.clone()));
-                if report.source > first.source {
-                    *first = report;
-                    *best = feed.clone();
-                } else if report.source == first.source {
-                    best.number = best.number.max(feed.number);
-                }
+                selected.entry(feed.series()).or_default().push(report);
             }
         }
 
         let mut counted = Vec::new();
-        for (report, feed) in selected.values().filter(|_| self.stands) {
+        for (series, reports) in selected.iter().filter(|_| self.stands) {
+            let trusted = most_trusted(reports.clone());
+            let feeds = trusted.iter().flat_map(|report| &report.feeds).filter(|feed| feed.series() == *series);
+            let Some((report, feed)) = trusted.first().zip(feeds.max_by_key(|feed| feed.number)) else { continue };
+
             let number = if feed.is_value { self.net(feed.number) } else { self.net_property(feed) };
             counted.push((Feed { number, ..feed.clone() }, report.at));
         }
