@@ -120,9 +120,10 @@ impl Situation<'_> {
             (CodeStep::Check | CodeStep::Hold | CodeStep::Redeem(_), availability) => availability?,
         }
 
-        // A buyer must not hold with a qualifying cart, and then swap its items.
-        let inputs = self.hash_of_inputs(secret);
-        if held.is_none_or(|hold| hold.inputs != inputs) {
+        // A buyer must not hold with a qualifying cart, and then swap its items or place another "first" order.
+        let inputs = self.hash_of_inputs(secret, None);
+        let own_order = respond.order.as_ref().map(|order| &*order.id);
+        if held.is_none_or(|hold| hold.inputs != inputs && hold.inputs != self.hash_of_inputs(secret, own_order)) {
             self.check_rules(offer, binding)?;
         }
         if call.subtotal.zip(promise.terms.minimum).is_some_and(|(subtotal, minimum)| subtotal < minimum.0) {
@@ -154,10 +155,15 @@ impl Situation<'_> {
         holds.find(|hold| hold.promise.code == code && catalog.code_pools().get(hold.promise.pool).is_some())
     }
 
-    /// Returns the keyed hash of the parts of the request that rules read.
-    fn hash_of_inputs(&self, secret: &SlotKey) -> u64 {
+    /// Returns the keyed hash of the parts of the request that rules read, and of the customer's orders and redemptions.
+    fn hash_of_inputs(&self, secret: &SlotKey, except_order: Option<&str>) -> u64 {
+        let history = self.subject.profile.and_then(|profile| profile.interactions.as_ref());
+        let all = history.into_iter().flat_map(|history| history.orders.iter());
+        let others = all.filter(|order| Some(order.id.as_str()) != except_order);
+        let orders: Vec<(u64, usize)> = others.map(|order| (order.hash, order.facts.len())).collect();
+
         let request = &self.request;
-        let bytes = encode(&(request.channel, &request.attributes, &request.context, &request.segments));
+        let bytes = encode(&(request.channel, &request.attributes, &request.context, &request.segments, orders));
         secret.digest(&request.tenant, &bytes.escape_ascii().to_string())
     }
 

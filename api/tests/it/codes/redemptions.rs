@@ -380,3 +380,29 @@ async fn a_refund_from_before_a_merge_frees_no_unit_of_the_other_profiles() {
         assert_eq!(shop.get("reports?groupBy=offer").await["items"][0]["redemptions"], standing);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn two_holds_do_not_make_two_first_orders() {
+    let shop = shop("shared", json!([])).await;
+    shop.post("offers", json!({"name": "B", "status": "active"})).await;
+    shop.post("code-pools", json!({"name": "Q", "offerId": "B", "kind": "shared", "code": "OTHER"})).await;
+    shop.post("behavioral-metrics", json!({"name": "orders", "aggregation": "count", "events": ["buy"]})).await;
+    shop.rule(json!({"expression": "metric.orders == 0"})).await;
+
+    let second_cart = async |step| verdict(&shop.code(step, "ann", "b", json!({"code": "OTHER"})).await);
+    assert_eq!([shop.try_to("hold", "ann", "a").await, second_cart("hold").await], [VALID; 2]);
+
+    shop.report("events", json!({"customerId": "ann", "type": "buy", "orderId": "a", "value": 80})).await;
+    assert_eq!(shop.try_to("redeem", "ann", "a").await, VALID);
+    assert_eq!(second_cart("redeem").await, "user_ineligible");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erasure_ends_a_hold() {
+    let shop = shop("shared", json!([])).await;
+    assert_eq!(shop.try_to("hold", "ann", "a").await, VALID);
+    shop.put("offers/A", json!({"status": "paused"})).await;
+
+    assert!(shop.node.call("DELETE", "/api/v1/profiles/ann", "").await.status.is_success());
+    assert_eq!(shop.try_to("redeem", "ann", "a").await, "expired");
+}

@@ -33,7 +33,7 @@ pub struct CodeHold {
     pub cart: DecisionId,
     /// The end of the hold.
     pub expires_at: Timestamp,
-    /// The keyed hash of the channel, attributes, context and segments that the rules have accepted.
+    /// The keyed hash of the channel, attributes, context, segments and orders that the rules have accepted.
     pub inputs: u64,
     /// The code and its discount.
     pub promise: Promise,
