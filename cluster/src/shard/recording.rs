@@ -162,7 +162,13 @@ impl ShardLeader {
 
         let request = match event {
             CustomerEvent::Event(request) => {
-                return Ok((measure_event(&view.catalog, subject.profile, request, idempotency, &at), Vec::new()));
+                let mut op = measure_event(&view.catalog, subject.profile, request, idempotency, &at);
+                if let ShardOp::Event(event) = &mut op
+                    && let Some(order) = &mut event.order
+                {
+                    order.is_excess = provenance.is_excess;
+                }
+                return Ok((op, Vec::new()));
             }
             CustomerEvent::Outcome(request) => request,
         };
@@ -204,7 +210,11 @@ impl ShardLeader {
             withheld: request.withheld,
         };
 
-        let respond = plan_respond(&view.catalog, subject.profile, &reader.escrow(view.number), planned, &at);
+        let mut respond = plan_respond(&view.catalog, subject.profile, &reader.escrow(view.number), planned, &at);
+        if let Some(order) = &mut respond.order {
+            order.is_excess = provenance.is_excess;
+        }
+
         let is_refund = respond.order.as_ref().is_some_and(|order| order.is_refund());
 
         let history = subject.profile.and_then(|profile| profile.interactions.as_ref());

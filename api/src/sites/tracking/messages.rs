@@ -399,7 +399,8 @@ impl Sender<'_> {
 
         if is_counted || event.order.is_some() {
             let call = self.call(&message.id, "event", &person).0;
-            ctx.handle().event(event.clone(), call).await?;
+            let is_excess = event.order.is_some() && self.page.is_some_and(|page| page.is_excess(&person));
+            ctx.handle().event(event.clone(), Call { is_excess, ..call }).await?;
         }
 
         match shop {

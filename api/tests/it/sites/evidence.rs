@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use proffer_engine::catalog::Role;
 use serde_json::{Value, json};
 
-use super::{Shop, name, with};
+use super::tracking::visitors_order;
+use super::{Shop, browse, name, with};
 use crate::node::in_batches;
 
 /// The day on which tests begin, and the next.
@@ -384,4 +387,20 @@ async fn anonymous_outcomes_teach_nothing_while_a_replay_could_not_be_recognized
         assert!(counts.iter().all(|count| expected.contains(count)), "{counts:?} with {keys} keys");
         shop.node.clock.advance(DAY);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_orders_of_one_address_convert_one_visitor_whom_a_server_enrolled() {
+    let shop = Shop::learning(None, json!({"experiment": {"enabled": true, "holdoutPercent": 0}})).await;
+    shop.put_site(json!({"trackedEvents": [{"event": "Order Completed", "maxValue": 100}]})).await;
+    let write_key = format!("Basic {}", STANDARD.encode("web:"));
+
+    for id in ["a", "b", "c"] {
+        shop.recommend(&format!("visitor:web:{id}"), json!({})).await;
+
+        let body = json!({"batch": [visitors_order(id)]});
+        let reply = browse(&shop.node, "POST", "/v1/b", &[("Authorization", &write_key)], &body).await;
+        assert_eq!(reply.json()["rejected"], json!([]));
+    }
+    assert_eq!(shop.settled(RESULTS).await["arms"]["treatment"]["revenue"].as_f64(), Some(80.0));
 }

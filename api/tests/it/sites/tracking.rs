@@ -27,7 +27,7 @@ fn track(user: &str, event: &str, properties: Value) -> Value {
     message("track", user, json!({"event": event, "properties": properties}))
 }
 
-fn visitors_order(visitor: &str) -> Value {
+pub(super) fn visitors_order(visitor: &str) -> Value {
     json!({"type": "track", "event": "Order Completed", "anonymousId": visitor, "messageId": visitor,
         "properties": {"order_id": "1", "total": 80}})
 }

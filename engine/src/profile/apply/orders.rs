@@ -17,6 +17,7 @@ use crate::profile::ledger::facts::{Claim, Fact, Order, OrderFacts, Source, Unit
 use crate::profile::records::{LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
+use crate::profile::tallies::evidence_rules::Provenance;
 use crate::time::{Day, Timestamp};
 
 /// The result of adding a fact.
@@ -62,7 +63,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         if fact.is_live() && fact.is_outcome() && !order.is_refund() && !after.is_redemption() {
-            self.join_experiments(id, history, &before, &mut after, fact);
+            self.join_experiments(id, history, &before, &mut after, fact, order.is_excess);
         }
 
         let answer = answer_to(fact, &before, &after);
@@ -96,12 +97,13 @@ impl<L: StateReader> Draft<'_, L> {
         before: &OrderFacts,
         after: &mut OrderFacts,
         report: &Fact,
+        is_excess: bool,
     ) {
         let origin = |order: &OrderFacts| order.leading_report().map(|first| (first.source, first.at));
         let Some((source, at)) = origin(after) else { return };
 
         if origin(before) != Some((source, at)) {
-            after.experiments = history.experiments.open_at(at);
+            after.experiments = history.experiments.open_at(at, Provenance { trust: self.trust, is_excess });
 
             // A page can invent orders at will, so experiments count one a day.
             let is_rival = |other: OrderFacts| {
@@ -269,7 +271,7 @@ impl<L: StateReader> Draft<'_, L> {
             // One id may have been enrolled, while the other has ordered.
             let report = after.leading_report().filter(|report| !report.source.is_page() && !after.is_redemption());
             if let Some(at) = report.map(|report| report.at) {
-                after.experiments = history.experiments.open_at(at);
+                after.experiments = history.experiments.open_at(at, Provenance::default());
             }
 
             if after != before[0] || incoming.get(after.hash).is_some() {

@@ -227,7 +227,15 @@ impl Order {
 
         let caps = offer.into_iter().flat_map(|offer| catalog.caps(offer));
         let kept_caps = caps.filter(|cap| !cap.return_on_refund).map(|cap| cap.cap).collect();
-        Box::new(Order { id: report.id.as_str().into(), hash, until, message, kept_caps, promise: None })
+        Box::new(Order {
+            id: report.id.as_str().into(),
+            hash,
+            until,
+            message,
+            kept_caps,
+            is_excess: false,
+            promise: None,
+        })
     }
 }
 

@@ -53,6 +53,8 @@ pub struct Order {
     pub message: Message,
     /// The caps of the message's offer that have `returnOnRefund: false`.
     pub kept_caps: Vec<CapKey>,
+    /// True if the sender's IP address had exceeded its daily limit of visitors.
+    pub is_excess: bool,
     /// The code and the terms of a redemption.
     pub promise: Option<Box<Promise>>,
 }

@@ -36,6 +36,12 @@ pub struct Provenance {
 }
 
 impl Provenance {
+    /// Returns true if the caller's outcome counts in an experiment. A visitor whom the site enrolled has passed the limit
+    /// of an address, and may convert from any other.
+    pub(crate) fn may_convert(self, enrolled_by: Source) -> bool {
+        !self.is_excess || enrolled_by == self.source()
+    }
+
     /// Returns the source that the decision's evidence is kept under.
     pub fn source(self) -> Source {
         match self.trust {

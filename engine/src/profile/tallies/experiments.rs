@@ -355,8 +355,7 @@ impl Experiments {
         now: Timestamp,
     ) -> Vec<Contribution> {
         let mut converted = Vec::new();
-        // A visitor whom the site enrolled has passed the limit of an address, and may convert from any other.
-        for part in self.0.iter_mut().filter(|part| !provenance.is_excess || part.source == provenance.source()) {
+        for part in self.0.iter_mut().filter(|part| provenance.may_convert(part.source)) {
             let place = part
                 .windows
                 .binary_search_by_key(&offer, |window| window.offer)
@@ -383,9 +382,9 @@ impl Experiments {
     }
 
     /// Returns the experiments that count an order at time `at`. O(windows).
-    pub(crate) fn open_at(&self, at: Timestamp) -> Vec<ExperimentId> {
+    pub(crate) fn open_at(&self, at: Timestamp, provenance: Provenance) -> Vec<ExperimentId> {
         let open = self.0.iter().filter(|part| part.windows.iter().any(|window| window.holds(at)));
-        open.map(|part| part.experiment).collect()
+        open.filter(|part| provenance.may_convert(part.source)).map(|part| part.experiment).collect()
     }
 
     /// Returns the conversions that an order in these experiments adds for uplift: that of `offer`, or else of each offer.
