@@ -75,23 +75,16 @@ pub const HOLDING: &[Feature] = &[
     Holdout,
     Imports,
     Shuffles,
+    FullRefunds,
+    RefundsBeforeOrders,
+    SecondOrders,
+    DifferingAmounts,
+    ImportedOrders,
 ];
 
 /// The features that wait for a step of docs/adr/0079. That step moves them to [`HOLDING`].
-pub const PENDING: &[Feature] = &[
-    FullRefunds,
-    RefundsBeforeOrders,
-    UnnamedDecisions,
-    SecondOrders,
-    UnclaimedOrders,
-    Coupons,
-    OtherCodes,
-    DifferingAmounts,
-    OrdersUnderTwoIds,
-    ImportedOrders,
-    CorrectedImports,
-    ExportAndImport,
-];
+pub const PENDING: &[Feature] =
+    &[UnnamedDecisions, UnclaimedOrders, Coupons, OtherCodes, OrdersUnderTwoIds, CorrectedImports, ExportAndImport];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Route {
