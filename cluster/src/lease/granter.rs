@@ -181,7 +181,8 @@ impl Granter {
             let agreeing = ahead.iter().filter(|other| clock.abs_diff(**other) <= CLOCK_OFF_MS.unsigned_abs());
             agreeing.count() * 2 > voters.len()
         };
-        if voters.is_empty() || most_show(0) {
+        // A single voter would compare its clock only with its own earlier reading.
+        if voters.len() <= 1 || most_show(0) {
             return Clocks::Right;
         }
         if let Some(off_ms) = ahead.iter().copied().filter(|clock| most_show(*clock)).min_by_key(|clock| clock.abs()) {
@@ -395,6 +396,7 @@ mod tests {
         };
         assert_eq!(clocks(&[], 5), Clocks::Right, "whoever founds is alone");
         assert_eq!(clocks(&[5_000], 5_000), Clocks::Right);
+        assert_eq!(clocks(&[5_000], 90_000), Clocks::Right, "the machine slept while its report was on the way");
         assert_eq!(clocks(&[5_000, 90_000], 5_000), Clocks::Right, "two cannot tell which of them is wrong");
         assert_eq!(clocks(&[5_000, 90_000, 5_900], 5_000), Clocks::Right, "a third agrees");
         assert_eq!(clocks(&[5_000, 6_001, 90_000], 5_000), Clocks::Off(-1_001));
