@@ -177,7 +177,7 @@ async fn a_former_name_needs_an_id_in_an_import_and_warns_elsewhere() {
         let original = shop.post(kind, json!({"name": "First"})).await;
         shop.put(&format!("{kind}/First"), json!({"name": "Second"})).await;
 
-        let older = json!({kind: [{"name": "First"}]});
+        let older = json!({kind: [{"name": "first"}]});
         assert_refused(&shop.by(Role::Admin, "POST", "import", older).await, 400, "former name");
         assert_eq!(lapses(&shop.post("import?dryRun=true", json!({kind: [{"id": "n", "name": "First"}]})).await), 1);
         assert_eq!(lapses(&shop.post("import", json!({kind: [{"id": original["id"], "name": "First"}]})).await), 0);
@@ -234,4 +234,14 @@ async fn a_draft_and_its_dry_run_warn_about_what_waits_or_will_be_refused() {
             assert_eq!(set.contains("WILL BE REFUSED"), !force, "{set}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_channel_with_the_name_of_a_deleted_one_gets_a_warning() {
+    let shop = Shop::open().await;
+    let file = json!({"channels": [{"name": "letter"}]});
+    assert_eq!(lapses(&shop.post("import", file.clone()).await), 0);
+
+    assert_eq!(shop.by(Role::Admin, "DELETE", "channels/letter", Value::Null).await.status, 204);
+    assert_eq!(lapses(&shop.post("import", file).await), 1);
 }

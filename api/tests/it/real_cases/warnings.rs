@@ -153,9 +153,12 @@ async fn names_that_differ_only_in_case_or_white_space_are_pointed_out() {
     }
     assert_warns(&shop.post("import/offers", json!({"id": "a", "name": "GOLD BONUS"})).await, "only in case");
     shop.put("offers/a", json!({"name": "B", "category": "Wine"})).await;
-    assert_warns(&shop.put("offers/a", json!({"category": "wine"})).await, r#"the category "Wine""#);
+    let moved = shop.put("offers/a", json!({"category": "wine"})).await;
+    assert!(warnings(&moved)[0].contains(r#"differs from the category "Wine""#), "{moved}");
+
+    // No channel has the old name now, so the only warning is about its opt-outs.
     shop.put("channels/web", json!({"name": "app"})).await;
-    assert_eq!(warnings(&shop.post("channels", json!({"name": "Web"})).await), NOTHING, "the old name is gone");
+    assert_warns(&shop.post("channels", json!({"name": "Web"})).await, "opted out");
 }
 
 #[tokio::test(start_paused = true)]

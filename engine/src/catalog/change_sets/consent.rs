@@ -61,7 +61,8 @@ impl TenantCatalog {
 
 fn warnings_of(before: &TenantCatalog, after: &TenantCatalog, edits: &[Edit<'_>]) -> Vec<String> {
     let named = || edits.iter().filter(|(_, old, new)| new.exists() && old.name() != new.name());
-    let taken = named().filter_map(|edit| taken_name(before, after, *edit));
+    let taken =
+        named().filter_map(|edit| taken_name(before, after, *edit).or_else(|| reused_channel_name(after, *edit)));
     let freed = named().filter_map(|edit| freed_channel_name(after, *edit));
     let mut found = taken.chain(freed);
 
@@ -96,6 +97,17 @@ fn taken_name(before: &TenantCatalog, after: &TenantCatalog, (subject, _, new): 
         "customers who opted out of {name:?} CAN BE CONTACTED AGAIN, because that name moves to the {noun} {id}, \
          and their opt-outs stay with the {noun} {holder}; keep the name on {holder}, \
          or import those opt-outs for the other {noun}"
+    ))
+}
+
+/// Returns a warning if a channel takes the name of a deleted one, whose opt-outs may still be stored.
+fn reused_channel_name(after: &TenantCatalog, (_, _, new): Edit<'_>) -> Option<String> {
+    let Version::Entity(AnyEntity::Channel(channel), _) = new else { return None };
+    let name = &channel.body.name;
+    let deleted = after.deleted_channel(name)?;
+    Some(format!(
+        "any customers who opted out of the deleted channel {deleted} CAN BE CONTACTED AGAIN, \
+         because {name:?} is now another channel; if there are any, import their opt-outs for it"
     ))
 }
 

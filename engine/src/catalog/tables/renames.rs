@@ -26,7 +26,7 @@ pub(crate) struct Renames {
 }
 
 fn hash_of(kind: EntityKind, name: &str) -> u64 {
-    xxh3_64_with_seed(name.as_bytes(), kind as u64)
+    xxh3_64_with_seed(name.trim().to_lowercase().as_bytes(), kind as u64)
 }
 
 impl Renames {
@@ -47,7 +47,7 @@ impl Renames {
 }
 
 impl TenantCatalog {
-    /// Remembers the `old` name of an entity, if it differs from the `new` one.
+    /// Remembers the `old` name of an entity, if it differs from the `new` one, which is empty after a deletion.
     pub(crate) fn note_rename(&mut self, kind: EntityKind, id: &str, old: &str, new: &str) {
         if old == new || !EntityKind::WITH_OPT_OUTS.contains(&kind) {
             return;
@@ -62,10 +62,18 @@ impl TenantCatalog {
         self.history.replace(Replaced::Renames(kind, id.to_owned(), known));
     }
 
-    /// Returns the id of an existing channel, offer or category that once had `name`. O(log renames).
+    /// Returns the id of an existing channel, offer or category that once had `name`, in any case. O(log renames).
     pub fn former_holder(&self, kind: EntityKind, name: &str) -> Option<&str> {
-        let hash = hash_of(kind, name);
-        let holders = self.renames.by_hash.range((hash, String::new())..).take_while(|(other, _)| *other == hash);
-        holders.take(HOLDERS_READ_MAX).map(|(_, id)| id.as_str()).find(|id| self.has_id(kind, id))
+        self.holders(hash_of(kind, name)).find(|id| self.has_id(kind, id))
+    }
+
+    /// Returns the id of a deleted channel that once had `name`. O(log renames).
+    pub(crate) fn deleted_channel(&self, name: &str) -> Option<&str> {
+        self.holders(hash_of(EntityKind::Channel, name)).find(|id| !self.has_id(EntityKind::Channel, id))
+    }
+
+    fn holders(&self, hash: u64) -> impl Iterator<Item = &str> {
+        let holders = self.renames.by_hash.range((hash, String::new())..).take_while(move |(other, _)| *other == hash);
+        holders.take(HOLDERS_READ_MAX).map(|(_, id)| id.as_str())
     }
 }

@@ -247,6 +247,8 @@ fn remove<T: Authored>(tenant: &mut TenantCatalog, entity: EntityRef, changed: &
     let Some(row) = T::table(tenant).get(key).cloned() else { return };
     if T::KIND == EntityKind::Flow {
         retire_versions(tenant, entity.key());
+    } else if T::KIND == EntityKind::Channel {
+        tenant.note_rename(T::KIND, &row.id, row.body.name(), "");
     }
 
     tenant.remember(&row);
