@@ -410,3 +410,12 @@ async fn profiles_follow_a_draft_and_an_error_names_what_was_stored() {
     let reply = shop.by(Role::Admin, "POST", "import", file).await;
     assert_refused(&reply, 409, "stored completely: opt-outs, the change set");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_line_without_a_status_warns_that_its_entity_stays_paused() {
+    let shop = Shop::open().await;
+    shop.put("channels/web", json!({"status": "paused"})).await;
+
+    let answer = shop.post("import", json!({"channels": [{"name": "web"}]})).await;
+    assert!(answer.to_string().contains("STAYS PAUSED"), "{answer}");
+}

@@ -176,7 +176,8 @@ impl TenantCatalog {
         for_kind!(kind, Body => Body::table(self).other_spelling(name, Body::name))
     }
 
-    pub(crate) fn status(&self, kind: EntityKind, id: &str) -> Option<Status> {
+    /// Returns the status of an entity; `None` if it does not exist.
+    pub fn status(&self, kind: EntityKind, id: &str) -> Option<Status> {
         for_kind!(kind, Body => Some(Body::table(self).by_id(id)?.body.status()))
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use proffer_engine::catalog::change_sets::{ChangeSet, Subject, Trial, Write};
 use proffer_engine::catalog::{EntityKind, LAST_NUMERIC_IDS, Op, TenantCatalog};
 use proffer_engine::collections::CollectByInsert;
+use proffer_engine::model::Status;
 use proffer_engine::model::site::SiteKind;
 use proffer_engine::value::{Members, Value};
 
@@ -107,6 +108,11 @@ impl Imported {
         let sent = Value::Map(Arc::new(sent));
         self.all_warnings.extend(after.warnings(kind, id, &sent, ctx.now()));
         self.reads.add(after, kind, id, &sent);
+
+        if entry.text("status").is_none() && after.status(kind, id) == Some(Status::Paused) {
+            let noun = kind.noun();
+            self.all_warnings.insert(format!("a paused {noun} STAYS PAUSED unless its line sets the status to active"));
+        }
 
         let may_move = kind != EntityKind::Offer && entry.text("id").is_none() && !write.is_creation();
         if may_move && write.is_change() {
