@@ -460,7 +460,6 @@ class ChangeSetEffect(TypedDict):
     id: str | None
     kind: str
     name: str
-    newCaps: list[str]
 
 
 class ChangeSetEvent(TypedDict):
@@ -1168,6 +1167,7 @@ class EventAnswer(TypedDict):
     exceedsOrder: NotRequired[bool]
     recorded: bool
     repeat: NotRequired[bool]
+    waitingForOrder: NotRequired[bool]
     warnings: NotRequired[list[str]]
 
 
@@ -1233,10 +1233,22 @@ class ExportedMark(TypedDict):
     until: str
 
 
-class ExportedRefund(TypedDict):
-    amount: float
+class ExportedOrderReport(TypedDict):
+    amount: float | None
     at: str
-    hash: str
+    name: str
+    properties: dict[str, Any]
+    source: str
+
+
+class ExportedRefund(TypedDict):
+    amount: float | None
+    at: str
+    counted: bool
+    name: str
+    properties: dict[str, Any]
+    refundId: str
+    source: str
 
 
 class ExportedSide(TypedDict):
@@ -1678,12 +1690,19 @@ class LikelihoodInput(TypedDict):
 
 class ListedRecord(TypedDict):
     channel: NotRequired[str | None]
+    convertedValue: NotRequired[float | None]
     creativeId: NotRequired[str | None]
+    currency: NotRequired[str | None]
     exportedBy: str
-    offerId: str
-    outcome: str
+    id: NotRequired[str | None]
+    offerId: NotRequired[str | None]
+    orderId: NotRequired[str | None]
+    outcome: NotRequired[str | None]
     placementId: NotRequired[str | None]
+    properties: NotRequired[dict[str, Any] | None]
+    refundId: NotRequired[str | None]
     timestamp: str
+    type: NotRequired[str | None]
     value: NotRequired[float | None]
 
 
@@ -2611,6 +2630,7 @@ class RespondAnswer(TypedDict):
     overCap: bool
     recorded: bool
     repeat: bool
+    waitingForOrder: NotRequired[bool]
 
 
 class Response(TypedDict):
@@ -3707,6 +3727,7 @@ class BehavioralMetricInput(TypedDict):
     name: str
     outcomes: NotRequired[list[str] | None]
     per: NotRequired[Literal["lifetime", "day", "week", "month"] | CapHoursInput | None]
+    restart: NotRequired[bool | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
     window: NotRequired[Literal["rolling", "calendar"] | None]
 
@@ -3723,6 +3744,7 @@ class BehavioralMetricUpdate(TypedDict):
     name: NotRequired[str]
     outcomes: NotRequired[list[str] | None]
     per: NotRequired[Literal["lifetime", "day", "week", "month"] | CapHoursInput | None]
+    restart: NotRequired[bool | None]
     status: NotRequired[Literal["draft", "active", "paused", "archived"] | None]
     window: NotRequired[Literal["rolling", "calendar"] | None]
 
@@ -4304,9 +4326,10 @@ class ExportedExperiment(TypedDict):
 
 
 class ExportedOrder(TypedDict):
-    hash: str
+    orderId: str
     original: NotRequired[OriginalAmount | None]
     refunds: list[ExportedRefund]
+    reports: list[ExportedOrderReport]
     until: str
     value: float | None
 
@@ -5792,7 +5815,6 @@ class Offer(TypedDict):
     margin: float
     metadata: dict[str, Any]
     name: str
-    newCaps: NotRequired[list[str]]
     numericId: int
     overBy: NotRequired[float]
     preferredSegments: list[str]
@@ -5834,6 +5856,7 @@ class OfferInput(TypedDict):
     preferredSegments: NotRequired[list[str] | None]
     priority: NotRequired[int | None]
     productType: NotRequired[str | None]
+    restart: NotRequired[bool | None]
     revenueValue: NotRequired[float | None]
     schedule: NotRequired[ScheduleInput | None]
     shortDesc: NotRequired[str | None]
@@ -5868,6 +5891,7 @@ class OfferUpdate(TypedDict):
     preferredSegments: NotRequired[list[str] | None]
     priority: NotRequired[int | None]
     productType: NotRequired[str | None]
+    restart: NotRequired[bool | None]
     revenueValue: NotRequired[float | None]
     schedule: NotRequired[ScheduleInput | None]
     shortDesc: NotRequired[str | None]

@@ -2984,6 +2984,7 @@ export interface components {
             outcomes?: string[] | null;
             /** @default lifetime */
             per?: ("lifetime" | "day" | "week" | "month") | components["schemas"]["CapHoursInput"] | null;
+            restart?: boolean | null;
             /** @default active */
             status?: ("draft" | "active" | "paused" | "archived") | null;
             /** @default null */
@@ -3001,6 +3002,7 @@ export interface components {
             name?: string;
             outcomes?: string[] | null;
             per?: ("lifetime" | "day" | "week" | "month") | components["schemas"]["CapHoursInput"] | null;
+            restart?: boolean | null;
             status?: ("draft" | "active" | "paused" | "archived") | null;
             window?: ("rolling" | "calendar") | null;
         };
@@ -3429,7 +3431,6 @@ export interface components {
             id: string | null;
             kind: string;
             name: string;
-            newCaps: string[];
         };
         ChangeSetEvent: {
             at: string;
@@ -4417,6 +4418,7 @@ export interface components {
             exceedsOrder?: boolean;
             recorded: boolean;
             repeat?: boolean;
+            waitingForOrder?: boolean;
             warnings?: string[];
         };
         Evidence: {
@@ -4514,16 +4516,28 @@ export interface components {
             until: string;
         };
         ExportedOrder: {
-            hash: string;
+            orderId: string;
             original?: components["schemas"]["OriginalAmount"] | null;
             refunds: components["schemas"]["ExportedRefund"][];
+            reports: components["schemas"]["ExportedOrderReport"][];
             until: string;
             value: number | null;
         };
-        ExportedRefund: {
-            amount: number;
+        ExportedOrderReport: {
+            amount: number | null;
             at: string;
-            hash: string;
+            name: string;
+            properties: Record<string, unknown>;
+            source: string;
+        };
+        ExportedRefund: {
+            amount: number | null;
+            at: string;
+            counted: boolean;
+            name: string;
+            properties: Record<string, unknown>;
+            refundId: string;
+            source: string;
         };
         ExportedSide: {
             arm: string;
@@ -5170,12 +5184,19 @@ export interface components {
         };
         ListedRecord: {
             channel?: string | null;
+            convertedValue?: number | null;
             creativeId?: string | null;
+            currency?: string | null;
             exportedBy: string;
-            offerId: string;
-            outcome: string;
+            id?: string | null;
+            offerId?: string | null;
+            orderId?: string | null;
+            outcome?: string | null;
             placementId?: string | null;
+            properties?: Record<string, unknown> | null;
+            refundId?: string | null;
             timestamp: string;
+            type?: string | null;
             value?: number | null;
         };
         ListedTrace: {
@@ -5577,7 +5598,6 @@ export interface components {
                 [key: string]: unknown;
             };
             name: string;
-            newCaps?: string[];
             numericId: number;
             overBy?: number;
             preferredSegments: string[];
@@ -5794,6 +5814,7 @@ export interface components {
             priority?: number | null;
             /** @default  */
             productType?: string | null;
+            restart?: boolean | null;
             /** @default 0 */
             revenueValue?: number | null;
             /**
@@ -5854,6 +5875,7 @@ export interface components {
             preferredSegments?: string[] | null;
             priority?: number | null;
             productType?: string | null;
+            restart?: boolean | null;
             revenueValue?: number | null;
             schedule?: components["schemas"]["ScheduleInput"] | null;
             shortDesc?: string | null;
@@ -6689,6 +6711,7 @@ export interface components {
             overCap: boolean;
             recorded: boolean;
             repeat: boolean;
+            waitingForOrder?: boolean;
         };
         Response: {
             /** @default standard */
@@ -9489,7 +9512,7 @@ export interface operations {
     postChangeSetsIdRevert: {
         parameters: {
             query?: {
-                force?: boolean;
+                restart?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -11317,6 +11340,7 @@ export interface operations {
                 publish?: boolean;
                 prune?: boolean;
                 discardData?: boolean;
+                restart?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -11355,6 +11379,7 @@ export interface operations {
             query?: {
                 dryRun?: boolean;
                 replace?: boolean;
+                restart?: boolean;
                 wait?: "all";
             };
             header?: never;
