@@ -11,7 +11,7 @@ use proffer_engine::profile::ledger::facts::{Order, OrderReport, RefundId};
 use proffer_engine::value::{Members, Value};
 
 use crate::context::request::RequestContext;
-use crate::limits::NAME_BYTES_MAX;
+use crate::limits::{CONVERSION_VALUE_MAX, NAME_BYTES_MAX};
 use crate::problem::Problem;
 use crate::wire::field::{Name, fits};
 
@@ -71,7 +71,7 @@ impl Reported<'_> {
         idempotency_key: &str,
         faults: &mut Faults,
     ) -> (Option<Amount>, Option<OrderReport>) {
-        let (member, value, _) = self.value;
+        let (member, value, limit) = self.value;
         let id = |given: Option<&Name>, name| {
             given.map(|id| id.0.to_string()).or_else(|| readable(self.detail(name)?).filter(|id| !id.is_empty()))
         };
@@ -92,7 +92,10 @@ impl Reported<'_> {
             faults.add_at(member, "must be negative in a refund; leave it out to refund the rest of the order");
         }
 
-        let amount = self.amount(settings, faults).map(|amount| match amount.currency {
+        // An event's order can become revenue, so it has the limit of a conversion.
+        let limit = if order_id.is_some() { CONVERSION_VALUE_MAX } else { limit };
+        let limited = Reported { value: (member, value, limit), ..*self };
+        let amount = limited.amount(settings, faults).map(|amount| match amount.currency {
             None if !is_refund => Amount { currency: settings.reporting_currency, ..amount },
             Some(_) | None => amount,
         });

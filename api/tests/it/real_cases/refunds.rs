@@ -457,3 +457,10 @@ async fn the_answer_says_that_a_refund_is_waiting_for_its_order() {
         assert_eq!(shop.report("events", event(order, -5)).await["waitingForOrder"], expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_event_with_an_order_has_the_limit_of_a_conversion() {
+    let shop = Shop::open().await;
+    let order = with(event("1", 1e10), json!({"idempotencyKey": "huge"}));
+    assert!(shop.refused("POST", "events", order).await.contains("/value"));
+}
