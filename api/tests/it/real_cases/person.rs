@@ -82,7 +82,7 @@ async fn an_admins_removal_of_a_suppression_is_audited_without_the_id() {
     assert_eq!(removals.map(|entry| entry["id"].as_str()).collect::<Vec<_>>(), [Some("")]);
 }
 
-/// What the model knows about one id.
+/// The state of one id in the model.
 #[derive(Default)]
 struct Id {
     name: String,

@@ -1,4 +1,4 @@
-//! What the facts of one order count. Nothing here reads a catalog, a clock or a counter.
+//! Computes the counts of one order from its facts. Nothing here reads a catalog, a clock or a counter.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

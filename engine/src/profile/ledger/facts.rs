@@ -49,7 +49,7 @@ pub struct Order {
     pub hash: u64,
     /// The expiry time of the order's facts, if this is the first report.
     pub until: Timestamp,
-    /// What the sender said.
+    /// The report or refund, as it was sent.
     pub message: Message,
     /// The caps of the message's offer that have `returnOnRefund: false`.
     pub kept_caps: Vec<CapKey>,
@@ -101,7 +101,7 @@ pub struct Fact {
     pub source: Source,
     /// The time at which the fact counts.
     pub at: Timestamp,
-    /// What the sender said.
+    /// The report or refund, as it was sent.
     pub message: Message,
     /// Present if the message is an outcome of an offer.
     pub claim: Option<Claim>,

@@ -1,4 +1,4 @@
-//! What can be reported, and when two reports are the same fact.
+//! Defines the kinds of facts, and their identities.
 
 /// A customer's id.
 pub type Customer = &'static str;
@@ -18,7 +18,7 @@ pub struct Entry {
     pub customer: Customer,
     /// Where the report came from.
     pub source: Source,
-    /// What was reported.
+    /// The reported fact.
     pub fact: Fact,
 }
 
@@ -71,7 +71,7 @@ pub enum Action {
     Click,
 }
 
-/// How the report of an order points to an offer.
+/// The reference from an order to an offer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claim {
     /// The sender names the offer, and perhaps the decision.

@@ -11,7 +11,7 @@ pub const BIKE: Offer = "bike";
 pub const KIT: Offer = "kit";
 /// All offers. Each has a shared code, and a profile cap on each type of outcome.
 pub const OFFERS: [Offer; 2] = [BIKE, KIT];
-/// What a budget pays for one impression or conversion.
+/// The cost of one impression or conversion to a budget.
 pub const COST_PER_ACTION: i64 = 2;
 /// One contact policy blocks all offers after this many impressions. Another blocks an offer after its click.
 pub const CONTACT_LIMIT: usize = 3;

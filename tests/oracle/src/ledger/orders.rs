@@ -1,4 +1,4 @@
-//! What the reports, refunds and redemptions of one order add up to.
+//! Adds up the reports, refunds and redemptions of one order.
 
 use std::collections::BTreeMap;
 
