@@ -15,7 +15,7 @@ impl Content {
     pub(super) fn replacement_of(&self, original: &Write, after: &TenantCatalog) -> Option<&Write> {
         let name = original.old.name();
         let kind = original.subject.kind().filter(|_| original.old.exists() && name != original.new.name())?;
-        if !matches!(kind, EntityKind::Channel | EntityKind::Category | EntityKind::Offer) {
+        if !EntityKind::WITH_OPT_OUTS.contains(&kind) {
             return None;
         }
 
