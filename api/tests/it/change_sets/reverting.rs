@@ -590,3 +590,16 @@ async fn an_archived_offer_with_a_global_cap_blocks_neither_a_revert_nor_an_olde
         assert_eq!([&after["status"], &after["priority"]], [&json!(status), &before["priority"]]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_revert_keeps_a_metric_active_that_a_later_rule_reads() {
+    let shop = Shop::open().await;
+    let metric = creation("behavioral-metrics", "visits", json!({"events": ["visit"]}));
+    let set = shop.publish(json!([metric, {"kind": "offers", "id": "a", "set": {"priority": 7}}])).await;
+
+    let config = json!({"attribute": "metric.visits", "operator": "lt", "value": 1});
+    shop.post("qualification-rules", json!({"name": "New", "ruleType": "attribute_condition", "config": config})).await;
+
+    shop.act(Role::Admin, &set, "revert", Value::Null).await;
+    assert_eq!(shop.get("behavioral-metrics/visits").await["status"], "active");
+}

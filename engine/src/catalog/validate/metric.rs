@@ -157,7 +157,7 @@ fn check_condition(condition: &FilterCondition, faults: &mut Faults) {
 }
 
 /// Describes a stored entity or a flow in force that reads the metric, if any does. O(policies + flows).
-fn reader(tenant: &TenantCatalog, metric: &BehavioralMetric) -> Option<String> {
+pub(crate) fn reader(tenant: &TenantCatalog, metric: &BehavioralMetric) -> Option<String> {
     let exact = format!("metric.{}", metric.name);
     let group = format!("{exact}.");
     let reads = |name: &str| name == exact || name.starts_with(&group);
