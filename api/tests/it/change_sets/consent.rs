@@ -198,6 +198,7 @@ async fn offers_that_leave_a_category_get_one_warning() {
     assert_eq!(lapses(&set), 1);
     assert_eq!(lapses(&shop.act(Role::Admin, &set, "revert", Value::Null).await), 1);
     assert_eq!(lapses(&shop.put("offers/X", json!({"category": "Food"})).await), 1);
+    assert_eq!(lapses(&shop.put("offers/Y", json!({"category": "Food", "status": "archived"})).await), 1);
 }
 
 #[tokio::test(start_paused = true)]

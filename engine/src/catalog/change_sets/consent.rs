@@ -124,11 +124,11 @@ fn freed_channel_name(after: &TenantCatalog, (_, old, new): Edit<'_>) -> Option<
     })
 }
 
-/// Returns the name of the category that an active or paused offer leaves. A category's deletion has its own check for opt-outs.
+/// Returns the name of the category that an offer other than a draft leaves. A category's deletion has its own check for opt-outs.
 fn left_category<'t>(after: &'t TenantCatalog, (_, old, new): Edit<'_>) -> Option<&'t str> {
     let Version::Entity(AnyEntity::Offer(old), _) = old else { return None };
     let Version::Entity(AnyEntity::Offer(new), _) = new else { return None };
-    let is_launched = matches!(new.body.status, Status::Active | Status::Paused);
+    let is_launched = old.body.status != Status::Draft || new.body.status != Status::Draft;
     let leaves = is_launched && old.body.category_id != new.body.category_id;
     let category = old.body.category_id.as_ref().filter(|_| leaves)?;
     Some(after.categories().by_id(&category.0)?.body.name.as_str())
