@@ -255,13 +255,16 @@ test("an edit that restarts the count of a cap needs a confirmation", async () =
   assert.equal((await call("offers/tea")).budget.maxImpressions, 5);
 });
 
-test("an undo that restarts the count of a cap needs a second confirmation", async () => {
-  await call("offers/tea", { caps: [{ scope: "global", limit: 5 }] }, "PUT");
-  const { changeSet } = await call("import", { offers: [{ id: "tea", name: "Tea", caps: [] }] });
+test("an undo that restarts counts names each offer, and needs a second confirmation", async () => {
+  const names = ["Tea", "Chai"];
+  const setCaps = (caps) => call("import", { offers: names.map((name) => ({ id: name.toLowerCase(), name, caps })) });
+  await setCaps([{ scope: "global", limit: 5, countOn: "decision" }]);
+  const { changeSet } = await setCaps([]);
   const page = await open(`changes?id=${changeSet.id}`);
   await click(page, "button", "Undo");
   await confirm(page, "Undo this change");
-  await page.getByRole("dialog").getByText("would restart, and not count all earlier events.").waitFor();
+  const restarts = page.getByRole("dialog").getByText("would restart, and not count all earlier events.");
+  for (const name of names) await restarts.filter({ hasText: name }).waitFor();
   assert.deepEqual((await call("offers/tea")).caps, []);
 
   await confirm(page, "Undo anyway");

@@ -38,26 +38,26 @@ const newSet = (name, changes) => ({ name: [...name].slice(0, NAME_CHARS_MAX).jo
 export const withoutIds = (message) => capitalized(message.replace(/" \([\w-]+\)/g, '"'));
 
 /**
- * Asks whether to force a refused call, and resolves to the pointer of the accepted fault. Throws an error that `flag` does not resolve.
- * @type {(title: string, error: unknown, flag?: string) => Promise<string | null>}
+ * Asks whether to force a refused call, and resolves to the places of the accepted changes. Throws an error that `flag` does not resolve.
+ * @type {(title: string, error: unknown, flag?: string) => Promise<number[] | null>}
  */
 export async function askToForce(title, error, flag = "force") {
   if (!(error instanceof Problem)) throw error;
   const faults = error.document.errors ?? [];
   if (!faults.length || !faults.every(({ pointer }) => pointer.endsWith(`/${flag}`))) throw error;
 
-  const reason = error.message.replace(/;[^;]*$/, ".");
-  return (await ask(title, p(withoutIds(reason)))) ? faults[0].pointer : null;
+  const reasons = [error, ...faults.slice(1)].map(({ message }) => p(withoutIds(message.replace(/;[^;]*$/, "."))));
+  return (await ask(title, reasons)) ? faults.map(({ pointer }) => Number(pointer.split("/")[2])) : null;
 }
 
 /**
- * Resolves to the changes with `force` on the refused deletion, or to null if the user declines.
+ * Resolves to the changes with `force` on the refused deletions, or to null if the user declines.
  * @type {(changes: Api["ChangeInput"][], error: unknown) => Promise<Api["ChangeInput"][] | null>}
  */
 export async function withForce(changes, error) {
   if (!changes.some((change) => change.delete && !change.force)) throw error;
-  const pointer = await askToForce("Delete anyway", error);
-  return pointer ? changes.map((change, place) => (pointer === `/changes/${place}/force` ? { ...change, force: true } : change)) : null;
+  const places = await askToForce("Delete anyway", error);
+  return places && changes.map((change, place) => (places.includes(place) ? { ...change, force: true } : change));
 }
 
 /**
@@ -66,11 +66,11 @@ export async function withForce(changes, error) {
  */
 const sendOrRestart = (set, send) =>
   send(set).catch(async (error) => {
-    const pointer = await askToForce("Restart the count", error, "restart");
-    if (!pointer) return false;
+    const places = await askToForce("Restart the count", error, "restart");
+    if (!places) return false;
 
     const changes = structuredClone(set.changes);
-    Object(changes[Number(pointer.split("/")[2])].set).restart = true;
+    for (const place of places) Object(changes[place].set).restart = true;
     return sendOrRestart({ ...set, changes }, send);
   });
 

@@ -66,6 +66,19 @@ impl Failure {
             Refusal::RevisionMismatch { .. } | Refusal::Busy | Refusal::Stale => refusal,
         }
     }
+
+    /// Returns the faults to list in another change's refusal. A conflict names its entity, which that refusal does not.
+    fn into_faults(self) -> Vec<Fault> {
+        let pointer = self.change.map(|place| format!("/changes/{place}")).unwrap_or_default();
+        let refusal = self.in_request();
+        match (&refusal, refusal.faults()) {
+            (_, []) => vec![Fault { pointer, message: refusal.reason() }],
+            (Refusal::Conflict { message, .. }, [fault]) if message.ends_with(&fault.message) => {
+                vec![Fault { pointer: fault.pointer.clone(), message: message.clone() }]
+            }
+            (_, faults) => faults.to_vec(),
+        }
+    }
 }
 
 impl Failures {
@@ -101,10 +114,7 @@ impl Failures {
 
         if let Refusal::Invalid(faults) | Refusal::Conflict { faults, .. } = &mut refusal {
             for failure in self.listed {
-                let pointer = failure.change.map(|place| format!("/changes/{place}")).unwrap_or_default();
-                let later = failure.in_request();
-                faults.extend_from_slice(later.faults());
-                faults.extend(later.faults().is_empty().then(|| Fault { pointer, message: later.reason() }));
+                faults.extend(failure.into_faults());
             }
             if self.unlisted > 0 {
                 let message = format!("{} more entities have errors; fix the listed ones to see them", self.unlisted);
