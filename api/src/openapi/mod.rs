@@ -51,7 +51,10 @@ const QUERY: &[(&str, &str)] = &[
     ("force", "Deletes despite history, with scoped rules and policies."),
     ("format", "`json` or `csv`. Without it, the header `Accept: text/csv` selects CSV."),
     ("from", "The start: a date in a report; a date or time in the log; a version number or `draft` in a comparison."),
-    ("groupBy", "Comma-separated: `day`, `offer`, `category`, `creative`, `channel`, `placement`. Default: one total."),
+    (
+        "groupBy",
+        "Comma-separated: `day`, `offer`, `category`, `creative`, `channel`, `placement`, `source`. Default: none.",
+    ),
     ("history", "Adds each profile's impressions and outcomes."),
     ("id", "Id of the entity."),
     ("kind", "Returns only the effects of this kind, such as `offers`."),
@@ -69,8 +72,13 @@ const QUERY: &[(&str, &str)] = &[
     ("scheduledTo", "Returns only offers whose schedule starts no later than this ISO 8601 date or time."),
     ("search", "An id, or words that the name must all contain, in any order and any case."),
     ("shared", "Returns only rules with a scope other than an offer or a creative."),
+    ("siteId", "Id or exact name of a site. The report then has only what the site's pages asked for and reported."),
     ("sort", "The field to sort by, with `-` before it for descending order. Default: oldest first."),
-    ("source", "Only the customers whom this source enrolled: `known`, or a site for its anonymous callers."),
+    (
+        "source",
+        "In a report, only this kind of caller: `server`, `token` or `anonymous`. In an experiment, only the customers \
+         whom this source enrolled: `known`, or a site for its anonymous callers.",
+    ),
     ("status", "Returns only entities with this status."),
     ("tags", "Returns only entities with one of these comma-separated tags."),
     ("text", "An id, or a part of a name. Case is ignored in names."),

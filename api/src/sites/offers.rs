@@ -265,7 +265,7 @@ impl Visit {
     }
 
     /// Returns the fallback offers without a decision. A node without a lease returns none: it may miss an exclusion.
-    async fn fall_back(&self, Question { slots, blocked, .. }: &Question<'_>, is_within_rates: bool) -> Offers {
+    async fn fall_back(&self, Question { person, slots, blocked, .. }: &Question<'_>, is_within_rates: bool) -> Offers {
         let handle = self.ctx.handle();
         let tenant = self.ctx.tenant();
         let is_leased = handle.leased_for(tenant, Instant::now() + LAST_WORD).await.is_ok();
@@ -283,7 +283,7 @@ impl Visit {
                 propositions: fallbacks.iter().map(logged).collect(),
                 ..LoggedDecision::default()
             });
-            self.log(|day| RecordBody::Decision { day, decision, spend: Vec::new() });
+            self.log(|day| RecordBody::Decision { day, source: self.trust(person), decision, spend: Vec::new() });
         }
 
         Offers { view, decided: None, fallbacks, allows_active_html: self.site.body.allow_active_html, decision: None }

@@ -9,7 +9,7 @@ use proffer_engine::catalog::outcomes::{CLICK, IMPRESSION};
 use proffer_engine::keys::{Micros, OutcomeKey, Revision};
 use proffer_engine::profile::command::decision::PropositionKind;
 use proffer_engine::profile::command::trust::Trust;
-use proffer_engine::profile::records::{Dimensions, LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
+use proffer_engine::profile::records::{Dimensions, LoggedOutcome, Origin, OutcomeKind, RecordBody, Uncounted};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::admission::sites::{Pending, Rate};
@@ -129,13 +129,23 @@ impl Visit {
                 key: ctx.table_key_of(&request.customer, CallKey { key, body: 0 }),
                 request,
                 revision: decision.revision,
-                // A page may report on a decision that a server asked for. The page still has no key.
-                trust: if decision.trust == Trust::Key && !self.has_key() { Trust::Token } else { decision.trust },
+                trust: self.source_of(token),
                 is_excess: decision.is_excess,
                 _pending: ctx.app.site_meters.pending_outcomes.clone(),
             }
         });
         reports.collect()
+    }
+
+    /// Returns the source of the outcomes that this call reports with `token`.
+    fn source_of(&self, token: &EventToken) -> Trust {
+        match token.decision.as_ref().map(|decision| decision.trust) {
+            // A page may report on a decision that a server asked for. The page still has no key.
+            Some(Trust::Key) if !self.has_key() => Trust::Token(self.site.key),
+            Some(trust) => trust,
+            None if self.has_key() => Trust::Key,
+            None => Trust::Anonymous(self.site.key),
+        }
     }
 
     /// Logs an outcome that is not counted, for each rank of the notice that `is_logged` accepts.
@@ -153,7 +163,8 @@ impl Visit {
             // A person who refuses tracking must not be linked to the decision's customer.
             let proposition = token.decision.as_ref().filter(|_| !self.has_gpc()).map(|decision| (decision.id, rank));
             self.log(|day| {
-                let outcome = LoggedOutcome::new(day, OutcomeKind::Reported(*outcome), dimensions, proposition);
+                let origin = Origin { source: self.source_of(token), day };
+                let outcome = LoggedOutcome::new(origin, OutcomeKind::Reported(*outcome), dimensions, proposition);
                 RecordBody::Outcome(Box::new(LoggedOutcome { uncounted: Some(reason), ..outcome }))
             });
         }

@@ -27,7 +27,7 @@ impl Visit {
 
         let both = match trust {
             Trust::Key => [None, None],
-            Trust::Token => [shares.of(tenant, ("customer", &customer.0), percent, false), None],
+            Trust::Token(_) => [shares.of(tenant, ("customer", &customer.0), percent, false), None],
             Trust::Anonymous(_) => [
                 shares.of(tenant, ("address", address), percent, false),
                 shares.of(tenant, self.site.key.0, site.cap_percent_anonymous, true),

@@ -138,7 +138,7 @@ impl Visit {
     pub(super) fn trust(&self, person: &Person) -> Trust {
         match person.proof {
             Proof::Visitor | Proof::Claimed => Trust::Anonymous(self.site.key),
-            Proof::Signed { .. } => Trust::Token,
+            Proof::Signed { .. } => Trust::Token(self.site.key),
             Proof::Key => Trust::Key,
         }
     }

@@ -99,7 +99,7 @@ impl Handle {
                 if let Some(decision) = decided.uncommitted.take() {
                     let at = decided.at;
                     let day = view.snapshot.calendar().day_at(decided.at);
-                    let body = RecordBody::Decision { day, decision, spend: Vec::new() };
+                    let body = RecordBody::Decision { day, source: call.trust, decision, spend: Vec::new() };
                     self.log(&LogRecord { tenant: view.tenant.clone(), customer: Some(customer), at, body });
                 }
                 if !decided.codes.is_empty() || !decided.view.catalog.code_pools().is_empty() {

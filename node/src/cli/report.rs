@@ -12,7 +12,7 @@ use super::table::{cell, new_table};
 use crate::client::{Client, Target, UNEXPECTED_ANSWER, query_escaped};
 
 /// The columns that a report can group by, in the order in which a table shows them.
-const GROUPS: [&str; 6] = ["day", "offer", "category", "creative", "channel", "placement"];
+const GROUPS: [&str; 7] = ["day", "offer", "category", "creative", "channel", "placement", "source"];
 const SUMS: [&str; 11] = [
     "proposed",
     "impressions",
@@ -39,6 +39,12 @@ pub struct ReportArgs {
     /// Columns to group by, separated by commas.
     #[arg(long, value_name = "COLUMNS", value_delimiter = ',', default_value = "offer", value_parser = GROUPS)]
     group_by: Vec<String>,
+    /// Only this kind of caller: servers, web pages with a token, or anonymous web pages.
+    #[arg(long, value_name = "KIND", value_parser = ["server", "token", "anonymous"])]
+    source: Option<String>,
+    /// Only the pages of this site, by id or name.
+    #[arg(long, value_name = "SITE")]
+    site: Option<String>,
     /// Print CSV.
     #[arg(long, conflicts_with = "json")]
     csv: bool,
@@ -57,11 +63,13 @@ pub async fn run(args: ReportArgs) -> anyhow::Result<()> {
     let [from, to] = [&args.from, &args.to].map(|day| query_escaped(day.as_deref().unwrap_or_default()));
     let format = if args.csv { "csv" } else { "json" };
     let groups = args.group_by.join(",");
+    let mut path = format!("/api/v1/reports?from={from}&to={to}&groupBy={groups}&format={format}");
+    path.extend(args.source.iter().map(|source| format!("&source={source}")));
+    path.extend(args.site.iter().map(|site| format!("&siteId={}", query_escaped(site))));
+
     let mut body = Vec::new();
     let client = Client::new(args.target)?;
-    client
-        .download(&format!("/api/v1/reports?from={from}&to={to}&groupBy={groups}&format={format}"), &mut body)
-        .await?;
+    client.download(&path, &mut body).await?;
     if !args.csv && !args.json {
         let settings = client.get("/settings").await?;
         let currency = settings["reportingCurrency"].as_str();
@@ -137,8 +145,10 @@ fn explain_not_counted(rows: &[Row<'_>]) -> Vec<String> {
 }
 
 /// Returns a row's value for each of [`GROUPS`]: a name, or the id of a deleted entity.
-fn names(row: &Row<'_>) -> [String; 6] {
+fn names(row: &Row<'_>) -> [String; 7] {
     let name = |name: &Option<_>, id: &Option<Option<_>>| cell(name.iter().chain(id).flatten().next());
+    let source = cell(row.source.as_ref());
+    let site = row.site_name.iter().chain(&row.site_id).flatten().next();
     [
         cell(row.day.as_ref()),
         name(&row.offer_name, &row.offer_id),
@@ -146,6 +156,7 @@ fn names(row: &Row<'_>) -> [String; 6] {
         name(&row.creative_name, &row.creative_id),
         name(&row.channel, &row.channel_id),
         name(&row.placement, &row.placement_id),
+        if site.is_some() { format!("{source} ({})", cell(site)) } else { source },
     ]
 }
 

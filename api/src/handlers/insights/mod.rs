@@ -31,7 +31,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
                     "Returns exact sums of propositions, outcomes, revenue and spend for a period, as JSON or CSV. \
                      The period defaults to the last 30 days.",
                 )
-                .query(&["from", "to", "groupBy", "offerId", "format"])
+                .query(&["from", "to", "groupBy", "offerId", "source", "siteId", "format"])
                 .answers(&[200], Content::JsonOrCsv(schema_of::<reports::OfferReport<Vec<reports::Row<'_>>>>)),
             reports::get,
         )

@@ -8,16 +8,17 @@ use std::sync::Arc;
 use axum::http::header;
 use axum::response::Response;
 use proffer_cluster::client::decision_log::reports::Report;
-use proffer_engine::keys::Micros;
+use proffer_engine::keys::{Micros, SiteRowKey};
 use proffer_engine::limits::REPORT_DAYS;
+use proffer_engine::model::settings::SourceKind;
 use proffer_engine::profile::records::Uncounted;
 use proffer_engine::profile::records::report::{Grouping, ReportKey, ReportSums};
 use proffer_engine::time::Day;
 use serde::{Serialize, Serializer};
 
-use super::decision_log::items::{OfferPlace, money};
+use super::decision_log::items::{OfferPlace, Source, money};
 use crate::context::request::{HandlerResult, RequestContext};
-use crate::handlers::lookup::offer_in_query;
+use crate::handlers::lookup::{key_named, offer_in_query};
 use crate::handlers::pausing::offloaded;
 use crate::limits::REPORT_DAYS_DEFAULT;
 use crate::problem::Problem;
@@ -77,6 +78,13 @@ pub struct Row<'a> {
     pub placement_id: GroupColumn<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub placement: GroupColumn<'a>,
+    /// The kind of caller: `server` with an API key, `token` for a web page with a token, or `anonymous` for any other page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub site_id: GroupColumn<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub site_name: GroupColumn<'a>,
     /// The number of propositions.
     pub proposed: u64,
     /// The number of counted impressions.
@@ -127,7 +135,7 @@ const USUAL_ROW_BYTES: usize = 384;
 const SUM_COLUMNS: &str =
     "proposed,impressions,clicks,conversions,redemptions,refunds,revenue,spend,clickRate,fallbackRate,incomplete";
 
-/// `GET /api/v1/reports?from&to&groupBy&offerId&format`: returns the sums of a period. O(stored rows of the period).
+/// `GET /api/v1/reports?from&to&groupBy&offerId&source&siteId&format`: returns the sums of a period. O(stored rows of the period).
 pub async fn get(ctx: Arc<RequestContext>) -> HandlerResult {
     let today = ctx.view.snapshot.calendar().day_at(ctx.now());
     let days = period(&ctx, today)?;
@@ -157,7 +165,10 @@ fn period(ctx: &RequestContext, today: Day) -> Result<RangeInclusive<Day>, Probl
 
 fn grouping(ctx: &RequestContext) -> Result<Grouping, Problem> {
     let only_offer = offer_in_query(ctx, "offerId")?;
-    let mut by = Grouping { only_offer, ..Grouping::default() };
+    let only_source = source_in_query(ctx)?;
+    let only_site = site_in_query(ctx)?;
+
+    let mut by = Grouping { only_offer, only_source, only_site, ..Grouping::default() };
     for name in ctx.query.get("groupBy").unwrap_or_default().split(',').map(str::trim).filter(|name| !name.is_empty()) {
         match name {
             "day" => by.day = true,
@@ -166,13 +177,26 @@ fn grouping(ctx: &RequestContext) -> Result<Grouping, Problem> {
             "creative" => by.creative = true,
             "channel" => by.channel = true,
             "placement" => by.placement = true,
+            "source" => by.source = true,
             _ => {
-                let message = format!("{name:?} is not one of day, offer, category, creative, channel and placement");
+                let message =
+                    format!("{name:?} is not one of day, offer, category, creative, channel, placement and source");
                 return Err(Problem::invalid("/query/groupBy", message));
             }
         }
     }
     Ok(by)
+}
+
+fn source_in_query(ctx: &RequestContext) -> Result<Option<SourceKind>, Problem> {
+    let unknown = || Problem::invalid("/query/source", "must be server, token or anonymous");
+    ctx.query.get("source").map(|word| SourceKind::parse(word).ok_or_else(unknown)).transpose()
+}
+
+fn site_in_query(ctx: &RequestContext) -> Result<Option<SiteRowKey>, Problem> {
+    let Some(name) = ctx.query.get("siteId") else { return Ok(None) };
+    let unknown = || Problem::invalid("/query/siteId", format!("the site {name:?} does not exist"));
+    key_named(ctx.view.catalog.sites(), name).map(Some).ok_or_else(unknown)
 }
 
 fn wants_csv(ctx: &RequestContext) -> Result<bool, Problem> {
@@ -201,7 +225,7 @@ impl Table {
         let gaps =
             report.gaps.iter().flat_map(|gap| calendar.day_at(gap.from).0.max(oldest)..=calendar.day_at(gap.until).0);
         let incomplete_days = gaps.map(Day).filter(|day| days.contains(day)).collect();
-        let [first, last] = [report.rows.first(), report.rows.last()].map(|row| row.map_or(0, |((day, _), _)| day.0));
+        let [first, last] = [report.rows.first(), report.rows.last()].map(|row| row.map_or(0, |((day, ..), _)| day.0));
         let dates = (first..=last).map(|day| Day(day).date().to_string()).collect();
         Table { report, days, dates, by, incomplete_days }
     }
@@ -211,10 +235,12 @@ impl Table {
         self.report.rows.iter().map(move |(key, sums)| self.row(*key, sums, text))
     }
 
-    fn row<'a>(&'a self, (day, of): ReportKey, sums: &ReportSums, text: fn(&str) -> Cow<'_, str>) -> Row<'a> {
+    fn row<'a>(&'a self, (day, of, origin): ReportKey, sums: &ReportSums, text: fn(&str) -> Cow<'_, str>) -> Row<'a> {
         let Table { report: Report { view, rows, complete_from, .. }, by, incomplete_days, .. } = self;
         let catalog = &*view.catalog;
         let place = OfferPlace::new(view, of);
+        let source = Source::new(view, origin.source);
+        let site = source.site_id.and_then(|id| catalog.sites().by_id(id));
         let group = |is_grouped: bool, value: Option<&'a str>| is_grouped.then(|| value.map(text));
         let rate = |part: u64, whole: u64| (whole > 0).then(|| Number(part as f64 / whole as f64));
         let [repeat, over_cap, holdout, expired, bot, ignored] = sums.uncounted;
@@ -234,6 +260,9 @@ impl Table {
             channel: group(by.channel, place.channel),
             placement_id: group(by.placement, place.placement_id),
             placement: group(by.placement, place.placement),
+            source: by.source.then(|| source.source.into()),
+            site_id: group(by.source, source.site_id),
+            site_name: group(by.source, site.map(|row| &*row.body.name)),
             proposed: sums.proposed,
             impressions: sums.impressions,
             clicks: sums.clicks,
@@ -272,7 +301,7 @@ impl Table {
     }
 
     fn csv(&self) -> Response {
-        let Grouping { day, offer, category, creative, channel, placement, .. } = self.by;
+        let Grouping { day, offer, category, creative, channel, placement, source, .. } = self.by;
         let groups = [
             (day, "day,"),
             (offer, "offerId,offerName,"),
@@ -280,6 +309,7 @@ impl Table {
             (creative, "creativeId,creativeName,"),
             (channel, "channelId,channel,"),
             (placement, "placementId,placement,"),
+            (source, "source,siteId,siteName,"),
         ];
 
         let mut header: String = groups.iter().filter(|(is_grouped, _)| *is_grouped).map(|(_, names)| *names).collect();

@@ -79,7 +79,7 @@ async fn csv_has_a_name_for_each_column_and_no_formula() {
     node.create("channels", r#"{"name": "web"}"#).await;
     node.create("offers", r#"{"id": "o", "name": "=1+1, free", "status": "active"}"#).await;
     decide(&node, json!({"customerId": "ann", "channel": "web"}), 1).await;
-    let query = "groupBy=day,offer,category,creative,channel,placement";
+    let query = "groupBy=day,offer,category,creative,channel,placement,source";
     let reply = node.call("GET", &format!("/api/v1/reports?{query}&format=csv"), "").await;
     let mut reader = csv::Reader::from_reader(&reply.bytes[..]);
     let header = reader.headers().unwrap().clone();
@@ -94,7 +94,14 @@ async fn csv_has_a_name_for_each_column_and_no_formula() {
         };
         assert_eq!(cell, expected, "{name}");
     }
-    for (name, value) in [("groupBy", "week"), ("from", "2026-6-1"), ("from", "2026-07-01"), ("format", "xml")] {
+    for (name, value) in [
+        ("groupBy", "week"),
+        ("from", "2026-6-1"),
+        ("from", "2026-07-01"),
+        ("format", "xml"),
+        ("source", "page"),
+        ("siteId", "none"),
+    ] {
         let reply = node.call("GET", &format!("/api/v1/reports?{name}={value}"), "").await;
         assert_eq!(reply.pointers(), [format!("/query/{name}")]);
     }

@@ -100,6 +100,18 @@ record! {
     }
 }
 
+choice! {
+    /// The kind of caller that asked for a decision or reported an outcome, in falling order of trust.
+    pub enum SourceKind {
+        /// A caller with an API key.
+        Server => "server",
+        /// A web page with a token that a server obtained: a customer token, or the event token of a server's decision.
+        Token => "token",
+        /// A web page without such a token. Anybody can make its calls.
+        Anonymous => "anonymous",
+    }
+}
+
 impl Field for Day {
     fn read(value: &Value, faults: &mut Faults) -> Option<Self> {
         let day = value.as_text().and_then(Day::parse);

@@ -9,7 +9,7 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::command::TakeAccount;
 use crate::profile::ledger::contribution::{Contribution, Line, contribution};
 use crate::profile::ledger::facts::{OrderFacts, Unit, UnitState};
-use crate::profile::records::{LoggedOutcome, OutcomeKind};
+use crate::profile::records::{LoggedOutcome, Origin, OutcomeKind};
 use crate::profile::state::InteractionHistory;
 use crate::profile::state::metrics::Metrics;
 use crate::profile::store::access::StateReader;
@@ -213,7 +213,7 @@ fn report_changes(before: &[Contribution], after: &Contribution, day: Day) -> Ve
     let mut changes = BTreeMap::new();
     for (line, sign) in added.chain(removed) {
         let claim = line.claim;
-        let key = (line.refund, claim.shown, claim.outcome, claim.proposition, claim.uncounted.map(|why| why as u8));
+        let key = (line.refund, claim.shown, claim.outcome, claim.proposition, claim.uncounted, claim.origin);
         let (_, count, revenue) = changes.entry(key).or_insert((line, 0_i64, 0_i64));
         *count += sign;
         *revenue = revenue.saturating_add(line.revenue.0.saturating_mul(sign));
@@ -222,7 +222,8 @@ fn report_changes(before: &[Contribution], after: &Contribution, day: Day) -> Ve
     let mut records = Vec::new();
     for (line, count, mut revenue) in changes.into_values() {
         let Line { claim, value, client_time, .. } = *line;
-        let mut record = LoggedOutcome::new(day, kind_of(line, count), claim.shown, claim.proposition);
+        let mut record = LoggedOutcome::new(claim.origin, kind_of(line, count), claim.shown, claim.proposition);
+        record.day = day;
         if count > 0 {
             record = LoggedOutcome { value, client_time, uncounted: claim.uncounted, ..record };
         }
@@ -248,16 +249,19 @@ fn kind_of(line: &Line, count: i64) -> OutcomeKind {
     }
 }
 
-/// Adds a change of a budget to the last record of the unit's offer, or else to a new correction.
+/// Adds a change of a budget to the last record of the unit's offer and source, or else to a new correction.
 fn add_spend(records: &mut Vec<LoggedOutcome>, order: &OrderFacts, unit: &Unit, spend: Micros, day: Day) {
     if spend.0 == 0 {
         return;
     }
 
-    if let Some(record) = records.iter_mut().rfind(|record| record.dimensions.offer == unit.offer) {
+    let is_of_unit =
+        |record: &LoggedOutcome| record.dimensions.offer == unit.offer && record.origin.source == unit.source;
+    if let Some(record) = records.iter_mut().rfind(|record| is_of_unit(record)) {
         record.spend.0 = record.spend.0.saturating_add(spend.0);
     } else if let Some(claim) = order.live_claims().find(|claim| claim.shown.offer == unit.offer) {
-        let correction = LoggedOutcome::new(day, OutcomeKind::Correction, claim.shown, claim.proposition);
-        records.push(LoggedOutcome { spend, ..correction });
+        let origin = Origin { source: unit.source, ..claim.origin };
+        let correction = LoggedOutcome::new(origin, OutcomeKind::Correction, claim.shown, claim.proposition);
+        records.push(LoggedOutcome { day, spend, ..correction });
     }
 }

@@ -13,7 +13,7 @@ use crate::profile::apply::{Refusal, Responded};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{DecisionId, TakeAccount};
 use crate::profile::records::state::LogUpdate;
-use crate::profile::records::{LogRecord, LoggedOutcome, RecordBody, Uncounted};
+use crate::profile::records::{LogRecord, LoggedOutcome, Origin, RecordBody, Uncounted};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
@@ -63,6 +63,11 @@ impl<'a, L: StateReader> Draft<'a, L> {
     /// Log time of the command.
     pub(crate) fn now(&self) -> Timestamp {
         self.writes.now
+    }
+
+    /// Returns the origin of the outcomes that the command reports.
+    pub(crate) fn origin(&self) -> Origin {
+        Origin { source: self.trust, day: self.day }
     }
 
     pub(crate) fn finish(self) -> Writes {

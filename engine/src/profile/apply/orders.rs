@@ -130,6 +130,7 @@ impl<L: StateReader> Draft<'_, L> {
         order: &Order,
     ) -> Result<Responded, OrderError> {
         let mut claim = Claim::new(respond.dimensions(), respond.outcome, respond.sentiment);
+        claim.origin = self.origin();
         claim.proposition = respond.proposition;
         claim.client_time = respond.client_time;
 
@@ -145,7 +146,7 @@ impl<L: StateReader> Draft<'_, L> {
         history.metrics.forget(&respond.metrics.deleted);
 
         // The log has a record of each call, even if the call changes no report.
-        let mut call = respond.logged(self.day);
+        let mut call = respond.logged(self.origin());
         if order.is_refund() {
             answer = of_refund;
             call.kind = OutcomeKind::Refund;
@@ -215,6 +216,7 @@ impl<L: StateReader> Draft<'_, L> {
                 cap: take.cap,
                 account: account.unwrap_or(take.account),
                 at: self.now(),
+                source: self.trust,
                 is_kept: order.kept_caps.contains(&take.cap),
                 state: if account.is_some() { UnitState::Taken } else { UnitState::Refused },
             }
@@ -241,7 +243,7 @@ impl<L: StateReader> Draft<'_, L> {
             for &(cap, window) in record.caps.iter().filter(|(_, window)| window.contains(at, self.now())) {
                 let account = TakeAccount::Profile { limit: 0, window };
                 let is_kept = order.kept_caps.contains(&cap);
-                units.push(Unit { offer, cap, account, at, is_kept, state: UnitState::Idle });
+                units.push(Unit { offer, cap, account, at, source: Trust::Key, is_kept, state: UnitState::Idle });
             }
             if order.message.is_positive {
                 history.note_positive(offer, at);

@@ -11,7 +11,7 @@ use crate::profile::apply::draft::{Charge, Draft};
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CountEvent, Respond, TakeAccount};
-use crate::profile::records::{Dimensions, LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
+use crate::profile::records::{Dimensions, LoggedOutcome, Origin, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::metrics::Trigger;
 use crate::profile::state::{
     Answer, DecisionRecord, Exposure, InteractionHistory, OutcomeRecord, Profile, Reservation,
@@ -66,7 +66,7 @@ impl<L: StateReader> Draft<'_, L> {
         let charge = if counts { self.count(id, profile, respond, &mut responded).0 } else { Charge::default() };
         let uncounted =
             if respond.withheld { Some(Uncounted::Holdout) } else { responded.repeat.then_some(Uncounted::Repeat) };
-        let logged = charge.on(LoggedOutcome { uncounted, revenue, ..respond.logged(self.day) });
+        let logged = charge.on(LoggedOutcome { uncounted, revenue, ..respond.logged(self.origin()) });
         self.log(id, RecordBody::Outcome(Box::new(LoggedOutcome { flags: responded, ..logged })));
         // A held-out customer has acted too, although not because of the offer.
         let is_unprompted = respond.withheld && respond.outcome != IMPRESSION && respond.opt_out.is_none();
@@ -130,7 +130,7 @@ impl<L: StateReader> Draft<'_, L> {
                 own = (charge, taken);
             } else {
                 let shown = LoggedOutcome::new(
-                    self.day,
+                    self.origin(),
                     OutcomeKind::Reported(IMPRESSION),
                     respond.dimensions(),
                     respond.proposition,
@@ -294,8 +294,9 @@ impl Respond {
     }
 
     /// Returns the outcome's record for the decision log, as far as the command tells it.
-    pub(super) fn logged(&self, day: Day) -> LoggedOutcome {
-        let outcome = LoggedOutcome::new(day, OutcomeKind::Reported(self.outcome), self.dimensions(), self.proposition);
+    pub(super) fn logged(&self, origin: Origin) -> LoggedOutcome {
+        let outcome =
+            LoggedOutcome::new(origin, OutcomeKind::Reported(self.outcome), self.dimensions(), self.proposition);
         let order = self.order.as_ref().map(|order| Arc::clone(&order.id));
         LoggedOutcome { client_time: self.client_time, value: self.value, order, ..outcome }
     }

@@ -308,11 +308,11 @@ impl<L: StateReader> Draft<'_, L> {
         });
         let spend =
             (1..).zip(charges).map(|(rank, [own, _])| (rank, own.spend)).filter(|(_, spend)| spend.0 != 0).collect();
-        self.log(id, RecordBody::Decision { day, decision, spend });
+        self.log(id, RecordBody::Decision { day, source: self.trust, decision, spend });
         for ((taken, [_, charge]), rank) in take.propositions.iter().zip(charges).zip(1..) {
             if taken.implied_impression {
                 let shown = LoggedOutcome::new(
-                    day,
+                    self.origin(),
                     OutcomeKind::Reported(IMPRESSION),
                     taken.logged().dimensions,
                     Some((take.decision, rank)),

@@ -3,16 +3,17 @@
 use bincode::{Decode, Encode};
 
 use crate::keys::{CustomerId, SiteRowKey};
+use crate::model::settings::SourceKind;
 use crate::time::Day;
 
-/// The proof of identity behind a call.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+/// The proof of identity behind a call. The decision log and the reports show it as the *source*.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub enum Trust {
     /// The caller has an API key, or is the cluster itself.
     #[default]
     Key,
-    /// The call came from a web page with a valid customer token.
-    Token,
+    /// The call came from a web page of this site with a valid customer token.
+    Token(SiteRowKey),
     /// The call came from a web page of this site without a token, so anybody could have made it.
     Anonymous(SiteRowKey),
 }
@@ -21,6 +22,23 @@ impl Trust {
     /// Returns true if the call had neither an API key nor a customer token.
     pub fn is_anonymous(self) -> bool {
         matches!(self, Trust::Anonymous(_))
+    }
+
+    /// Returns the kind of caller, without its site.
+    pub fn kind(self) -> SourceKind {
+        match self {
+            Trust::Key => SourceKind::Server,
+            Trust::Token(_) => SourceKind::Token,
+            Trust::Anonymous(_) => SourceKind::Anonymous,
+        }
+    }
+
+    /// Returns the site of a web page; `None` for a server.
+    pub fn site(self) -> Option<SiteRowKey> {
+        match self {
+            Trust::Key => None,
+            Trust::Token(site) | Trust::Anonymous(site) => Some(site),
+        }
     }
 }
 

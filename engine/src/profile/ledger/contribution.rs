@@ -363,12 +363,25 @@ impl<'a> Balance<'a> {
         reported.chain(refunds).collect()
     }
 
-    /// Each claimed offer gets the outcome and its refunds. The first one that came with a value also gets the revenue.
+    /// Moves a claim to the most trusted source that has made it. So a server's order outlasts a page's dropped days.
+    fn confirmed(&self, (report, claim): (&'a Fact, Claim)) -> (&'a Fact, Claim) {
+        let is_same = |other: &Claim| other.subject() == claim.subject() && other.is_withheld() == claim.is_withheld();
+        let better = self.reports.iter().filter(|other| other.source > report.source);
+        let repeats = better.filter_map(|&other| Some((other, other.claim.filter(is_same)?)));
+
+        match repeats.min_by_key(|(other, _)| Reverse(other.source)) {
+            Some((other, Claim { origin, client_time, .. })) => (other, Claim { origin, client_time, ..claim }),
+            None => (report, claim),
+        }
+    }
+
+    /// Each claimed offer gets the outcome and its refunds. The first one that came with a value also gets the revenue,
+    /// but a page takes no revenue from an offer that a server names.
     fn lines(&self) -> Vec<Line> {
-        let claims = self.claims();
+        let claims: Vec<_> = self.claims().into_iter().map(|claim| self.confirmed(claim)).collect();
         let earning = claims.iter().filter(|(_, claim)| !claim.is_withheld() && claim.sentiment != Sentiment::Negative);
-        let earner =
-            earning.min_by_key(|(report, _)| report.message.amount.is_none()).map(|(_, claim)| claim.subject());
+        let earner = earning.min_by_key(|(report, _)| (report.message.amount.is_none(), report.source.is_page()));
+        let earner = earner.map(|(_, claim)| claim.subject());
 
         let total = self.amount.unwrap_or_default().original;
         let mut lines = Vec::new();

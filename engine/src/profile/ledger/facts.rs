@@ -12,7 +12,7 @@ use crate::model::settings::Sentiment;
 use crate::model::settings::currency::Amount;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{DecisionId, TakeAccount};
-use crate::profile::records::{Dimensions, Uncounted};
+use crate::profile::records::{Dimensions, Origin, Uncounted};
 use crate::profile::state::codes::Promise;
 use crate::profile::state::metrics::{Feed, Trigger};
 use crate::profile::tallies::experiments::ExperimentId;
@@ -114,6 +114,8 @@ pub struct Fact {
 pub struct Claim {
     /// The offer, and where it was shown.
     pub shown: Dimensions,
+    /// The source and the day of a live report.
+    pub origin: Origin,
     /// The outcome type.
     pub outcome: OutcomeKey,
     /// The outcome's sentiment.
@@ -136,6 +138,8 @@ pub(crate) struct Unit {
     pub(crate) account: TakeAccount,
     /// The time at which the cap counts the unit.
     pub(crate) at: Timestamp,
+    /// The source whose report rows show the unit's cost.
+    pub(crate) source: Trust,
     /// True if the cap has `returnOnRefund: false`.
     pub(crate) is_kept: bool,
     pub(crate) state: UnitState,
@@ -173,7 +177,7 @@ impl From<Trust> for Source {
     fn from(trust: Trust) -> Self {
         match trust {
             Trust::Key => Source::Server,
-            Trust::Token => Source::Token,
+            Trust::Token(_) => Source::Token,
             Trust::Anonymous(_) => Source::Anonymous,
         }
     }
@@ -211,7 +215,16 @@ impl Order {
 impl Claim {
     /// Returns the claim of a counted outcome without a proposition.
     pub(crate) fn new(shown: Dimensions, outcome: OutcomeKey, sentiment: Sentiment) -> Self {
-        Claim { shown, outcome, sentiment, proposition: None, uncounted: None, is_over_cap: false, client_time: None }
+        Claim {
+            shown,
+            origin: Origin::default(),
+            outcome,
+            sentiment,
+            proposition: None,
+            uncounted: None,
+            is_over_cap: false,
+            client_time: None,
+        }
     }
 
     /// Returns the offer and the outcome type. An order counts once for each such pair.

@@ -19,6 +19,7 @@ use crate::keys::{
 use crate::model::settings::currency::Amount;
 use crate::profile::apply::Responded;
 use crate::profile::command::decision::{EmptyReason, Ghost, PropositionKind};
+use crate::profile::command::trust::Trust;
 use crate::profile::command::{DecisionId, Position};
 use crate::profile::records::report::{ReportKey, ReportSums};
 use crate::profile::tallies::receptions::FeatureBins;
@@ -66,6 +67,8 @@ pub enum RecordBody {
     Decision {
         /// The day of the decision in the tenant's time zone.
         day: Day,
+        /// The caller that asked for the decision.
+        source: Trust,
         /// The decision itself.
         decision: Box<LoggedDecision>,
         /// The money that the decision took from budgets at once, by rank. Ranks that took none are left out.
@@ -222,11 +225,23 @@ pub struct Dimensions {
     pub placement: PlacementKey,
 }
 
+/// The source that reported an outcome, and the day on which it did. The refunds and corrections of an order have the
+/// origin of the report that they change, whoever sends them and whenever.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+pub struct Origin {
+    /// The caller.
+    pub source: Trust,
+    /// The day in the tenant's time zone.
+    pub day: Day,
+}
+
 /// An outcome, as the log keeps it.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub struct LoggedOutcome {
     /// The day on which the outcome arrived, in the tenant's time zone.
     pub day: Day,
+    /// The report that the record counts or changes.
+    pub origin: Origin,
     /// The type of the outcome.
     pub kind: OutcomeKind,
     /// The offer, and where it was shown.
@@ -252,10 +267,16 @@ pub struct LoggedOutcome {
 }
 
 impl LoggedOutcome {
-    /// Returns a counted outcome without a value, an order or flags.
-    pub fn new(day: Day, kind: OutcomeKind, dimensions: Dimensions, proposition: Option<(DecisionId, u16)>) -> Self {
+    /// Returns a counted outcome on the day of its origin, without a value, an order or flags.
+    pub fn new(
+        origin: Origin,
+        kind: OutcomeKind,
+        dimensions: Dimensions,
+        proposition: Option<(DecisionId, u16)>,
+    ) -> Self {
         LoggedOutcome {
-            day,
+            day: origin.day,
+            origin,
             kind,
             dimensions,
             proposition,
@@ -282,7 +303,8 @@ pub enum OutcomeKind {
     Correction,
     /// A refund of the redemption of a promotion code.
     RedemptionRefund,
-    /// A conversion no longer counts, because a merge showed that two profiles had reported the same order.
+    /// A conversion no longer counts, because two merged profiles had reported its order, or no longer counts for its
+    /// source, because a more trusted one has reported it too.
     WithdrawnConversion,
     /// A refund no longer counts, for example because two merged profiles had both reported it.
     WithdrawnRefund,
@@ -349,12 +371,13 @@ impl LogRecord {
 
     /// Calls `add` with the record's part of each report row.
     pub fn sum(&self, mut add: impl FnMut(ReportKey, ReportSums)) {
-        if let RecordBody::Decision { day, decision, spend } = &self.body {
+        if let RecordBody::Decision { day, source, decision, spend } = &self.body {
+            let origin = Origin { source: *source, day: *day };
             let mut spend = spend.iter().peekable();
             for (LoggedProposition { dimensions, kind, .. }, rank) in decision.propositions.iter().zip(1..) {
                 let spend = spend.next_if(|(of, _)| *of == rank).map_or(0, |(_, spend)| spend.0);
                 let fallbacks = u64::from(*kind == PropositionKind::Fallback);
-                add((*day, *dimensions), ReportSums { proposed: 1, fallbacks, spend, ..ReportSums::default() });
+                add((*day, *dimensions, origin), ReportSums { proposed: 1, fallbacks, spend, ..ReportSums::default() });
             }
         } else if let RecordBody::Outcome(outcome) = &self.body {
             let mut sums = ReportSums { revenue: outcome.revenue.0, spend: outcome.spend.0, ..ReportSums::default() };
@@ -370,7 +393,7 @@ impl LogRecord {
                 (None, OutcomeKind::WithdrawnRefund) => sums.refunds = -1,
                 (None, OutcomeKind::Reported(_) | OutcomeKind::Correction) => {}
             }
-            add((outcome.day, outcome.dimensions), sums);
+            add((outcome.day, outcome.dimensions, outcome.origin), sums);
         }
     }
 }

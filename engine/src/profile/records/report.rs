@@ -1,4 +1,4 @@
-//! The sums behind reports: one row for each day, offer, creative, channel and placement.
+//! The sums behind reports: one row for each day, offer, creative, channel, placement and origin.
 
 use std::ops::{AddAssign, RangeBounds, RangeInclusive};
 use std::sync::Arc;
@@ -8,9 +8,10 @@ use hashbrown::HashMap;
 use immutable_chunkmap::map::Map;
 
 use crate::codec;
-use crate::keys::OfferKey;
+use crate::keys::{OfferKey, SiteRowKey};
 use crate::limits::REPORT_DAYS;
-use crate::profile::records::{Dimensions, Uncounted};
+use crate::model::settings::SourceKind;
+use crate::profile::records::{Dimensions, Origin, Uncounted};
 use crate::time::Day;
 
 /// Maximum number of rows in a block.
@@ -22,8 +23,8 @@ const OPEN_ROWS_MAX: usize = 131_072;
 /// The size at which a [`ReportPage`] takes no further block, in bytes.
 const PAGE_BYTES: usize = 2 << 20;
 
-/// The key of a report row: a day in the tenant's time zone, and the offer with its place.
-pub type ReportKey = (Day, Dimensions);
+/// The key of a report row: a day in the tenant's time zone, the offer with its place, and the origin of the sums.
+pub type ReportKey = (Day, Dimensions, Origin);
 
 /// The columns of a report row. Money is in micro-units.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -77,8 +78,9 @@ impl ReportBlock {
     pub fn rows(&self) -> impl Iterator<Item = (ReportKey, ReportSums)> {
         let mut rest = &self.rows[..];
         std::iter::from_fn(move || {
-            let (dimensions, sums) = codec::decode_next(&mut rest)?;
-            Some(((self.day, dimensions), sums))
+            let (dimensions, source, age, sums) = codec::decode_next(&mut rest)?;
+            let origin = Origin { source, day: Day(self.day.0.wrapping_sub(age)) };
+            Some(((self.day, dimensions, origin), sums))
         })
     }
 }
@@ -216,8 +218,16 @@ pub struct Grouping {
     pub channel: bool,
     /// True to group by placement.
     pub placement: bool,
+    /// True to group by source: the kind of caller, and its site.
+    pub source: bool,
+    /// True to group by the day of each row's [`Origin`]. Stored rows need it, and reports never show it.
+    pub origin_day: bool,
     /// Leaves out the rows of all other offers.
     pub only_offer: Option<OfferKey>,
+    /// Leaves out the rows of all other kinds of caller.
+    pub only_source: Option<SourceKind>,
+    /// Leaves out the rows of servers and of all other sites.
+    pub only_site: Option<SiteRowKey>,
 }
 
 impl Grouping {
@@ -229,8 +239,18 @@ impl Grouping {
         creative: true,
         channel: true,
         placement: true,
+        source: true,
+        origin_day: true,
         only_offer: None,
+        only_source: None,
+        only_site: None,
     };
+
+    fn includes(&self, (_, of, origin): &ReportKey) -> bool {
+        self.only_offer.is_none_or(|offer| offer == of.offer)
+            && self.only_source.is_none_or(|kind| kind == origin.source.kind())
+            && self.only_site.is_none_or(|site| Some(site) == origin.source.site())
+    }
 }
 
 /// Report rows that are being added up by some columns.
@@ -249,12 +269,12 @@ impl GroupedRows {
     }
 
     /// Adds a row. Columns that the report does not group by get their default value. O(1).
-    pub fn add(&mut self, (day, of): ReportKey, sums: ReportSums) {
+    pub fn add(&mut self, key @ (day, of, origin): ReportKey, sums: ReportSums) {
         fn kept<T: Default>(is_kept: bool, key: T) -> T {
             if is_kept { key } else { T::default() }
         }
         let by = self.grouping;
-        if by.only_offer.is_some_and(|offer| offer != of.offer) {
+        if !by.includes(&key) {
             return;
         }
         let dimensions = Dimensions {
@@ -264,7 +284,8 @@ impl GroupedRows {
             channel: kept(by.channel, of.channel),
             placement: kept(by.placement, of.placement),
         };
-        let key = (kept(by.day, day), dimensions);
+        let origin = Origin { source: kept(by.source, origin.source), day: kept(by.origin_day, origin.day) };
+        let key = (kept(by.day, day), dimensions, origin);
         let place = *self.places.entry(key).or_insert_with(|| {
             self.rows.push((key, ReportSums::default()));
             self.rows.len() as u32 - 1
@@ -293,11 +314,16 @@ impl GroupedRows {
 
 /// Encodes the rows of some days.
 fn blocks_of(rows: &Map<ReportKey, ReportSums, 32>, days: impl RangeBounds<Day>) -> Vec<ReportBlock> {
-    let rows: Vec<_> = rows.into_iter().filter(|((day, _), _)| days.contains(day)).collect();
-    let batches = rows.chunk_by(|((left, _), _), ((right, _), _)| left == right).flat_map(|day| day.chunks(BLOCK_ROWS));
+    let rows: Vec<_> = rows.into_iter().filter(|((day, ..), _)| days.contains(day)).collect();
+    let batches =
+        rows.chunk_by(|((left, ..), _), ((right, ..), _)| left == right).flat_map(|day| day.chunks(BLOCK_ROWS));
     let encode = |batch: &[(&ReportKey, &ReportSums)]| {
         let mut bytes = Vec::new();
-        batch.iter().for_each(|((_, dimensions), sums)| codec::encode_onto(&(dimensions, sums), &mut bytes));
+        for ((day, dimensions, origin), sums) in batch {
+            // The age takes one byte, and the day would take three.
+            let age = day.0.wrapping_sub(origin.day.0);
+            codec::encode_onto(&(dimensions, origin.source, age, sums), &mut bytes);
+        }
         ReportBlock { day: batch[0].0.0, rows: bytes.into() }
     };
     batches.map(encode).collect()
@@ -322,7 +348,8 @@ mod tests {
 
     fn fill(table: &mut ReportTable, days: RangeInclusive<u16>, offers: u32, bytes_max: u64) {
         for (day, offer) in days.flat_map(|day| (0..offers).map(move |offer| (day, offer))) {
-            table.add((Day(day), Dimensions { offer: OfferKey(offer), ..Dimensions::default() }), ONE, bytes_max);
+            let dimensions = Dimensions { offer: OfferKey(offer), ..Dimensions::default() };
+            table.add((Day(day), dimensions, Origin { day: Day(day), ..Origin::default() }), ONE, bytes_max);
         }
     }
 

@@ -45,7 +45,7 @@ impl Provenance {
     /// Returns the source that the decision's evidence is kept under.
     pub fn source(self) -> Source {
         match self.trust {
-            Trust::Key | Trust::Token => Source::Known,
+            Trust::Key | Trust::Token(_) => Source::Known,
             Trust::Anonymous(site) => Source::Site(site),
         }
     }

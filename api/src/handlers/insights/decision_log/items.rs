@@ -8,6 +8,7 @@ use proffer_cluster::client::decision_log::pages::LogEntry;
 use proffer_engine::keys::{CustomerId, Micros, OfferKey};
 use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::command::decision::PropositionKind;
+use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::records::{
     BudgetAlert, Dimensions, LogRecord, LoggedDecision, LoggedFeatures, LoggedOutcome, LoggedProposition, OutcomeKind,
     RecordBody,
@@ -54,7 +55,7 @@ pub const COLUMNS: &[(ColumnType, &[&str])] = &[
     (ColumnType::Text, &["customerId", "customerHash", "decisionId", "recommendationId"]),
     (ColumnType::Integer, &["rank"]),
     (ColumnType::Label, &["offerId", "offerName", "categoryId", "creativeId", "channelId", "channel", "placementId"]),
-    (ColumnType::Label, &["placement", "kind"]),
+    (ColumnType::Label, &["placement", "source", "siteId", "sourceDay", "kind"]),
     (ColumnType::Float, &["score", "propensity", "probability"]),
     (ColumnType::Label, &["model", "decisionFlowKey", "experiment", "arm", "emptyReason"]),
     (ColumnType::Integer, &["catalogRevision"]),
@@ -169,6 +170,16 @@ struct Customer<'a> {
     customer_hash: Option<Hex>,
 }
 
+#[derive(schemars::JsonSchema, Serialize)]
+#[schemars(inline)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Source<'a> {
+    /// The kind of caller: `server` with an API key, `token` for a web page with a token, or `anonymous` for any other page.
+    pub(crate) source: &'static str,
+    /// The site of a web page. Null for a server.
+    pub(crate) site_id: Option<&'a str>,
+}
+
 /// An offer and the place where it is shown. Names come from the current catalog, and are null for deleted entities.
 #[derive(Default, schemars::JsonSchema, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -203,6 +214,8 @@ struct Proposition<'a> {
 struct Decision<'a> {
     #[serde(flatten)]
     customer: Customer<'a>,
+    #[serde(flatten)]
+    source: Source<'a>,
     /// The id of the decision. With `rank`, it joins a proposition and its outcomes.
     decision_id: Option<Hex>,
     /// The `recommendationId` of the decision's answer.
@@ -255,6 +268,10 @@ struct Outcome<'a> {
     rank: Option<u16>,
     #[serde(flatten)]
     place: OfferPlace<'a>,
+    #[serde(flatten)]
+    source: Source<'a>,
+    /// The day on which `source` reported the outcome. A refund or correction has the source and day of the order that it changes.
+    source_day: String,
     /// The key of the outcome, `refund`, or a later change: `correction`, `conversion_withdrawn` or `refund_withdrawn`.
     outcome: Option<&'a str>,
     /// The reason why reports do not count the outcome.
@@ -345,6 +362,13 @@ impl<'a> OfferPlace<'a> {
             placement_id: catalog.placements().id_ever(of.placement),
             placement: placement.map(|body| body.key.as_deref().unwrap_or(&body.name)),
         }
+    }
+}
+
+impl<'a> Source<'a> {
+    pub(crate) fn new(view: &'a TenantView, source: Trust) -> Self {
+        let site_id = source.site().and_then(|site| view.catalog.sites().id_ever(site));
+        Source { source: source.kind().as_str(), site_id }
     }
 }
 
@@ -450,7 +474,9 @@ impl<'a> Renderer<'a> {
                 until: instant(span.until),
                 affects_outcomes: is_committed,
             },
-            RecordBody::Decision { decision, .. } => Content::Proposition(self.decision(record, customer, decision)),
+            RecordBody::Decision { source, decision, .. } => {
+                Content::Proposition(self.decision(record, customer, *source, decision))
+            }
             RecordBody::Rejected(of) => Content::Rejection {
                 customer,
                 message_id: &of.message_id,
@@ -496,10 +522,17 @@ impl<'a> Renderer<'a> {
         }))
     }
 
-    fn decision(&self, record: &LogRecord, customer: Customer<'a>, decision: &'a LoggedDecision) -> Decision<'a> {
+    fn decision(
+        &self,
+        record: &LogRecord,
+        customer: Customer<'a>,
+        source: Trust,
+        decision: &'a LoggedDecision,
+    ) -> Decision<'a> {
         let flows = self.view.catalog.flows();
         Decision {
             customer,
+            source: Source::new(self.view, source),
             decision_id: customer.customer_id.map(|_| Hex(decision.id.0)),
             recommendation_id: self.recommendation_id(record, decision),
             decision_flow_key: decision.facts.flow.and_then(|(key, _)| Some(flows.get(key)?.body.key.as_str())),
@@ -561,6 +594,8 @@ impl<'a> Renderer<'a> {
             decision_id: decision.map(|id| Hex(id.0)),
             rank,
             place: OfferPlace::new(self.view, outcome.dimensions),
+            source: Source::new(self.view, outcome.origin.source),
+            source_day: outcome.origin.day.date().to_string(),
             outcome: match outcome.kind {
                 OutcomeKind::Reported(key) => self.view.catalog.outcomes().word(key),
                 OutcomeKind::Refund | OutcomeKind::RedemptionRefund => Some("refund"),

@@ -22,7 +22,7 @@ use proffer_engine::decide::request::Request;
 use proffer_engine::expr::{Name, Namespace};
 use proffer_engine::keys::{
     CapKey, ChannelKey, CreativeKey, CustomerId, ModelKey, OfferKey, OptOut, OutcomeKey, PlacementKey, Revision,
-    ShardId, TenantId,
+    ShardId, SiteRowKey, TenantId,
 };
 use proffer_engine::level::Level;
 use proffer_engine::model::rule::RuleType;
@@ -197,7 +197,7 @@ pub(crate) fn messages() -> Vec<Message> {
         lookup(Lookup::Arrival { customer: customer("c"), merge: MergeId(9) }),
         lookup(Lookup::KnownNames(vec!["age".to_owned()])),
         lookup(Lookup::Usage),
-        lookup(Lookup::Erasure { customer: customer("c"), at: Timestamp(5), trust: Trust::Token }),
+        lookup(Lookup::Erasure { customer: customer("c"), at: Timestamp(5), trust: Trust::Token(SiteRowKey(2)) }),
         lookup(Lookup::Evidence(Some(OfferKey(6)))),
         scan(Scan::History { tenant: tenant(), scopes: vec![HistoryScope::OptOut(OptOut::Offer(OfferKey(6)), true)] }),
         scan(Scan::Customers { tenant: tenant(), segment: Some("s".to_owned()), include_visitors: true }),

@@ -1,5 +1,7 @@
 //! The routes of Segment's and RudderStack's SDKs (docs/adr/0070). `ops/test-long tracking` runs the real SDKs against them.
 
+mod sources;
+
 use std::io::Write;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;

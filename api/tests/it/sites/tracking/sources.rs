@@ -1,0 +1,148 @@
+//! The source of records and report rows (docs/adr/0079).
+
+use super::*;
+use crate::decision_log::{columns, records};
+
+const SUMS: [&str; 4] = ["source", "conversions", "refunds", "revenue"];
+
+pub(super) fn order(user: &str, id: &str, total: u32) -> Value {
+    track(user, "Order Completed", json!({"order_id": id, "total": total, "promotion_id": "Bike"}))
+}
+
+fn refund(user: &str, id: &str, total: u32) -> Value {
+    track(user, "Order Refunded", json!({"order_id": id, "total": total}))
+}
+
+impl Shop {
+    /// Returns some columns of each row of a report.
+    pub(super) async fn rows(&self, query: &str, names: &[&str]) -> Value {
+        let report = self.node.ok("GET", &format!("/api/v1/reports?{query}"), "").await;
+        columns(report["items"].as_array().unwrap(), names)
+    }
+
+    /// Shows Bike on the site `web` to the person that `more` names.
+    pub(super) async fn show_bike(&self, more: Value) {
+        // A budget's first units need a moment to reach a shard.
+        loop {
+            let offer = self.hero(more.clone()).await;
+            if crate::sites::name(&offer) == "Bike" {
+                return self.report(&offer["token"], "impression").await;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Shows Bike to a visitor, whose page then reports an order with the visitor's name as its id.
+    async fn visitor_buys(&self, visitor: &str, total: u32) {
+        self.show_bike(json!({"visitor": visitor})).await;
+        assert_eq!(self.as_page(&[order(visitor, visitor, total)]).await, ALL_ACCEPTED);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn records_and_rows_name_the_kind_of_caller_and_its_site_on_every_route() {
+    let shop = Shop::tracking(json!([])).await;
+    shop.recommends("bob").await;
+    assert_eq!(shop.as_server(&[order("bob", "1", 1)]).await, ALL_ACCEPTED);
+
+    let token = shop.token("Web", json!({})).await;
+    shop.show_bike(json!({"customer": token})).await;
+    assert_eq!(shop.as_page(&[order(&token, "2", 2)]).await, ALL_ACCEPTED);
+    shop.visitor_buys("eve", 4).await;
+    shop.alloy(&[], json!({})).await;
+
+    let ad = shop.ads("v", json!({})).await[0].clone();
+    shop.get(&format!("{}&gmv=8", ad["events"][0]["url"].as_str().unwrap())).await;
+
+    let rows = shop.rows("groupBy=source", &["source", "siteName", "proposed", "impressions", "revenue"]).await;
+    let expected = json!([
+        ["server", null, 1, 1, 1],
+        ["token", "Web", 1, 1, 2],
+        ["anonymous", "Web", 1, 1, 4],
+        ["anonymous", "Alloy", 1, 0, 0],
+        ["anonymous", "Kevel", 2, 1, 8],
+    ]);
+    assert_eq!(rows, expected);
+
+    for (query, revenue) in [("", 15), ("source=anonymous", 12), ("siteId=Web", 6), ("source=token&siteId=Web", 2)] {
+        assert_eq!(shop.rows(query, &["revenue"]).await, json!([[revenue]]), "{query}");
+    }
+
+    let mut conversions = records(&shop.node, "outcome").await;
+    conversions.retain(|record| record["outcome"] == "conversion");
+    conversions.sort_by_key(|record| record["revenue"].as_i64());
+    let sites = shop.node.ok("GET", "/api/v1/sites", "").await;
+    let [web, kevel] = [0, 2].map(|place| &sites["items"][place]["id"]);
+    assert_eq!(
+        columns(&conversions, &["source", "siteId"]),
+        json!([["server", null], ["token", web], ["anonymous", web], ["anonymous", kevel]])
+    );
+
+    let propositions = records(&shop.node, "proposition").await;
+    assert_eq!(propositions.iter().filter(|record| record["siteId"] == *kevel).count(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_servers_correction_and_refund_change_the_row_of_the_page_that_claimed_the_order() {
+    let shop = Shop::tracking(json!([])).await;
+    shop.visitor_buys("eve", 80).await;
+    shop.node.clock.advance(Duration::from_hours(24));
+
+    let without_offer = track("visitor:web:eve", "Order Completed", json!({"order_id": "eve", "total": 70}));
+    assert_eq!(shop.as_server(&[without_offer, refund("visitor:web:eve", "eve", 20)]).await, ALL_ACCEPTED);
+    assert_eq!(
+        shop.rows("groupBy=day,source", &SUMS).await,
+        json!([["anonymous", 1, 0, 80], ["anonymous", 0, 1, -30]])
+    );
+
+    let outcomes = records(&shop.node, "outcome").await;
+    assert_eq!(
+        columns(&outcomes[outcomes.len() - 1..], &["outcome", "day", "source", "sourceDay"]),
+        json!([["refund", "2026-06-02", "anonymous", "2026-06-01"]])
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_moves_to_the_server_that_confirms_it_and_its_cost_returns_to_the_row_that_paid() {
+    let shop = Shop::tracking(json!([])).await;
+    let budget = json!({"budget": {"maxDailyBudget": 100, "costPerAction": 2, "countOn": "conversion"}});
+    shop.node.ok("PUT", "/api/v1/offers/Bike?wait=all", &budget.to_string()).await;
+    let sums = async || shop.rows("groupBy=source&offerId=Bike", &["source", "conversions", "revenue", "spend"]).await;
+
+    shop.visitor_buys("eve", 80).await;
+    assert_eq!(shop.as_server(&[order("visitor:web:eve", "eve", 70)]).await, ALL_ACCEPTED);
+    assert_eq!(sums().await, json!([["server", 1, 70, 0], ["anonymous", 0, 0, 2]]));
+
+    assert_eq!(shop.as_server(&[refund("visitor:web:eve", "eve", 70)]).await, ALL_ACCEPTED);
+    assert_eq!(sums().await, json!([["server", 1, 0, 0], ["anonymous", 0, 0, 0]]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_withdraws_the_pages_copy_of_an_order_whichever_came_first() {
+    for is_page_first in [true, false] {
+        let shop = Shop::tracking(json!([])).await;
+        for is_page in [is_page_first, !is_page_first] {
+            match is_page {
+                true => shop.visitor_buys("eve", 80).await,
+                false => assert_eq!(shop.as_server(&[order("ann", "eve", 70)]).await, ALL_ACCEPTED),
+            }
+            shop.node.clock.advance(Duration::from_secs(1));
+        }
+
+        shop.node.ok("POST", "/api/v1/profiles/ann/merge", r#"{"from": "visitor:web:eve"}"#).await;
+        assert_eq!(shop.rows("groupBy=source", &SUMS).await, json!([["server", 1, 0, 70], ["anonymous", 0, 0, 0]]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_page_takes_no_revenue_from_the_offer_that_a_server_names() {
+    let shop = Shop::tracking(json!([])).await;
+    shop.visitor_buys("eve", 80).await;
+
+    let book = json!({"order_id": "eve", "total": 80, "promotion_id": "Book"});
+    assert_eq!(shop.as_server(&[track("visitor:web:eve", "Order Completed", book)]).await, ALL_ACCEPTED);
+    assert_eq!(
+        shop.rows("groupBy=offer,source", &["offerName", "source", "revenue"]).await,
+        json!([["Bike", "anonymous", 0], ["Book", "server", 80]])
+    );
+}
