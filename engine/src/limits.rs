@@ -110,8 +110,8 @@ pub const EVIDENCE_SINGLE_DAYS: u32 = 30;
 pub const EVIDENCE_SINGLE_DAYS_MIN: u32 = 3;
 /// Number of a tenant's evidence counters in a shard above which daily counts are folded into months sooner.
 pub const EVIDENCE_COUNTERS_MAX: usize = 500_000;
-/// Maximum number of date ranges in `droppedEvidence`, of a tenant or of one site.
-pub const EVIDENCE_DROPS_MAX: usize = 100;
+/// Maximum number of date ranges in `droppedEvidence` or `droppedReports`, of a tenant or of one site.
+pub const DROPPED_RANGES_MAX: usize = 100;
 /// Number of counters of deleted offers and categories that a shard may keep, however small the catalog is.
 pub const EVIDENCE_SLACK: usize = 64;
 /// Maximum number of deleted offers, and of deleted categories, whose evidence counters one command removes.

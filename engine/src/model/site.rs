@@ -1,7 +1,7 @@
 //! Sites: what a browser may call without an API key (docs/adr/0051).
 
 use crate::fields::record::{choice, record};
-use crate::model::settings::DayRange;
+use crate::model::settings::{DayRange, DroppedDays};
 use crate::model::{Ref, Status};
 
 record! {
@@ -60,6 +60,8 @@ record! {
         pub evidence_visitors_per_address: u32 => "evidenceVisitorsPerAddress" = 1,
         /// Days on which the evidence of this site's anonymous callers does not count. Remove a range to count it again.
         pub dropped_evidence: Vec<DayRange> => "droppedEvidence" = Vec::new(),
+        /// Days on which reports leave out the records of this site's pages. Remove a range to include it again.
+        pub dropped_reports: Vec<DroppedDays> => "droppedReports" = Vec::new(),
         /// The maximum number of calls per second on each node. Further calls get the fallback offers. 0 is no limit.
         pub calls_per_second: u32 => "callsPerSecond" = 2_000,
         /// The maximum number of calls per second from one IP address on each node. 0 is no limit.

@@ -41,6 +41,8 @@ pub struct OfferReport<Rows> {
     pub time_zone: String,
     /// The days of the period on which records may be missing from `proposed`.
     pub incomplete_days: Vec<String>,
+    /// The days of the period whose sums leave out records because of `droppedReports`, in the settings or of a site.
+    pub dropped_days: Vec<String>,
     /// The first day whose sums are still kept in full, if the period begins before it.
     pub kept_from: Option<String>,
     /// Nodes that did not answer. Their last few seconds of decisions that took nothing are missing from `proposed`.
@@ -291,6 +293,7 @@ impl Table {
             to: date(self.days.end()),
             time_zone: view.catalog.settings().time_zone.clone(),
             incomplete_days: self.incomplete_days.iter().map(date).collect(),
+            dropped_days: self.report.dropped_days.iter().map(date).collect(),
             kept_from: (self.days.start() < complete_from).then(|| date(complete_from)),
             unreachable_nodes: unreachable.iter().copied().map(NodeName).collect(),
         };

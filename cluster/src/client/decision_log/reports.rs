@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use proffer_engine::keys::{ShardId, TenantId};
+use proffer_engine::profile::records::dropped::Drops;
 use proffer_engine::profile::records::report::{GroupedRows, Grouping, ReportKey, ReportPage, ReportSums};
 use proffer_engine::profile::slots::Slots;
 use proffer_engine::time::{Day, Span};
@@ -23,6 +24,8 @@ use crate::types::limits::REPORT_ROWS_MAX;
 pub struct Report {
     /// The rows, sorted by key. Keys that the report does not group by have their default value.
     pub rows: Vec<(ReportKey, ReportSums)>,
+    /// The days whose sums lack records that an admin has dropped, in ascending order.
+    pub dropped_days: Vec<Day>,
     /// The times from which records may be missing in the sums.
     pub gaps: Vec<Span>,
     /// The first day of which no shard has dropped rows.
@@ -52,7 +55,7 @@ impl Handle {
 
         let (rows, complete_from, heads) = loop {
             let map = self.local().shard_map();
-            let mut rows = GroupedRows::new(grouping);
+            let mut rows = GroupedRows::new(grouping, Drops::of(&view.catalog));
             let mut complete_from = Day(0);
             for shard in map.holders() {
                 let mut next = Some(0);
@@ -90,8 +93,9 @@ impl Handle {
 
         let view =
             self.view_since(view, heads.values().map(|head| head.revision).max().unwrap_or_default(), deadline).await?;
+        let dropped_days = rows.dropped_days().iter().copied().collect();
         let rows = self.local().background.run(&view.tenant, move || rows.into_sorted()).await?;
-        Ok(Report { rows, gaps, complete_from, unreachable, view })
+        Ok(Report { rows, dropped_days, gaps, complete_from, unreachable, view })
     }
 
     /// Has every node count its spool in the reports. Returns the nodes that have not done so.

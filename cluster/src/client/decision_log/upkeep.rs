@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use proffer_engine::keys::TenantId;
 use proffer_engine::profile::command::ShardOp;
+use proffer_engine::profile::records::dropped::Drops;
 use proffer_engine::profile::records::report::{GroupedRows, Grouping};
 use proffer_engine::profile::records::state::{Folded, LogUpdate, SpoolFold};
 use proffer_engine::profile::records::{LogOffset, RecordBody};
@@ -55,7 +56,10 @@ impl Fold {
                 self.gaps.push(span);
                 continue;
             }
-            let rows = self.rows.entry(record.tenant.clone()).or_insert_with(|| GroupedRows::new(Grouping::ALL));
+            let rows = self
+                .rows
+                .entry(record.tenant.clone())
+                .or_insert_with(|| GroupedRows::new(Grouping::ALL, Drops::default()));
             record.sum(|key, sums| rows.add(key, sums));
             tenant = record.tenant;
         }

@@ -18,7 +18,7 @@ use crate::model::offer::CountOn;
 use crate::model::placement::Placement;
 use crate::model::policy::PolicyConfig;
 use crate::model::settings::currency::Currency;
-use crate::model::settings::{DayRange, Settings};
+use crate::model::settings::{DayRange, DroppedDays, Settings};
 
 /// Checks settings and turns their references into ids.
 pub(crate) fn check(settings: &mut Settings, tenant: &TenantCatalog, faults: &mut Faults) {
@@ -53,7 +53,7 @@ pub(crate) fn check(settings: &mut Settings, tenant: &TenantCatalog, faults: &mu
 
     let max = f64::from(limits::EVIDENCE_DAYS_MAX);
     text::check_range("evidenceDays", f64::from(settings.evidence_days), 1.0, max, faults);
-    check_dropped_evidence(&settings.dropped_evidence, faults);
+    check_dropped_days(&settings.dropped_evidence, &settings.dropped_reports, faults);
     check_logged_attributes(&settings.logged_attributes, faults);
 
     // A field that a feature reads may be deleted later, and must not block other settings then.
@@ -68,14 +68,17 @@ pub(crate) fn check(settings: &mut Settings, tenant: &TenantCatalog, faults: &mu
     check_outcomes(settings, tenant, faults);
 }
 
-/// Checks the `droppedEvidence` of the settings or of a site.
-pub(crate) fn check_dropped_evidence(ranges: &[DayRange], faults: &mut Faults) {
-    text::check_count("droppedEvidence", ranges, limits::EVIDENCE_DROPS_MAX, faults);
-    faults.within("droppedEvidence", |faults| {
-        for (index, _) in ranges.iter().enumerate().filter(|(_, range)| range.to < range.from) {
-            faults.within(&index.to_string(), |faults| faults.add_at("to", "must not be earlier than \"from\""));
-        }
-    });
+/// Checks the `droppedEvidence` and `droppedReports` of the settings or of a site.
+pub(crate) fn check_dropped_days(evidence: &[DayRange], reports: &[DroppedDays], faults: &mut Faults) {
+    let reports: Vec<_> = reports.iter().map(|days| DayRange { from: days.from, to: days.to }).collect();
+    for (member, ranges) in [("droppedEvidence", evidence), ("droppedReports", &reports[..])] {
+        text::check_count(member, ranges, limits::DROPPED_RANGES_MAX, faults);
+        faults.each_in(member, ranges, |range, faults| {
+            if range.to < range.from {
+                faults.add_at("to", "must not be earlier than \"from\"");
+            }
+        });
+    }
 }
 
 fn check_logged_attributes(names: &[String], faults: &mut Faults) {

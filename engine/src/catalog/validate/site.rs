@@ -18,6 +18,7 @@ use crate::keys::{SiteRowKey, TenantId};
 use crate::limits::{SITE_ITEMS_MAX, SITE_KEY_BYTES_MAX, SITE_TEXT_CHARS_MAX};
 use crate::model::Entity;
 use crate::model::activity::Activity;
+use crate::model::settings::SourceKind;
 use crate::model::site::{Site, SiteKind, SiteSlot, is_host_name, normal_origin};
 use crate::value::Value;
 
@@ -68,7 +69,12 @@ impl Authored for Site {
         if !(0.0..=100.0).contains(&hundredths) || (hundredths - libm::round(hundredths)).abs() > 1e-9 {
             faults.add_at("evidenceWeight", "must be from 0 to 1, in steps of 0.01");
         }
-        settings::check_dropped_evidence(&self.dropped_evidence, faults);
+        settings::check_dropped_days(&self.dropped_evidence, &self.dropped_reports, faults);
+        faults.each_in("droppedReports", &self.dropped_reports, |days, faults| {
+            if days.source == Some(SourceKind::Server) {
+                faults.add_at("source", "must be token or anonymous; drop the days of servers in the settings");
+            }
+        });
 
         match (self.kind, &self.org_id) {
             (SiteKind::Alloy, None) => faults.add_at(
@@ -115,9 +121,16 @@ impl Authored for Site {
         activities
     }
 
-    fn check_deletion(_row: &Entity<SiteRowKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
+    fn check_deletion(row: &Entity<SiteRowKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {
         if !deletion.actor.admin {
             findings.forbidden = Some(ADMINS_ONLY.to_owned());
+        }
+
+        if !row.body.dropped_reports.is_empty() {
+            findings.conflicts.add(
+                "deleting the site would return its dropped days to the reports; archive the site, or empty its \
+                 droppedReports first",
+            );
         }
     }
 }

@@ -57,6 +57,8 @@ record! {
         pub evidence_days: u32 => "evidenceDays" = EVIDENCE_DAYS_DEFAULT,
         /// Date ranges whose evidence is excluded from learning and experiments. Remove a range to include it again.
         pub dropped_evidence: Vec<DayRange> => "droppedEvidence" = Vec::new(),
+        /// Date ranges that reports leave out, for all sources or for one kind. Remove a range to include it again.
+        pub dropped_reports: Vec<DroppedDays> => "droppedReports" = Vec::new(),
         /// Percentage of decisions that are traced without being requested, 0–100.
         pub trace_percent: TracePercent => "tracePercent" = TracePercent(0.0),
         /// Up to 32 values that the decision log records with each decision, such as `customer.tier` or `context.page`.
@@ -97,6 +99,19 @@ record! {
         pub from: Day => "from",
         /// The last day of the range.
         pub to: Day => "to",
+    }
+}
+
+record! {
+    /// A range of days, in the tenant's time zone, that reports leave out. That includes later refunds and corrections of
+    /// the orders of those days. Only the spend stays.
+    pub struct DroppedDays {
+        /// The first day, such as `2026-06-01`.
+        pub from: Day => "from",
+        /// The last day of the range.
+        pub to: Day => "to",
+        /// The kind of caller whose records are left out. Default: all kinds.
+        pub source: Option<SourceKind> => "source" = None,
     }
 }
 

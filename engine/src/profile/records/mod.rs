@@ -3,6 +3,7 @@
 //! A command puts its records into its writes, so every replica derives the same records. `report` sums them, and
 //! `state` holds what the readers of the log need from a shard.
 
+pub mod dropped;
 pub mod report;
 pub mod state;
 

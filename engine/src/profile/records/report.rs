@@ -1,5 +1,6 @@
 //! The sums behind reports: one row for each day, offer, creative, channel, placement and origin.
 
+use std::collections::BTreeSet;
 use std::ops::{AddAssign, RangeBounds, RangeInclusive};
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use crate::codec;
 use crate::keys::{OfferKey, SiteRowKey};
 use crate::limits::REPORT_DAYS;
 use crate::model::settings::SourceKind;
+use crate::profile::records::dropped::Drops;
 use crate::profile::records::{Dimensions, Origin, Uncounted};
 use crate::time::Day;
 
@@ -257,19 +259,22 @@ impl Grouping {
 #[derive(Clone, Debug)]
 pub struct GroupedRows {
     grouping: Grouping,
+    drops: Drops,
+    /// The days of the rows that `drops` has covered.
+    dropped_days: BTreeSet<Day>,
     /// The place of each key in `rows`.
     places: HashMap<ReportKey, u32>,
     rows: Vec<(ReportKey, ReportSums)>,
 }
 
 impl GroupedRows {
-    /// Returns an empty report.
-    pub fn new(grouping: Grouping) -> Self {
-        GroupedRows { grouping, places: HashMap::new(), rows: Vec::new() }
+    /// Returns an empty report that leaves out the rows that `drops` covers.
+    pub fn new(grouping: Grouping, drops: Drops) -> Self {
+        GroupedRows { grouping, drops, dropped_days: BTreeSet::new(), places: HashMap::new(), rows: Vec::new() }
     }
 
     /// Adds a row. Columns that the report does not group by get their default value. O(1).
-    pub fn add(&mut self, key @ (day, of, origin): ReportKey, sums: ReportSums) {
+    pub fn add(&mut self, key @ (day, of, origin): ReportKey, mut sums: ReportSums) {
         fn kept<T: Default>(is_kept: bool, key: T) -> T {
             if is_kept { key } else { T::default() }
         }
@@ -277,6 +282,17 @@ impl GroupedRows {
         if !by.includes(&key) {
             return;
         }
+
+        if self.drops.covers(origin) {
+            self.dropped_days.insert(day);
+
+            // A drop gives no money back to a budget, and reports must agree with budgets.
+            sums = ReportSums { spend: sums.spend, ..ReportSums::default() };
+            if sums.spend == 0 {
+                return;
+            }
+        }
+
         let dimensions = Dimensions {
             offer: kept(by.offer, of.offer),
             category: kept(by.category, of.category),
@@ -303,6 +319,11 @@ impl GroupedRows {
     /// Returns the number of rows.
     pub fn count(&self) -> usize {
         self.rows.len()
+    }
+
+    /// Returns the days on which the drops have left out any sums.
+    pub fn dropped_days(&self) -> &BTreeSet<Day> {
+        &self.dropped_days
     }
 
     /// Returns the rows, sorted by key.

@@ -146,3 +146,83 @@ async fn a_page_takes_no_revenue_from_the_offer_that_a_server_names() {
         json!([["Bike", "anonymous", 0], ["Book", "server", 80]])
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_day_leaves_the_reports_with_its_later_refunds_and_can_return() {
+    let shop = Shop::tracking(json!([])).await;
+    // The clock starts at midnight in Auckland, where it is June 2.
+    shop.node.ok("PUT", "/api/v1/settings?wait=all", r#"{"timeZone": "Pacific/Auckland"}"#).await;
+    for (visitor, total) in [("forged", 100), ("merged", 90), ("confirmed", 1)] {
+        shop.visitor_buys(visitor, total).await;
+    }
+
+    let token = shop.token("Web", json!({})).await;
+    shop.show_bike(json!({"customer": token})).await;
+    assert_eq!(shop.as_page(&[order(&token, "signed", 2)]).await, ALL_ACCEPTED);
+    let ad = shop.ads("v", json!({})).await[0].clone();
+    shop.get(&format!("{}&gmv=4", ad["events"][0]["url"].as_str().unwrap())).await;
+
+    let dropped = json!({"droppedReports": [{"from": "2026-06-02", "to": "2026-06-02", "source": "anonymous"}]});
+    shop.node.ok("PUT", "/api/v1/sites/Web?wait=all", &dropped.to_string()).await;
+    assert_eq!(shop.rows("", &["conversions", "revenue"]).await, json!([[2, 6]]));
+
+    shop.node.clock.advance(Duration::from_hours(24));
+    shop.visitor_buys("later", 8).await;
+    shop.node.ok("POST", "/api/v1/profiles/bob/merge", r#"{"from": "visitor:web:merged"}"#).await;
+    let of_server = [
+        refund("visitor:web:forged", "forged", 100),
+        refund("bob", "merged", 40),
+        order("visitor:web:confirmed", "confirmed", 1),
+    ];
+    assert_eq!(shop.as_server(&of_server).await, ALL_ACCEPTED);
+
+    let second_day = async || shop.rows("from=2026-06-03&groupBy=source", &SUMS).await;
+    assert_eq!(second_day().await, json!([["server", 1, 0, 1], ["anonymous", 1, 0, 8]]));
+    assert_eq!(shop.node.ok("GET", "/api/v1/reports", "").await["droppedDays"], json!(["2026-06-02", "2026-06-03"]));
+
+    shop.node.ok("PUT", "/api/v1/sites/Web?wait=all", r#"{"droppedReports": []}"#).await;
+    assert_eq!(second_day().await, json!([["server", 1, 0, 1], ["anonymous", 0, 2, 8 - 100 - 40 - 1]]));
+    assert_eq!(shop.rows("", &["conversions", "revenue"]).await, json!([[6, 50 + 1 + 2 + 4 + 8]]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_settings_drop_any_source_and_the_spend_stays_that_of_the_budget() {
+    let shop = Shop::tracking(json!([])).await;
+    let budget = json!({"budget": {"maxDailyBudget": 100, "costPerAction": 2, "countOn": "impression"}});
+    shop.node.ok("PUT", "/api/v1/offers/Bike?wait=all", &budget.to_string()).await;
+    shop.visitor_buys("eve", 80).await;
+    let book = json!({"order_id": 1, "total": 5, "promotion_id": "Book"});
+    assert_eq!(shop.as_server(&[track("ann", "Order Completed", book)]).await, ALL_ACCEPTED);
+
+    for (source, expected) in [(json!("server"), [1, 80, 2]), (json!("anonymous"), [1, 5, 2]), (Value::Null, [0, 0, 2])]
+    {
+        let dropped = json!({"droppedReports": [{"from": "2026-05-01", "to": "2026-06-01", "source": source}]});
+        shop.node.ok("PUT", "/api/v1/settings?wait=all", &dropped.to_string()).await;
+        assert_eq!(shop.rows("", &["impressions", "revenue", "spend"]).await, json!([expected]), "{source}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_admin_drops_days_with_an_audit_entry_and_no_deletion_brings_them_back() {
+    let shop = Shop::plain().await;
+    let dropping =
+        |to: &str, source: &str| json!({"droppedReports": [{"from": "2026-06-01", "to": to, "source": source}]});
+    let valid = dropping("2026-06-01", "token");
+
+    for path in ["/api/v1/settings", "/api/v1/sites/Web"] {
+        assert_eq!(shop.node.call_as(Role::Editor, "PUT", path, &valid.to_string()).await.status, 403);
+        let backward = shop.node.call("PUT", path, &dropping("2026-05-31", "token").to_string()).await;
+        assert_eq!(backward.pointers(), ["/droppedReports/0/to"]);
+
+        shop.node.ok("PUT", path, &valid.to_string()).await;
+        let trail = shop.node.ok("GET", "/api/v1/audit", "").await;
+        assert_eq!(
+            trail["items"].as_array().unwrap().last().unwrap()["after"]["droppedReports"],
+            valid["droppedReports"]
+        );
+    }
+
+    let of_server = shop.node.call("PUT", "/api/v1/sites/Web", &dropping("2026-06-01", "server").to_string()).await;
+    assert_eq!(of_server.pointers(), ["/droppedReports/0/source"]);
+    assert_eq!(shop.node.call("DELETE", "/api/v1/sites/Web?force=true", "").await.status, 409);
+}
