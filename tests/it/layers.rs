@@ -91,7 +91,7 @@ fn stages_of_a_decision_import_only_earlier_ones() {
     assert_order("engine/decide/rank", "arrivals scorer ties scan pacing");
     assert_order("engine/decide/explain", "reasons factors");
     assert_order("engine/decide/filling", "mandatory state exploring picking assignment sharing probability");
-    assert_order("engine/decide/analysis", "comparisons audience certificate counterfactual what_if forecast");
+    assert_order("engine/decide/analysis", "comparisons audience certificate counterfactual reach what_if forecast");
     assert_order("engine/decide/analysis/forecast", "visitor pools run");
 }
 

@@ -2,7 +2,7 @@
 //!
 //! This file is their gate: it finds the site, checks the origin, admits the call for its tenant and adds the CORS headers.
 //! `alloy`, `kevel` and `web` translate one protocol each. `visit`, `offers`, `outcomes`, `shares` and `consent` do the work for all three.
-//! `tracking` takes the events of Segment's and RudderStack's SDKs, also from servers.
+//! `tracking` takes the events of Segment's and RudderStack's SDKs, also from servers. `reach` limits the offers that their pages can name.
 
 mod alloy;
 mod bots;
@@ -11,6 +11,7 @@ mod json;
 mod kevel;
 mod offers;
 mod outcomes;
+mod reach;
 mod shares;
 mod tracking;
 mod visit;

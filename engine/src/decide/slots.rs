@@ -74,8 +74,14 @@ pub(crate) fn choose_flow<'a>(shared: &'a Shared, request: &Request) -> Option<&
         return shared.flow_numbers.get(&key).map(|number| &shared.flows[*number]);
     }
 
-    let (own, channel, placement) = match request.slots.first().map(|slot| slot.target) {
-        None => (None, request.channel, None),
+    Some(routed_flow(shared, request.slots.first().map(|slot| slot.target), request.channel))
+}
+
+/// Returns the flow for a request that names none, given its first slot and its channel.
+#[inline]
+pub(crate) fn routed_flow(shared: &Shared, first: Option<SlotTarget>, channel: Option<ChannelKey>) -> &Flow {
+    let (own, channel, placement) = match first {
+        None => (None, channel, None),
         Some(SlotTarget::Placement(placement)) => {
             (None, shared.placements.get(&placement).map(|placement| placement.channel), Some(placement))
         }
@@ -97,7 +103,7 @@ pub(crate) fn choose_flow<'a>(shared: &'a Shared, request: &Request) -> Option<&
         .or_else(|| route(None))
         .or(shared.default_flow)
         .unwrap_or(shared.base_flow);
-    Some(&shared.flows[number])
+    &shared.flows[number]
 }
 
 /// Resolves the request's slots under `flow`.

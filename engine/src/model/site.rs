@@ -11,7 +11,7 @@ record! {
         pub name: String => "name",
         /// Notes for your team. Decisions do not use them.
         pub description: String => "description" = String::new(),
-        /// A site that is not active answers with empty slots. It still takes outcomes and opt-outs.
+        /// A site that is not active answers with empty slots. It still takes opt-outs, and the outcomes of earlier answers.
         pub status: Status => "status" = Status::Active,
         /// The SDK that the pages use.
         pub kind: SiteKind => "kind",

@@ -258,6 +258,14 @@ pub(super) enum BranchTarget {
 }
 
 impl Fork {
+    /// Returns true if `holds` accepts the flow of any branch. O(branches).
+    pub(crate) fn has_way(&self, holds: &dyn Fn(&Flow) -> bool) -> bool {
+        self.targets.iter().any(|target| match target {
+            BranchTarget::Fork(fork) => fork.has_way(holds),
+            BranchTarget::Way(flow) => holds(flow),
+        })
+    }
+
     /// Returns the flow of the branch that a request takes, or `None` if that depends on a hidden fact. O(conditions).
     pub(crate) fn choose(&self, facts: &RequestFacts<'_>) -> Option<&Flow> {
         let mut fork = self;

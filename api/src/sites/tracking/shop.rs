@@ -7,7 +7,6 @@ use proffer_cluster::requests::{Call, ProfileView, RespondRequest};
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::IMPRESSION;
 use proffer_engine::keys::{ChannelKey, OfferKey};
-use proffer_engine::model::Status;
 use proffer_engine::model::offer::CapScope;
 use proffer_engine::profile::command::CountEvent;
 use proffer_engine::profile::command::measuring::EventRequest;
@@ -21,6 +20,7 @@ use crate::handlers::decisions::respond;
 use crate::handlers::lookup::key_named;
 use crate::problem::Problem;
 use crate::sites::json::{Lenient, members};
+use crate::sites::reach::Reach;
 use crate::sites::tracking::body::Message;
 use crate::sites::tracking::messages::Sender;
 use crate::sites::tracking::older_forms::letters;
@@ -170,21 +170,21 @@ impl Sender<'_> {
             ShopEvent::Completed | ShopEvent::Refunded | ShopEvent::Canceled => return Ok(()),
         };
 
-        let id = properties.at("promotion_id").as_id();
-        // A stranger must not learn the name of an offer before its launch.
-        let is_public =
-            |offer: &OfferKey| catalog.offers().get(*offer).is_some_and(|row| row.body.status != Status::Draft);
-        let promoted = id.as_ref().and_then(|id| key_named(catalog.offers(), id));
-        let promoted = promoted.filter(|offer| self.page.is_none() || is_public(offer));
-        let mut result = match promoted.is_none() && (id.is_some() || shop != ShopEvent::Completed) {
-            true => Err(Problem::invalid("/properties/promotion_id", "must be the id or the name of an offer")),
+        let promoted = self.promoted_offer(properties);
+        let needs_offer = properties.at("promotion_id").as_id().is_some() || shop != ShopEvent::Completed;
+        let fault = match self.page {
+            Some(_) => "must be the id or the name of an offer that one of the site's slots can show now",
+            None => "must be the id or the name of an offer",
+        };
+        let mut result = match promoted.is_none() && needs_offer {
+            true => Err(Problem::invalid("/properties/promotion_id", fault)),
             false => Ok(()),
         };
 
         // The first offer gets the revenue.
         let mut named = self.redeemed_offers(shop, event, person).await?;
         named.extend(promoted.filter(|offer| !named.contains(offer)));
-        offers.retain(|offer| !named.contains(offer));
+        offers.retain(|offer| !named.contains(offer) && self.may_claim(*offer));
         for &offer in named.iter().chain(&offers) {
             let offer_id = catalog.offers().id_of(offer).unwrap_or_default();
             let mut body = vec![
@@ -208,6 +208,17 @@ impl Sender<'_> {
             }
         }
         result
+    }
+
+    /// Returns true if the sender may report outcomes of `offer`.
+    fn may_claim(self, offer: OfferKey) -> bool {
+        self.page.is_none_or(|page| page.can_serve(offer))
+    }
+
+    /// Returns the offer that an event's `promotion_id` names, if the sender may claim it.
+    fn promoted_offer(self, properties: &Value) -> Option<OfferKey> {
+        let id = properties.at("promotion_id").as_id()?;
+        key_named(self.ctx.view.catalog.offers(), &id).filter(|offer| self.may_claim(*offer))
     }
 
     /// Returns the offers whose codes were redeemed for the order that a server's `event` reports.
@@ -247,6 +258,8 @@ impl Sender<'_> {
             (named.value, named.order) = (event.value, event.order.clone());
         }
 
+        let reach = self.page.map(|page| page.reach(named.offer));
+
         // Two impressions that arrive together can choose the same proposition. The second then chooses again.
         for attempt in 0..ATTRIBUTION_TRIES {
             let mut request = named.clone();
@@ -258,15 +271,13 @@ impl Sender<'_> {
                     return Ok(());
                 }
 
-                let is_active =
-                    catalog.offers().get(request.offer).is_some_and(|row| row.body.status == Status::Active);
-                if self.page.is_some() && !is_offered && (request.order.is_some() || !is_active) {
+                if self.page.is_some() && !is_offered && request.order.is_some() {
                     return Err(Problem::Forbidden(
                         "the offer was not proposed to this person; report the outcome from a server with an API key"
                             .into(),
                     ));
                 }
-                if !attribute(&mut request, &profile, ctx.now()) && self.lacks_reservation(&request) {
+                if !attribute(&mut request, &profile, reach.as_ref(), ctx.now()) && self.lacks_reservation(&request) {
                     return Err(Problem::Forbidden(
                         "the offer has a global cap, and was not proposed to this person; request a decision before \
                          you report an outcome"
@@ -280,6 +291,10 @@ impl Sender<'_> {
                 if request.channel == ChannelKey::NONE {
                     request.channel = of_placement.or_else(given).unwrap_or(ChannelKey::NONE);
                 }
+            }
+
+            if let Some(reach) = &reach {
+                reach.bind(&mut request);
             }
 
             // A page can repeat an outcome at will, so its clicks and conversions count once for each offer and day.
@@ -326,14 +341,17 @@ fn was_offered(profile: &ProfileView, offer: OfferKey) -> bool {
 
 /// Gives an outcome that counts an impression to the offer's oldest proposition that waits for one. The impression then
 /// uses the units that the proposition has reserved. Returns false if the impression needs new units.
-fn attribute(request: &mut RespondRequest, profile: &ProfileView, now: Timestamp) -> bool {
+fn attribute(request: &mut RespondRequest, profile: &ProfileView, reach: Option<&Reach<'_>>, now: Timestamp) -> bool {
     if request.outcome != IMPRESSION && profile.exposures.iter().any(|seen| seen.offer == request.offer) {
         return true;
     }
 
     let Some(history) = &profile.interactions else { return false };
     let is_waiting = |held: &&Reservation| {
-        held.offer == request.offer && held.count_on == CountEvent::Impression && now < held.expires_at
+        held.offer == request.offer
+            && held.count_on == CountEvent::Impression
+            && now < held.expires_at
+            && reach.is_none_or(|reach| reach.may_join(held.placement))
     };
     let Some(pending) = history.reservations.iter().filter(is_waiting).min_by_key(|held| held.expires_at) else {
         return false;

@@ -5,4 +5,5 @@ pub mod certificate;
 pub mod comparisons;
 pub mod counterfactual;
 pub mod forecast;
+pub mod reach;
 pub mod what_if;

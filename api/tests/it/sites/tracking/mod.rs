@@ -1,5 +1,6 @@
 //! The routes of Segment's and RudderStack's SDKs (docs/adr/0070). `ops/test-long tracking` runs the real SDKs against them.
 
+mod reach;
 mod sources;
 
 use std::io::Write;
@@ -414,8 +415,6 @@ async fn a_page_takes_only_its_share_of_a_soft_cap_and_reaches_no_draft() {
     assert_eq!(reasons[0], reasons[1]);
     let order = track("eve", "Order Completed", json!({"order_id": 1, "total": 9, "promotion_id": "Book"}));
     assert!(shop.as_page(&[order]).await[0].contains("was not proposed"));
-    shop.node.ok("PUT", "/api/v1/offers/Book?wait=all", r#"{"status": "paused"}"#).await;
-    assert!(shop.as_page(&[viewed("Book")]).await[0].contains("was not proposed"));
 }
 
 #[tokio::test(start_paused = true)]
