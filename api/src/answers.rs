@@ -44,7 +44,7 @@ pub mod models {
 
 /// The answer of `/reports`.
 pub mod reports {
-    pub use crate::handlers::insights::reports::{NotCounted, OfferReport, Row};
+    pub use crate::handlers::insights::reports::{IgnoredValue, NotCounted, OfferReport, Row};
 }
 
 /// The answer of `/cluster/doctor`.

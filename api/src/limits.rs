@@ -166,6 +166,8 @@ pub const BULK_LINES_MAX: usize = 500_000;
 pub const TIMESTAMP_AHEAD_MS_MAX: i64 = 5 * 60 * 1_000;
 /// Maximum absolute `conversionValue`, both before and after its conversion to the reporting currency.
 pub const CONVERSION_VALUE_MAX: f64 = 1e9;
+/// Time within which a node does not show the ignored value of a page's repeated outcome again.
+pub const IGNORED_VALUE_MEMORY: Duration = Duration::from_secs(86_400);
 
 /// Minimum number of sampled decisions that could have proposed an offer, before a report calls it never proposed.
 pub const NEVER_PROPOSED_SAMPLES_MIN: u32 = 50;

@@ -69,6 +69,11 @@ key! {
     Revision(u64);
 }
 
+impl OfferKey {
+    /// The key that means "no offer", in the record of an ignored order. No real offer has this key.
+    pub const NONE: OfferKey = OfferKey(u32::MAX);
+}
+
 impl ChannelKey {
     /// The key that means "no channel". No real channel has this key.
     pub const NONE: ChannelKey = ChannelKey(u16::MAX);

@@ -34,6 +34,8 @@ pub struct App {
     pub(crate) throttle: Throttle,
     /// The rate limiter for sites and their callers.
     pub(crate) site_rates: SiteRates,
+    /// The outcomes whose ignored value this node has logged. They are apart from `site_rates`, which they could fill.
+    pub(crate) ignored_values: SiteRates,
     /// The units of global caps that the callers of sites have taken.
     pub(crate) shares: Shares,
     /// The anonymous visitors that count as learning evidence today.
@@ -55,7 +57,8 @@ impl App {
         let (panics, accepted_events, rejected_events, backup_time) = Default::default();
         let meters = Meters { requests: Requests::new(routes), panics, accepted_events, rejected_events, backup_time };
         let throttle = Throttle::new(config.rates, &config.clock, config.issuer.clone());
-        let (load, site_rates, shares, evidence_quota, site_meters, unfinished_batches) = Default::default();
+        let (load, site_rates, ignored_values, shares, evidence_quota, site_meters, unfinished_batches) =
+            Default::default();
 
         App {
             handle,
@@ -65,6 +68,7 @@ impl App {
             load,
             throttle,
             site_rates,
+            ignored_values,
             shares,
             evidence_quota,
             site_meters,

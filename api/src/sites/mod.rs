@@ -7,6 +7,7 @@
 mod alloy;
 mod bots;
 mod consent;
+mod ignored;
 mod json;
 mod kevel;
 mod offers;

@@ -9,13 +9,14 @@ use proffer_engine::catalog::outcomes::{CLICK, IMPRESSION};
 use proffer_engine::keys::{Micros, OutcomeKey, Revision};
 use proffer_engine::profile::command::decision::PropositionKind;
 use proffer_engine::profile::command::trust::Trust;
-use proffer_engine::profile::records::{Dimensions, LoggedOutcome, Origin, OutcomeKind, RecordBody, Uncounted};
+use proffer_engine::profile::records::{Dimensions, OutcomeKind, Uncounted, ValueLimit};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::admission::sites::{Pending, Rate};
 use crate::context::app::App;
 use crate::limits::{OUTCOME_PATIENCE, OUTCOME_RETRY_PAUSE, PROPOSITIONS_MAX};
 use crate::problem::for_operator;
+use crate::sites::ignored::Ignored;
 use crate::sites::visit::{Limited, Visit};
 use crate::tokens::recommendation::TokenProposition;
 use crate::tokens::site::EventToken;
@@ -24,7 +25,15 @@ use crate::tokens::site::EventToken;
 pub(super) struct Notice {
     pub(super) token: EventToken,
     pub(super) outcome: OutcomeKey,
-    pub(super) value: Option<Micros>,
+    pub(super) value: Option<SentValue>,
+}
+
+/// The value that a page sent with an outcome.
+#[derive(Clone, Copy)]
+pub(super) struct SentValue {
+    pub(super) amount: Micros,
+    /// True if the value is from 0 to the event's `maxValue`. Otherwise the outcome counts without it.
+    pub(super) is_allowed: bool,
 }
 
 /// An outcome that is waiting to be sent to its shard.
@@ -35,6 +44,8 @@ struct Report {
     revision: Revision,
     trust: Trust,
     is_excess: bool,
+    /// The outcome as the log shows it if a limit ignores it or its value.
+    described: Ignored,
     _pending: Pending,
 }
 
@@ -54,17 +65,13 @@ impl Visit {
     pub(super) async fn record(&self, notices: Vec<Notice>) -> bool {
         let ctx = &self.ctx;
         let mut reports = Vec::<Report>::new();
-        for (notice, report) in
-            notices.iter().flat_map(|notice| self.reports(notice).into_iter().map(move |report| (notice, report)))
-        {
+        for report in notices.iter().flat_map(|notice| self.reports(notice)) {
             if reports.iter().any(|earlier| earlier.key == report.key) {
                 continue;
             }
             match reports.len() < PROPOSITIONS_MAX as usize && self.take(Limited::Outcomes).is_some() {
-                true if self.is_within_shares(&report.request, report.key, report.trust) => reports.push(report),
-                true => self.log_uncounted(notice, Uncounted::Ignored, |rank| {
-                    report.request.proposition.is_some_and(|(_, own)| own == rank)
-                }),
+                true if self.admit(&report) => reports.push(report),
+                true => {}
                 false => ctx.app.site_meters.lost.add(1),
             }
         }
@@ -89,9 +96,10 @@ impl Visit {
     /// Returns one report for each offer in a notice, or none if the outcome must be ignored.
     fn reports(&self, notice @ Notice { token, outcome, value }: &Notice) -> Vec<Report> {
         let ignore = |reason| {
-            self.log_uncounted(notice, if self.is_bot { Uncounted::Bot } else { reason }, |_| {
-                self.take(Limited::Outcomes).is_some()
-            });
+            let uncounted = Some(if self.is_bot { Uncounted::Bot } else { reason });
+            for ranked in token.offers.iter().filter(|_| self.take(Limited::Outcomes).is_some()) {
+                self.log_ignored(Ignored { uncounted, limit: None, ..self.describe(notice, ranked) }, ());
+            }
             Vec::new()
         };
 
@@ -103,7 +111,7 @@ impl Visit {
             return ignore(if ctx.now() >= decision.expires_at { Uncounted::Expired } else { Uncounted::Ignored });
         }
 
-        let reports = token.offers.iter().map(|(rank, shown)| {
+        let reports = token.offers.iter().map(|ranked @ (rank, shown)| {
             let request = RespondRequest {
                 tenant: ctx.tenant().clone(),
                 customer: decision.customer.clone(),
@@ -114,7 +122,7 @@ impl Visit {
                 channel: shown.channel,
                 placement: shown.placement,
                 outcome: *outcome,
-                value: value.map(Into::into),
+                value: value.filter(|value| value.is_allowed).map(|value| value.amount.into()),
                 order: None,
                 client_time: None,
                 evidence: shown.kind == PropositionKind::Regular && !decision.is_control,
@@ -131,6 +139,7 @@ impl Visit {
                 revision: decision.revision,
                 trust: self.source_of(token),
                 is_excess: decision.is_excess,
+                described: self.describe(notice, ranked),
                 _pending: ctx.app.site_meters.pending_outcomes.clone(),
             }
         });
@@ -148,26 +157,39 @@ impl Visit {
         }
     }
 
-    /// Logs an outcome that is not counted, for each rank of the notice that `is_logged` accepts.
-    fn log_uncounted(
-        &self,
-        Notice { token, outcome, .. }: &Notice,
-        reason: Uncounted,
-        is_logged: impl Fn(u16) -> bool,
-    ) {
-        for &(rank, TokenProposition { offer, creative, channel, placement, .. }) in
-            token.offers.iter().filter(|(rank, _)| is_logged(*rank))
-        {
-            let dimensions =
-                Dimensions { offer, category: self.ctx.view.snapshot.category_of(offer), creative, channel, placement };
-            // A person who refuses tracking must not be linked to the decision's customer.
-            let proposition = token.decision.as_ref().filter(|_| !self.has_gpc()).map(|decision| (decision.id, rank));
-            self.log(|day| {
-                let origin = Origin { source: self.source_of(token), day };
-                let outcome = LoggedOutcome::new(origin, OutcomeKind::Reported(*outcome), dimensions, proposition);
-                RecordBody::Outcome(Box::new(LoggedOutcome { uncounted: Some(reason), ..outcome }))
-            });
+    /// Describes an outcome of the offer at one rank of a notice, as if it counted.
+    fn describe(&self, notice: &Notice, &(rank, proposed): &(u16, TokenProposition)) -> Ignored {
+        let TokenProposition { offer, creative, channel, placement, .. } = proposed;
+        let category = self.ctx.view.snapshot.category_of(offer);
+
+        // A person who refuses tracking must not be linked to the decision's customer.
+        let decision = notice.token.decision.as_ref().filter(|_| !self.has_gpc());
+        Ignored {
+            source: self.source_of(&notice.token),
+            kind: OutcomeKind::Reported(notice.outcome),
+            shown: Dimensions { offer, category, creative, channel, placement },
+            proposition: decision.map(|decision| (decision.id, rank)),
+            uncounted: None,
+            value: notice.value.map(|value| value.amount.into()),
+            limit: notice.value.filter(|value| !value.is_allowed).map(|_| ValueLimit::MaxValue),
         }
+    }
+
+    /// Applies the site's limits to a report, and logs what they ignore. Returns true if the outcome counts.
+    fn admit(&self, report: &Report) -> bool {
+        let described = report.described;
+        let identity = (&report.request.customer.0, report.key.key);
+
+        if !self.is_within_shares(&report.request, report.key, report.trust) {
+            let limit = described.limit.or(Some(ValueLimit::CapShare));
+            self.log_ignored(Ignored { uncounted: Some(Uncounted::Ignored), limit, ..described }, identity);
+            return false;
+        }
+
+        if described.limit.is_some() {
+            self.log_ignored(Ignored { kind: OutcomeKind::IgnoredValue, ..described }, identity);
+        }
+        true
     }
 }
 

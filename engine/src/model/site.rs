@@ -113,7 +113,8 @@ record! {
         pub id: u32 => "id",
         /// The key of the outcome that the event records.
         pub outcome: String => "outcome",
-        /// The largest value that a browser may report. A larger or negative value is dropped; the outcome counts.
+        /// The largest value that a browser may report. With a larger or negative value, the outcome counts, and reports
+        /// show the value as ignored.
         pub max_value: f64 => "maxValue" = 10_000.0,
     }
 }

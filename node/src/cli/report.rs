@@ -5,7 +5,7 @@ use std::io::Write;
 use anyhow::Context;
 use comfy_table::{CellAlignment, ContentArrangement};
 use proffer_api::answers::Number;
-use proffer_api::answers::reports::{NotCounted, OfferReport, Row};
+use proffer_api::answers::reports::{IgnoredValue, NotCounted, OfferReport, Row};
 use serde_json::json;
 
 use super::table::{cell, new_table};
@@ -108,6 +108,7 @@ fn describe(report: &OfferReport<Vec<Row<'_>>>, group_by: &[String], currency: O
         lines.extend(currency.map(|currency| format!("Revenue and spend are in {currency}.")));
     }
     lines.extend(explain_not_counted(&report.items));
+    lines.extend(explain_ignored_values(&report.items));
 
     if !report.incomplete_days.is_empty() {
         lines.push(format!(
@@ -143,6 +144,20 @@ fn explain_not_counted(rows: &[Row<'_>]) -> Vec<String> {
         line(|counts| counts.expired, "that a web page sent with an expired token"),
         line(|counts| counts.bot, "from bots"),
         line(|counts| counts.ignored, "without consent, proof of identity, a share of a cap, or a matching decision"),
+    ];
+    lines.into_iter().flatten().collect()
+}
+
+/// Returns one line for each limit of a site that kept values out of the revenue.
+fn explain_ignored_values(rows: &[Row<'_>]) -> Vec<String> {
+    let line = |value: fn(&IgnoredValue) -> Number, reason: &str| {
+        let total: f64 = rows.iter().map(|row| value(&row.ignored_value).0).sum();
+        let rounded = Number((total * 1e6).round() / 1e6);
+        (total > 0.0).then(|| format!("Not in the revenue: {} that web pages reported {reason}.", json!(rounded)))
+    };
+    let lines = [
+        line(|values| values.max_value, "outside the range of an event's maxValue"),
+        line(|values| values.cap_share, "beyond their share of a cap (capPercentPerAddress or capPercentAnonymous)"),
     ];
     lines.into_iter().flatten().collect()
 }

@@ -11,8 +11,8 @@ use proffer_cluster::client::decision_log::reports::Report;
 use proffer_engine::keys::{Micros, SiteRowKey};
 use proffer_engine::limits::REPORT_DAYS;
 use proffer_engine::model::settings::SourceKind;
-use proffer_engine::profile::records::Uncounted;
 use proffer_engine::profile::records::report::{Grouping, ReportKey, ReportSums};
+use proffer_engine::profile::records::{Uncounted, ValueLimit};
 use proffer_engine::time::Day;
 use serde::{Serialize, Serializer};
 
@@ -111,6 +111,18 @@ pub struct Row<'a> {
     pub incomplete: bool,
     /// The number of outcomes that were not counted, by reason.
     pub not_counted: NotCounted,
+    /// The values that pages reported and that are not part of `revenue`, by reason.
+    pub ignored_value: IgnoredValue,
+}
+
+/// The values that a site's limits kept out of the revenue, in the reporting currency and without their signs.
+#[derive(schemars::JsonSchema, Serialize, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct IgnoredValue {
+    /// The value was not from 0 to the event's `maxValue`.
+    pub max_value: Number,
+    /// The caller had used up its share of one of the offer's global caps.
+    pub cap_share: Number,
 }
 
 /// The number of outcomes that were not counted, by reason.
@@ -132,7 +144,7 @@ pub struct NotCounted {
 }
 
 /// The size of a row as JSON, in bytes, for which an answer has room at first.
-const USUAL_ROW_BYTES: usize = 384;
+const USUAL_ROW_BYTES: usize = 448;
 /// The CSV columns after the groups, up to the reasons.
 const SUM_COLUMNS: &str =
     "proposed,impressions,clicks,conversions,redemptions,refunds,revenue,spend,clickRate,fallbackRate,incomplete";
@@ -246,6 +258,7 @@ impl Table {
         let group = |is_grouped: bool, value: Option<&'a str>| is_grouped.then(|| value.map(text));
         let rate = |part: u64, whole: u64| (whole > 0).then(|| Number(part as f64 / whole as f64));
         let [repeat, over_cap, holdout, expired, bot, ignored] = sums.uncounted;
+        let [max_value, cap_share] = sums.ignored_value.map(|value| money(Micros(value)));
 
         Row {
             day: by.day.then(|| Cow::from(&self.dates[day.since(rows[0].0.0) as usize])),
@@ -281,6 +294,7 @@ impl Table {
                 self.days.start() < complete_from || !incomplete_days.is_empty()
             },
             not_counted: NotCounted { repeat, over_cap, holdout, expired, bot, ignored },
+            ignored_value: IgnoredValue { max_value, cap_share },
         }
     }
 
@@ -317,7 +331,8 @@ impl Table {
 
         let mut header: String = groups.iter().filter(|(is_grouped, _)| *is_grouped).map(|(_, names)| *names).collect();
         header += SUM_COLUMNS;
-        header.extend(Uncounted::ALL.iter().flat_map(|reason| [",notCounted.", reason.as_str()]).chain(["\n"]));
+        header.extend(Uncounted::ALL.iter().flat_map(|reason| [",notCounted.", reason.as_str()]));
+        header.extend(ValueLimit::ALL.iter().flat_map(|limit| [",ignoredValue.", limit.as_str()]).chain(["\n"]));
 
         let mut writer = csv::WriterBuilder::new().has_headers(false).from_writer(header.into_bytes());
         self.rows(without_formula).for_each(|row| writer.serialize(row).expect("all rows have the same columns"));

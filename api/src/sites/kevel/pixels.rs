@@ -7,9 +7,10 @@ use proffer_engine::choice;
 use proffer_engine::keys::{Micros, OutcomeKey};
 
 use crate::context::request::HandlerResult;
+use crate::limits::CONVERSION_VALUE_MAX;
 use crate::response::no_content;
 use crate::sites::bots::is_speculative_navigation;
-use crate::sites::outcomes::Notice;
+use crate::sites::outcomes::{Notice, SentValue};
 use crate::sites::visit::Visit;
 
 /// A transparent GIF of one pixel.
@@ -61,15 +62,16 @@ pub(super) async fn fire(visit: &Visit, pixel: Pixel) -> HandlerResult {
 }
 
 /// Returns the outcome of the event `id`. Its value is `gmv`, or else `override` plus `additional`.
-fn event(visit: &Visit) -> Option<(OutcomeKey, Option<Micros>)> {
+fn event(visit: &Visit) -> Option<(OutcomeKey, Option<SentValue>)> {
     let query = &visit.ctx.query;
     let id: u32 = query.get("id")?.parse().ok()?;
     let event = visit.site.body.events.iter().find(|event| event.id == id)?;
     let number = |name| query.get(name)?.parse::<f64>().ok();
     let revenue = ["override", "additional"].into_iter().filter_map(number).reduce(|sum, part| sum + part);
-    let value = number("gmv").or(revenue).filter(|value| (0.0..=event.max_value).contains(value));
-    Some((
-        visit.ctx.view.catalog.outcomes().get(&event.outcome)?.key,
-        value.map(|value| Micros((value * 1e6).round() as i64)),
-    ))
+
+    let value = number("gmv").or(revenue).filter(|value| !value.is_nan()).map(|value| SentValue {
+        amount: Micros((value.clamp(-CONVERSION_VALUE_MAX, CONVERSION_VALUE_MAX) * 1e6).round() as i64),
+        is_allowed: (0.0..=event.max_value).contains(&value),
+    });
+    Some((visit.ctx.view.catalog.outcomes().get(&event.outcome)?.key, value))
 }

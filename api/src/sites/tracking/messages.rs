@@ -37,6 +37,7 @@ use crate::sites::tracking::shop::ShopEvent;
 use crate::sites::visit::{Limited, Person, Proof, Visit, too_many_calls};
 use crate::tokens::idempotency::call_key;
 use crate::wire::field::{fits, is_short};
+use crate::wire::value::Number;
 
 /// The sender of a batch: a server with an API key, or a page of a site.
 #[derive(Clone, Copy)]
@@ -392,7 +393,7 @@ impl Sender<'_> {
         ]);
         let event = EventRequest { at: Some(at), ..events::read(ctx, typed(&Value::map(body))?, &message.id)? };
 
-        self.check_listed(&event, shop, &person)?;
+        self.check_listed(message, &event, shop, &person)?;
         if !self.may_store(message, &person, at).await? {
             return Ok(());
         }
@@ -410,7 +411,13 @@ impl Sender<'_> {
     }
 
     /// Refuses a page's event unless its site lists the event and allows its value.
-    fn check_listed(self, event: &EventRequest, shop: Option<ShopEvent>, person: &Person) -> Result<(), Problem> {
+    fn check_listed(
+        self,
+        message: &Message,
+        event: &EventRequest,
+        shop: Option<ShopEvent>,
+        person: &Person,
+    ) -> Result<(), Problem> {
         let Some(page) = self.page else { return Ok(()) };
         let is_refund = event.order.as_ref().is_some_and(|order| order.refund.is_some());
         if is_refund && person.proof.is_anonymous() {
@@ -433,15 +440,24 @@ impl Sender<'_> {
         let metrics = self.ctx.view.catalog.metrics().iter().filter(|row| row.body.events.contains(&event.event_type));
         let summed =
             metrics.filter_map(|row| event.properties.get(row.body.field.strip_prefix(PROPERTIES)?)?.as_number());
-        if is_refund != is_named_refund || summed.chain(value).any(|number| !(0.0..=listed.max_value).contains(&number))
-        {
-            return Err(Problem::invalid(
-                "/properties",
-                "must have values from 0 to the event's maxValue in the site's trackedEvents; \
-                 correct the value, or raise maxValue",
-            ));
+        let outside = summed.chain(value).find(|number| !(0.0..=listed.max_value).contains(number));
+        if outside.is_none() && is_refund == is_named_refund {
+            return Ok(());
         }
-        Ok(())
+
+        if shop == Some(ShopEvent::Completed) && !is_refund && page.take(Limited::Outcomes).is_some() {
+            self.log_rejected_order(page, message, event, person);
+        }
+
+        let found =
+            outside.map(|number| format!(", but has {}", serde_json::json!(Number(number)))).unwrap_or_default();
+        Err(Problem::invalid(
+            "/properties",
+            format!(
+                "must have values from 0 to the event's maxValue in the site's trackedEvents{found}; correct the \
+                 value, or raise maxValue"
+            ),
+        ))
     }
 
     /// Returns the profile that a server's `previousId` names: the kind that the message states, or else the one that exists.

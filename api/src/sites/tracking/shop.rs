@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use proffer_cluster::requests::{Call, ProfileView, RespondRequest};
 use proffer_engine::catalog::TenantCatalog;
-use proffer_engine::catalog::outcomes::IMPRESSION;
-use proffer_engine::keys::{ChannelKey, OfferKey};
+use proffer_engine::catalog::outcomes::{CONVERSION, IMPRESSION};
+use proffer_engine::keys::{ChannelKey, CreativeKey, OfferKey, PlacementKey};
 use proffer_engine::model::offer::CapScope;
 use proffer_engine::profile::command::CountEvent;
 use proffer_engine::profile::command::measuring::EventRequest;
 use proffer_engine::profile::ledger::facts::Order;
+use proffer_engine::profile::records::{Dimensions, OutcomeKind, Uncounted, ValueLimit};
 use proffer_engine::profile::state::Reservation;
 use proffer_engine::time::{Day, Timestamp};
 use proffer_engine::value::Value;
@@ -19,12 +20,13 @@ use crate::context::request::typed;
 use crate::handlers::decisions::respond;
 use crate::handlers::lookup::key_named;
 use crate::problem::Problem;
+use crate::sites::ignored::Ignored;
 use crate::sites::json::{Lenient, members};
 use crate::sites::reach::Reach;
 use crate::sites::tracking::body::Message;
 use crate::sites::tracking::messages::Sender;
 use crate::sites::tracking::older_forms::letters;
-use crate::sites::visit::Person;
+use crate::sites::visit::{Person, Visit};
 
 /// The number of times that an impression looks for its proposition.
 const ATTRIBUTION_TRIES: usize = 4;
@@ -221,6 +223,31 @@ impl Sender<'_> {
         key_named(self.ctx.view.catalog.offers(), &id).filter(|offer| self.may_claim(*offer))
     }
 
+    /// Logs a page's order that `maxValue` has rejected, under the offer that would have got its revenue, if any.
+    pub(super) fn log_rejected_order(self, page: &Visit, message: &Message, event: &EventRequest, person: &Person) {
+        let view = &self.ctx.view;
+        let properties = message.json.at("properties");
+        let listed = || offers_of_order(&view.catalog, properties).into_iter().find(|offer| self.may_claim(*offer));
+        let offer = self.promoted_offer(properties).or_else(listed).unwrap_or(OfferKey::NONE);
+
+        let ignored = Ignored {
+            source: page.trust(person),
+            kind: OutcomeKind::Reported(CONVERSION),
+            shown: Dimensions {
+                offer,
+                category: view.snapshot.category_of(offer),
+                creative: CreativeKey::NONE,
+                channel: ChannelKey::NONE,
+                placement: PlacementKey::NONE,
+            },
+            proposition: None,
+            uncounted: Some(Uncounted::Ignored),
+            value: event.value,
+            limit: Some(ValueLimit::MaxValue),
+        };
+        page.log_ignored(ignored, (&person.customer.0, event.order.as_ref().map(|order| &order.id)));
+    }
+
     /// Returns the offers whose codes were redeemed for the order that a server's `event` reports.
     async fn redeemed_offers(
         self,
@@ -301,7 +328,8 @@ impl Sender<'_> {
             let day = self.page.filter(|_| request.outcome != IMPRESSION).map(|_| Day::of(ctx.now()));
             let id = day.map_or_else(|| message.id.to_string(), |day| format!("day {}", day.0));
             let (call, key) = self.call(&id, &format!("{} {} {attempt}", request.outcome, request.offer.0), person);
-            if self.page.is_some_and(|page| !page.is_within_shares(&request, key, call.trust)) {
+            if let Some(page) = self.page.filter(|page| !page.is_within_shares(&request, key, call.trust)) {
+                log_beyond_share(page, &request, person);
                 return Err(Problem::Forbidden(
                     "the outcome is not counted, because the sender has used up its share of the offer's global cap; \
                      to count more, raise the site's capPercentPerAddress, and its capPercentAnonymous if that is \
@@ -327,6 +355,23 @@ impl Sender<'_> {
             caps.filter(|cap| cap.scope == CapScope::Global && cap.count_on == Some(CountEvent::Impression));
         self.page.is_some() && counting.any(|cap| cap.strict || request.outcome != IMPRESSION)
     }
+}
+
+/// Logs a page's outcome that exceeds the sender's share of a cap. An order's value is shown for only one of its offers.
+fn log_beyond_share(page: &Visit, request: &RespondRequest, person: &Person) {
+    let RespondRequest { offer, creative, channel, placement, .. } = *request;
+    let category = page.ctx.view.snapshot.category_of(offer);
+
+    let ignored = Ignored {
+        source: page.trust(person),
+        kind: OutcomeKind::Reported(request.outcome),
+        shown: Dimensions { offer, category, creative, channel, placement },
+        proposition: request.proposition,
+        uncounted: Some(Uncounted::Ignored),
+        value: request.value,
+        limit: Some(ValueLimit::CapShare),
+    };
+    page.log_ignored(ignored, (&person.customer.0, request.order.as_ref().map(|order| &order.id)));
 }
 
 /// Returns true if the offer was proposed to the customer or withheld, or if an experiment may count its conversion.

@@ -261,6 +261,8 @@ pub struct LoggedOutcome {
     pub is_implied: bool,
     /// The reason why reports do not count the outcome; `None` if they do.
     pub uncounted: Option<Uncounted>,
+    /// The limit that kept `value` out of the revenue, if one did.
+    pub ignored_by: Option<ValueLimit>,
     /// The change of revenue, in the reporting currency. An order's value counts for only one of its offers.
     pub revenue: Micros,
     /// The change of the money that the offer's budget has spent.
@@ -287,6 +289,7 @@ impl LoggedOutcome {
             flags: Responded::default(),
             is_implied: false,
             uncounted: None,
+            ignored_by: None,
             revenue: Micros(0),
             spend: Micros(0),
         }
@@ -309,6 +312,18 @@ pub enum OutcomeKind {
     WithdrawnConversion,
     /// A refund no longer counts, for example because two merged profiles had both reported it.
     WithdrawnRefund,
+    /// The value of a page's outcome was ignored. The outcome itself has a record of its own.
+    IgnoredValue,
+}
+
+choice! {
+    /// A limit of a site that can keep the value of a page's outcome out of the revenue.
+    pub enum ValueLimit {
+        /// The value was not from 0 to the event's `maxValue`.
+        MaxValue => "maxValue",
+        /// The caller had used up its share of one of the offer's global caps.
+        CapShare => "capShare",
+    }
 }
 
 choice! {
@@ -392,7 +407,12 @@ impl LogRecord {
                 (None, OutcomeKind::Refund) => sums.refunds = 1,
                 (None, OutcomeKind::WithdrawnConversion) => sums.conversions = -1,
                 (None, OutcomeKind::WithdrawnRefund) => sums.refunds = -1,
-                (None, OutcomeKind::Reported(_) | OutcomeKind::Correction) => {}
+                (None, OutcomeKind::Reported(_) | OutcomeKind::Correction | OutcomeKind::IgnoredValue) => {}
+            }
+
+            // A negative value must not hide the others.
+            if let Some((limit, amount)) = outcome.ignored_by.zip(outcome.value) {
+                sums.ignored_value[limit as usize] = amount.value.0.saturating_abs();
             }
             add((outcome.day, outcome.dimensions, outcome.origin), sums);
         }

@@ -13,7 +13,7 @@ use crate::keys::{OfferKey, SiteRowKey};
 use crate::limits::REPORT_DAYS;
 use crate::model::settings::SourceKind;
 use crate::profile::records::dropped::Drops;
-use crate::profile::records::{Dimensions, Origin, Uncounted};
+use crate::profile::records::{Dimensions, Origin, Uncounted, ValueLimit};
 use crate::time::Day;
 
 /// Maximum number of rows in a block.
@@ -51,6 +51,8 @@ pub struct ReportSums {
     pub spend: i64,
     /// The number of outcomes that were not counted, indexed by [`Uncounted`].
     pub uncounted: [u64; Uncounted::ALL.len()],
+    /// The values that are not part of `revenue`, without their signs, indexed by [`ValueLimit`].
+    pub ignored_value: [i64; ValueLimit::ALL.len()],
 }
 
 impl AddAssign for ReportSums {
@@ -65,6 +67,9 @@ impl AddAssign for ReportSums {
         self.revenue = self.revenue.saturating_add(other.revenue);
         self.spend = self.spend.saturating_add(other.spend);
         self.uncounted.iter_mut().zip(other.uncounted).for_each(|(sum, count)| *sum += count);
+        for (sum, value) in self.ignored_value.iter_mut().zip(other.ignored_value) {
+            *sum = sum.saturating_add(value);
+        }
     }
 }
 
@@ -365,6 +370,7 @@ mod tests {
         revenue: -7,
         spend: 0,
         uncounted: [0; Uncounted::ALL.len()],
+        ignored_value: [0; ValueLimit::ALL.len()],
     };
 
     fn fill(table: &mut ReportTable, days: RangeInclusive<u16>, offers: u32, bytes_max: u64) {

@@ -61,10 +61,10 @@ pub const COLUMNS: &[(ColumnType, &[&str])] = &[
     (ColumnType::Integer, &["catalogRevision"]),
     (ColumnType::Text, &["traceId"]),
     (ColumnType::Json, &["attributes", "features", "withheldOfferIds"]),
-    (ColumnType::Label, &["outcome", "notCountedReason", "currency"]),
+    (ColumnType::Label, &["outcome", "notCountedReason", "ignoredReason", "currency"]),
     (ColumnType::Time, &["clientTime"]),
     (ColumnType::Text, &["orderId"]),
-    (ColumnType::Decimal, &["value", "revenue", "spend"]),
+    (ColumnType::Decimal, &["value", "ignoredValue", "revenue", "spend"]),
     (ColumnType::Boolean, &["counted", "implied", "repeat", "late", "overCap", "exceedsOrder"]),
     (ColumnType::Json, &["ranks"]),
     (ColumnType::Integer, &["units"]),
@@ -272,7 +272,7 @@ struct Outcome<'a> {
     source: Source<'a>,
     /// The day on which `source` reported the outcome. A refund or correction has the source and day of the order that it changes.
     source_day: String,
-    /// The key of the outcome, `refund`, or a later change: `correction`, `conversion_withdrawn` or `refund_withdrawn`.
+    /// The key of the outcome, `refund`, `value_ignored`, or a later change: `correction`, `conversion_withdrawn` or `refund_withdrawn`.
     outcome: Option<&'a str>,
     /// The reason why reports do not count the outcome.
     not_counted_reason: Option<&'static str>,
@@ -283,6 +283,10 @@ struct Outcome<'a> {
     order_id: Option<&'a str>,
     /// The value that the caller sent. It is negative for a refund.
     value: Option<Number>,
+    /// The value that a limit of the site kept out of `revenue`, in the reporting currency.
+    ignored_value: Option<Number>,
+    /// That limit: `maxValue`, or `capShare` for the caller's share of a global cap.
+    ignored_reason: Option<&'static str>,
     /// The change of the offer's revenue, in the reporting currency.
     revenue: Number,
     /// The change of the money that the offer's budget has spent.
@@ -602,15 +606,18 @@ impl<'a> Renderer<'a> {
                 OutcomeKind::Correction => Some("correction"),
                 OutcomeKind::WithdrawnConversion => Some("conversion_withdrawn"),
                 OutcomeKind::WithdrawnRefund => Some("refund_withdrawn"),
+                OutcomeKind::IgnoredValue => Some("value_ignored"),
             },
             not_counted_reason: outcome.uncounted.map(|reason| reason.as_str()),
             currency: outcome.value.and_then(|value| value.currency).map(|currency| currency.to_string()),
             client_time: outcome.client_time.map(instant),
             order_id: outcome.order.as_deref(),
             value: outcome.value.map(|value| money(value.original)),
+            ignored_value: outcome.ignored_by.and(outcome.value).map(|value| money(value.value)),
+            ignored_reason: outcome.ignored_by.map(|limit| limit.as_str()),
             revenue: money(outcome.revenue),
             spend: money(outcome.spend),
-            counted: outcome.uncounted.is_none(),
+            counted: outcome.uncounted.is_none() && outcome.kind != OutcomeKind::IgnoredValue,
             implied: outcome.is_implied,
             repeat: outcome.flags.repeat,
             late: outcome.flags.late,
