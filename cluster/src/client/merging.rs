@@ -12,10 +12,11 @@ use futures_util::future::{BoxFuture, try_join_all};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, TryFutureExt};
 use proffer_engine::collections::CollectByInsert;
-use proffer_engine::keys::{CustomerId, TenantId};
+use proffer_engine::keys::{CustomerId, OptOut, TenantId};
 use proffer_engine::limits::MERGED_MS;
 use proffer_engine::profile::apply::Refusal;
 use proffer_engine::profile::apply::merging::{OpenMerge, Unmergeable};
+use proffer_engine::profile::command::patch::{ProfilePatch, SetPatch};
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{Merge, MergeStep, ProfileTransfer, ShardOp};
 use proffer_engine::profile::state::merges::{Arrival, Arriving, Leaving, MergeId, Merges};
@@ -28,6 +29,10 @@ use crate::requests::{Call, Found};
 use crate::routing::{FailedStep, LeaderClient, repeat, soon};
 use crate::types::error::Error;
 use crate::types::limits::{MERGES_AT_ONCE, MERGES_ROUND_MS, MOVES_MAX};
+
+/// The reason for refusing a merge of two profiles that do not fit into one.
+const TOO_LARGE: &str = "the merged profile would exceed the limit on attributes, segments, rows, orders or opt-outs; \
+                         remove data from one of the two profiles first";
 
 /// Drives merges of profiles from step to step.
 pub(crate) struct Merging {
@@ -96,11 +101,7 @@ impl Merging {
                 "the profile {:?} was already merged into {:?}; merge that profile instead",
                 of.source.0, into.0
             ))),
-            Err(Error::Invalid(_)) => Err(Error::Unmergeable(
-                "the merged profile would exceed the limit on attributes, segments, rows, orders or opt-outs; \
-                 remove data from one of the two profiles first"
-                    .to_owned(),
-            )),
+            Err(Error::Invalid(_)) => Err(Error::Unmergeable(TOO_LARGE.to_owned())),
             moved => moved,
         }
     }
@@ -228,10 +229,64 @@ impl Handle {
     /// Merges the profile `from` into another profile, which then represents both. All of their ids lead to it.
     /// Returns once the target has all the data. Idempotent.
     ///
+    /// A merge that is refused for lack of room still copies the opt-outs, because both ids belong to one person.
+    ///
     /// # Errors
     /// [`Error::Unmergeable`] if the profiles cannot be merged; [`Error::Moved`] if the target is a visitor who
     /// is linked to another profile.
     pub async fn merge_profiles(
+        &self,
+        tenant: &TenantId,
+        customer: &CustomerId,
+        from: &CustomerId,
+        call: Call,
+    ) -> Result<(), Error> {
+        let merged = self.merge_following_aliases(tenant, customer, from, call).await;
+        if merged.as_ref().is_err_and(is_lack_of_room) {
+            Box::pin(self.copy_opt_outs(tenant, customer, from, call)).await?;
+        }
+        merged
+    }
+
+    /// Gives each profile of a refused merge the opt-outs of the other. A visitor gets none, because people share devices.
+    async fn copy_opt_outs(
+        &self,
+        tenant: &TenantId,
+        customer: &CustomerId,
+        from: &CustomerId,
+        call: Call,
+    ) -> Result<(), Error> {
+        let target = self.find_profile(tenant, customer, call.deadline).await?;
+        if from.is_visitor() {
+            self.end_other_link(tenant, from, &target.customer, call.deadline).await?;
+        }
+
+        // The opt-outs behind an alias may be those of a third person.
+        let source = self.find_profile(tenant, from, call.deadline).await?;
+        if source.customer != *from {
+            return Ok(());
+        }
+
+        self.add_missing_opt_outs(&target, source.opt_outs(), call).await?;
+        if !from.is_visitor() {
+            self.add_missing_opt_outs(&source, target.opt_outs(), call).await?;
+        }
+        Ok(())
+    }
+
+    async fn add_missing_opt_outs(&self, person: &Found, opt_outs: &[OptOut], call: Call) -> Result<(), Error> {
+        let is_missing = |opt_out: &OptOut| person.opt_outs().binary_search(opt_out).is_err();
+        let add: Vec<OptOut> = opt_outs.iter().copied().filter(is_missing).collect();
+        if add.is_empty() {
+            return Ok(());
+        }
+
+        let patch = ProfilePatch { opt_outs: SetPatch { add, ..SetPatch::default() }, ..ProfilePatch::default() };
+        self.patch_profile(&person.view.tenant, &person.customer, patch, call).await
+    }
+
+    /// Merges `from` into `customer`, or into the profile that `customer` is an alias of.
+    async fn merge_following_aliases(
         &self,
         tenant: &TenantId,
         customer: &CustomerId,
@@ -485,6 +540,16 @@ impl Handle {
             merging.step(Pair::of(tenant, target, arrival), target, MergeStep::Forget, deadline).await?;
         }
         Ok((arrivals.iter().map(|arrival| arrival.merge).collect(), aliases.into_iter().flatten().collect()))
+    }
+}
+
+/// Returns true if a merge was refused only because a profile, a quota or the node's memory is full.
+fn is_lack_of_room(error: &Error) -> bool {
+    match error {
+        Error::Unmergeable(reason) => reason == TOO_LARGE || *reason == Unmergeable::TooMany.to_string(),
+        Error::Unavailable { reason, .. } => *reason == Refusal::MemoryLow.to_string(),
+        // A page gets `Invalid` once it has used up its share of the target's links.
+        other => matches!(other, Error::QuotaExceeded(_) | Error::Invalid(_)),
     }
 }
 

@@ -1,5 +1,6 @@
 //! The law "Person" of docs/adr/0079: all ids of a person act alike, and only an opt-in lifts an opt-out.
 
+use proffer_engine::limits::MERGES_PER_PROFILE;
 use proffer_fuzz::{Choices, soak};
 use serde_json::{Map, Value, json};
 use xxhash_rust::xxh3::xxh3_64;
@@ -80,6 +81,46 @@ async fn an_admins_removal_of_a_suppression_is_audited_without_the_id() {
     let audit = shop.get("audit?limit=100").await;
     let removals = audit["items"].as_array().unwrap().iter().filter(|entry| entry["kind"] == "suppressions");
     assert_eq!(removals.map(|entry| entry["id"].as_str()).collect::<Vec<_>>(), [Some("")]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_that_is_refused_for_its_size_still_copies_the_opt_outs() {
+    let shop = Shop::open().await;
+    for id in ["lead", "ann", "old", "ben", "visitor:web:v", "visitor:web:w", "cy"] {
+        shop.put(&format!("profiles/{id}"), json!({"attributes": {id.replace(':', "_"): "x".repeat(40_000)}})).await;
+    }
+    for id in ["lead", "ben", "visitor:web:v"] {
+        opt_out(&shop, id).await;
+    }
+
+    for (from, into) in [("lead", "ann"), ("old", "ben"), ("visitor:web:v", "cy"), ("visitor:web:w", "ben")] {
+        assert_eq!(merge(&shop, from, into).await, 409);
+    }
+
+    for id in ["ann", "old", "cy"] {
+        assert_eq!(names(&shop.simulate(id).await), NOTHING, "{id}");
+    }
+    assert_eq!(names(&shop.simulate("visitor:web:w").await), ["A"], "other people may use the device");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_that_is_refused_for_too_many_ids_copies_no_opt_out_of_a_third_person() {
+    let shop = Shop::open().await;
+    for number in 0..MERGES_PER_PROFILE {
+        assert_eq!(merge(&shop, &format!("alias-{number}"), "ann").await, 200);
+    }
+    assert_eq!(merge(&shop, "old", "ben").await, 200);
+    opt_out(&shop, "ben").await;
+    opt_out(&shop, "lead").await;
+
+    assert_eq!(merge(&shop, "old", "ann").await, 409);
+    assert_eq!(merge(&shop, "lead", "visitor:web:v").await, 409);
+    for id in ["ann", "visitor:web:v"] {
+        assert_eq!(names(&shop.simulate(id).await), ["A"], "{id}");
+    }
+
+    assert_eq!(merge(&shop, "lead", "alias-0").await, 409);
+    assert_eq!(names(&shop.simulate("ann").await), NOTHING);
 }
 
 /// The state of one id in the model.
