@@ -13,7 +13,7 @@ record! {
         pub name: String => "name",
         /// Notes for your team. Decisions do not use them.
         pub description: String => "description" = String::new(),
-        /// Only active metrics have a value. All but archived metrics keep counting.
+        /// Only an archived metric stops counting, and cannot be read. Profiles list only active metrics.
         pub status: Status => "status" = Status::Active,
         /// The function that aggregates the outcomes and events.
         pub aggregation: Aggregation => "aggregation" = Aggregation::Count,
@@ -109,9 +109,14 @@ impl BehavioralMetric {
         self.group_by.iter().any(|by| matches!(by, Dimension::Offer | Dimension::Category))
     }
 
-    /// Returns true if the metric collects new outcomes and events.
+    /// Returns true if the metric collects new outcomes and events, and has a value in decisions.
     pub fn is_counting(&self) -> bool {
         self.status != Status::Archived
+    }
+
+    /// Returns true if `name`, such as `metric.spent.shoes`, reads this metric or one of its groups.
+    pub(crate) fn is_read_as(&self, name: &str) -> bool {
+        name.strip_prefix("metric.").and_then(|path| path.split('.').next()) == Some(self.name.as_str())
     }
 
     /// Returns the event property that the metric is grouped by, if any.

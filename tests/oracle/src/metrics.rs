@@ -23,7 +23,7 @@ pub(super) fn metric_value(
     let name = steps.next();
     let property = steps.next();
     let found = catalog.metrics().iter().find(|row| Some(row.body.name.as_str()) == name);
-    let Some(metric) = found.filter(|row| row.body.status == Status::Active) else { return Value::Null };
+    let Some(metric) = found.filter(|row| row.body.status != Status::Archived) else { return Value::Null };
     let by = |dimension: Dimension| metric.body.group_by.contains(&dimension);
     let offer = candidate.filter(|_| by(Dimension::Offer)).map(|(offer, _)| offer);
     let category = candidate.filter(|_| by(Dimension::Category)).and_then(|(_, category)| category);

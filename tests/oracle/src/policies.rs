@@ -121,7 +121,7 @@ impl Case<'_> {
             }),
             PolicyConfig::MetricCondition(config) => {
                 let metric = self.catalog.metrics().by_name(&config.metric);
-                metric.is_none_or(|metric| metric.body.status != Status::Active)
+                metric.is_none_or(|metric| metric.body.status == Status::Archived)
                     || self.holds(config.condition(), offer)
                     || self.hides(&config.condition().0, offer)
             }

@@ -113,6 +113,57 @@ async fn an_archived_metric_collects_nothing_and_returns_only_with_a_restart() {
     assert_eq!(shop.spent_metric().await, 50);
 }
 
+/// Returns a rule, a policy and a guardrail, each with its kind. Each hides all offers once `spent` is 500 or more.
+fn readers_of_spent() -> [(&'static str, Value); 3] {
+    let condition = |operator: &str| {
+        let config = json!({"metric": "spent", "operator": operator, "value": 500});
+        json!({"name": "Reader", "ruleType": "metric_condition", "config": config})
+    };
+    let guardrail = json!({"name": "Reader", "mode": "hard", "expression": "metric.spent < 500"});
+    [("qualification-rules", condition("lt")), ("contact-policies", condition("gte")), ("guardrails", guardrail)]
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_status_of_a_metric_changes_what_its_readers_decide() {
+    for (kind, reader) in readers_of_spent() {
+        let shop = Shop::open().await;
+        shop.add_spent_metric().await;
+        shop.convert(1, 900).await;
+        shop.post(kind, reader).await;
+
+        for (status, expected) in [("active", 200), ("paused", 200), ("draft", 200), ("archived", 409)] {
+            let reply = shop.by(Role::Admin, "PUT", "behavioral-metrics/m", json!({"status": status})).await;
+            assert_eq!(reply.status, expected, "{kind}, {status}: {}", reply.json());
+
+            for (customer, is_served) in [("ann", false), ("ben", true)] {
+                let answer = shop.post("simulate", json!({"customerId": customer, "channel": "web"})).await;
+                assert_eq!(answer["count"] != 0, is_served, "{kind}, {status}, {customer}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_metric_is_archived_only_with_its_readers_and_gets_no_new_one() {
+    for (kind, reader) in readers_of_spent() {
+        let shop = Shop::open().await;
+        shop.add_spent_metric().await;
+        shop.post(kind, reader.clone()).await;
+
+        let file = json!({"behavioral-metrics": [{"id": "m", "status": "archived"}]});
+        assert_refused(&shop.by(Role::Admin, "POST", "import", file).await, 400, "is archived");
+
+        let archive = |kind: &str, id: &str| json!({"kind": kind, "id": id, "set": {"status": "archived"}});
+        shop.publish(json!([archive("behavioral-metrics", "m"), archive(kind, "Reader")])).await;
+
+        let path = format!("{kind}/Reader");
+        assert_refused(&shop.by(Role::Admin, "PUT", &path, json!({"status": "active"})).await, 400, "is archived");
+
+        shop.node.ok("DELETE", &format!("/api/v1/{path}"), "").await;
+        assert_refused(&shop.by(Role::Admin, "POST", kind, reader).await, 400, "is archived");
+    }
+}
+
 fn daily_cap() -> Value {
     json!({"scope": "global", "limit": 1000, "per": "day", "countOn": "conversion"})
 }

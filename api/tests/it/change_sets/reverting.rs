@@ -592,7 +592,7 @@ async fn an_archived_offer_with_a_global_cap_blocks_neither_a_revert_nor_an_olde
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_revert_keeps_a_metric_active_that_a_later_rule_reads() {
+async fn a_later_rule_still_reads_a_metric_that_a_revert_has_paused() {
     let shop = Shop::open().await;
     let metric = creation("behavioral-metrics", "visits", json!({"events": ["visit"]}));
     let set = shop.publish(json!([metric, {"kind": "offers", "id": "a", "set": {"priority": 7}}])).await;
@@ -601,5 +601,8 @@ async fn a_revert_keeps_a_metric_active_that_a_later_rule_reads() {
     shop.post("qualification-rules", json!({"name": "New", "ruleType": "attribute_condition", "config": config})).await;
 
     shop.act(Role::Admin, &set, "revert", Value::Null).await;
-    assert_eq!(shop.get("behavioral-metrics/visits").await["status"], "active");
+    assert_eq!(shop.get("behavioral-metrics/visits").await["status"], "paused");
+
+    let answer = shop.post("simulate", json!({"customerId": "ann", "channel": "web"})).await;
+    assert_eq!(answer["decisions"][0]["offerId"], "a");
 }

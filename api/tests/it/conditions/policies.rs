@@ -103,7 +103,7 @@ async fn a_protection_that_cannot_tell_hides_the_offer() {
     let shop = shop_with(PolicyType::MetricCondition).await;
     expect("`metric_condition` on an average", "nothing was counted", names(&shop.simulate("ann").await), "shown");
     shop.put("behavioral-metrics/m", json!({"status": "paused"})).await;
-    expect("`metric_condition`", "the metric is paused", names(&shop.simulate("ann").await), "hidden");
+    expect("`metric_condition`", "the metric is paused", names(&shop.simulate("ann").await), "shown");
 
     let shop = Shop::open().await;
     shop.activity().await;

@@ -12,7 +12,6 @@ use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
 use crate::catalog::refusal::{Refusal, start_of};
 use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::catalog::validate::common::scope;
-use crate::catalog::validate::metric;
 use crate::catalog::validate::offer::fallback;
 use crate::catalog::write::delete::id_of;
 use crate::model::Status;
@@ -302,16 +301,8 @@ impl Write {
         }
         let is_active = field(&self.new.fields(), "status").as_text() == Some(Status::Active.as_str());
         let set = Value::map([("status", Value::text(Status::Paused.as_str()))]);
-        let stays_active = self.is_part_of_new_offers(tenant, writes)
-            || self.is_needed_fallback(tenant, writes)
-            || self.is_read_metric(tenant);
+        let stays_active = self.is_part_of_new_offers(tenant, writes) || self.is_needed_fallback(tenant, writes);
         (is_active && !stays_active).then(|| Change { set, ..Change::of(&self.subject) })
-    }
-
-    /// Returns true for a metric with a reader, which would get no value from a paused one.
-    fn is_read_metric(&self, tenant: &TenantCatalog) -> bool {
-        let Version::Entity(AnyEntity::Metric(row), _) = &self.new else { return false };
-        metric::reader(tenant, &row.body).is_some()
     }
 
     /// Returns true for a fallback offer or creative that an activity needs after the revert. Even a paused one does.

@@ -157,10 +157,8 @@ fn check_condition(condition: &FilterCondition, faults: &mut Faults) {
 }
 
 /// Describes a stored entity or a flow in force that reads the metric, if any does. O(policies + flows).
-pub(crate) fn reader(tenant: &TenantCatalog, metric: &BehavioralMetric) -> Option<String> {
-    let exact = format!("metric.{}", metric.name);
-    let group = format!("{exact}.");
-    let reads = |name: &str| name == exact || name.starts_with(&group);
+fn reader(tenant: &TenantCatalog, metric: &BehavioralMetric) -> Option<String> {
+    let reads = |name: &str| metric.is_read_as(name);
 
     for row in tenant.policies.iter() {
         if let Some(PolicyConfig::MetricCondition(config)) = tenant.policy_configs.get(&row.key).map(|config| &**config)

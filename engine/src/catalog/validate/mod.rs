@@ -10,7 +10,7 @@ pub(crate) mod common;
 mod creative;
 pub(crate) mod flow;
 pub(crate) mod guardrail;
-pub(crate) mod metric;
+mod metric;
 pub(crate) mod offer;
 mod placement;
 mod policy;

@@ -191,7 +191,9 @@ fn check_config(config: &RuleConfig, tenant: &TenantCatalog, faults: &mut Faults
 fn check_test(attribute: &str, test: &Condition, tenant: &TenantCatalog, faults: &mut Faults) {
     check_attribute("attribute", attribute, faults);
     let name = Name::from(attribute).to_string();
-    if let Some(reason) = name.strip_prefix("metric.").and_then(|path| metric::reference_error(tenant, path)) {
+    if let Some(path) = name.strip_prefix("metric.")
+        && let Some(reason) = metric::reference_error(tenant, path, faults.allows_stale())
+    {
         faults.add_at("attribute", reason);
     }
     let kind = if faults.allows_stale() { Kind::Any } else { Lookups::new(tenant).kind_of_attribute(attribute) };

@@ -48,6 +48,7 @@ pub(crate) fn may_have_readers(tenant: &TenantCatalog, op: &Op) -> bool {
         let read =
             [(EntityKind::Category, "customFields"), (EntityKind::Schema, "fields"), (EntityKind::Activity, "key")];
         return read.iter().any(|(owner, member)| owner == kind && sets(patch, member))
+            || (*kind == EntityKind::Metric && sets(patch, "status"))
             || (*kind == EntityKind::Offer && may_lose_fields(tenant, id, patch));
     }
     if let Op::UpdateSettings { patch, .. } = op {
@@ -97,13 +98,13 @@ pub(crate) fn readers_of(before: &TenantCatalog, after: &TenantCatalog, subject:
         EntityKind::Schema => Some(of_schema(before, after, id)),
         EntityKind::Flow => of_flow(before, after, id),
         EntityKind::CodePool => of_pool(before, after, id),
+        EntityKind::Metric => of_metric(before, after, id),
         EntityKind::SubCategory
         | EntityKind::Channel
         | EntityKind::Collection
         | EntityKind::Rule
         | EntityKind::Policy
         | EntityKind::Guardrail
-        | EntityKind::Metric
         | EntityKind::Model
         | EntityKind::Site => None,
     };
@@ -163,6 +164,21 @@ fn of_names(tenant: &TenantCatalog, names: &BTreeSet<&str>, kinds: &[EntityKind]
         readers.extend(kinds.iter().copied().map(Readers::All));
     }
     readers
+}
+
+/// Returns the readers of a metric that has been archived. The reads of policies and flows are not indexed.
+fn of_metric(before: &TenantCatalog, after: &TenantCatalog, id: &str) -> Option<Vec<Readers>> {
+    use EntityKind::{Category, Creative, Flow, Guardrail, Model, Policy, Rule};
+    let old = before.metrics.by_id(id).filter(|row| row.body.is_counting())?;
+    if after.metrics.get(old.key)?.body.is_counting() {
+        return None;
+    }
+
+    let mut kinds = vec![Policy, Flow];
+    if after.index.is_any_read(|name| old.body.is_read_as(name)) {
+        kinds.extend([Rule, Guardrail, Model, Category, Creative]);
+    }
+    Some(kinds.into_iter().map(Readers::All).collect())
 }
 
 /// Returns the creatives of an offer that left its category, unless the category's deletion unlinked the offer.

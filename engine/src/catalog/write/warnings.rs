@@ -24,7 +24,7 @@ impl TenantCatalog {
         let noun = kind.noun();
 
         let mut warnings = Vec::new();
-        if status == Status::Draft {
+        if status == Status::Draft && kind != EntityKind::Metric {
             let remedy = if kind == EntityKind::Flow { "publish it" } else { "set its status to active" };
             warnings.push(format!("a draft {noun} is NOT LIVE; {remedy} to use it in decisions"));
         } else if kind == EntityKind::Collection

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use crate::catalog::TenantCatalog;
 use crate::keys::{CategoryKey, ChannelKey, MetricKey, OfferKey};
 use crate::model::metric::{Aggregation, Dimension};
-use crate::model::{Entity, Status, metric::BehavioralMetric};
+use crate::model::{Entity, metric::BehavioralMetric};
 use crate::profile::state::Profile;
 use crate::profile::state::metrics::{GroupRef, aggregate};
 use crate::time::Timestamp;
 use crate::value::Value;
 
-/// An active behavioral metric.
+/// A behavioral metric that is not archived.
 #[derive(Clone, Debug)]
 pub struct Metric {
     key: MetricKey,
@@ -32,7 +32,7 @@ pub struct Reading {
     pub property: Option<Arc<str>>,
 }
 
-/// Compiles the active metrics of a catalog, sorted by key.
+/// Compiles the metrics of a catalog that are not archived, sorted by key.
 pub(crate) fn compile(catalog: &TenantCatalog) -> Box<[Metric]> {
     let compile = |row: &Arc<Entity<MetricKey, BehavioralMetric>>| {
         let by = |dimension: &Dimension| row.body.group_by.contains(dimension);
@@ -45,7 +45,7 @@ pub(crate) fn compile(catalog: &TenantCatalog) -> Box<[Metric]> {
             by_channel: by(&Dimension::Channel),
         }
     };
-    catalog.metrics().iter().filter(|row| row.body.status == Status::Active).map(compile).collect()
+    catalog.metrics().iter().filter(|row| row.body.is_counting()).map(compile).collect()
 }
 
 /// Returns the metrics that count impressions and nothing else.
@@ -70,7 +70,7 @@ impl Measures<'_> {
         self.readable.is_some_and(|keys| !keys.contains(&metric))
     }
 
-    /// Returns the value of a metric for the offer `candidate`, or null if the metric is inactive.
+    /// Returns the value of a metric for the offer `candidate`, or null if the metric is archived.
     /// O(log metrics + log series + buckets).
     pub(crate) fn value(&self, reading: &Reading, candidate: Option<(OfferKey, Option<CategoryKey>)>) -> Value {
         let Ok(place) = self.metrics.binary_search_by_key(&reading.metric, |metric| metric.key) else {

@@ -258,9 +258,8 @@ fn compile_check(catalog: &TenantCatalog, names: &mut Names, config: &PolicyConf
             PolicyCheck::Category { lookback_ms: days_ms(config.lookback_days) }
         }
         PolicyConfig::MetricCondition(config) => {
-            // Pausing a metric must not lift a policy.
-            let is_counted =
-                catalog.metrics().by_name(&config.metric).is_some_and(|row| row.body.status == Status::Active);
+            // An export or a revert can bring a policy whose metric is archived. That must not lift the policy.
+            let is_counted = catalog.metrics().by_name(&config.metric).is_some_and(|row| row.body.is_counting());
             let predicate = lower_comparison(names, config.condition());
             PolicyCheck::Predicate(if is_counted { predicate } else { ALWAYS })
         }

@@ -227,7 +227,7 @@ fn another_meaning_begins_anew_and_another_description_does_not() {
     edit(&mut scene, "description", text("what was bought"));
     assert_eq!(value(&scene), 4);
     edit(&mut scene, "status", text("paused"));
-    assert_eq!(value(&scene), 0, "it has no value");
+    assert_eq!(value(&scene), 4, "rules still read a paused metric");
     edit(&mut scene, "status", text("active"));
     assert_eq!(value(&scene), 4, "a pause changes no count");
     did(&mut scene, &[(1, "buy", 1.0, None, "")]);

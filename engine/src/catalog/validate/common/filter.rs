@@ -54,7 +54,7 @@ fn check_condition(lookups: &Lookups<'_>, condition: &FilterCondition, faults: &
                 );
             }
         },
-        Namespace::Metric => match metric::reference_error(tenant, &name.path) {
+        Namespace::Metric => match metric::reference_error(tenant, &name.path, allows_stale) {
             Some(reason) => return faults.add_at("field", reason),
             None => Kind::Number,
         },

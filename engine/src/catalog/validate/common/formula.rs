@@ -119,7 +119,7 @@ pub(crate) fn check_value(tenant: &TenantCatalog, member: &str, source: &str, fa
 
 /// Checks the expression of a placeholder. `fields` name the custom fields of the creative's offer. O(source · log n).
 pub(crate) fn check_placeholder(lookups: &Lookups<'_>, source: &str, fields: &BTreeSet<&str>, faults: &mut Faults) {
-    let mut found = Faults::new();
+    let mut found = Faults::allowing_stale(faults.allows_stale());
     let is_strict = !faults.allows_stale();
     if let Some((ast, _)) = read(source, &|_: &Name| Type::Any, &mut found) {
         for name @ Name { namespace, path } in ast.names() {

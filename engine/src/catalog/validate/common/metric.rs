@@ -13,10 +13,15 @@ fn named<'a>(tenant: &'a TenantCatalog, path: &'a str) -> Option<(&'a Behavioral
 }
 
 /// Returns an error message if `path` names no metric, or if its group does not suit the metric.
-pub(crate) fn reference_error(tenant: &TenantCatalog, path: &str) -> Option<String> {
+/// Only a [stale](Faults::allows_stale) input may name an archived metric.
+pub(crate) fn reference_error(tenant: &TenantCatalog, path: &str, allows_stale: bool) -> Option<String> {
     let Some((metric, group)) = named(tenant, path) else {
         return Some(format!("no behavioral metric is named {:?}", shown(path)));
     };
+    if !metric.is_counting() && !allows_stale {
+        return Some(format!("the metric {:?} is archived and has no value; activate it first", metric.name));
+    }
+
     match (metric.property(), group) {
         (Some(property), None) => Some(format!(
             "the metric is grouped by {PROPERTIES}{property}; \
@@ -30,7 +35,7 @@ pub(crate) fn reference_error(tenant: &TenantCatalog, path: &str) -> Option<Stri
 /// Checks the metrics that an expression reads.
 pub(crate) fn check_read(tenant: &TenantCatalog, ast: &Ast, faults: &mut Faults) {
     for name in ast.names().filter(|name| name.namespace == Namespace::Metric) {
-        if let Some(reason) = reference_error(tenant, &name.path) {
+        if let Some(reason) = reference_error(tenant, &name.path, faults.allows_stale()) {
             faults.add(reason);
         }
     }
@@ -41,9 +46,9 @@ pub(crate) fn check_named(tenant: &TenantCatalog, metric: &str, group: Option<&s
     let path = Name::of_metric(metric, group).path;
     if metric.contains('.') {
         faults.add_at("metric", format!("no behavioral metric is named {:?}", shown(metric)));
-    } else if let Some(reason) = reference_error(tenant, &path) {
-        let is_known = tenant.metrics.by_name(metric).is_some();
-        faults.add_at(if is_known { "group" } else { "metric" }, reason);
+    } else if let Some(reason) = reference_error(tenant, &path, faults.allows_stale()) {
+        let is_readable = tenant.metrics.by_name(metric).is_some_and(|row| row.body.is_counting());
+        faults.add_at(if is_readable { "group" } else { "metric" }, reason);
     }
 }
 
