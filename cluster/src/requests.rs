@@ -24,6 +24,7 @@ use proffer_engine::profile::records::LoggedDecision;
 use proffer_engine::profile::slots::{SLOTS, Slot};
 use proffer_engine::profile::state::codes::PersonalCode;
 use proffer_engine::profile::state::pages::PageKey;
+use proffer_engine::profile::state::suppression::ErasedOrder;
 use proffer_engine::profile::state::{Exposure, InteractionHistory};
 use proffer_engine::profile::tallies::evidence_rules::Provenance;
 use proffer_engine::profile::tallies::experiment_tally::PhasedTally;
@@ -456,14 +457,14 @@ pub struct ProfileView {
 pub struct Found {
     /// The id of the profile. It differs from the requested id if that profile was merged into another.
     pub customer: CustomerId,
-    /// The profile; `None` for a customer never seen, or erased without opt-outs.
+    /// The profile; `None` for a customer never seen, or erased without opt-outs and orders.
     pub profile: Option<ProfileView>,
     /// The catalog that names the profile's keys. On a lagging node it may lack new entities, but no opt-out target.
     pub view: Arc<TenantView>,
 }
 
 impl Found {
-    /// Returns true if there is a profile, and not only the opt-outs of an erased id.
+    /// Returns true if there is a profile, and not only the suppression of an erased id.
     pub fn exists(&self) -> bool {
         self.profile.is_some() && !self.history().is_some_and(|history| history.merges.is_erased())
     }
@@ -471,6 +472,13 @@ impl Found {
     /// Returns the opt-outs that apply to the id.
     pub fn opt_outs(&self) -> &[OptOut] {
         self.history().map_or(&[], |history| &history.opt_outs)
+    }
+
+    /// Returns the orders that the person's ids keep after an erasure, sorted by hash.
+    pub(crate) fn orders_after_erasure(&self) -> Vec<ErasedOrder> {
+        let mut orders = self.history().map(InteractionHistory::orders_after_erasure).unwrap_or_default();
+        orders.sort_unstable_by_key(|order| order.hash);
+        orders
     }
 
     pub(crate) fn history(&self) -> Option<&InteractionHistory> {

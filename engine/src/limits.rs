@@ -53,6 +53,9 @@ pub const ROWS_PER_PROFILE: usize = 100;
 pub const ATTRIBUTE_BYTES: usize = 64 * 1_024;
 /// Maximum number of attribute, column and segment names of a tenant in one shard, whatever the tenant's quota.
 pub const NAMES_PER_TENANT: usize = 100_000;
+/// Maximum number of orders whose hashes an erased id keeps. A full profile has fewer orders. Each takes the room of two
+/// of the [`PAST_RECORDS_PER_PROFILE`].
+pub const ERASED_ORDERS_PER_PROFILE: usize = PAST_RECORDS_PER_PROFILE / 2;
 /// Time for which an erased customer stays on the erasure list, so that restoring a backup can erase them again.
 pub const ERASURE_LISTED_MS: i64 = 400 * DAY_MS;
 /// Time for which a visitor's opt-outs are kept after the last visit.

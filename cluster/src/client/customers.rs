@@ -298,7 +298,7 @@ impl Handle {
     }
 
     /// Erases the person with the id `named`, under all of their ids. Their records and traces vanish from the decision
-    /// log, and their opt-outs stay as suppressions. Idempotent.
+    /// log, and their opt-outs and the hashes of their orders stay as suppressions. Idempotent.
     ///
     /// # Errors
     /// [`Error::Moved`] for a visitor who is linked to another profile, because people share devices; and see [`Error`].
@@ -331,9 +331,9 @@ impl Handle {
             return Ok(());
         }
 
-        // An opt-out may have arrived during the erasure.
+        // An opt-out or an order may have arrived during the erasure.
         let erased = self.find_profile(tenant, &person.customer, deadline).await.map_err(Error::in_doubt)?;
-        if erased.opt_outs() == person.opt_outs() {
+        if erased.opt_outs() == person.opt_outs() && erased.orders_after_erasure() == person.orders_after_erasure() {
             aliases.clear();
         }
         if person.customer != *named {

@@ -466,7 +466,7 @@ impl Handle {
         Ok(Some(Span { from: at, until: at }))
     }
 
-    /// Erases aliases of a person, and keeps the person's opt-outs under their hashes.
+    /// Erases aliases of a person, and keeps the person's opt-outs and orders under their hashes.
     pub(super) async fn suppress_aliases(
         &self,
         person: &Found,
@@ -476,10 +476,15 @@ impl Handle {
         let merging = &self.inner.merging();
         let tenant = &person.view.tenant;
         let target = &person.customer;
+        let opt_outs = person.opt_outs().to_vec();
+        let orders = person.orders_after_erasure();
+        let step = MergeStep::Suppress { person: target.clone(), opt_outs, orders };
+
         let steps = aliases.iter().map(|source| {
             let of = Pair { tenant, source, target, merge: MergeId::default(), trust: Trust::Key };
-            let step = MergeStep::Suppress { person: target.clone(), opt_outs: person.opt_outs().to_vec() };
-            merging.step(of, source, step, deadline).boxed()
+            let step = &step;
+            // The step is copied only when its batch starts, because it can be large.
+            async move { merging.step(of, source, step.clone(), deadline).await }.boxed()
         });
         in_batches(steps.collect()).await.map(drop)
     }

@@ -107,7 +107,7 @@ pub async fn clear(ctx: Arc<RequestContext>) -> HandlerResult {
     // A channel's key passes on opt-ins, and must not be able to push other entries out of the audit trail.
     if ctx.actor().admin {
         let found = ctx.handle().find_profile(ctx.tenant(), &customer, ctx.deadline).await?;
-        if found.profile.is_some() && !found.exists() {
+        if !found.opt_outs().is_empty() && !found.exists() {
             let revision = ctx.handle().change(ctx.command(Op::AuditSuppressionRemoval), ctx.deadline).await?.revision;
             ctx.handle().wait_for_revision(ctx.tenant(), revision, ctx.deadline).await?;
         }

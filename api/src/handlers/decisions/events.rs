@@ -8,7 +8,7 @@ use proffer_engine::keys::CustomerId;
 use proffer_engine::profile::command::measuring::{EventRequest, NUMBER_MAX};
 
 use crate::context::request::{HandlerResult, RequestContext, typed};
-use crate::handlers::decisions::orders::{Reported, WAITING, must_wait, refuse_null_refund};
+use crate::handlers::decisions::orders::{MissingOrder, Reported, refuse_null_refund};
 use crate::handlers::decisions::respond::timestamp;
 use crate::handlers::warnings;
 use crate::problem::Problem;
@@ -31,6 +31,9 @@ pub(super) struct EventAnswer {
     /// True if a refund has changed nothing yet, because the customer has no order with its `orderId`. Otherwise absent.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     waiting_for_order: bool,
+    /// True if a refund has changed nothing, because its order was erased with the customer. Otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    ignored: bool,
     /// Warnings about likely mistakes, such as an event type that no metric counts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
@@ -60,11 +63,13 @@ pub async fn event(ctx: Arc<RequestContext>) -> HandlerResult {
         );
     }
 
-    let waiting_for_order = must_wait(&ctx, &request.customer, request.order.as_ref()).await?;
-    warnings.extend(waiting_for_order.then(|| WAITING.to_owned()));
+    let missing = MissingOrder::of_refund(&ctx, &request.customer, request.order.as_ref()).await?;
+    warnings.extend(missing.map(|missing| missing.warning().to_owned()));
+    let waiting_for_order = missing == Some(MissingOrder::Unknown);
+    let ignored = missing == Some(MissingOrder::Erased);
 
     let Responded { duplicate, repeat, exceeds_order, .. } = ctx.handle().event(request, call).await?;
-    Ok(json_ok(&EventAnswer { recorded: true, duplicate, repeat, exceeds_order, waiting_for_order, warnings }))
+    Ok(json_ok(&EventAnswer { recorded: true, duplicate, repeat, exceeds_order, waiting_for_order, ignored, warnings }))
 }
 
 /// Resolves the names in an event, and checks its order. `key` is the default id of a refund.

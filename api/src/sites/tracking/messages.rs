@@ -108,16 +108,13 @@ impl Sender<'_> {
         Ok(json_ok(&TrackingResponse { success: true, rejected, waiting }))
     }
 
-    /// Logs a stored refund whose order is still unknown, because the SDKs show no answers.
+    /// Logs a refund whose order is still unknown or was erased, because the SDKs show no answers.
     async fn report_if_waiting(self, refund: &Message) -> Option<Rejected> {
         let person = self.subject(refund).ok()?;
         let order = refund.json.at("properties").at("order_id").as_id()?;
-        let is_waiting = orders::is_unknown(self.ctx, &person.customer, &order).await.ok()?;
-        if !is_waiting {
-            return None;
-        }
+        let missing = orders::MissingOrder::find(self.ctx, &person.customer, &order).await.ok()??;
 
-        Some(self.reject(refund, &Problem::invalid("/orderId", orders::WAITING)).await)
+        Some(self.reject(refund, &Problem::invalid("/orderId", missing.warning())).await)
     }
 
     /// Applies the messages that no earlier attempt at this node has settled. Returns all rejections of the batch.

@@ -1,5 +1,7 @@
 //! The law "Person" of docs/adr/0079: all ids of a person act alike, and only an opt-in lifts an opt-out.
 
+use std::collections::BTreeSet;
+
 use proffer_engine::limits::MERGES_PER_PROFILE;
 use proffer_fuzz::{Choices, soak};
 use serde_json::{Map, Value, json};
@@ -123,6 +125,72 @@ async fn a_merge_that_is_refused_for_too_many_ids_copies_no_opt_out_of_a_third_p
     assert_eq!(names(&shop.simulate("ann").await), NOTHING);
 }
 
+/// Reports the conversion of an order, or its refund if `value` is negative.
+async fn order(shop: &Shop, id: &str, order: &str, value: i32) -> Value {
+    let body =
+        json!({"customerId": id, "offerId": "A", "outcome": "conversion", "orderId": order, "conversionValue": value});
+    shop.report("respond", body).await
+}
+
+/// Returns the conversions and the revenue in the offer's report, and the spent units of its global cap.
+async fn totals(shop: &Shop) -> Value {
+    let report = shop.get("reports?groupBy=offer").await;
+    let budget = shop.get("offers/a/budget?consistency=linearizable").await;
+    json!([report["items"][0]["conversions"], report["items"][0]["revenue"], budget["spent"]])
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_order_that_is_reported_again_after_an_erasure_counts_once() {
+    let cap = json!({"scope": "global", "limit": 100, "countOn": "conversion", "enforcement": "strict"});
+    let shop = Shop::with_cap(cap).await;
+    shop.post("behavioral-metrics", json!({"name": "spent", "aggregation": "sum", "events": ["purchase"]})).await;
+    order(&shop, "old", "1", 80).await;
+    assert_eq!(merge(&shop, "old", "ann").await, 200);
+    opt_out(&shop, "ann").await;
+    assert_eq!(status(&shop, "DELETE", "profiles/ann", Value::Null).await, 204);
+
+    for id in ["ann", "old"] {
+        assert_eq!(order(&shop, id, "1", 80).await["repeat"], true);
+        shop.report("events", json!({"customerId": id, "type": "purchase", "orderId": "1", "value": 80})).await;
+
+        let refund = order(&shop, id, "1", -30).await;
+        assert_eq!([&refund["ignored"], &refund["waitingForOrder"]], [&json!(true), &Value::Null]);
+        assert_eq!(status(&shop, "GET", &format!("profiles/{id}"), Value::Null).await, 404);
+    }
+    assert_eq!(totals(&shop).await, json!([1, 80, 1]));
+
+    let log = shop.get("decision-log?customerId=ann").await;
+    let outcomes = log["items"].as_array().unwrap().iter().filter(|record| record["type"] == "outcome");
+    assert!(outcomes.map(|record| &record["notCountedReason"]).all(|reason| reason == "ignored"), "{log}");
+
+    // The hash outlasts a new order, a merge and a second erasure.
+    order(&shop, "ann", "2", 5).await;
+    assert_eq!(names(&shop.recommend("ann").await), NOTHING);
+    assert_eq!(merge(&shop, "ann", "new").await, 200);
+    assert_eq!(order(&shop, "new", "1", 80).await["repeat"], true);
+
+    assert_eq!(status(&shop, "DELETE", "profiles/new", Value::Null).await, 204);
+    for id in ["1", "2"] {
+        assert_eq!(order(&shop, "new", id, 80).await["repeat"], true);
+    }
+    assert_eq!(totals(&shop).await, json!([2, 85, 2]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_import_does_not_bring_an_erased_order_back() {
+    let shop = Shop::open().await;
+    order(&shop, "ann", "1", 80).await;
+    assert_eq!(status(&shop, "DELETE", "profiles/ann", Value::Null).await, 204);
+
+    shop.travel_to("2026-06-03T12:00:00Z");
+    for (id, expected) in [("1", 404), ("2", 200)] {
+        let line = json!({"customerId": "ann", "timestamp": "2026-06-02", "outcome": "conversion", "offerId": "A",
+            "orderId": id, "value": 80});
+        shop.import(json!({"history": [line]})).await;
+        assert_eq!(status(&shop, "GET", "profiles/ann", Value::Null).await, expected);
+    }
+}
+
 /// The state of one id in the model.
 #[derive(Default)]
 struct Id {
@@ -130,6 +198,8 @@ struct Id {
     link: Option<usize>,
     attributes: Map<String, Value>,
     is_opted_out: bool,
+    /// The orders that count no second time under this id.
+    orders: BTreeSet<usize>,
 }
 
 /// The naive model. Its calls return the expected status.
@@ -164,6 +234,9 @@ impl People {
         self.0[target].attributes.extend(attributes);
         self.0[target].is_opted_out |= self.0[from].is_opted_out;
 
+        let orders = std::mem::take(&mut self.0[from].orders);
+        self.0[target].orders.extend(orders);
+
         self.0[from].link = Some(target);
         for id in self.0.iter_mut().filter(|id| id.link == Some(from)) {
             id.link = Some(target);
@@ -192,6 +265,7 @@ impl People {
             let was_linked = self.0[other].link.take_if(|link| *link == person).is_some();
             if was_linked && !self.is_device(other) {
                 self.0[other].is_opted_out = self.0[person].is_opted_out;
+                self.0[other].orders = self.0[person].orders.clone();
             }
         }
         204
@@ -206,7 +280,7 @@ impl People {
         let name = self.0[id].name.clone();
         let path = format!("profiles/{name}");
 
-        let (method, path, body, expected) = match choices.below(10) {
+        let (method, path, body, expected) = match choices.below(13) {
             0 | 1 => {
                 let attributes = Map::from_iter([(format!("a{number}"), json!(1))]);
                 self.0[person].attributes.extend(attributes.clone());
@@ -233,6 +307,13 @@ impl People {
                 self.0[id].link = None;
                 ("DELETE", format!("{path}/alias"), Value::Null, 204)
             }
+            7..=9 => {
+                let number = other % 2;
+                let is_new = self.0[person].orders.insert(number);
+                eprintln!("order {number} of {name}");
+                assert_eq!(order(shop, &name, &number.to_string(), 10).await["repeat"], !is_new);
+                return;
+            }
             _ => ("POST", format!("{path}/merge"), json!({"from": self.0[other].name}), self.merge(other, id)),
         };
 
@@ -254,15 +335,15 @@ impl People {
 
 #[tokio::test(start_paused = true)]
 async fn all_ids_of_a_person_act_alike_and_only_an_opt_in_lifts_an_opt_out() {
-    let shop = Shop::open().await;
-    for seed in 0..soak(4) {
+    let shop = Shop::with_cap(json!({"scope": "profile", "limit": 1000})).await;
+    for seed in 0..soak(12) {
         let bytes: Vec<u8> =
             (0..128).flat_map(|index| xxh3_64(format!("{seed} {index}").as_bytes()).to_le_bytes()).collect();
         let mut choices = Choices::new(&bytes);
         let ids = ["a", "b", "c", "d", "visitor:web:v", "visitor:web:w"];
         let mut people = People(ids.map(|id| Id { name: format!("{id}{seed}"), ..Id::default() }));
 
-        for number in 1..=24_u32 {
+        for number in 1..=32_u32 {
             people.step(&shop, &mut choices, number).await;
             if number.is_multiple_of(4) {
                 people.check(&shop).await;

@@ -8,7 +8,7 @@ use proffer_engine::catalog::Catalog;
 use proffer_engine::keys::{OptOut, TenantId};
 use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, Erasure, former_alias_digest};
 use proffer_engine::profile::slots::{Slot, SlotKey};
-use proffer_engine::profile::state::suppression::parse_hashed_id;
+use proffer_engine::profile::state::suppression::{ErasedOrder, parse_hashed_id};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::handover::regroup;
 use proffer_engine::profile::store::shard::ShardState;
@@ -82,11 +82,11 @@ impl Replay<'_> {
 
         let mut of_aliases = Vec::new();
         for state in &mut *self.states {
-            of_aliases.extend(state.opt_outs_of_aliases(is_erased));
+            of_aliases.extend(state.erased_aliases(is_erased));
             self.counts.left_out += state.erase_where(is_erased);
         }
-        for (id, opt_out) in of_aliases {
-            self.suppress(&id.tenant, digest(&id), opt_out, taken_at);
+        for (id, opt_outs, orders) in of_aliases {
+            self.suppress(&id.tenant, digest(&id), &opt_outs, &orders, taken_at);
         }
 
         // The entries of older files name no tenant.
@@ -95,10 +95,13 @@ impl Replay<'_> {
         }
     }
 
-    /// Adds an opt-out to the id with the keyed hash `digest`, without storing that id anew.
-    fn suppress(&mut self, tenant: &TenantId, digest: u64, opt_out: OptOut, at: Timestamp) {
-        if let Some(id) = self.shard(Slot::of(digest)).replay_suppression(tenant, digest, opt_out) {
-            self.add_opt_out(id, opt_out, at);
+    /// Adds opt-outs and erased orders to the id with the keyed hash `digest`, without storing that id anew.
+    fn suppress(&mut self, tenant: &TenantId, digest: u64, opt_outs: &[OptOut], orders: &[ErasedOrder], at: Timestamp) {
+        let Some(id) = self.shard(Slot::of(digest)).replay_suppression(tenant, digest, opt_outs, orders) else {
+            return;
+        };
+        for opt_out in opt_outs {
+            self.add_opt_out(id.clone(), *opt_out, at);
         }
     }
 
@@ -136,7 +139,7 @@ impl Replay<'_> {
             let ExportedOptOut { tenant, customer, exported_at, .. } = line;
             let erased_since = last.after(exported_at, &tenant, &customer).map(|_| key.digest(&tenant, &customer.0));
             if let Some(digest) = parse_hashed_id(&customer.0).or(erased_since) {
-                self.suppress(&tenant, digest, opt_out, exported_at);
+                self.suppress(&tenant, digest, &[opt_out], &[], exported_at);
                 self.counts.opt_outs_of_erased += 1;
             } else {
                 self.add_opt_out(ProfileId { tenant, customer }, opt_out, exported_at);

@@ -37,6 +37,8 @@ pub(crate) struct Writes {
     /// Log time of the command.
     pub(crate) now: Timestamp,
     pub(crate) profiles: Vec<(ProfileId, Profile)>,
+    /// For a tick, the time by which the suppressions that it tidies were due.
+    pub(crate) lapsed_through: Option<Timestamp>,
     pub(crate) accounts: BTreeMap<AccountId, EscrowAccount>,
     pub(crate) forgotten: Vec<AccountId>,
     pub(crate) keys: Vec<(TenantId, KeyKind, KeyEntry)>,
@@ -203,6 +205,9 @@ impl Writes {
         }
         for (id, profile) in self.profiles {
             state.put_profile(&id, profile);
+        }
+        if let Some(through) = self.lapsed_through {
+            state.lapse_suppressions(through);
         }
         for (id, account) in self.accounts {
             state.put_account(id, account);

@@ -98,10 +98,11 @@ impl<L: StateReader> Draft<'_, L> {
         self.writes.records.push(record);
     }
 
-    /// Replaces a profile with a suppression of its opt-outs, and gives back the units that it holds.
+    /// Replaces a profile with a suppression of its opt-outs and orders, and gives back the units that it holds.
     pub(crate) fn erase(&mut self, id: ProfileId) {
         let profile = self.open_profile(&id);
-        let suppression = Profile::suppression(profile.own_opt_outs());
+        let orders = profile.interactions.as_ref().map(|history| history.orders_after_erasure()).unwrap_or_default();
+        let suppression = Profile::suppression(profile.own_opt_outs(), &orders);
         if let Some(mut interactions) = profile.interactions {
             interactions.give_back(self, |_| true);
         }

@@ -15,6 +15,7 @@ use crate::profile::command::trust::Trust;
 use crate::profile::command::{Merge, MergeStep, ProfileTransfer, TakeAccount};
 use crate::profile::records::RecordBody;
 use crate::profile::state::merges::{Arrival, Arriving, Away, Leaving, LoggedId, MergeId, Merges, unlink};
+use crate::profile::state::suppression::ErasedOrder;
 use crate::profile::state::{InteractionHistory, Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::shard::ShardState;
@@ -94,6 +95,7 @@ impl ProfileTransfer {
         let mut interactions = profile.interactions.clone();
         if let Some(interactions) = &mut interactions {
             interactions.merges = Merges::default();
+            interactions.add_erased_orders(profile.erased_orders());
         }
         ProfileTransfer {
             attributes: named(&profile.attributes),
@@ -189,7 +191,7 @@ impl<L: StateReader> Draft<'_, L> {
             MergeStep::Forget if left_by == Some(merge.merge) => match profile.check_active(self.now()) {
                 Ok(()) => profile.interactions.get_or_insert_default().merges.change(|known| known.away = None),
                 Err(Refusal::Moving) => {}
-                Err(_) => profile = Profile::suppression(profile.own_opt_outs()),
+                Err(_) => profile = Profile::suppression(profile.own_opt_outs(), &[]),
             },
             MergeStep::Forget => self.arrive(&mut profile, merge.merge, Arriving::Settled, None),
             MergeStep::Unlink if merge.merge != MergeId::default() && left_by != Some(merge.merge) => {
@@ -197,7 +199,7 @@ impl<L: StateReader> Draft<'_, L> {
             }
             MergeStep::Unlink if profile.is_merging() && left_by.is_some() => return Err(Refusal::Moving),
             MergeStep::Unlink => unlink(&mut profile, self.now()),
-            MergeStep::Suppress { person, opt_outs } => self.suppress(&mut profile, person, opt_outs),
+            MergeStep::Suppress { person, opt_outs, orders } => self.suppress(&mut profile, person, opt_outs, orders),
             MergeStep::Redirect { from, into } if left_by == Some(merge.merge) => {
                 self.redirect(&mut profile, from, into)
             }
@@ -362,13 +364,14 @@ impl<L: StateReader> Draft<'_, L> {
         });
     }
 
-    fn suppress(&self, profile: &mut Profile, person: &CustomerId, opt_outs: &[OptOut]) {
+    fn suppress(&self, profile: &mut Profile, person: &CustomerId, opt_outs: &[OptOut], orders: &[ErasedOrder]) {
         let state = profile.check_active(self.now());
         if profile.is_empty() || state == Err(Refusal::Moved { into: person.clone() }) {
-            *profile = Profile::suppression(opt_outs);
+            *profile = Profile::suppression(opt_outs, orders);
         } else if state.is_ok() {
             let history = profile.interactions.get_or_insert_default();
             opt_outs.iter().for_each(|opt_out| history.bar(*opt_out));
+            history.add_erased_orders(orders);
         }
     }
 

@@ -333,6 +333,8 @@ fn receive_all<L: StateReader>(draft: &mut Draft<'_, L>, generation: u64, messag
 
 /// Removes expired data from the profiles and accounts that were due by `through`.
 fn lapse<L: StateReader>(draft: &mut Draft<'_, L>, through: Timestamp) {
+    draft.writes.lapsed_through = Some(through);
+
     let due = draft.reader().due(through);
     for id in due.profiles {
         if draft.reader().profile(&id).and_then(Profile::expiry).is_some_and(|expiry| expiry <= draft.now()) {

@@ -11,7 +11,7 @@ use crate::profile::command::trust::Caller;
 use crate::profile::slots::Slot;
 use crate::profile::state::Profile;
 use crate::profile::state::merges::{Away, Leaving, Merges, unlink};
-use crate::profile::state::suppression::hashed_id;
+use crate::profile::state::suppression::{ErasedOrder, hashed_id};
 use crate::profile::store::access::ProfileId;
 use crate::profile::store::read_page;
 use crate::profile::store::shard::ShardState;
@@ -55,34 +55,48 @@ impl ShardState {
         self.used_slots().flat_map(|slot| self.opt_outs_in(tenant, slot)).map(|(_, scope)| scope).collect_by_insert()
     }
 
-    /// Returns a person's opt-outs under each alias that ends because it or its person `is_erased`. O(profiles).
-    pub fn opt_outs_of_aliases(&self, is_erased: impl Fn(&ProfileId) -> bool) -> Vec<(ProfileId, OptOut)> {
+    /// Returns each alias that ends because it or its person `is_erased`, with the person's opt-outs and orders.
+    /// O(profiles).
+    pub fn erased_aliases(
+        &self,
+        is_erased: impl Fn(&ProfileId) -> bool,
+    ) -> Vec<(ProfileId, Vec<OptOut>, Vec<ErasedOrder>)> {
         let mut found = Vec::new();
         for entry in self.unsorted() {
+            let Some(history) = &entry.profile.interactions else { continue };
             for alias in entry.profile.aliases() {
                 let alias = self.id_of(entry.tenant, &alias.0);
                 if is_erased(&alias) || is_erased(&self.id_of(entry.tenant, &entry.customer)) {
-                    found.extend(entry.profile.opt_outs().iter().map(|opt_out| (alias.clone(), *opt_out)));
+                    found.push((alias, history.opt_outs.clone(), history.orders_after_erasure()));
                 }
             }
         }
         found
     }
 
-    /// Adds an opt-out to the suppression of the id with the keyed hash `digest`. Call this only before replicas start.
-    /// If the id has a profile instead, changes nothing and returns that id.
-    pub fn replay_suppression(&mut self, tenant: &TenantId, digest: u64, opt_out: OptOut) -> Option<ProfileId> {
+    /// Adds opt-outs and orders to the suppression of the id with the keyed hash `digest`. Call this only before replicas
+    /// start. If the id has a profile instead, changes nothing and returns that id.
+    pub fn replay_suppression(
+        &mut self,
+        tenant: &TenantId,
+        digest: u64,
+        opt_outs: &[OptOut],
+        orders: &[ErasedOrder],
+    ) -> Option<ProfileId> {
         let number = self.number_of(tenant);
-        let mut opt_outs = vec![opt_out];
+        let mut opt_outs = opt_outs.to_vec();
+        let mut orders = orders.to_vec();
         if let Some(entry) = self.entry_by_digest(number, digest) {
             if !entry.profile.is_suppression() {
                 return Some(self.id_of(number, &entry.customer));
             }
             opt_outs.extend(entry.profile.opt_outs());
+            orders.extend(entry.profile.erased_orders());
         }
 
-        let mut suppression = Profile::suppression(&opt_outs);
+        let mut suppression = Profile::suppression(&opt_outs, &orders);
         suppression.make_room(self.log_time);
+        suppression.tidy();
         self.put_entry(number, digest, &hashed_id(digest), suppression);
         None
     }

@@ -129,6 +129,10 @@ impl<L: StateReader> Draft<'_, L> {
         respond: &Respond,
         order: &Order,
     ) -> Result<Responded, OrderError> {
+        if profile.interactions.as_ref().is_some_and(|history| history.is_erased_order(order.hash)) {
+            return Ok(self.ignore_erased_order(id, respond, order));
+        }
+
         let mut claim = Claim::new(respond.dimensions(), respond.outcome, respond.sentiment);
         claim.origin = self.origin();
         claim.proposition = respond.proposition;
@@ -164,6 +168,18 @@ impl<L: StateReader> Draft<'_, L> {
         }
         self.log_outcomes(id, records, answer);
         Ok(answer)
+    }
+
+    /// Logs an outcome as ignored, because its order was counted before an erasure.
+    fn ignore_erased_order(&mut self, id: &ProfileId, respond: &Respond, order: &Order) -> Responded {
+        let mut call = LoggedOutcome { uncounted: Some(Uncounted::Ignored), ..respond.logged(self.origin()) };
+        if order.is_refund() {
+            call.kind = OutcomeKind::Refund;
+        }
+
+        let answer = Responded { repeat: !order.is_refund(), ..Responded::default() };
+        self.log_outcomes(id, vec![call], answer);
+        answer
     }
 
     /// Counts the impression that an order's outcome implies, and asks the caps for units unless the outcome is a repeat.
@@ -232,6 +248,10 @@ impl<L: StateReader> Draft<'_, L> {
         (record, order): (&PastRecord, &Order),
         at: Timestamp,
     ) -> Result<Recorded, Refusal> {
+        if history.is_erased_order(order.hash) {
+            return Ok(Recorded::default());
+        }
+
         // The hash of a line outlasts its fact, so that an old file counts nothing again.
         if !history.note_past(record.digest)? && history.orders.get(order.hash).is_none() {
             return Ok(Recorded::default());

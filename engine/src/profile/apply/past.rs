@@ -98,7 +98,7 @@ impl InteractionHistory {
     /// Remembers the hash of an imported record. Returns false if the hash was known.
     pub(super) fn note_past(&mut self, hash: u64) -> Result<bool, Refusal> {
         let Err(place) = self.past_records.binary_search(&hash) else { return Ok(false) };
-        if self.past_records.len() >= PAST_RECORDS_PER_PROFILE {
+        if self.past_hashes() >= PAST_RECORDS_PER_PROFILE {
             return Err(Refusal::HistoryFull);
         }
         self.past_records.insert(place, hash);

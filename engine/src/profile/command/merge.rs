@@ -6,6 +6,7 @@ use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::AccountId;
 use crate::keys::{CustomerId, OptOut, SchemaKey, TenantId};
 use crate::profile::state::merges::{Arrival, LoggedId, MergeId};
+use crate::profile::state::suppression::ErasedOrder;
 use crate::profile::state::{Exposure, InteractionHistory, Reservation};
 use crate::time::Timestamp;
 use crate::value::Value;
@@ -55,12 +56,15 @@ pub enum MergeStep {
     /// At the source: end the alias. The customer id becomes an empty profile again, with its earlier opt-outs.
     /// `MergeId::default()` matches any merge. At the target: let the record of an ended alias expire.
     Unlink,
-    /// At the source: erase an alias, and keep the person's opt-outs under its hash. If the alias has just ended, add them.
+    /// At the source: erase an alias, and keep the person's opt-outs and orders under its hash. If the alias has just
+    /// ended, add them.
     Suppress {
         /// The customer id of the erased person.
         person: CustomerId,
         /// The person's opt-outs.
         opt_outs: Vec<OptOut>,
+        /// The person's orders.
+        orders: Vec<ErasedOrder>,
     },
     /// At the source of an earlier merge: follow its target into a further merge, between that merge's `Receive` and `Leave`.
     Redirect {
@@ -84,7 +88,7 @@ pub struct ProfileTransfer {
     pub rows: Vec<(SchemaKey, Vec<(String, Value)>)>,
     /// Impressions, oldest first.
     pub exposures: Box<[Exposure]>,
-    /// The interaction history, without the merge state.
+    /// The interaction history, without the records of merges.
     pub interactions: Option<Box<InteractionHistory>>,
     /// The reservations of global caps that the profile held when the merge began.
     pub held: Vec<Reservation>,

@@ -340,7 +340,7 @@ choice! {
         /// A bot sent the outcome.
         Bot => "bot",
         /// The sender lacked the consent, the proof of identity or the share of a cap that the outcome needs. Or a refund
-        /// was for an order that no offer led to.
+        /// was for an order that no offer led to. Or the order was erased with its customer.
         Ignored => "ignored",
     }
 }

@@ -108,6 +108,7 @@ impl InteractionHistory {
         }
         self.codes.append(&mut other.codes);
         self.code_holds.append(&mut other.code_holds);
+        self.add_erased_orders(other.merges.erased_orders());
         self.metrics.take_in(other.metrics);
         self.experiments.take_in(other.experiments);
         if self.is_within_limits() { Ok(()) } else { Err(Refusal::ProfileTooLarge) }
@@ -120,7 +121,7 @@ impl InteractionHistory {
             && self.rolling_times() + held <= ROLLING_TIMES_PER_PROFILE
             && self.policy_holds.len() <= INTERACTIONS_PER_PROFILE
             && self.code_holds.len() <= CODE_HOLDS_PER_PROFILE
-            && self.past_records.len() <= PAST_RECORDS_PER_PROFILE
+            && self.past_hashes() <= PAST_RECORDS_PER_PROFILE
             && self.keyed.len() <= INTERACTIONS_PER_PROFILE
             && self.keyed.bytes() <= KEYED_BYTES_PER_PROFILE
     }

@@ -5,8 +5,9 @@ use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 
 use crate::keys::{CustomerId, OptOut};
-use crate::limits::{MERGED_IDS_MAX, MERGED_MS, MERGES_PER_PROFILE};
+use crate::limits::{ERASED_ORDERS_PER_PROFILE, MERGED_IDS_MAX, MERGED_MS, MERGES_PER_PROFILE};
 use crate::profile::command::trust::Trust;
+use crate::profile::state::suppression::ErasedOrder;
 use crate::profile::state::{InteractionHistory, Profile, Reservation};
 use crate::time::Timestamp;
 
@@ -27,6 +28,8 @@ pub(crate) struct Known {
     pub(crate) former_ids: Vec<LoggedId>,
     /// True if the profile is a [suppression](super::suppression).
     pub(crate) is_erased: bool,
+    /// The orders that the person had before an erasure, sorted by hash.
+    pub(crate) erased_orders: Vec<ErasedOrder>,
 }
 
 /// A customer id in the decision log, and the time in which the id stood for one person. A browser's id can pass from
@@ -129,6 +132,7 @@ impl<C> Decode<C> for Merges {
                 && (known.away.as_ref().is_none_or(|away| matches!(away.leaving, Leaving::Sealed(_)))
                     || known.arrivals.is_empty())
                 && known.arrivals.len().max(known.former_ids.len()) <= MERGED_IDS_MAX
+                && known.erased_orders.len() <= ERASED_ORDERS_PER_PROFILE
         });
         if is_sound {
             Ok(Merges(known))
@@ -166,9 +170,14 @@ impl Merges {
         self.0.as_ref().map_or(&[], |known| &known.former_ids)
     }
 
-    /// Returns true if the id was erased, and only its opt-outs are left.
+    /// Returns true if the id was erased, and only its opt-outs and the hashes of its orders are left.
     pub fn is_erased(&self) -> bool {
         self.0.as_ref().is_some_and(|known| known.is_erased)
+    }
+
+    /// Returns the orders that the person had before an erasure, sorted by hash.
+    pub fn erased_orders(&self) -> &[ErasedOrder] {
+        self.0.as_ref().map_or(&[], |known| &known.erased_orders)
     }
 
     /// Adds an opt-out to a profile that is an alias of another. Returns false if the profile is not an alias.
@@ -205,13 +214,14 @@ impl Merges {
             || self.arrivals().iter().any(|arrival| arrival.arriving != Arriving::Settled)
     }
 
-    /// Drops the records of completed merges that have expired. A merged visitor's id then no longer leads to its
-    /// target.
+    /// Drops the erased orders and the records of completed merges that have expired. A merged visitor's id then no
+    /// longer leads to its target.
     pub(crate) fn lapse(&mut self, now: Timestamp) {
         let Some(known) = &mut self.0 else { return };
         known.away.take_if(|away| away.leaving.until().is_some_and(|until| until <= now));
         known.arrivals.retain(|arrival| arrival.expiry().is_none_or(|expiry| now < expiry));
         known.former_ids.retain(|id| now < id.through.plus_ms(MERGED_MS));
+        known.erased_orders.retain(|order| now < order.until);
         self.tidy();
     }
 
@@ -219,7 +229,8 @@ impl Merges {
     pub(crate) fn due(&self) -> Option<Timestamp> {
         let gone = self.away().and_then(|away| away.leaving.until()).filter(|until| *until < Timestamp::FOREVER);
         let former = self.former_ids().iter().map(|id| id.through.plus_ms(MERGED_MS));
-        self.arrivals().iter().filter_map(Arrival::expiry).chain(former).chain(gone).min()
+        let orders = self.erased_orders().iter().map(|order| order.until);
+        self.arrivals().iter().filter_map(Arrival::expiry).chain(former).chain(orders).chain(gone).min()
     }
 
     /// Returns an upper bound on the decoded size of the merge records, in bytes.
@@ -233,7 +244,8 @@ impl Merges {
                 }
         });
         let arrivals = self.arrivals().iter().map(|arrival| size_of::<Arrival>() + arrival.from.0.len());
-        size_of::<Known>() + away + arrivals.sum::<usize>() + size_of_val(self.former_ids())
+        let hashes = size_of_val(self.former_ids()) + size_of_val(self.erased_orders());
+        size_of::<Known>() + away + arrivals.sum::<usize>() + hashes
     }
 
     pub(crate) fn change(&mut self, change: impl FnOnce(&mut Known)) {

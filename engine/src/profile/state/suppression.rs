@@ -1,10 +1,18 @@
-//! A suppression: the opt-outs of an erased id (docs/adr/0079).
+//! A suppression: the opt-outs of an erased id, and the hashes of its orders (docs/adr/0079).
 //!
 //! It is a profile that the shard stores under the id's keyed hash, so decisions, merges and opt-ins find it like any other.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use bincode::{Decode, Encode};
+
+use crate::collections::SortDyn;
 use crate::keys::OptOut;
+use crate::limits::ERASED_ORDERS_PER_PROFILE;
 use crate::profile::state::merges::Merges;
 use crate::profile::state::{InteractionHistory, Profile};
+use crate::time::Timestamp;
 
 const HASHED_PREFIX: &str = "erased:";
 
@@ -19,15 +27,63 @@ pub fn parse_hashed_id(id: &str) -> Option<u64> {
     u64::from_str_radix(hex, 16).ok()
 }
 
+/// An order of an erased customer. Reports and budgets have counted it, so a later report must count nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct ErasedOrder {
+    /// The key that the order's facts had.
+    pub hash: u64,
+    /// The time at which the order's facts would have expired.
+    pub until: Timestamp,
+}
+
+impl InteractionHistory {
+    /// Returns true if an erasure has removed the order with this hash, so that its reports and refunds are ignored.
+    /// O(log orders).
+    pub fn is_erased_order(&self, hash: u64) -> bool {
+        let is_listed = self.merges.erased_orders().binary_search_by_key(&hash, |order| order.hash).is_ok();
+        is_listed && self.orders.get(hash).is_none()
+    }
+
+    /// Returns the orders that the person's ids keep after an erasure. O(facts).
+    pub fn orders_after_erasure(&self) -> Vec<ErasedOrder> {
+        // A refunded redemption has returned its unit, so a new one for the same order must take a unit again.
+        let standing = self.orders.iter().filter(|order| !order.is_redemption() || !order.is_undone());
+        let own = standing.map(|order| ErasedOrder { hash: order.hash, until: order.until });
+        own.chain(self.merges.erased_orders().iter().copied()).collect()
+    }
+
+    /// Returns how many of the profile's places for hashes the imported records and the erased orders take.
+    pub(crate) fn past_hashes(&self) -> usize {
+        self.past_records.len() + 2 * self.merges.erased_orders().len()
+    }
+
+    /// Adds erased orders. An erasure is never refused, so the orders that expire first make room in a full list.
+    pub(crate) fn add_erased_orders(&mut self, more: &[ErasedOrder]) {
+        self.merges.change(|known| {
+            let orders = &mut known.erased_orders;
+            orders.extend(more);
+            orders.sort_dyn_by_key(|order| Reverse(order.until));
+
+            let mut seen = BTreeSet::new();
+            orders.retain(|order| seen.insert(order.hash));
+            orders.truncate(ERASED_ORDERS_PER_PROFILE);
+
+            orders.sort_dyn_by_key(|order| order.hash);
+            orders.shrink_to_fit();
+        });
+    }
+}
+
 impl Profile {
-    /// Returns a suppression, or an empty profile if there are no opt-outs.
-    pub(crate) fn suppression(opt_outs: &[OptOut]) -> Profile {
-        if opt_outs.is_empty() {
+    /// Returns a suppression, or an empty profile if there are neither opt-outs nor orders.
+    pub(crate) fn suppression(opt_outs: &[OptOut], orders: &[ErasedOrder]) -> Profile {
+        if opt_outs.is_empty() && orders.is_empty() {
             return Profile::default();
         }
 
         let mut history = InteractionHistory::default();
         opt_outs.iter().for_each(|opt_out| history.bar(*opt_out));
+        history.add_erased_orders(orders);
         history.merges.change(|known| known.is_erased = true);
         Profile { interactions: Some(Box::new(history)), ..Profile::default() }
     }
@@ -36,9 +92,13 @@ impl Profile {
         self.merges().is_some_and(Merges::is_erased)
     }
 
-    /// Makes a suppression an ordinary profile once it has other data, or no opt-out.
+    pub(crate) fn erased_orders(&self) -> &[ErasedOrder] {
+        self.merges().map_or(&[], Merges::erased_orders)
+    }
+
+    /// Makes a suppression an ordinary profile once it has other data, or nothing left to keep.
     pub(super) fn tidy_suppression(&mut self) {
-        if self.is_suppression() && *self != Profile::suppression(self.opt_outs()) {
+        if self.is_suppression() && *self != Profile::suppression(self.opt_outs(), self.erased_orders()) {
             self.interactions.get_or_insert_default().merges.change(|known| known.is_erased = false);
         }
     }

@@ -257,6 +257,34 @@ impl ShardState {
         self.chunks_due.iter().take_while(move |(due, _)| *due <= now).map(|(_, slot)| &*self.chunks[slot])
     }
 
+    /// Returns the profiles and suppressions that have data due at `now`.
+    fn entries_due(&self, now: Timestamp) -> Vec<&Entry> {
+        let mut entries = Vec::new();
+        for chunk in self.chunks_due_at(now) {
+            for ((at, hash), _) in chunk.due.range(..=(now, u64::MAX)) {
+                let lapsing = chunk.table.iter_hash(*hash).filter(|entry| {
+                    entry.profile.due() == Some(*at) && entry.hash(&self.share.key, &self.tenants) == *hash
+                });
+                entries.extend(lapsing.map(Arc::as_ref));
+            }
+        }
+        entries
+    }
+
+    /// Drops the expired orders of the suppressions that were due by `through`.
+    ///
+    /// A tick cannot open a suppression, because that has no id. Commands drop expired orders themselves when they open
+    /// one, so the leader's overlay need not see this change.
+    pub(crate) fn lapse_suppressions(&mut self, through: Timestamp) {
+        let due = self.entries_due(through).into_iter().filter(|entry| entry.profile.is_suppression());
+        for mut entry in due.cloned().collect::<Vec<_>>() {
+            let digest = self.digest_of(&entry);
+            entry.profile.interactions.get_or_insert_default().merges.lapse(self.log_time);
+            entry.profile.tidy();
+            self.put_entry(entry.tenant, digest, &entry.customer, entry.profile);
+        }
+    }
+
     /// Returns the time at which the first `most` expiries of profiles and accounts were due, to split a backlog.
     /// Returns `None` if at most `most` are due at `now`. O(chunks + most · log chunks).
     pub fn due_in_part(&self, most: usize, now: Timestamp) -> Option<Timestamp> {
@@ -593,15 +621,8 @@ impl StateReader for ShardState {
     }
 
     fn due(&self, now: Timestamp) -> Due {
-        let mut profiles = Vec::new();
-        for chunk in self.chunks_due_at(now) {
-            for ((at, hash), _) in chunk.due.range(..=(now, u64::MAX)) {
-                let lapsing = chunk.table.iter_hash(*hash).filter(|entry| {
-                    entry.profile.due() == Some(*at) && entry.hash(&self.share.key, &self.tenants) == *hash
-                });
-                profiles.extend(lapsing.map(|entry| self.id_of(entry.tenant, &entry.customer)));
-            }
-        }
+        let with_ids = self.entries_due(now).into_iter().filter(|entry| !entry.profile.is_suppression());
+        let mut profiles: Vec<_> = with_ids.map(|entry| self.id_of(entry.tenant, &entry.customer)).collect();
         profiles.sort_unstable();
         let last = AccountId { tenant: u32::MAX, cap: CapKey(u32::MAX), ordinal: u32::MAX };
         let accounts = self.escrow.due.range(..=(now, last)).map(|(_, id)| *id).collect();

@@ -463,7 +463,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         (MergeStep::Reopen, b"\x06"),
         (MergeStep::Forget, b"\x07"),
         (MergeStep::Unlink, b"\x08"),
-        (MergeStep::Suppress { person: ann.clone(), opt_outs: Vec::new() }, b"\x09\x03ann\0"),
+        (MergeStep::Suppress { person: ann.clone(), opt_outs: Vec::new(), orders: Vec::new() }, b"\x09\x03ann\0\0"),
         (MergeStep::Redirect { from: ann.clone(), into: CustomerId::new("cy") }, b"\x0a\x03ann\x02cy"),
     ];
     for (step, bytes) in steps {
@@ -491,7 +491,7 @@ fn what_merges_say_and_keep_keeps_its_bytes() {
         }
         let pieces: Vec<Vec<u8>> = state.encode_chunks().collect();
         let id = ProfileId { tenant: TenantId::new("acme"), customer: ann.clone() };
-        assert_eq!(encode(state.profile(&id).unwrap().merges().unwrap()), [b"\x01", bytes, b"\0"].concat());
+        assert_eq!(encode(state.profile(&id).unwrap().merges().unwrap()), [b"\x01", bytes, b"\0\0"].concat());
         let restored = ShardState::decode_chunks(&pieces).unwrap();
         assert_eq!((restored.hash(), restored.is_merging()), (state.hash(), state.is_merging()));
         assert_eq!(restored.profile(&id), state.profile(&id));

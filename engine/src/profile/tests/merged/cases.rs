@@ -341,6 +341,29 @@ fn a_suppression_names_no_id_and_survives_storage_and_handovers_until_an_opt_in(
 }
 
 #[test]
+fn ticks_drop_the_hashes_of_erased_orders_and_keep_the_opt_outs() {
+    use crate::profile::state::suppression::ErasedOrder;
+
+    let orders =
+        [1, 2].map(|days: u8| ErasedOrder { hash: days.into(), until: START.plus_ms(i64::from(days) * DAY_MS) });
+    let mut state = ShardState::new();
+    for (who, opt_outs) in [("ann", vec![OptOut::All]), ("ben", Vec::new())] {
+        let suppress = MergeStep::Suppress { person: CustomerId::new("cy"), opt_outs, orders: orders.to_vec() };
+        run(&mut state, START, step(who, MERGE, suppress));
+    }
+    let mut state = ShardState::decode_chunks(state.encode_chunks()).unwrap();
+
+    assert_eq!(state.next_due(), Some(orders[0].until));
+    run(&mut state, orders[0].until, ShardOp::Tick);
+    assert_eq!(state.profile(&id("ben")).unwrap().erased_orders(), &orders[1..]);
+
+    assert_eq!(state.next_due(), Some(orders[1].until));
+    run(&mut state, orders[1].until, ShardOp::Tick);
+    assert_eq!((state.next_due(), state.profile_count()), (None, 1));
+    assert_eq!(state.profile(&id("ann")), Some(&Profile::suppression(&[OptOut::All], &[])));
+}
+
+#[test]
 fn a_full_list_of_former_ids_refuses_a_merge_and_erases_no_record() {
     let mut state = ShardState::new();
     let former = LoggedId { hash: 1, after: Timestamp(0), through: START };
