@@ -138,7 +138,8 @@ impl Handle {
     /// Returns true if the id was erased after the time `at`, as far as the shards that answer by the deadline know.
     pub async fn was_erased_after(&self, tenant: &TenantId, id: &CustomerId, at: Timestamp, deadline: Instant) -> bool {
         self.inner.leader_client.fetch_erasures(deadline.min(Instant::now() + GATHER_TIMEOUT)).await;
-        self.local().log.erasures().set.hides(self.customer_hash(tenant, id), at.plus_ms(1))
+        let erased = self.local().log.erasures().set.clone();
+        erased.of(self.customer_hash(tenant, id)).any(|(_, erased_at)| at < erased_at)
     }
 }
 

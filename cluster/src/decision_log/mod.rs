@@ -25,6 +25,7 @@ use proffer_engine::profile::command::Position;
 use proffer_engine::profile::records::state::ErasedSet;
 use proffer_engine::profile::records::{LogOffset, LogRecord, RecordBody};
 use proffer_engine::profile::slots::SlotKey;
+use proffer_engine::profile::state::merges::LoggedId;
 use proffer_engine::time::{DAY_MS, SECOND_MS, Timestamp};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
@@ -85,8 +86,8 @@ pub(crate) struct Erasures {
     pub(crate) set: ErasedSet,
     /// A number that rises with each new erasure.
     pub(crate) version: u64,
-    /// For each shard, its generation and the first erasure that has not been fetched, as time and hash.
-    pub(crate) fetched: BTreeMap<ShardId, (u64, (Timestamp, u64))>,
+    /// For each shard, its generation and the first erasure that has not been fetched, as time and id.
+    pub(crate) fetched: BTreeMap<ShardId, (u64, (Timestamp, LoggedId))>,
 }
 
 /// The decision log of one node.

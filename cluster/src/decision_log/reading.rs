@@ -41,9 +41,7 @@ pub(crate) struct RecordFilter {
 
 impl RecordFilter {
     fn selects(&self, frame: &Frame) -> bool {
-        let is_wanted = |id: &LoggedId| {
-            id.after < frame.at() && frame.at() <= id.through && frame.owners().any(|own| own == id.hash)
-        };
+        let is_wanted = |id: &LoggedId| id.covers(frame.at()) && frame.owners().any(|own| own == id.hash);
         let is_of_tenant = self.tenant.as_ref().is_none_or(|tenant| *tenant.0 == *frame.tenant);
         // A gap belongs to all tenants.
         frame.time >= self.since

@@ -6,6 +6,7 @@ use proffer_engine::keys::{CustomerId, ShardId, TenantId};
 use proffer_engine::profile::command::{DecisionId, Leader, Position};
 use proffer_engine::profile::records::{LogOffset, LogRecord, RecordBody};
 use proffer_engine::profile::slots::SlotKey;
+use proffer_engine::profile::state::merges::LoggedId;
 use proffer_engine::time::{DAY_MS, Span, Timestamp};
 
 use super::frame::frames;
@@ -162,7 +163,8 @@ fn a_scrub_removes_an_erased_customer_from_every_file_and_leaves_no_hole() {
         files.any(|bytes| String::from_utf8_lossy(&bytes).contains("odd-customer"))
     };
     assert!(is_on_disk());
-    log.erasures().set.insert(Timestamp(100), log.key.digest(&TenantId::new("t"), "odd-customer"));
+    let hash = log.key.digest(&TenantId::new("t"), "odd-customer");
+    log.erasures().set.insert(Timestamp(100), LoggedId { hash, after: Timestamp(-1), through: Timestamp(100) });
     log.erasures().version += 1;
     log.scrub().unwrap();
     disk.cut_power(|_, _| 0);

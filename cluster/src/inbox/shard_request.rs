@@ -20,7 +20,7 @@ use proffer_engine::profile::records::LogOffset;
 use proffer_engine::profile::records::report::ReportPage;
 use proffer_engine::profile::records::state::Spools;
 use proffer_engine::profile::slots::{Share, Slot, Slots};
-use proffer_engine::profile::state::merges::{Arriving, MergeId};
+use proffer_engine::profile::state::merges::{Arriving, LoggedId, MergeId};
 use proffer_engine::profile::store::attributes::{AttributeCounts, ValueCounts};
 use proffer_engine::profile::store::survey::Survey;
 use proffer_engine::profile::store::usage::Usage;
@@ -58,7 +58,7 @@ pub(crate) enum ShardRequest {
     Handover(u64),
     /// Reads the end of the shard's stream in the decision log, and its erasures from a time and hash on. With `ticks`, an
     /// idle shard also advances its log time.
-    LogHead { generation: u64, erased_from: (Timestamp, u64), ticks: bool },
+    LogHead { generation: u64, erased_from: (Timestamp, LoggedId), ticks: bool },
 }
 
 impl ShardRequest {
@@ -387,8 +387,8 @@ pub(crate) struct LogHead {
     pub(crate) epoch: u64,
     /// The leader's catalog revision, which knows every key in the shard's records.
     pub(crate) revision: Revision,
-    /// The requested erasures as time and hash, in that order.
-    pub(crate) erased: Vec<(Timestamp, u64)>,
+    /// The requested erasures as time and id, in that order.
+    pub(crate) erased: Vec<(Timestamp, LoggedId)>,
     pub(crate) spools: Arc<Spools>,
 }
 

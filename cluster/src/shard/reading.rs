@@ -10,7 +10,7 @@ use proffer_engine::keys::{CustomerId, OfferKey, OptOut, Symbol, TenantId};
 use proffer_engine::profile::command::{Counted, Position, TakeAccount};
 use proffer_engine::profile::records::LogOffset;
 use proffer_engine::profile::state::Profile;
-use proffer_engine::profile::state::merges::Merges;
+use proffer_engine::profile::state::merges::{LoggedId, Merges};
 use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::overlay::Overlay;
@@ -51,7 +51,7 @@ impl ShardLeader {
 
     /// Reads the end of the shard's stream, and the erasures from `erased_from` on. All erasures count as new to a reader
     /// that knows another `generation`.
-    pub(super) fn read_log_head(&self, applied: Position, generation: u64, erased_from: (Timestamp, u64)) -> Step {
+    pub(super) fn read_log_head(&self, applied: Position, generation: u64, erased_from: (Timestamp, LoggedId)) -> Step {
         let state = &self.state;
         let log = self.state.log();
         let first = if generation == state.generation() { erased_from } else { Default::default() };

@@ -37,7 +37,7 @@ pub(super) fn was_erased_after(
 ) -> bool {
     // The log's erasures have exact times, but do not move with their slots, and lack ids that were merged in other shards.
     // The list rounds its times up. So a call with a key passes if the log has an erasure just before it.
-    let is_logged_after = |since| state.log().erased.hides(digest, since);
+    let is_logged_after = |since| state.log().erased.of(digest).any(|(id, _)| since <= id.through);
     let is_just_after = trust == Trust::Key && is_logged_after(at.plus_ms(-ERASURE_TICK_MS));
     is_logged_after(at.plus_ms(1))
         || was_erased_since(reader, tenant, digest, at.plus_ms(if is_just_after { ERASURE_TICK_MS } else { 0 }))

@@ -230,6 +230,34 @@ async fn an_erased_customer_vanishes_with_merged_ids_and_the_sums_stay() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_erasure_keeps_the_records_of_a_shared_devices_other_users() {
+    const DEVICE: &str = "visitor:web:tablet";
+    for erased in ["ann", "ben", "cy", DEVICE] {
+        let node = bank().await;
+        let mut kept = BTreeSet::new();
+        for user in ["ann", "ben", "ann", "cy", DEVICE] {
+            node.clock.advance(Duration::from_secs(1));
+            let answer = recommend(&node, DEVICE).await;
+            if user != erased {
+                kept.insert(answer["recommendationId"].to_string());
+            }
+
+            node.clock.advance(Duration::from_secs(1));
+            if user != DEVICE {
+                node.ok("POST", &format!("/api/v1/profiles/{user}/merge"), &json!({"from": DEVICE}).to_string()).await;
+                node.ok("DELETE", &format!("/api/v1/profiles/{DEVICE}/alias"), "").await;
+            }
+        }
+
+        node.ok("DELETE", &format!("/api/v1/profiles/{erased}"), "").await;
+
+        let left = records(&node, "proposition").await;
+        let left: BTreeSet<_> = left.iter().map(|record| record["recommendationId"].to_string()).collect();
+        assert_eq!(left, kept, "{erased}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_spent_budget_raises_one_alert() {
     let node = Node::start().await;
     node.create("channels", r#"{"name": "kiosk", "impressionMode": "implicit"}"#).await;

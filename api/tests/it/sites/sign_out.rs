@@ -184,7 +184,10 @@ async fn the_log_keeps_the_customers_of_a_browser_apart_and_an_erasure_follows_a
     assert_eq!(merged_into("robert").await.0, 1);
     shop.node.ok("DELETE", "/api/v1/profiles/robert", "").await;
     let (left, _) = read(&shop.node, "", "").await;
-    assert!(left.iter().all(|record| record["type"] == "erasure" || record["customerId"] == "ann"), "{left:?}");
+    let is_anns = |record: &Value| record["time"].as_str() <= Some("2026-06-01T12:02:00.000Z");
+    assert!(left.iter().all(|record| record["type"] == "erasure" || is_anns(record)), "{left:?}");
+    assert_eq!(merged_into("ann").await.0, 1, "the browser's earlier user keeps her records");
+
     let listed = shop.node.call_as(Role::Operator, "GET", "/cluster/erasures", "").await.json();
     assert_eq!(listed["items"].as_array().unwrap().len(), 3, "the list keeps the browser's id from coming back too");
 }

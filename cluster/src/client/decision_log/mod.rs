@@ -57,13 +57,13 @@ impl LeaderClient {
             };
 
             let mut erasures = self.local.log.erasures();
-            for (at, hash) in &head.erased {
-                erasures.version += u64::from(erasures.set.insert(*at, *hash));
+            for (at, id) in &head.erased {
+                erasures.version += u64::from(erasures.set.insert(*at, *id));
             }
 
             let rest = head.erased.last().copied().filter(|_| head.erased.len() == LOG_HEAD_ERASURES);
             let fetched = erasures.fetched.entry(shard).or_default();
-            *fetched = (head.generation, rest.unwrap_or((head.time, 0))).max(*fetched);
+            *fetched = (head.generation, rest.unwrap_or((head.time, LoggedId::default()))).max(*fetched);
             if rest.is_none() {
                 return Ok(*head);
             }

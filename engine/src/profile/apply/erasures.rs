@@ -1,6 +1,6 @@
 //! Erases customers, and lists them so that a restored backup can forget them too.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
 
@@ -11,7 +11,7 @@ use crate::profile::command::{Merge, MergeStep};
 use crate::profile::records::{LogRecord, RecordBody};
 use crate::profile::slots::Slot;
 use crate::profile::state::Profile;
-use crate::profile::state::merges::{Leaving, Merges};
+use crate::profile::state::merges::{Away, Leaving, LoggedId, Merges};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::key_table::{KeyEntry, KeyKind};
 use crate::profile::store::read_page;
@@ -82,19 +82,43 @@ impl<L: StateReader> Draft<'_, L> {
         self.list_erasure(tenant, former_alias_digest(digest), is_visitor, at);
     }
 
-    /// Logs the erasure of a customer, and of each id that was merged into the profile.
+    /// Logs the erasure of a customer, and of each id that was merged into the profile. An id that is not the
+    /// customer's own, or one of its aliases, is erased only for the time in which it stood for this person.
     pub(crate) fn log_erasure(&mut self, id: &ProfileId) {
         let reader = self.reader();
-        let merged = reader.profile(id).and_then(Profile::merges).into_iter().flat_map(Merges::former_ids);
-        let ids = reader.profile(id).into_iter().flat_map(Profile::aliases).chain([&id.customer]);
-        let current = ids.map(|customer| reader.share().key.digest(&id.tenant, &customer.0));
-        let hashes: BTreeSet<u64> = merged.map(|id| id.hash).chain(current).collect();
-        hashes.into_iter().for_each(|hash| self.log_erased_hash(&id.tenant, hash));
+        let profile = reader.profile(id);
+        let through = self.now();
+        let since = |customer: &CustomerId, after| {
+            let hash = reader.share().key.digest(&id.tenant, &customer.0);
+            (hash, LoggedId { hash, after, through })
+        };
+
+        // A device's records from before its last sign-in belong to the person who signed in.
+        let sign_in = profile.and_then(Profile::away).filter(|_| id.customer.is_visitor());
+        let own = since(&id.customer, sign_in.map_or(Timestamp(0), |away| away.merged_before));
+        let aliases = profile.into_iter().flat_map(Profile::aliases).map(|alias| since(alias, Timestamp(0)));
+        let current: BTreeMap<u64, LoggedId> = aliases.chain([own]).collect();
+
+        let former = profile.and_then(Profile::merges).into_iter().flat_map(Merges::former_ids);
+        for erased in former.filter(|former| !current.contains_key(&former.hash)).chain(current.values()) {
+            self.log_erased_id(&id.tenant, *erased);
+        }
     }
 
-    fn log_erased_hash(&mut self, tenant: &TenantId, hash: u64) {
+    /// Logs the erasure of a merged id for the time in which it was linked. Only the id's own shard knows that time.
+    pub(crate) fn log_erased_link(&mut self, id: &ProfileId, link: &Away) {
+        let through = match link.leaving {
+            Leaving::Sealed(_) => return,
+            Leaving::Gone(..) => self.now(),
+            Leaving::Unlinked { at, .. } => at,
+        };
+        let hash = self.reader().share().key.digest(&id.tenant, &id.customer.0);
+        self.log_erased_id(&id.tenant, LoggedId { hash, after: link.merged_before, through });
+    }
+
+    fn log_erased_id(&mut self, tenant: &TenantId, id: LoggedId) {
         let record =
-            LogRecord { tenant: tenant.clone(), customer: None, at: self.now(), body: RecordBody::Erasure(hash) };
+            LogRecord { tenant: tenant.clone(), customer: None, at: self.now(), body: RecordBody::Erasure(id) };
         self.writes.records.push(record);
     }
 

@@ -108,6 +108,7 @@ impl ProfileTransfer {
             accounts: Vec::new(),
             former_ids: profile.merges().map_or(&[][..], Merges::former_ids).to_vec(),
             merged_before: profile.away().map_or(Timestamp(0), |away| away.merged_before),
+            sealed_at: profile.away().map_or(Timestamp(0), |away| away.at),
             arrivals: profile.merges().map_or(&[][..], Merges::arrivals).to_vec(),
         }
     }
@@ -188,11 +189,7 @@ impl<L: StateReader> Draft<'_, L> {
             MergeStep::Reopen if is_sealed(&profile, merge.merge) => self.reopen(&mut profile),
             MergeStep::Settle => self.arrive(&mut profile, merge.merge, Arriving::Received, Some(Arriving::Settled)),
             MergeStep::Abandon => self.arrive(&mut profile, merge.merge, Arriving::Expected, None),
-            MergeStep::Forget if left_by == Some(merge.merge) => match profile.check_active(self.now()) {
-                Ok(()) => profile.interactions.get_or_insert_default().merges.change(|known| known.away = None),
-                Err(Refusal::Moving) => {}
-                Err(_) => profile = Profile::suppression(profile.own_opt_outs(), &[]),
-            },
+            MergeStep::Forget if left_by == Some(merge.merge) => self.forget_link(&id, &mut profile),
             MergeStep::Forget => self.arrive(&mut profile, merge.merge, Arriving::Settled, None),
             MergeStep::Unlink if merge.merge != MergeId::default() && left_by != Some(merge.merge) => {
                 note_alias_end(&mut profile, merge.merge)
@@ -319,7 +316,8 @@ impl<L: StateReader> Draft<'_, L> {
         }
         self.take_anew(profile, &transfer.held);
         let hash = self.reader().share().key.digest(&merge.tenant, &from.0);
-        let own = LoggedId { hash, after: transfer.merged_before, through: self.now() };
+        // The clock of the source's shard may be ahead.
+        let own = LoggedId { hash, after: transfer.merged_before, through: self.now().max(transfer.sealed_at) };
         // The same id may have come before, and have been used anew since.
         profile.interactions.get_or_insert_default().merges.change(|known| {
             known.arrivals.retain(|arrival| arrival.merge == merge.merge || arrival.from != from);
@@ -352,6 +350,19 @@ impl<L: StateReader> Draft<'_, L> {
 
         *profile = Profile { visitor: profile.visitor.take().filter(|_| is_device), ..Profile::default() };
         profile.interactions.get_or_insert_default().merges.change(|known| known.away = away);
+    }
+
+    /// Removes a link to a person who is being erased. The id keeps its own opt-outs, and its data from after the link.
+    fn forget_link(&mut self, id: &ProfileId, profile: &mut Profile) {
+        if let Some(link) = profile.away() {
+            self.log_erased_link(id, link);
+        }
+
+        match profile.check_active(self.now()) {
+            Ok(()) => profile.interactions.get_or_insert_default().merges.change(|known| known.away = None),
+            Err(Refusal::Moving) => {}
+            Err(_) => *profile = Profile::suppression(profile.own_opt_outs(), &[]),
+        }
     }
 
     fn redirect(&self, profile: &mut Profile, from: &CustomerId, into: &CustomerId) {

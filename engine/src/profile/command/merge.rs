@@ -98,6 +98,8 @@ pub struct ProfileTransfer {
     pub former_ids: Vec<LoggedId>,
     /// The time at which an earlier merge moved this id's profile away; 0 if there was none.
     pub merged_before: Timestamp,
+    /// The time at which the profile was sealed. None of its records is later.
+    pub sealed_at: Timestamp,
     /// The merges into the profile, which the target inherits.
     pub arrivals: Vec<Arrival>,
 }

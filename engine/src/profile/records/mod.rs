@@ -23,6 +23,7 @@ use crate::profile::command::decision::{EmptyReason, Ghost, PropositionKind};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{DecisionId, Position};
 use crate::profile::records::report::{ReportKey, ReportSums};
+use crate::profile::state::merges::LoggedId;
 use crate::profile::tallies::receptions::FeatureBins;
 use crate::time::{Day, Span, Timestamp};
 use crate::value::Value;
@@ -88,8 +89,8 @@ pub enum RecordBody {
     },
     /// The profile with this id was merged into the record's customer.
     Merge(CustomerId),
-    /// The customer with this keyed hash was erased.
-    Erasure(u64),
+    /// The person who had this id during this time was erased.
+    Erasure(LoggedId),
     /// A budget is spent or at risk.
     Alert(Box<BudgetAlert>),
     /// A node may have lost records from this time.

@@ -12,45 +12,58 @@ use crate::keys::TenantId;
 use crate::limits::{ERASED_KEPT_MS, REPORT_DAYS};
 use crate::profile::records::report::{ReportKey, ReportSums, ReportTable};
 use crate::profile::records::{BudgetAlert, LogOffset, LogRecord, RecordBody};
+use crate::profile::state::merges::LoggedId;
 use crate::profile::store::shard::ShardState;
 use crate::time::{DAY_MS, Span, Timestamp};
 
 /// Maximum number of separate spans in [`Spools::gaps`]. Beyond it, the two oldest become one.
 const GAPS_MAX: usize = 1_024;
 
-/// The times at which customers were last erased, by keyed hash. A clone is O(1).
+/// The recently erased ids, each with the time of its erasure. A clone is O(1).
 #[derive(Clone, Debug, Default)]
 pub struct ErasedSet {
-    by_hash: Map<u64, Timestamp, 64>,
-    by_time: Set<(Timestamp, u64), 64>,
+    by_id: Set<(LoggedId, Timestamp), 64>,
+    by_time: Set<(Timestamp, LoggedId), 64>,
 }
 
 impl ErasedSet {
     /// Notes an erasure, and forgets the erasures that no record can be older than. Returns false if the set already
-    /// had this erasure or a later one.
-    pub fn insert(&mut self, at: Timestamp, hash: u64) -> bool {
-        if self.hides(hash, at) {
+    /// had this erasure, or a later one that includes it.
+    pub fn insert(&mut self, at: Timestamp, id: LoggedId) -> bool {
+        let includes = |(outer, later): (LoggedId, Timestamp), (inner, earlier): (LoggedId, Timestamp)| {
+            outer.after <= inner.after && inner.through <= outer.through && earlier <= later
+        };
+        if self.of(id.hash).any(|known| includes(known, (id, at))) {
             return false;
         }
-        if let Some(earlier) = self.by_hash.insert_cow(hash, at) {
-            self.by_time.remove_cow(&(earlier, hash));
+
+        let mut obsolete: Vec<_> = self.of(id.hash).filter(|known| includes((id, at), *known)).collect();
+        let oldest_first = self.by_time.into_iter().map(|(erased, known)| (*known, *erased));
+        obsolete.extend(oldest_first.take_while(|(_, erased)| at.since_ms(*erased) > ERASED_KEPT_MS));
+        for (known, erased) in obsolete {
+            self.by_id.remove_cow(&(known, erased));
+            self.by_time.remove_cow(&(erased, known));
         }
-        self.by_time.insert_cow((at, hash));
-        let is_old = |(erased, _): &(Timestamp, u64)| at.since_ms(*erased) > ERASED_KEPT_MS;
-        for oldest in self.by_time.into_iter().copied().take_while(is_old).collect::<Vec<_>>() {
-            self.by_time.remove_cow(&oldest);
-            self.by_hash.remove_cow(&oldest.1);
-        }
+
+        self.by_id.insert_cow((id, at));
+        self.by_time.insert_cow((at, id));
         true
     }
 
-    /// Returns true if the customer with this hash was erased at or after `at`.
-    pub fn hides(&self, hash: u64, at: Timestamp) -> bool {
-        self.by_hash.get(&hash).is_some_and(|erased| at <= *erased)
+    /// Returns the erased holders of the id with this hash, each with the time of the erasure.
+    pub fn of(&self, hash: u64) -> impl Iterator<Item = (LoggedId, Timestamp)> {
+        let earliest = Timestamp(i64::MIN);
+        let first = (LoggedId { hash, after: earliest, through: earliest }, earliest);
+        self.by_id.range(first..).copied().take_while(move |(id, _)| id.hash == hash)
     }
 
-    /// Returns the erasures from `first` on, as time and hash, in that order.
-    pub fn since(&self, first: (Timestamp, u64)) -> impl Iterator<Item = (Timestamp, u64)> {
+    /// Returns true if the person who had the id with this hash at the time `at` was erased.
+    pub fn hides(&self, hash: u64, at: Timestamp) -> bool {
+        self.of(hash).any(|(id, _)| id.covers(at))
+    }
+
+    /// Returns the erasures from `first` on, as time and id, in that order.
+    pub fn since(&self, first: (Timestamp, LoggedId)) -> impl Iterator<Item = (Timestamp, LoggedId)> {
         self.by_time.range(first..).copied()
     }
 }
@@ -132,7 +145,7 @@ pub struct LogState {
 /// A stored part of a [`LogState`].
 #[derive(Debug, Encode, Decode)]
 pub(crate) enum LogPart {
-    Erased(Vec<(Timestamp, u64)>),
+    Erased(Vec<(Timestamp, LoggedId)>),
     Spools(Arc<Spools>),
     Alerts(Vec<(u64, Timestamp)>),
 }
@@ -149,7 +162,7 @@ impl LogState {
 
     pub(crate) fn restore(&mut self, part: LogPart) {
         match part {
-            LogPart::Erased(erased) => erased.into_iter().for_each(|(at, hash)| _ = self.erased.insert(at, hash)),
+            LogPart::Erased(erased) => erased.into_iter().for_each(|(at, id)| _ = self.erased.insert(at, id)),
             LogPart::Spools(spools) => self.spools = spools,
             LogPart::Alerts(alerts) => {
                 alerts.into_iter().for_each(|(key, until)| _ = self.alerts.insert_cow(key, until))
@@ -176,8 +189,8 @@ impl ShardState {
 
     /// Adds a committed record to the report rows, or to the erased customers.
     pub(crate) fn note_record(&mut self, record: &LogRecord, report_bytes: u64) {
-        if let RecordBody::Erasure(hash) = record.body {
-            self.log.erased.insert(record.at, hash);
+        if let RecordBody::Erasure(id) = record.body {
+            self.log.erased.insert(record.at, id);
         } else if let Some(number) = self.numbers.get(&record.tenant) {
             let report = &mut self.tenants[*number as usize].report;
             record.sum(|key, sums| report.add(key, sums, report_bytes));

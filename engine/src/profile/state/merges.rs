@@ -34,7 +34,7 @@ pub(crate) struct Known {
 
 /// A customer id in the decision log, and the time in which the id stood for one person. A browser's id can pass from
 /// one person to another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct LoggedId {
     /// The keyed hash of the id.
     pub hash: u64,
@@ -42,6 +42,13 @@ pub struct LoggedId {
     pub after: Timestamp,
     /// Records after this time belong to a later holder of the id.
     pub through: Timestamp,
+}
+
+impl LoggedId {
+    /// Returns true if a record of this id from the time `at` belongs to the person.
+    pub fn covers(&self, at: Timestamp) -> bool {
+        self.after < at && at <= self.through
+    }
 }
 
 /// The record of a source profile, which was merged into another profile or is being merged.

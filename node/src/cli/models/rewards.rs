@@ -64,6 +64,7 @@ pub(super) struct Record {
     implied: bool,
     revenue: f64,
     from: Option<String>,
+    until: String,
     affects_outcomes: bool,
 }
 
@@ -127,7 +128,7 @@ pub(super) async fn read<T>(
 
     let mut propositions = Vec::new();
     let mut reactions = HashMap::<Key, Vec<Reaction>>::new();
-    let mut erased = HashMap::new();
+    let mut erased = HashMap::<_, Vec<(Timestamp, Timestamp)>>::new();
     let mut gaps = Vec::new();
     let mut watermark = None;
     let mut start = format!("from={}", query_escaped(args.from.as_deref().unwrap_or_default()));
@@ -156,7 +157,10 @@ pub(super) async fn read<T>(
                         revenue: record.revenue,
                     });
                 }
-                ("erasure", _) => drop(erased.insert(hex(&record.customer_hash), time)),
+                ("erasure", _) => {
+                    let span = (record.from.as_deref().unwrap_or_default().parse()?, record.until.parse()?);
+                    erased.entry(hex(&record.customer_hash)).or_default().push(span);
+                }
                 ("gap", _) if record.affects_outcomes => {
                     gaps.push((record.from.as_deref().map(str::parse::<Timestamp>).transpose()?, time))
                 }
@@ -176,7 +180,9 @@ pub(super) async fn read<T>(
         start = format!("cursor={}", query_escaped(&page.next_cursor));
     }
 
-    propositions.retain(|(time, _, customer, _)| erased.get(customer).is_none_or(|erased| erased < time));
+    propositions.retain(|(time, _, customer, _)| {
+        !erased.get(customer).into_iter().flatten().any(|(from, until)| from < time && time <= until)
+    });
     propositions.sort_dyn_by_key(|(time, key, ..)| (*time, *key));
 
     let mut rewards = Rewards { rows: Vec::new(), left_out: BTreeMap::new() };

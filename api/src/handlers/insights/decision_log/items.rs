@@ -123,8 +123,9 @@ enum Content<'a> {
         from_customer_id: &'a str,
         from_customer_hash: Hex,
     },
-    /// A customer was erased. Delete your copies of the records with this hash, up to this time.
-    Erasure { customer_hash: Hex },
+    /// A customer was erased. Delete your copies of the records with this hash that are later than `from` and not later
+    /// than `until`. The other records with this hash belong to other users of the same device.
+    Erasure { customer_hash: Hex, from: String, until: String },
     /// A budget or another global cap is spent or at risk.
     Alert {
         /// `budgetSpent`, `budgetLow`, `budgetEndsEarly` or `budgetStaysUnused`.
@@ -471,7 +472,9 @@ impl<'a> Renderer<'a> {
             RecordBody::Merge(from) => {
                 Content::Merge { customer, from_customer_id: &from.0, from_customer_hash: self.hash(from) }
             }
-            RecordBody::Erasure(hash) => Content::Erasure { customer_hash: Hex(*hash) },
+            RecordBody::Erasure(id) => {
+                Content::Erasure { customer_hash: Hex(id.hash), from: instant(id.after), until: instant(id.through) }
+            }
             RecordBody::Alert(alert) => self.alert(alert),
             RecordBody::Gap(span) => Content::Gap {
                 from: (span.from > Timestamp(0)).then(|| instant(span.from)),

@@ -14,18 +14,15 @@ use crate::inbox::shard_request::{LogHead, Portion, Scan, ShardAnswer, ShardRequ
 use crate::routing::{Message, PeerAnswer, ToNode};
 
 const AT: LogOffset = LogOffset { term: 1, index: 2, item: 3 };
+const ID: LoggedId = LoggedId { hash: 9, after: Timestamp(0), through: Timestamp(1) };
 
 pub(super) fn messages() -> [Message; 8] {
-    let filter = RecordFilter {
-        tenant: Some(tenant()),
-        customers: vec![LoggedId { hash: 9, after: Timestamp(0), through: Timestamp(1) }],
-        since: Timestamp(2),
-    };
+    let filter = RecordFilter { tenant: Some(tenant()), customers: vec![ID], since: Timestamp(2) };
     let scan = Scan::Report { tenant: tenant(), days: Day(1)..=Day(2), first: 3 };
     [
         Message::Shard(
             ShardId(5),
-            ShardRequest::LogHead { generation: 1, erased_from: (Timestamp(2), 9), ticks: true },
+            ShardRequest::LogHead { generation: 1, erased_from: (Timestamp(2), ID), ticks: true },
         ),
         Message::Shard(ShardId(5), ShardRequest::Scan(scan, Portion { slots: Slots::none(), with_departed: false })),
         Message::Node(ToNode::ReadLog(StreamRead { stream: Stream::Shard(ShardId(5)), from: AT, filter, items: 4 })),
@@ -44,7 +41,7 @@ pub(super) fn messages() -> [Message; 8] {
 pub(super) fn answers() -> [PeerAnswer; 6] {
     let time = Timestamp(1);
     let revision = Revision(7);
-    let erased = vec![(Timestamp(2), 9)];
+    let erased = vec![(Timestamp(2), ID)];
     let head = LogHead { end: AT, time, generation: 3, epoch: 4, revision, erased, spools: Default::default() };
     [
         PeerAnswer::Shard(ShardAnswer::LogHead(Box::new(head))),
