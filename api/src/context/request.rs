@@ -63,7 +63,7 @@ pub struct QueryParams(BTreeMap<String, String>);
 
 impl QueryParams {
     /// The names of all boolean parameters.
-    pub const FLAGS: [&str; 15] = [
+    pub const FLAGS: [&str; 16] = [
         "anonymous",
         "debug",
         "discardData",
@@ -77,6 +77,7 @@ impl QueryParams {
         "replace",
         "restart",
         "shared",
+        "skipErased",
         "trace",
         "verbose",
     ];

@@ -73,6 +73,7 @@ const QUERY: &[(&str, &str)] = &[
     ("search", "An id, or words that the name must all contain, in any order and any case."),
     ("shared", "Returns only rules with a scope other than an offer or a creative."),
     ("siteId", "Id or exact name of a site. The report then has only what the site's pages asked for and reported."),
+    ("skipErased", "Accepts that the exported opt-outs of erased customers are skipped, because their ids are hashed."),
     ("sort", "The field to sort by, with `-` before it for descending order. Default: oldest first."),
     (
         "source",

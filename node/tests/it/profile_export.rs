@@ -16,7 +16,7 @@ const CUSTOMERS: usize = 1_500;
 fn copy_of(source: &Shop) -> Shop {
     let copy = Shop::start();
     source.run("proffer catalog export > catalog.json").expect("exported");
-    let import = "proffer catalog apply catalog.json --publish && proffer import out/*";
+    let import = "proffer catalog apply catalog.json --publish && proffer import out/* --skip-erased";
     source.run(&format!("PROFFER_URL={}; {import}", copy.node.url)).expect("imported");
     copy
 }
@@ -100,6 +100,8 @@ async fn a_round_trip_keeps_attributes_segments_rows_and_opt_outs() {
     let output = source.run("proffer export profiles out").unwrap();
     assert!(output.contains("out/rows:stores.ndjson: lines written: 1001") && !output.contains("warning"), "{output}");
     assert_eq!(ids(&lines(&source, "out/profiles.visitors.ndjson")), ["visitor:shop:1"]);
+    assert!(source.run("proffer import out/*").unwrap_err().contains("--skip-erased"));
+
     let copy = copy_of(&source);
     assert_eq!(copy.profile("ann").await["attributes"], attributes);
     for customer in ["ann", "only-row", "visitor:shop:1", "visitor:shop:2"] {

@@ -178,7 +178,7 @@ pub(crate) fn import_routes(routes: Routes) -> Routes {
                      entities, settings and reference rows are published as one change set. If the tenant requires \
                      approval, the set is saved as a draft, and the status is 202.",
                 )
-                .query(&["dryRun", "replace", "publish", "prune", "discardData", "restart"])
+                .query(&["dryRun", "replace", "publish", "prune", "discardData", "restart", "skipErased"])
                 .request(Takes::Catalog)
                 .answers(&[200, 202], Content::Json(schema_of::<import::ImportedCatalog>)),
             import::import_catalog,
@@ -191,7 +191,7 @@ pub(crate) fn import_routes(routes: Routes) -> Routes {
                      lines are validated before the first write. Entities and reference rows are one change set, \
                      which is a draft with the status 202 if the tenant requires approval.",
                 )
-                .query(&["dryRun", "replace", "restart"])
+                .query(&["dryRun", "replace", "restart", "skipErased"])
                 .request(Takes::Lines)
                 .answers(&[200, 202], Content::Json(schema_of::<import::Imported>)),
             import::import,

@@ -185,10 +185,27 @@ pub enum Target {
 }
 
 /// Parses one line of an opt-out import. `optedOut: false` changes nothing, because the file may predate an opt-out.
-pub fn read_line(catalog: &TenantCatalog, line: &Value, faults: &mut Faults) -> Option<(CustomerId, Option<Target>)> {
+///
+/// The line of an erased customer is a fault, unless the import `skips_erased`.
+pub fn read_line(
+    catalog: &TenantCatalog,
+    line: &Value,
+    skips_erased: bool,
+    faults: &mut Faults,
+) -> Option<(CustomerId, Option<Target>)> {
     let OptOutLine { customer_id, scope, id, absent, opted_out, exported_at, .. } = Field::read(line, faults)?;
     if exported_at.is_some_and(|text| parse_time(&text).is_none()) {
         faults.add_at("exportedAt", "must be a time with an offset, such as 2026-06-01T12:00:00Z");
+        return None;
+    }
+
+    if opted_out && !skips_erased && parse_hashed_id(&customer_id.0).is_some() {
+        faults.add_at(
+            "customerId",
+            "is the hash of an erased customer, whose opt-out an import cannot keep, so a new cluster would contact \
+             that customer again; move with a backup instead, or import your own suppression list and then skip these \
+             lines with --skip-erased (?skipErased=true)",
+        );
         return None;
     }
 
@@ -217,13 +234,5 @@ pub fn warnings_of(lines: &[Line]) -> BTreeSet<String> {
     let lifts = lines.iter().any(|line| line.members().get("optedOut") == Some(&Value::Bool(false)));
     let warning = "lines with optedOut false change nothing; to remove an opt-out, use PATCH \
                    /api/v1/profiles/{customerId}/preferences";
-    let mut warnings = BTreeSet::from_iter(lifts.then(|| warning.to_owned()));
-
-    let mut ids = lines.iter().filter_map(|line| line.members().get("customerId")?.as_text());
-    if ids.any(|id| parse_hashed_id(id).is_some()) {
-        let warning = "the opt-outs of erased customers are skipped, because their ids are hashed; if this is a new \
-                       cluster, import them from your own suppression list";
-        warnings.insert(warning.to_owned());
-    }
-    warnings
+    BTreeSet::from_iter(lifts.then(|| warning.to_owned()))
 }

@@ -130,6 +130,25 @@ async fn an_import_of_an_export_skips_only_customers_who_were_erased_after_it() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_move_loses_the_opt_outs_of_erased_customers_only_if_it_says_so() {
+    let old = Shop::plain().await;
+    old.opt_out("ann", "all", None).await;
+    old.opt_out("ben", "all", None).await;
+    old.node.ok("DELETE", "/api/v1/profiles/ann", "").await;
+    let file = json!({"opt-outs": old.exported().await}).to_string();
+
+    let new = Shop::plain().await;
+    for query in ["?dryRun=true", ""] {
+        let refused = new.node.call("POST", &format!("/api/v1/import{query}"), &file).await;
+        assert!(refused.status == 400 && refused.json().to_string().contains("skipErased"), "{}", refused.json());
+    }
+    assert!(new.exported().await.is_empty());
+
+    new.node.ok("POST", "/api/v1/import?skipErased=true", &file).await;
+    assert_eq!(summary(&new.exported().await), BTreeSet::from(["ben all".to_owned()]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_an_admin_deletes_what_a_customer_a_visitor_or_an_alias_has_opted_out_of() {
     let shop = Shop::plain().await;
     let more = json!({"channels": [{"name": "sms"}, {"name": "fax"}], "categories": [{"name": "Wine"}]});
@@ -357,7 +376,7 @@ async fn an_export_lists_a_customers_opt_outs_under_her_merged_ids_until_they_ar
     assert_eq!(lines.len(), 3);
     assert!(summary(&lines).iter().all(|line| line.starts_with("erased:")), "{lines:?}");
 
-    shop.import_opt_outs(&lines).await;
+    shop.node.ok("POST", "/api/v1/import?skipErased=true", &json!({"opt-outs": lines}).to_string()).await;
     assert_eq!(super::visitors::used(&shop, "profiles").await, 0);
 }
 

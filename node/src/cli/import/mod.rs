@@ -54,6 +54,10 @@ pub struct ImportArgs {
     /// A bad rule, contact policy, guardrail or flow, or any bad line of a history with orders, stops the import even with this option.
     #[arg(long, value_name = "FILE")]
     rejected: Option<PathBuf>,
+    /// Skip the exported opt-outs of erased customers, whose ids are hashed. By default they stop the import, because a
+    /// new cluster would contact these customers again.
+    #[arg(long)]
+    skip_erased: bool,
     /// TOML file with the options that describe the files, from --kind to --encoding. The command line overrides it.
     #[arg(long, value_name = "FILE")]
     mapping: Option<PathBuf>,
@@ -95,6 +99,7 @@ pub async fn run(args: ImportArgs) -> anyhow::Result<()> {
     let parts = read(&client, &sources, &options, args.dry_run).await?;
     let rejected = args.rejected.as_ref().filter(|_| !args.dry_run);
     let mut upload = Upload::new(&client, &parts, options.replace, rejected.is_some());
+    upload.skips_erased = args.skip_erased;
     upload.validate().await.context("nothing was written")?;
 
     let has_entities = parts.iter().any(|part| matches!(part.kind, Kind::Entity(_)));

@@ -47,6 +47,8 @@ pub(super) struct Upload<'a> {
     /// The parts of all input files, sorted by kind. A part holds the records of one kind from one file.
     parts: &'a [FilePart<'a>],
     replace: bool,
+    /// True if the node may skip the opt-outs of erased customers.
+    pub skips_erased: bool,
     pub faults: Faults,
     /// The parts whose lines may refer to each other, and are therefore validated together in one call.
     together: Vec<Loaded>,
@@ -77,6 +79,7 @@ impl<'a> Upload<'a> {
             client,
             parts,
             replace,
+            skips_erased: false,
             faults,
             together,
             valid,
@@ -373,7 +376,9 @@ impl<'a> Upload<'a> {
     }
 
     fn url(&self, path: &str, pass: Pass) -> String {
-        format!("{path}?dryRun={}{}", pass == Pass::Check, if self.replace { "&replace=true" } else { "" })
+        let replace = if self.replace { "&replace=true" } else { "" };
+        let skip_erased = if self.skips_erased && path.starts_with("/import") { "&skipErased=true" } else { "" };
+        format!("{path}?dryRun={}{replace}{skip_erased}", pass == Pass::Check)
     }
 
     /// Appends the lines without a known error to a body, and returns their numbers.

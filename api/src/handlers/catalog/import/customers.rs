@@ -141,7 +141,7 @@ impl Plan {
                 Writes::Profiles(paced.filter_map(|line| read_profile(ctx, line, replace, bad)).collect())
             }
             Kind::OptOuts => {
-                let opt_outs = read_opt_outs(live, after, &data.lines, bad, pace);
+                let opt_outs = read_opt_outs(live, after, &data.lines, ctx.query.flag("skipErased")?, bad, pace);
                 // A reserved key takes room in the catalog forever.
                 if !opt_outs.absent.is_empty() && !allows(WRITE, &ctx.identity.roles) {
                     let message = "importing opt-outs of ids that this tenant never had needs the role editor or admin";
@@ -233,13 +233,14 @@ fn read_opt_outs(
     live: &TenantCatalog,
     after: &TenantCatalog,
     lines: &[Line],
+    skips_erased: bool,
     bad: &mut BadLines,
     pace: &dyn Fn(),
 ) -> OptOuts {
     let mut opt_outs = OptOuts::default();
     for line in lines {
         pace();
-        let read = bad.check(line.number, |faults| preferences::read_line(after, &line.value, faults));
+        let read = bad.check(line.number, |faults| preferences::read_line(after, &line.value, skips_erased, faults));
         let Some((customer, target)) = read else { continue };
 
         let mut patch = ProfilePatch::default();
