@@ -114,7 +114,7 @@ impl InteractionHistory {
         if self.is_within_limits() { Ok(()) } else { Err(Refusal::ProfileTooLarge) }
     }
 
-    /// Returns true if the cap counters, reservations, holds and stored answers are within their limits.
+    /// Returns true if the cap counters, reservations, holds, experiments and stored answers are within their limits.
     fn is_within_limits(&self) -> bool {
         let held = self.reservations.len();
         self.cap_uses.len() + held <= INTERACTIONS_PER_PROFILE
@@ -122,6 +122,7 @@ impl InteractionHistory {
             && self.policy_holds.len() <= INTERACTIONS_PER_PROFILE
             && self.code_holds.len() <= CODE_HOLDS_PER_PROFILE
             && self.past_hashes() <= PAST_RECORDS_PER_PROFILE
+            && self.experiments.is_within_limits()
             && self.keyed.len() <= INTERACTIONS_PER_PROFILE
             && self.keyed.bytes() <= KEYED_BYTES_PER_PROFILE
     }

@@ -234,17 +234,12 @@ fn key(reaction: &Reaction) -> (Option<OfferKey>, OutcomeKey) {
 
 impl<C> Decode<C> for Experiments {
     fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        let parts = Vec::<Participation>::decode(decoder)?;
-        let windows: usize = parts.iter().map(|part| part.windows.len()).sum();
-        let is_sound = parts.len() <= EXPERIMENTS_PER_PROFILE
-            && windows <= INTERACTIONS_PER_PROFILE
+        let experiments = Experiments(Vec::decode(decoder)?);
+        let parts = &experiments.0;
+        let is_sound = experiments.is_within_limits()
             && parts.iter().all(Participation::is_sound)
             && parts.windows(2).all(|pair| pair[0].experiment < pair[1].experiment);
-        if is_sound {
-            Ok(Experiments(parts))
-        } else {
-            Err(DecodeError::Other("inconsistent experiment participations"))
-        }
+        if is_sound { Ok(experiments) } else { Err(DecodeError::Other("inconsistent experiment participations")) }
     }
 }
 bincode::impl_borrow_decode!(Experiments);
@@ -430,18 +425,20 @@ impl Experiments {
         }
     }
 
-    /// Adds the participations of another profile of the same person, as far as there is room.
+    /// Adds the participations of another profile of the same person. The caller must check the limits afterward.
     pub(crate) fn take_in(&mut self, other: Experiments) {
-        for mut part in other.0 {
-            let windows = self.0.iter().map(|of| of.windows.len()).sum();
-            part.windows.truncate(INTERACTIONS_PER_PROFILE.saturating_sub(windows));
+        for part in other.0 {
             match self.0.binary_search_by_key(&part.experiment, |of| of.experiment) {
-                _ if part.windows.is_empty() => {}
                 Ok(place) => self.0[place].take_in(part),
-                Err(place) if self.0.len() < EXPERIMENTS_PER_PROFILE => self.0.insert(place, part),
-                Err(_) => {}
+                Err(place) => self.0.insert(place, part),
             }
         }
+    }
+
+    /// Returns true if one profile can hold these experiments and their windows.
+    pub(crate) fn is_within_limits(&self) -> bool {
+        let windows: usize = self.0.iter().map(|part| part.windows.len()).sum();
+        self.0.len() <= EXPERIMENTS_PER_PROFILE && windows <= INTERACTIONS_PER_PROFILE
     }
 
     /// Drops the windows that are past the retention period, and the experiments that have none left.

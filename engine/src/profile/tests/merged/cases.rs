@@ -377,6 +377,41 @@ fn a_full_list_of_former_ids_refuses_a_merge_and_erases_no_record() {
 }
 
 #[test]
+fn a_merge_keeps_every_enrollment_or_is_refused() {
+    use crate::limits::EXPERIMENTS_PER_PROFILE;
+    use crate::profile::tallies::experiments::{Enrollment, ExperimentId};
+    use crate::profile::tallies::phases::Phase;
+
+    // Each profile that takes part in all experiments has no room for another window.
+    let windows = (INTERACTIONS_PER_PROFILE / EXPERIMENTS_PER_PROFILE) as u32;
+    let enroll = |state: &mut ShardState, now, who: &str, experiment: usize, control| {
+        let mut op = taking(who, experiment as u64, 1, now, Vec::new());
+        let ShardOp::Take(take) = &mut op else { unreachable!("it is a decision") };
+        take.enrollments.push(Enrollment {
+            experiment: ExperimentId(experiment as u64),
+            control,
+            phase: Phase(1_000),
+            sides: Vec::new(),
+            window_days: 30,
+            offers: (0..windows).map(OfferKey).collect(),
+            stratum: None,
+        });
+        assert!(matches!(run(state, now, op), Outcome::Took(_)));
+    };
+    let later = START.plus_ms(HOUR_MS);
+    let mut state = ShardState::new();
+    enroll(&mut state, START, "earlier", 0, true);
+    enroll(&mut state, START, "other", EXPERIMENTS_PER_PROFILE, true);
+    (0..EXPERIMENTS_PER_PROFILE).for_each(|experiment| enroll(&mut state, later, "ann", experiment, false));
+
+    assert_eq!(merge_within(&mut state, later, 1, "other", "ann"), Err(Refusal::ProfileTooLarge));
+
+    assert_eq!(merge_within(&mut state, later, 2, "earlier", "ann"), Ok(()));
+    let experiments = state.profile(&id("ann")).unwrap().experiments().unwrap();
+    assert!(experiments.participation(ExperimentId(0), later).unwrap().control);
+}
+
+#[test]
 fn sign_ins_leave_room_for_merging_two_customers() {
     let mut state = ShardState::new();
     for (merge, who) in [(MergeId(1), "ann"), (MergeId(2), "ben")] {
