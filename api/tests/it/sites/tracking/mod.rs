@@ -183,6 +183,19 @@ async fn a_token_from_before_an_erasure_writes_nothing_back_and_a_new_one_works_
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_alias_takes_the_opt_out_of_a_lead_that_has_a_guest_to_the_customer() {
+    let shop = Shop::tracking(json!([])).await;
+    shop.node.ok("POST", "/api/v1/profiles/lead/merge", r#"{"from": "shopper"}"#).await;
+    shop.node.ok("PATCH", "/api/v1/profiles/lead/preferences", r#"{"optOut": [{"scope": "all"}]}"#).await;
+
+    let alias = message("alias", "ann", json!({"previousId": "lead", "context": {"previousIdType": "userId"}}));
+    assert_eq!(shop.as_server(&[alias]).await, ALL_ACCEPTED);
+
+    assert_eq!(shop.profile("shopper").await["customerId"], "ann");
+    assert_eq!(shop.opt_outs("ann").await, ["all"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_late_alias_merges_no_visitor_who_was_erased_after_it() {
     let shop = Shop::tracking(json!([])).await;
     shop.node.ok("DELETE", "/api/v1/profiles/visitor::browser", "").await;
