@@ -10,6 +10,7 @@ use crate::check::at_rest::AtRest;
 use crate::tell;
 use crate::workload::answers::{budget, responded};
 use crate::workload::orders::{ORDERED, REVENUE};
+use crate::workload::people::PROMOTED;
 use crate::workload::{CUSTOMERS, LAPSE_S_MAX, Role};
 
 /// Clients go on for so long after everything was mended.
@@ -245,7 +246,7 @@ impl Run {
         }
     }
 
-    /// No merge or erasure has lifted an opt-out.
+    /// No merge or erasure has lifted an opt-out, or has let a redemption count twice.
     fn check_people(&mut self) {
         for id in self.workload.people.opted_out() {
             let until = self.sim.now_ms + SETTLED_MS_MAX;
@@ -254,6 +255,14 @@ impl Run {
             if !stored.as_ref().is_some_and(|stored| stored["optOuts"][0].is_object()) {
                 return self.violated(format!("an opt-out stays: {id} has {stored:?}"));
             }
+        }
+
+        let path = format!("/offers/{PROMOTED}/budget?consistency=linearizable");
+        let until = self.sim.now_ms + SETTLED_MS_MAX;
+        let spent = self.insist("GET", &path, &Value::Null, until).map(|reply| budget(&reply).spent);
+        let redeemed = self.workload.people.redeemed();
+        if spent.is_none_or(|spent| !redeemed.contains(&spent)) {
+            self.violated(format!("a redemption counts once: {redeemed:?} were made, and the cap has spent {spent:?}"));
         }
     }
 

@@ -4,7 +4,7 @@
 pub(crate) mod answers;
 mod migration;
 pub(crate) mod orders;
-mod people;
+pub(crate) mod people;
 mod uploads;
 pub(crate) mod visitors;
 mod wishes;
@@ -303,6 +303,7 @@ impl Workload {
         wanted.push(("contact-policies", policy, None));
         let revenue = json!({"name": orders::REVENUE, "aggregation": "sum", "outcomes": ["conversion"]});
         wanted.push(("behavioral-metrics", revenue, None));
+        wanted.extend(people::promotion().map(|(kind, body)| (kind, body, None)));
         wanted.extend(visitors::site().into_iter().chain([migration::metric()]).map(|(kind, body)| (kind, body, None)));
         wanted
     }

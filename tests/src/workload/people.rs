@@ -1,17 +1,34 @@
-//! People who opt out as a guest, are merged twice and are then erased, while nodes fail and shards split.
+//! People who opt out and redeem a code as a guest, are merged twice and are then erased, while nodes fail and shards split.
+//! The shop then repeats the redemption under another of their ids, which must take no second unit.
+
+use std::ops::RangeInclusive;
 
 use serde_json::{Value, json};
 
+use super::orders::REVENUE;
 use super::{PATIENCE_MS, Workload};
 use crate::operator::ask;
 use crate::sim::host::Slot;
 use crate::sim::simulation::Simulation;
 
-/// The ids of each person. The call with the same index brings the opt-out to that id.
+/// The id of the offer whose code the people redeem.
+pub(crate) const PROMOTED: &str = "promoted";
+/// The ids of each person.
 const IDS: [&str; 3] = ["guest", "lead", "member"];
-const CALLS_PER_PERSON: usize = IDS.len() + 1;
+/// The calls about each person.
+const STEPS: [Step; 6] = [Step::OptOut, Step::Redeem(0), Step::Merge(1), Step::Merge(2), Step::Erase, Step::Redeem(1)];
 /// The pause between two calls, in milliseconds.
-const PAUSE_MS: u64 = 1_500;
+const PAUSE_MS: u64 = 1_000;
+
+/// One call about a person. A number is an index into [`IDS`].
+#[derive(Clone, Copy, PartialEq)]
+enum Step {
+    OptOut,
+    Redeem(usize),
+    /// Merges the previous id into this one.
+    Merge(usize),
+    Erase,
+}
 
 /// The calls about these people, one at a time.
 #[derive(Default)]
@@ -27,23 +44,55 @@ pub struct People {
 impl People {
     /// Returns the ids that must be opted out.
     pub(crate) fn opted_out(&self) -> Vec<String> {
-        let id = |call: usize| ids_of(call).into_iter().nth(call % CALLS_PER_PERSON);
+        let id = |call| match step_of(call) {
+            Step::OptOut => Some(id_of(call, 0)),
+            Step::Merge(into) => Some(id_of(call, into)),
+            Step::Redeem(_) | Step::Erase => None,
+        };
         (0..self.acknowledged).filter_map(id).collect()
+    }
+
+    /// Returns the number of units that the redemptions may have spent. The last call may have no answer yet.
+    pub(crate) fn redeemed(&self) -> RangeInclusive<i64> {
+        let among = |calls: usize| (0..calls).filter(|call| step_of(*call) == Step::Redeem(0)).count() as i64;
+        among(self.acknowledged)..=among(self.acknowledged + 1)
     }
 }
 
-fn ids_of(call: usize) -> [String; 3] {
-    IDS.map(|id| format!("{id}-{}", call / CALLS_PER_PERSON))
+/// Returns the offer and its code, with a policy that keeps the offer out of all decisions.
+pub(super) fn promotion() -> [(&'static str, Value); 3] {
+    let cap = json!({"scope": "global", "limit": 1_000, "countOn": "redemption"});
+    let always = json!({"metric": REVENUE, "operator": "gte", "value": 0});
+    let policy = json!({"name": "hidden", "ruleType": "metric_condition", "scope": "offer", "scopeId": PROMOTED,
+        "config": always});
+    [
+        ("offers", json!({"id": PROMOTED, "name": PROMOTED, "status": "active", "caps": [cap]})),
+        ("contact-policies", policy),
+        ("code-pools", json!({"name": "welcome", "offerId": PROMOTED, "kind": "shared", "code": "WELCOME"})),
+    ]
+}
+
+fn step_of(call: usize) -> Step {
+    STEPS[call % STEPS.len()]
+}
+
+fn id_of(call: usize, index: usize) -> String {
+    format!("{}-{}", IDS[index], call / STEPS.len())
 }
 
 /// Returns the method, path and body of a call.
 fn request(call: usize) -> (&'static str, String, Value) {
-    let [guest, lead, member] = ids_of(call);
-    match call % CALLS_PER_PERSON {
-        0 => ("PATCH", format!("/profiles/{guest}/preferences"), json!({"optOut": [{"scope": "all"}]})),
-        1 => ("POST", format!("/profiles/{lead}/merge"), json!({"from": guest})),
-        2 => ("POST", format!("/profiles/{member}/merge"), json!({"from": lead})),
-        _ => ("DELETE", format!("/profiles/{guest}"), Value::Null),
+    let guest = id_of(call, 0);
+    match step_of(call) {
+        Step::OptOut => ("PATCH", format!("/profiles/{guest}/preferences"), json!({"optOut": [{"scope": "all"}]})),
+        Step::Redeem(id) => {
+            let body = json!({"customerId": id_of(call, id), "code": "WELCOME", "cartId": guest, "orderId": guest});
+            ("POST", "/redemptions/redeem".to_owned(), body)
+        }
+        Step::Merge(into) => {
+            ("POST", format!("/profiles/{}/merge", id_of(call, into)), json!({"from": id_of(call, into - 1)}))
+        }
+        Step::Erase => ("DELETE", format!("/profiles/{guest}"), Value::Null),
     }
 }
 
