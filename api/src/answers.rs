@@ -22,6 +22,11 @@ pub mod api_keys {
     pub use crate::handlers::admin::api_keys::{IssuedKey, List, Listed};
 }
 
+/// Answers about personal promotion codes.
+pub mod codes {
+    pub use crate::handlers::catalog::codes::{FoundCode, ImportedCodes, ListedCode, RevokedCodes};
+}
+
 /// Answers about the nodes and shards of a cluster.
 pub mod cluster {
     pub use crate::handlers::admin::cluster::{

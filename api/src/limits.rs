@@ -283,3 +283,5 @@ pub const SITE_RATES_MAX: usize = 1 << 20;
 pub const SHARE_UNITS_MIN: u64 = 5;
 /// Maximum number of per-caller cap counters for one tenant on a node. The callers who used least are evicted first.
 pub const SHARE_COUNTS_MAX: usize = 1 << 15;
+/// The number of codes on one page of a pool's codes. Each page reads all profiles, so pages are large.
+pub const CODES_PER_PAGE: usize = 10_000;

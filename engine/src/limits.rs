@@ -424,7 +424,9 @@ pub const GENERATED_CODES_MAX: u64 = 1_000_000_000;
 pub const CODE_PIECE_BYTES: usize = 128 * 1_024;
 /// Time for which an interrupted upload of codes is kept, in milliseconds.
 pub const CODE_UPLOAD_GRACE_MS: i64 = crate::time::HOUR_MS;
-/// Maximum number of personal codes in a profile. Beyond it, the oldest are dropped.
+/// Maximum number of codes that one call revokes.
+pub const REVOKED_CODES_PER_CALL: usize = 10_000;
+/// Maximum number of personal codes in a profile. A decision, import or merge that would add more is refused.
 pub const CODES_PER_PROFILE: usize = 1_024;
 /// Maximum number of promotion codes that one customer holds at a time.
 pub const CODE_HOLDS_PER_PROFILE: usize = 256;

@@ -104,6 +104,7 @@ impl Shapes {
             }
             EntityKind::CodePool => {
                 added["importedCodes"] = json!({"type": "integer", "description": "The number of imported codes."});
+                added["revokedCodes"] = json!({"type": "integer", "description": "The number of revoked codes."});
             }
             EntityKind::Flow => {
                 added["decisionFlowVersion"] =

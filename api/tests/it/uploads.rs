@@ -19,6 +19,7 @@ use crate::node::{Node, Reply, key_of};
 use crate::trees::STUMPS;
 
 const CODES: &str = "/api/v1/code-pools/{id}/codes";
+const REVOKE: &str = "/api/v1/code-pools/{id}/codes/revoke";
 const ROWS: &str = "/api/v1/schemas/{id}/rows";
 const IMPORT: &str = "/api/v1/import/{kind}";
 const MODEL_FILES: &str = "/api/v1/model-files";
@@ -29,8 +30,10 @@ const STRAY_LINES: [&str; 10] =
     ["value,limitval", "Promo code", "#N/A", "\u{feff}", "größe", "\"", "{}", "null", "4.1E+12", "\r"];
 
 /// Requests in text that succeed: the route, its parameter and the body.
-const TEXTS: [(&str, &str, &str); 6] = [
+const TEXTS: [(&str, &str, &str); 8] = [
+    (CODES, "pool", "code,customerId,state\nWB-1A2B,ann,given\nWB-3C4D,,free\n"),
     (CODES, "pool", "WB-7Q2K\nWB-8R3L\n"),
+    (REVOKE, "pool", "WB-7Q2K\nWB-1A2B\n"),
     (ROWS, "crm", r#"{"id": "ann", "tenure": 3}"#),
     (IMPORT, "offers", r#"{"name": "Boat", "priority": 50}"#),
     (IMPORT, "profiles", r#"{"customerId": "ann", "attributes": {"age": 41}, "segments": ["gold"]}"#),
@@ -74,7 +77,7 @@ async fn send(node: &Node, route: &str, parameter: &str, body: &[u8]) -> Reply {
         request.header("X-API-Key", key_of(Role::Admin))
     };
     let request = match route {
-        CODES => request.header("Content-Type", "text/plain"),
+        CODES | REVOKE => request.header("Content-Type", "text/plain"),
         MODEL_FILES => request.header("Content-Type", "multipart/form-data; boundary=edge"),
         TRACKING => request.header("Content-Encoding", "gzip"),
         _ => request.header("Content-Type", "application/x-ndjson"),

@@ -1,11 +1,12 @@
 //! Reads global accounts by combining the ledger's side with the shards' sides.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::collections::CollectByInsert;
-use proffer_engine::keys::ShardId;
+use proffer_engine::keys::{CapKey, ShardId};
 
 use crate::inbox::meta_request::LedgerRow;
 use crate::inbox::shard_request::Held;
@@ -77,6 +78,18 @@ impl Sides {
         held.map(|((_, shard), held)| (*shard, held))
     }
 
+    /// Returns the numbers of the personal codes of `cap` that were given out or skipped, in ascending order.
+    pub(crate) fn spent_numbers(&self, cap: CapKey) -> Vec<Range<u64>> {
+        let Some(row) = self.ledger.iter().find(|row| row.account.cap == cap) else { return Vec::new() };
+        row.numbers.spent(&|shard| {
+            let seen = row.totals.get(&shard).copied().unwrap_or_default();
+            match self.held.get(&(row.account, shard)) {
+                Some(held) => held.free + (seen.granted - held.granted_seen) + (held.returned - seen.returned),
+                None => seen.granted.saturating_sub(seen.returned),
+            }
+        })
+    }
+
     pub(crate) fn report(self) -> BudgetReport {
         let accounts = self.ledger.iter().map(|row| {
             let mut held_units = Vec::new();
@@ -114,7 +127,6 @@ impl Sides {
 #[cfg(test)]
 mod tests {
     use proffer_engine::budget::ledger::Totals;
-    use proffer_engine::keys::CapKey;
     use proffer_engine::time::{Span, Timestamp};
 
     use super::*;
@@ -135,6 +147,7 @@ mod tests {
             pool,
             totals: totals.into(),
             reports: BTreeMap::new(),
+            numbers: Default::default(),
         }
     }
 

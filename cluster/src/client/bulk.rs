@@ -11,8 +11,10 @@ use proffer_engine::collections::SortDyn;
 use proffer_engine::keys::{CustomerId, ShardId, TenantId};
 use proffer_engine::profile::command::past::PastRecords;
 use proffer_engine::profile::command::patch::ProfilePatch;
+use proffer_engine::profile::command::redemption::CodeUpdate;
 use proffer_engine::profile::command::{PutRow, ShardOp};
 use proffer_engine::profile::slots::Slot;
+use proffer_engine::profile::state::codes::PersonalCode;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -65,6 +67,29 @@ impl Handle {
         deadline: Instant,
     ) -> Result<usize, Error> {
         let ops = commands.into_iter().map(|past| (past.customer.clone(), ShardOp::Past(Box::new(past))));
+        self.write_bulk(tenant, ops.collect(), deadline).await
+    }
+
+    /// Gives the codes of a staged upload to their owners. A code works only once its upload is added to the pool.
+    ///
+    /// # Errors
+    /// [`Error::Partial`] says how many were applied and which were refused.
+    pub async fn grant_codes(
+        &self,
+        tenant: &TenantId,
+        grants: Vec<(CustomerId, PersonalCode)>,
+        deadline: Instant,
+    ) -> Result<usize, Error> {
+        let ops = grants.into_iter().map(|(customer, code)| {
+            let update = CodeUpdate {
+                tenant: tenant.clone(),
+                customer: customer.clone(),
+                added: Some(code),
+                removed: Vec::new(),
+                skipped: Vec::new(),
+            };
+            (customer, ShardOp::Codes(Box::new(update)))
+        });
         self.write_bulk(tenant, ops.collect(), deadline).await
     }
 
@@ -273,6 +298,8 @@ fn readdress(op: &mut ShardOp, to: CustomerId) {
         *customer = to;
     } else if let ShardOp::Past(past) = op {
         past.customer = to;
+    } else if let ShardOp::Codes(update) = op {
+        update.customer = to;
     }
 }
 

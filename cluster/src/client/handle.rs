@@ -266,13 +266,24 @@ impl Handle {
         linearizable: bool,
         deadline: Instant,
     ) -> Result<BudgetReport, Error> {
+        Ok(self.read_sides(tenant, offer, linearizable, deadline).await?.report())
+    }
+
+    /// Reads the ledger's and the shards' records of an offer's accounts, so that they agree with each other.
+    pub(super) async fn read_sides(
+        &self,
+        tenant: &TenantId,
+        offer: OfferKey,
+        linearizable: bool,
+        deadline: Instant,
+    ) -> Result<Sides, Error> {
         self.known(tenant)?;
         let now = Instant::now();
         let patience = if linearizable { deadline } else { now + deadline.saturating_duration_since(now) / 2 };
         loop {
             match self.read_budget(tenant, offer, linearizable, (patience, deadline)).await {
                 Err(refusal @ Error::WrongShard { .. }) => pause_before_rerouting(refusal, deadline).await?,
-                report => return report,
+                sides => return sides,
             }
         }
     }
@@ -285,7 +296,7 @@ impl Handle {
         offer: OfferKey,
         linearizable: bool,
         (settled_by, deadline): (Instant, Instant),
-    ) -> Result<BudgetReport, Error> {
+    ) -> Result<Sides, Error> {
         let mut sides = Sides::default();
         let map = self.local().shard_map();
         let holders: BTreeSet<ShardId> = map.holders().collect();
@@ -331,7 +342,7 @@ impl Handle {
                 ));
             }
             if torn.is_empty() {
-                return Ok(sides.report());
+                return Ok(sides);
             }
         }
 

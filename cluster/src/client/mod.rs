@@ -15,7 +15,7 @@ pub(crate) mod merging;
 mod operations;
 pub mod opt_outs;
 mod readiness;
-mod redemptions;
+pub mod redemptions;
 mod scanning;
 mod transactions;
 pub mod usage;

@@ -1,22 +1,27 @@
-//! Promotion codes on the node that a client calls: it writes out codes, and confirms that a cap is sold out (docs/adr/0068).
+//! Promotion codes on the node that a client calls: it writes out codes, finds their owners, and confirms that a cap is sold out (docs/adr/0068).
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use proffer_engine::budget::message::AccountId;
+use proffer_engine::catalog::CodeId;
 use proffer_engine::decide::request::Request;
-use proffer_engine::keys::{CustomerId, OfferKey, TenantId};
+use proffer_engine::keys::{CustomerId, OfferKey, PoolKey, TenantId};
 use proffer_engine::model::Status;
+use proffer_engine::model::code_pool::{CodeState, PoolKind};
+use proffer_engine::profile::apply::redemptions::{CodeOwner, OwnerSearch};
 use proffer_engine::profile::command::decision::CODE;
 use proffer_engine::profile::command::redemption::{CodeCall, CodeStep, Rejection, Shortage, Verdict};
+use proffer_engine::profile::state::codes::{GeneratedCodes, PersonalCode};
 use proffer_engine::value::Value;
 use tokio::time::{Instant, timeout_at};
 
 use crate::catalog::view::{InForce, TenantView};
 use crate::client::handle::Handle;
-use crate::inbox::shard_request::{CodeRequest, ShardAnswer, ShardRequest};
+use crate::inbox::shard_request::{CodeRequest, Scan, ShardAnswer, ShardRequest};
 use crate::requests::{AccountReport, BudgetReport, Call, Decided};
 use crate::routing::{CallResult, Retry};
 use crate::types::error::Error;
@@ -38,6 +43,19 @@ struct SharedRead {
     started: AtomicU64,
     /// The last complete read, with its number from 1.
     last: tokio::sync::Mutex<Option<(u64, Arc<BudgetReport>)>>,
+}
+
+/// A personal code, with its state and its owner.
+#[derive(Clone, Debug)]
+pub struct CodeRecord {
+    /// The code's id in its pool.
+    pub id: CodeId,
+    /// The code as a customer sees it.
+    pub code: String,
+    /// The state. A given code whose owner is gone counts as revoked.
+    pub state: CodeState,
+    /// The customer who has the code. A free or revoked code has none.
+    pub owner: Option<CustomerId>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -153,12 +171,102 @@ impl Handle {
             // The pool may have been paused or deleted since the decision.
             let text = [&latest.catalog, &decided.view.catalog].into_iter().find_map(|catalog| {
                 let pool = catalog.pool_of(proposition.offer).filter(|pool| pool.body.status == Status::Active)?;
-                let mut own = codes.iter().filter(|code| code.offer == proposition.offer);
+                let is_usable = |code: &&PersonalCode| code.state(catalog) == Some(CodeState::Given);
+                let mut own = codes.iter().filter(|code| code.offer == proposition.offer).filter(is_usable);
                 pool.body.code.clone().or_else(|| own.find_map(|code| code.text(catalog, tenant, &local.slot_key)))
             });
             proposition.computed.extend(text.map(|text| (CODE, Value::text(text))));
         }
         Ok(())
+    }
+}
+
+impl Handle {
+    /// Returns the means to recognize the tenant's generated codes.
+    pub fn generated_codes(&self, view: &TenantView) -> GeneratedCodes {
+        GeneratedCodes::new(&view.catalog, &view.tenant, self.local().slot_key)
+    }
+
+    /// Returns at most `limit` codes of a pool from the id `start` on, in the order of their ids. Of the generated codes, it
+    /// returns only those that were given out. O(the tenant's profiles).
+    ///
+    /// # Errors
+    /// See [`Error`]: if a shard or the meta group cannot answer in time.
+    pub async fn list_codes(
+        &self,
+        view: &TenantView,
+        pool: PoolKey,
+        start: CodeId,
+        limit: usize,
+        deadline: Instant,
+    ) -> Result<Vec<CodeRecord>, Error> {
+        let catalog = &view.catalog;
+        let Some((offer, cap)) = catalog.cap_of_pool(pool) else { return Ok(Vec::new()) };
+        // Owners are read afterward, so a code that is given out in between is never taken for one whose owner is gone.
+        let spent = self.read_sides(&view.tenant, offer, true, deadline).await?.spent_numbers(cap);
+
+        let is_generated = catalog.code_pools().get(pool).is_some_and(|row| row.body.kind == PoolKind::Generated);
+        let ids: Vec<CodeId> = {
+            let ranges = spent.iter().filter(|_| is_generated && start.is_unit());
+            let numbers = ranges.flat_map(|range| range.start.max(start.number.into())..range.end);
+            let generated = numbers.filter_map(|number| number.try_into().ok()).map(CodeId::of_unit);
+            generated.chain(catalog.codes_from(pool, start).map(|(id, _)| id)).take(limit).collect()
+        };
+        let Some((first, last)) = ids.first().zip(ids.last()) else { return Ok(Vec::new()) };
+
+        let search = OwnerSearch::new(catalog, offer, cap, *first..=*last);
+        let mut owners = self.find_owners(&view.tenant, &search, deadline).await?;
+        let state_with = |id: CodeId, owner: Option<&CodeOwner>| {
+            state_of(PersonalCode { offer, cap, id }.state(catalog), owner, is_free(id, &spent))
+        };
+
+        // A merge can move a code to a shard that was already read, so a missing owner is confirmed.
+        if ids.iter().any(|id| state_with(*id, owners.get(id)).is_none()) {
+            owners.append(&mut self.find_owners(&view.tenant, &search, deadline).await?);
+        }
+
+        let records = ids.iter().filter_map(|&id| {
+            let code = PersonalCode { offer, cap, id };
+            let is_redeemed = code.state(catalog) == Some(CodeState::Redeemed);
+            let ownerless = if is_redeemed { CodeState::Redeemed } else { CodeState::Revoked };
+            let state = state_with(id, owners.get(&id)).unwrap_or(ownerless);
+
+            let owner = owners.get(&id).filter(|_| state != CodeState::Revoked).map(|owner| owner.customer.clone());
+            Some(CodeRecord { id, code: code.text(catalog, &view.tenant, &self.local().slot_key)?, state, owner })
+        });
+        Ok(records.collect())
+    }
+
+    async fn find_owners(
+        &self,
+        tenant: &TenantId,
+        search: &OwnerSearch,
+        deadline: Instant,
+    ) -> Result<BTreeMap<CodeId, CodeOwner>, Error> {
+        let scan = Scan::CodeOwners { tenant: tenant.clone(), search: search.clone() };
+        let mut owners = BTreeMap::new();
+        for (_, answer) in self.scan_all(scan, deadline).await {
+            let ShardAnswer::CodeOwners(found) = answer? else { return Err(Error::Unknown) };
+            owners.extend(found.into_iter().map(|owner| (owner.id, owner)));
+        }
+        Ok(owners)
+    }
+}
+
+/// Returns true if a decision can give out the code, and its number is in none of the sorted ranges `spent`.
+fn is_free(id: CodeId, spent: &[Range<u64>]) -> bool {
+    let number = u64::from(id.number);
+    let next = spent.get(spent.partition_point(|range| range.end <= number));
+    id.is_unit() && next.is_none_or(|range| number < range.start)
+}
+
+/// Returns the state of a code that the catalog has as `listed`; `None` if the code should have an owner, but has none.
+fn state_of(listed: Option<CodeState>, owner: Option<&CodeOwner>, is_free: bool) -> Option<CodeState> {
+    match owner {
+        _ if listed == Some(CodeState::Revoked) => listed,
+        Some(owner) if owner.is_used_up => Some(CodeState::Redeemed),
+        Some(_) => listed,
+        None => is_free.then_some(CodeState::Free),
     }
 }
 

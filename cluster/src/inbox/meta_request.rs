@@ -6,6 +6,7 @@ use bincode::{Decode, Encode};
 use proffer_engine::budget::escrow::EscrowReport;
 use proffer_engine::budget::holdings::{Grants, Holdings};
 use proffer_engine::budget::ledger::Totals;
+use proffer_engine::budget::ledger::codes::Numbers;
 use proffer_engine::budget::message::AccountId;
 use proffer_engine::budget::pacing::Pacer;
 use proffer_engine::catalog::Command;
@@ -122,4 +123,5 @@ pub(crate) struct LedgerRow {
     pub(crate) totals: BTreeMap<ShardId, Totals>,
     /// Each shard's last report about this cap and period.
     pub(crate) reports: BTreeMap<ShardId, EscrowReport>,
+    pub(crate) numbers: Numbers,
 }

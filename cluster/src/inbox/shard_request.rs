@@ -11,6 +11,7 @@ use proffer_engine::decide::analysis::audience::{AudienceCount, AudienceRule};
 use proffer_engine::decide::request::Request;
 use proffer_engine::keys::{CustomerId, MetricKey, OfferKey, OptOut, Revision, SchemaKey, TenantId};
 use proffer_engine::profile::apply::erasures::Erasure;
+use proffer_engine::profile::apply::redemptions::{CodeOwner, OwnerSearch};
 use proffer_engine::profile::command::handover::ParcelPart;
 use proffer_engine::profile::command::measuring::EventRequest;
 use proffer_engine::profile::command::redemption::{CodeCall, Shortage, Verdict};
@@ -87,6 +88,7 @@ impl ShardRequest {
                 | Scan::Report { tenant, .. }
                 | Scan::Audience { tenant, .. }
                 | Scan::Values { tenant, .. }
+                | Scan::CodeOwners { tenant, .. }
                 | Scan::OptOuts { tenant, .. },
                 _,
             ) => Some(tenant),
@@ -305,6 +307,8 @@ pub(crate) enum Scan {
     Audience { tenant: TenantId, revision: Revision, rules: Vec<AudienceRule>, include_visitors: bool, now: Timestamp },
     /// Counts the most frequent values of an attribute, or the segments, in a sample of the tenant's customers.
     Values { tenant: TenantId, attribute: Option<String> },
+    /// Finds the customers who have some personal codes.
+    CodeOwners { tenant: TenantId, search: OwnerSearch },
 }
 
 /// The data in profiles that stops the deletion of an entity.
@@ -373,6 +377,8 @@ pub(crate) enum ShardAnswer {
     Short(Box<Shortage>),
     /// The places of the first scopes that [`Scan::History`] has found.
     History(Vec<u32>),
+    /// The owners that [`Scan::CodeOwners`] has found.
+    CodeOwners(Vec<CodeOwner>),
 }
 
 /// The facts that a reader of the decision log needs from a shard's leader.

@@ -183,6 +183,7 @@ impl Local {
                 | Scan::Survey { .. }
                 | Scan::Audience { .. }
                 | Scan::Values { .. }
+                | Scan::CodeOwners { .. }
         ) {
             Some(timeout_at(deadline, inbox.begin_to_count()).await.map_err(|_late| Error::Expired)?)
         } else {

@@ -7,6 +7,7 @@ use proffer_engine::budget::message::AccountId;
 use proffer_engine::keys::Revision;
 use proffer_engine::profile::command::decision::PropositionKind;
 use proffer_engine::profile::command::measuring;
+use proffer_engine::profile::command::redemption::CodeUpdate;
 use proffer_engine::profile::command::trust::Trust;
 use proffer_engine::profile::command::{Leader, Release, ShardOp, Take};
 use proffer_engine::profile::state::view::Instant as Moment;
@@ -168,8 +169,25 @@ impl ShardLeader {
             return after_commit(read.filter(|_| !is(InjectedFault::AnsweredFromOverlay)), Ok(Served::Decision(draft)));
         };
 
+        let catalog = &draft.decided.view.catalog;
+        if !catalog.code_pools().is_empty()
+            && let Some(update) = CodeUpdate::before(&take, &self.overlay.view(&self.state), catalog)
+        {
+            return self.update_codes_first(update, leader);
+        }
+
         let op = self.measure_take(take, &id, &draft.decided.view, draft.decided.at);
         Ok(Step::Take { op, revision, id, draft, supersedes: call.supersedes.is_some() })
+    }
+
+    /// Proposes `update`, and decides again: the shard may have skipped its last code.
+    fn update_codes_first(&mut self, update: CodeUpdate, leader: Leader) -> Result<Step, Error> {
+        let before = self.overlay.last();
+        self.propose_own(ShardOp::Codes(Box::new(update)), leader);
+        if self.overlay.last() == before {
+            return Err(Error::unavailable("the shard could not skip a revoked promotion code; retry the call"));
+        }
+        Ok(Step::Again)
     }
 
     /// Returns true if one of the `missed` accounts counts personal codes, and is not sold out.

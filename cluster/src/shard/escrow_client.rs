@@ -101,6 +101,10 @@ impl EscrowClient {
             ShardOp::Release(release) => self.note_held(state, &release.tenant, &release.customer),
             ShardOp::PutProfile(put) => self.note_held(state, &put.tenant, &put.customer),
             ShardOp::Past(past) => self.note_held(state, &past.tenant, &past.customer),
+            ShardOp::Codes(update) => {
+                self.note_held(state, &update.tenant, &update.customer);
+                self.used.extend(update.skipped.iter().map(|(account, _)| *account));
+            }
             ShardOp::PutRow(put) => self.note_held(state, &put.tenant, &put.customer),
             ShardOp::DeleteProfile { tenant, customer, .. }
             | ShardOp::TrimHistory { tenant, customer, .. }

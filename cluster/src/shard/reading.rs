@@ -213,6 +213,7 @@ pub(crate) fn run_scan(state: &ShardState, scan: Scan, views: &InForce, is_wante
             ShardAnswer::Attributes(state.count_attributes(&tenant, &after, ATTRIBUTES_PAGE))
         }
         Scan::Values { tenant, attribute } => ShardAnswer::Values(state.count_values(&tenant, attribute.as_deref())),
+        Scan::CodeOwners { tenant, search } => ShardAnswer::CodeOwners(search.run(state, &tenant)),
         Scan::Erasures { since } => {
             let (erasures, next) = state.erasures(since, ERASURES_PAGE);
             ShardAnswer::Erasures(erasures, next)

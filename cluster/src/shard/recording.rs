@@ -100,8 +100,8 @@ impl ShardLeader {
     }
 
     /// Removes what predates the customer's erasure from a write that has times of its own. Moves past records to the
-    /// customer's time zone.
-    pub(super) fn complete_dated(&mut self, op: &mut ShardOp, trust: Trust) {
+    /// customer's time zone, and makes room for an imported code.
+    pub(super) fn complete_write(&mut self, op: &mut ShardOp, trust: Trust) {
         let identify = |tenant: &TenantId, customer: &CustomerId| {
             let digest = self.state.share().key.digest(tenant, &customer.0);
             (ProfileId { tenant: tenant.clone(), customer: customer.clone() }, digest)
@@ -116,6 +116,13 @@ impl ShardLeader {
                 past.records.iter_mut().for_each(|record| record.move_to(calendar, &frame));
             }
             past.records.retain(|record| !self.was_erased_after(&id, digest, record.at, trust));
+        } else if let ShardOp::Codes(update) = op {
+            let (id, _) = identify(&update.tenant, &update.customer);
+            if let Some(view) = self.context.views.tenant(&id.tenant)
+                && let Some(profile) = self.overlay.view(&self.state).profile(&id)
+            {
+                update.removed = profile.ended_codes(&view.catalog);
+            }
         } else if let ShardOp::PatchProfile { tenant, customer, patch } = op
             && let Some(at) = patch.as_of
             && let (id, digest) = identify(tenant, customer)

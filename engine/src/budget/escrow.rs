@@ -1,6 +1,7 @@
 //! The shard's side of a global account: the units it was granted and may spend without asking anyone.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use bincode::{Decode, Encode};
 
@@ -251,6 +252,21 @@ impl EscrowAccount {
             self.kind = UnitKind::Numbered(number + 1);
             number
         })
+    }
+
+    /// Returns the numbers of the free units, in the order in which they are spent; `None` if units have no numbers.
+    pub(crate) fn free_numbers(&self) -> Option<Range<u64>> {
+        let UnitKind::Numbered(next) = self.kind else { return None };
+        Some(next..next + self.free())
+    }
+
+    /// Spends the next free units, for as long as their numbers are among `numbers`.
+    pub(crate) fn skip_numbers(&mut self, numbers: &Range<u64>, now: Timestamp) {
+        let Some(free) = self.free_numbers().filter(|free| numbers.contains(&free.start)) else { return };
+        let end = numbers.end.min(free.end);
+        if self.spend(end - free.start, now) {
+            self.kind = UnitKind::Numbered(end);
+        }
     }
 
     /// Returns the total units counted against a soft cap without a grant.

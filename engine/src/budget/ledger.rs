@@ -1,7 +1,7 @@
 //! The ledger's side of the global accounts: the pool, and what each shard was given and gave back.
 
 mod audit;
-mod codes;
+pub mod codes;
 mod pacing;
 mod shards;
 

@@ -214,11 +214,11 @@ pub enum Op {
         /// The whole row, as an object.
         row: Value,
     },
-    /// Adds a staged list of promotion codes to its pool.
+    /// Adds a staged list of promotion codes, or of revocations, to its pool.
     AddCodes {
         /// The id of the code pool.
         pool: String,
-        /// The list's hash, from [`CodePiece::with_hash`].
+        /// The list's hash, from [`CodeUpload`](crate::catalog::CodeUpload).
         hash: String,
     },
     /// Reserves keys under which profiles can opt out of entities that do not exist yet. It changes no decision.

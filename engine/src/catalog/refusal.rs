@@ -117,7 +117,7 @@ pub struct Changed {
     pub also: Vec<(EntityKind, String)>,
     /// The parts that an incremental snapshot compiler must revisit. Empty if nothing that decisions read has changed.
     pub effect: Vec<Touched>,
-    /// True if a change set has put an emergency exclusion in force.
+    /// True if a change set has put an emergency exclusion in force, or if the command has revoked promotion codes.
     pub excludes: bool,
     /// The id of the transaction that the command has left open. The write then needs further steps to take effect.
     pub open: Option<Revision>,

@@ -55,7 +55,7 @@ impl TenantCatalog {
     }
 
     /// Returns the catalog as it was at `revision`, with today's API keys, reference rows, change sets,
-    /// model files and audit trail.
+    /// model files, lists of codes and audit trail.
     /// Returns `None` if the history does not reach that far back. O(catalog).
     pub fn at(&self, revision: Revision) -> Option<TenantCatalog> {
         let mut past = self.clone();

@@ -11,12 +11,13 @@ use crate::catalog::caps::CapDefinition;
 use crate::catalog::change_sets::{ChangeSet, Content, EncodedChange, Run, Transaction, Write};
 use crate::catalog::derived::derive;
 use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
+use crate::catalog::tables::code_list::CodeRun;
 use crate::catalog::tables::history::{Before, Replaced};
 use crate::catalog::tables::reference::{ReferenceRow, ReferenceTable};
 use crate::catalog::tables::table::Table;
 use crate::catalog::tables::trail::{Trail, TrailEntry};
 use crate::catalog::tenant::{Stored, TenantCatalog, TenantState};
-use crate::catalog::write::codes::{CodeRun, StagedCodes};
+use crate::catalog::write::codes::StagedCodes;
 use crate::catalog::write::model_files::{FilePiece, restore};
 use crate::catalog::write::restarts::DroppedCount;
 use crate::codec::{self, DecodeError};
@@ -46,7 +47,7 @@ enum Record {
     ChangeSet(Arc<ChangeSet>),
     /// A piece of a model file, after the file's hash and the time of its last use.
     ModelFile(String, Timestamp, FilePiece),
-    /// A run of a pool's imported codes.
+    /// A run of a pool's imported codes or revocations.
     Codes(PoolKey, CodeRun),
     /// The number of audit entries ever written, and the hash of the last one.
     Trail(u64, [u8; 32]),
@@ -134,9 +135,9 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> Records<'a> {
         .iter()
         .flat_map(|(hash, file)| file.pieces().map(move |piece| Record::ModelFile(hash.clone(), file.used_at, piece)));
     let lists = tenant.code_lists.iter();
-    let codes = lists.flat_map(|(pool, list)| list.runs().map(|run| Record::Codes(*pool, run.clone())));
+    let codes = lists.flat_map(|(pool, list)| list.runs().into_iter().map(|run| Record::Codes(*pool, run)));
     let staged = tenant.staged_codes.iter().flat_map(|(hash, staged)| {
-        staged.list.runs().map(move |run| Record::StagedCodes(hash.clone(), staged.clone(), run.clone()))
+        staged.list.runs().into_iter().map(move |run| Record::StagedCodes(hash.clone(), staged.clone(), run))
     });
     let history = tenant.history.steps().flat_map(|step| {
         once(Record::Step(step.before.clone())).chain(step.replaced.iter().cloned().map(Record::Replaced))

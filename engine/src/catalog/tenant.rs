@@ -12,13 +12,14 @@ use crate::catalog::change_sets::{ChangeSet, Transaction};
 use crate::catalog::kinds::{AnyEntity, EntityKind, with_tables};
 use crate::catalog::outcomes::Outcomes;
 use crate::catalog::tables::by_key::ByKey;
+use crate::catalog::tables::code_list::CodeList;
 use crate::catalog::tables::history::History;
 use crate::catalog::tables::index::Index;
 use crate::catalog::tables::reference::ReferenceTable;
 use crate::catalog::tables::renames::Renames;
 use crate::catalog::tables::table::{SharedSet, Table, TableKey};
 use crate::catalog::tables::trail::Trail;
-use crate::catalog::write::codes::{CodeList, StagedCodes};
+use crate::catalog::write::codes::StagedCodes;
 use crate::catalog::write::model_files::ModelFiles;
 use crate::catalog::write::restarts::DroppedCount;
 use crate::keys::{

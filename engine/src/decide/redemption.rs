@@ -10,7 +10,7 @@ use crate::decide::situation::Situation;
 use crate::decide::suppress::expiry;
 use crate::expr::Spender;
 use crate::keys::{ChannelKey, CreativeKey, OfferKey, PlacementKey, PoolKey};
-use crate::model::code_pool::CodePool;
+use crate::model::code_pool::{CodePool, CodeState};
 use crate::model::settings::Sentiment;
 use crate::model::{Entity, Status};
 use crate::profile::command::measuring::measure_respond;
@@ -19,7 +19,7 @@ use crate::profile::command::redemption::{Accepted, CodeCall, CodeStep, Hold, Re
 use crate::profile::command::{CapTake, CountEvent, DecisionId, Idempotency, Respond, ShardOp, TakeAccount};
 use crate::profile::ledger::facts::{OrderFacts, OrderReport, RefundId};
 use crate::profile::slots::SlotKey;
-use crate::profile::state::codes::{CodeHold, Promise};
+use crate::profile::state::codes::{CodeHold, PersonalCode, Promise};
 use crate::profile::state::view::Instant;
 use crate::profile::state::{Profile, Reservation};
 use crate::snapshot::Binding;
@@ -63,14 +63,14 @@ impl Situation<'_> {
         let blocked = call.blocked_until.map(Rejection::TooManyTries);
         let cart = DecisionId(xxh3_64(call.cart.as_bytes()));
         let code = secret.digest(&self.request.tenant, &call.code.to_ascii_uppercase());
-        let of_cart = self.hold_of(catalog, cart, code);
+        let own = self.own_code(&call.code, catalog, secret);
 
         // A renewal is judged again, or else a hold could last forever.
-        let held = of_cart.filter(|_| call.step != CodeStep::Hold);
+        let held = self.hold_of(catalog, cart, code).filter(|_| call.step != CodeStep::Hold);
         let promise = match self.redeemed_promise(&call.step, code).or_else(|| held.map(|hold| hold.promise.clone())) {
             Some(promise) => promise,
             None => {
-                let found = self.find_code(&call.code, catalog, secret, of_cart.map(|hold| hold.promise.pool))?;
+                let found = self.find_pool(own, &call.code, catalog)?;
                 let (offer, pool) = found.ok_or(blocked.unwrap_or(Rejection::UnknownCode))?;
                 Promise { offer, pool: pool.key, code, terms: pool.body.terms.clone() }
             }
@@ -118,6 +118,14 @@ impl Situation<'_> {
             (CodeStep::Release, _) => return Ok((accepted, None)),
             (CodeStep::Refund(_), _) => return Err(Rejection::UnknownOrder.into()),
             (CodeStep::Check | CodeStep::Hold | CodeStep::Redeem(_), availability) => availability?,
+        }
+
+        // A hold does not outlast the revocation of its code.
+        if catalog.cap_of_pool(promise.pool).is_some() {
+            let (_, state) = own.ok_or(Rejection::UnknownCode)?;
+            if state == CodeState::Redeemed {
+                return Err(Rejection::CustomerLimit.into());
+            }
         }
 
         // A buyer must not hold with a qualifying cart, and then swap its items or place another "first" order.
@@ -175,31 +183,30 @@ impl Situation<'_> {
         own.filter_map(|order| order.promise).find(|promise| promise.code == code).map(|promise| *promise)
     }
 
-    /// Returns the offer and the pool of a code: one of the customer's own, or else a shared one.
-    /// A cart that renews its hold on the shared code keeps it, even if the customer has got an equal code since.
-    fn find_code<'c>(
+    fn personal_codes(&self) -> &[PersonalCode] {
+        self.subject.profile.map_or(&[][..], Profile::codes)
+    }
+
+    /// Returns the offer and the state of the customer's personal code with this text, unless the code is revoked.
+    fn own_code(&self, code: &str, catalog: &TenantCatalog, secret: &SlotKey) -> Option<(OfferKey, CodeState)> {
+        let own = self.personal_codes().iter().find(|own| {
+            own.text(catalog, &self.request.tenant, secret).is_some_and(|text| text.eq_ignore_ascii_case(code))
+        })?;
+        own.state(catalog).filter(|state| *state != CodeState::Revoked).map(|state| (own.offer, state))
+    }
+
+    /// Returns the offer and the pool of a code: the customer's `own`, or else a shared one.
+    fn find_pool<'c>(
         &self,
+        own: Option<(OfferKey, CodeState)>,
         code: &str,
         catalog: &'c TenantCatalog,
-        secret: &SlotKey,
-        held_pool: Option<PoolKey>,
     ) -> Result<Option<(OfferKey, &'c PoolRow)>, Obstacle> {
-        let shared = catalog.shared_pool(code);
-        let shared = shared.and_then(|pool| Some((catalog.offers().key_of(&pool.body.offer_id.0)?, &**pool)));
-
-        let mut is_behind = false;
-        for own in self.subject.profile.map_or(&[][..], Profile::codes) {
-            match own.text(catalog, &self.request.tenant, secret) {
-                Some(text) if text.eq_ignore_ascii_case(code) => {
-                    let renewed = shared.filter(|(_, pool)| held_pool == Some(pool.key));
-                    return Ok(renewed.or_else(|| catalog.pool_of(own.offer).map(|pool| (own.offer, &**pool))));
-                }
-                Some(_) => {}
-                None => is_behind |= own.is_newer_than(catalog),
-            }
+        let pool = own.map_or_else(|| catalog.shared_pool(code), |(offer, _)| catalog.pool_of(offer));
+        if pool.is_none() && self.personal_codes().iter().any(|own| own.is_newer_than(catalog)) {
+            return Err(Obstacle::CatalogBehind);
         }
-
-        if shared.is_none() && is_behind { Err(Obstacle::CatalogBehind) } else { Ok(shared) }
+        Ok(pool.and_then(|pool| Some((catalog.offers().key_of(&pool.body.offer_id.0)?, &**pool))))
     }
 
     /// Returns the outcome that would redeem or refund the offer's code, with one unit of each cap on redemptions.

@@ -7,6 +7,7 @@ use crate::decide::filling::mandatory;
 use crate::decide::pools::Pools;
 use crate::decide::situation::Situation;
 use crate::decide::slots::{self, OpenSlot};
+use crate::decide::suppress::has_code;
 use crate::decide::{contact, explain, qualify, suppress};
 use crate::expr::Spender;
 use crate::keys::{CapKey, CreativeKey};
@@ -42,7 +43,13 @@ impl Situation<'_> {
     ) -> Result<Vec<(u16, RemovalReason)>, Spender> {
         let propositions = &first.decision.propositions;
         let mut reasons: Vec<Option<RemovalReason>> = self.examine(binding, scratch.steps, |ctx, _, _| {
-            propositions.iter().zip(1..).map(|(proposition, rank)| lost_unit(ctx, proposition, (id, rank))).collect()
+            propositions
+                .iter()
+                .zip(1..)
+                .map(|(proposition, rank)| {
+                    lost_code(ctx, proposition).or_else(|| lost_unit(ctx, proposition, (id, rank)))
+                })
+                .collect()
         });
 
         let profile = self.subject.profile.map(|profile| self.before(profile, first, (id, decided_at)));
@@ -116,6 +123,12 @@ impl Situation<'_> {
             .filter(|key| propositions.iter().all(|proposition| proposition.creative != *key))
             .collect()
     }
+}
+
+/// Returns the pool's cap as the removal reason if the proposition needs a personal code, and the customer's is revoked.
+fn lost_code(ctx: &DecisionContext<'_>, proposition: &Proposition) -> Option<RemovalReason> {
+    let mut caps = ctx.snapshot.caps(proposition.offer).iter();
+    caps.find(|cap| cap.gives_codes && !has_code(ctx, cap)).map(|cap| RemovalReason::GlobalCap(cap.cap))
 }
 
 /// Returns a cap as the removal reason if the proposition's reservation ended before the offer was shown.

@@ -5,9 +5,11 @@ use smallvec::SmallVec;
 
 use crate::budget::message::AccountId;
 use crate::budget::worth::Worth;
+use crate::catalog::tables::code_list::CodeList;
 use crate::decide::context::{Chosen, DecisionContext, LazyBitset, Scratch, SlotScope};
 use crate::keys::{CapKey, ChannelKey, OfferKey, OptOut, PlacementKey};
 use crate::limits::OPEN_AHEAD_MS;
+use crate::model::code_pool::CodeState;
 use crate::model::offer::CapScope;
 use crate::primitives::counting::{Window, cap_window};
 use crate::profile::command::CountEvent;
@@ -207,8 +209,13 @@ pub(crate) fn units(ctx: &DecisionContext<'_>, caps: &[CapPlan], slot_scope: Slo
 /// units in the shard's account, possibly in the next period too. A soft cap is short only if known to be used up.
 #[inline]
 fn is_short(ctx: &DecisionContext<'_>, cap: &CapPlan, free: Option<&Free>, slot_scope: SlotScope, taken: u64) -> bool {
-    if cap.gives_codes && (ctx.request.withholds_codes || has_code(ctx, cap)) {
-        return ctx.request.withholds_codes;
+    if cap.gives_codes {
+        if ctx.request.withholds_codes || is_code_redeemed(ctx, cap) {
+            return true;
+        }
+        if has_code(ctx, cap) {
+            return false;
+        }
     }
     if ctx.request.spared_caps.binary_search(&cap.cap).is_ok() {
         return true;
@@ -224,9 +231,22 @@ fn is_short(ctx: &DecisionContext<'_>, cap: &CapPlan, free: Option<&Free>, slot_
     }
 }
 
-/// Returns true if the customer has one of the personal codes that `cap` counts.
+/// Returns true if the customer has one of the personal codes that `cap` counts, and can use it.
+#[inline]
 pub(crate) fn has_code(ctx: &DecisionContext<'_>, cap: &CapPlan) -> bool {
-    cap.gives_codes && ctx.profile.is_some_and(|profile| profile.code_of(cap.cap).is_some())
+    cap.gives_codes && has_code_in(ctx, cap.cap, CodeState::Given)
+}
+
+/// Returns true if the customer's only codes of `cap` were imported as redeemed. Such a customer gets no second code.
+fn is_code_redeemed(ctx: &DecisionContext<'_>, cap: &CapPlan) -> bool {
+    has_code_in(ctx, cap.cap, CodeState::Redeemed) && !has_code(ctx, cap)
+}
+
+#[inline(never)]
+fn has_code_in(ctx: &DecisionContext<'_>, cap: CapKey, state: CodeState) -> bool {
+    let list = ctx.snapshot.code_lists.get(&cap).map(|list| &**list);
+    let mut own = ctx.profile.iter().flat_map(|profile| profile.codes()).filter(|code| code.cap == cap);
+    own.any(|code| CodeList::state_of_owned(list, code.id) == Some(state))
 }
 
 /// Returns the units of `cap` that the answer's earlier choices take. Soft caps on outcomes are not counted.

@@ -38,6 +38,20 @@ choice! {
     }
 }
 
+choice! {
+    /// The state of a personal code.
+    pub enum CodeState {
+        /// No customer has the code yet. A decision can give it out.
+        Free => "free",
+        /// A customer has the code.
+        Given => "given",
+        /// The code is used up, and cannot be redeemed again.
+        Redeemed => "redeemed",
+        /// The code is never given out or redeemed again.
+        Revoked => "revoked",
+    }
+}
+
 record! {
     /// The discount that a code stands for.
     #[derive(Default)]

@@ -6,15 +6,17 @@
 //!
 //! Invariant: a snapshot never changes once built. Offer positions are internal to it; callers receive keys.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bitset::{Bits, words_for};
 
 use crate::calendar::Calendar;
+use crate::catalog::tables::code_list::CodeList;
 use crate::catalog::tables::scopes::Successors;
 use crate::catalog::{ReferenceRow, TenantCatalog};
 use crate::keys::{
-    CategoryKey, ChannelKey, CreativeKey, ModelKey, OfferKey, PlacementKey, Revision, SchemaKey, TenantId,
+    CapKey, CategoryKey, ChannelKey, CreativeKey, ModelKey, OfferKey, PlacementKey, Revision, SchemaKey, TenantId,
 };
 use crate::model::Entity;
 use crate::model::offer::{CapScope, Offer};
@@ -96,6 +98,8 @@ pub struct Snapshot {
     pub(crate) policies: Arc<[Policy]>,
     pub(crate) references: References,
     pub(crate) successors: Successors,
+    /// The imported and revoked codes of each pool that has any, by the pool's cap.
+    pub(crate) code_lists: Arc<BTreeMap<CapKey, Arc<CodeList>>>,
     /// The base block, followed by the delta block if there is one.
     pub(crate) parts: Vec<Part>,
     compiled: Arc<Compiled>,
@@ -166,6 +170,7 @@ impl Snapshot {
             revision,
             references: References::new(catalog, &names, &shared.parts.references),
             successors: catalog.successors(),
+            code_lists: Arc::new(catalog.code_lists_by_cap()),
             names: Arc::new(names),
             policies,
             parts: vec![Part::new(Arc::new(base), 0)],

@@ -47,6 +47,7 @@ impl Snapshot {
         let mut next = self.clone();
         next.revision = revision;
         next.successors = catalog.successors();
+        next.code_lists = Arc::new(catalog.code_lists_by_cap());
         let mut names = Names::clone(&self.names);
         if is_shared_stale {
             let shared = Shared::new(catalog, &mut names);

@@ -1,7 +1,7 @@
 //! Reads and writes of the catalog: entities, flows, rows, settings and imports.
 
 pub(crate) mod change_sets;
-mod codes;
+pub(crate) mod codes;
 mod entities;
 mod flow_diff;
 mod flows;

@@ -272,7 +272,7 @@ fn removal_sentence(catalog: &TenantCatalog, key: OfferKey, reason: RemovalReaso
             )
         }
         RemovalReason::GlobalCap(key) if cap_of(key)?.origin == CapOrigin::Codes => {
-            "The customer has no personal code, and none is left in the pool or on this customer's shard.".to_owned()
+            "The customer's personal code was imported as redeemed, or no code is left in the pool or on this customer's shard.".to_owned()
         }
         RemovalReason::GlobalCap(key) if cap_of(key)?.count_on.is_redemption() => {
             format!("It is sold out: holds and orders have used its limit of {}.", cap(key)?)

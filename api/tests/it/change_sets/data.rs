@@ -171,3 +171,35 @@ async fn a_pool_grows_only_by_approved_lists_that_share_no_code() {
     assert_eq!(shop.get("code-pools/P").await["importedCodes"], 1_003);
     assert_refused(&shop.try_action(Role::Editor, &set, "revert", Value::Null).await, 409, "cannot be taken back");
 }
+
+#[tokio::test(start_paused = true)]
+async fn owners_and_revocations_of_codes_count_only_once_they_are_approved() {
+    let shop = Shop::open().await;
+    shop.post("code-pools", json!({"name": "P", "offerId": "A", "kind": "imported"})).await;
+    shop.require_approval().await;
+    let draft = async |route: &str, codes: &str| {
+        let path = format!("/api/v1/code-pools/P/{route}");
+        draft_of(&shop, shop.node.call_as(Role::Admin, "POST", &path, codes).await).await
+    };
+    let is_valid_for = async |customer: &str| {
+        let call = json!({"customerId": customer, "code": "WB-1", "cartId": customer});
+        shop.post("redemptions/check", call).await["valid"] == true
+    };
+
+    let discarded = draft("codes", "code,customerId\nWB-1,eve").await;
+    assert!(!is_valid_for("eve").await);
+    assert_eq!(shop.recommend("eve").await["decisions"], json!([]));
+    shop.by(Role::Admin, "DELETE", &path(&discarded), Value::Null).await;
+
+    release(&shop, &draft("codes", "code,customerId\nWB-1,ann").await).await;
+    assert_eq!([is_valid_for("eve").await, is_valid_for("ann").await], [false, true]);
+    assert_eq!(shop.get("profiles/eve/export").await["promotionCodes"], json!([]));
+
+    let revocation = draft("codes/revoke", "WB-1").await;
+    assert_eq!(sides(&revocation["effects"][0]), json!([{"revokedCodes": 0}, {"revokedCodes": 1}]));
+    assert!(is_valid_for("ann").await);
+
+    release(&shop, &revocation).await;
+    assert!(!is_valid_for("ann").await);
+    assert_refused(&shop.try_action(Role::Editor, &revocation, "revert", Value::Null).await, 409, "stays revoked");
+}

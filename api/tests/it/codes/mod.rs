@@ -1,5 +1,6 @@
 //! Promotion codes: pools, holds and redemptions (docs/adr/0068).
 
+mod owners;
 mod pools;
 mod redemptions;
 mod shop_failures;

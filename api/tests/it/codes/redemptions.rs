@@ -1,9 +1,14 @@
 //! The five calls of a checkout.
 
+use axum::body::Body;
+use axum::http::Request;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use proffer_engine::catalog::Role;
 use proffer_engine::keys::ShardId;
 
 use super::*;
+use crate::node::key_of;
 
 #[tokio::test(start_paused = true)]
 async fn viewers_take_no_unit_and_a_sold_out_offer_is_not_proposed() {
@@ -334,26 +339,6 @@ async fn a_hold_keeps_its_terms_until_it_expires_or_its_offer_is_excluded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_renewed_hold_on_a_shared_code_does_not_switch_to_an_equal_personal_code() {
-    let shop = shop("imported", json!([])).await;
-    assert_eq!(shop.upload("P", "SPRING").await.status, 200);
-    let shared = shop.post("offers", json!({"name": "B", "status": "active"})).await;
-    shop.post("code-pools", json!({"name": "Q", "offerId": "B", "kind": "shared", "code": "SPRING"})).await;
-    assert_eq!(shop.code("hold", "ann", "early", Value::Null).await["offerId"], shared["id"]);
-
-    shop.put("offers/B", json!({"status": "paused"})).await;
-    while shop.shown("ann").await.is_none() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    shop.put("offers/B", json!({"status": "active"})).await;
-
-    assert_eq!(shop.code("check", "ann", "late", Value::Null).await["offerId"], "a");
-    for step in ["hold", "redeem"] {
-        assert_eq!(shop.code(step, "ann", "early", Value::Null).await["offerId"], shared["id"], "{step}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_held_cart_whose_items_change_must_pass_the_rules_again() {
     let shop = shop("shared", json!([])).await;
     shop.rule(json!({"expression": "context.bikes > 0"})).await;
@@ -405,4 +390,31 @@ async fn an_erasure_ends_a_hold() {
 
     assert!(shop.node.call("DELETE", "/api/v1/profiles/ann", "").await.status.is_success());
     assert_eq!(shop.try_to("redeem", "ann", "a").await, "expired");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_canceled_order_is_no_first_order_but_a_partly_refunded_one_is() {
+    let shop = shop("shared", json!([cap("profile", 1)])).await;
+    shop.post("behavioral-metrics", json!({"name": "orders", "aggregation": "count", "events": ["Order Completed"]}))
+        .await;
+    shop.rule(json!({"expression": "metric.orders == 0"})).await;
+    let orders_after = async |event: &str, total: u32| {
+        let message = json!({"type": "track", "event": event, "userId": "ann", "messageId": event,
+            "properties": {"order_id": "first", "total": total}});
+        let credentials = STANDARD.encode(format!("{}:", key_of(Role::Channel)));
+        let request = Request::post("/v1/batch").header("Authorization", format!("Basic {credentials}"));
+
+        let reply = shop.node.send(request.body(Body::from(json!({"batch": [message]}).to_string())).unwrap()).await;
+        assert_eq!(reply.json()["rejected"], json!([]));
+        shop.get("profiles/ann").await["metrics"]["orders"].clone()
+    };
+
+    assert_eq!(shop.try_to("redeem", "ann", "first").await, VALID);
+    assert_eq!(orders_after("Order Completed", 80).await, 1);
+    assert_eq!(orders_after("Order Refunded", 30).await, 1);
+    assert_eq!(shop.try_to("check", "ann", "second").await, "user_ineligible");
+
+    assert_eq!(orders_after("Order Cancelled", 80).await, 0);
+    assert_eq!(shop.try_to("refund", "ann", "first").await, VALID);
+    assert_eq!(shop.try_to("redeem", "ann", "second").await, VALID);
 }

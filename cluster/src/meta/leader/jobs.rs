@@ -263,6 +263,7 @@ impl MetaLeader {
                 limit: account.limit(),
                 pool: i64::try_from(account.pool()).unwrap_or(i64::MIN),
                 pacer: account.pacer().cloned(),
+                numbers: account.numbers(),
                 totals: account.totals().collect_by_insert(),
                 reports: account.reports().map(|(shard, report)| (shard, *report)).collect_by_insert(),
             })

@@ -93,6 +93,8 @@ pub(crate) enum Effect {
 
 /// The next step of a call that the leader has started.
 pub(super) enum Step {
+    /// Start the call again, because the leader has changed what it has read.
+    Again,
     Answer(Served),
     Wait(CallStage),
     Offload(Box<PlanJob>),
@@ -274,6 +276,7 @@ impl ShardLeader {
             Err(error) => self.answer(pending, Err(error)),
             Ok(Step::Answer(served)) => self.answer(pending, Ok(served)),
             Ok(Step::Wait(stage)) => self.wait(pending, stage),
+            Ok(Step::Again) => self.ready.push_front(pending),
             Ok(Step::Offload(job)) => self.effects.push(Effect::Offload(pending, job)),
             Ok(Step::Record(op, revision)) => self.apply_and_queue(pending, op, revision, false, leader),
             Ok(Step::Code(op, revision, accepted)) => {
@@ -301,7 +304,7 @@ impl ShardLeader {
         let revision = self.context.views.revision();
         match <[ShardOp; 1]>::try_from(ops) {
             Ok([mut op]) => {
-                self.complete_dated(&mut op, pending.request.trust());
+                self.complete_write(&mut op, pending.request.trust());
                 if let ShardOp::Handover(step) = &mut op
                     && let HandoverStep::Pack { slots, .. } = &mut **step
                 {
@@ -317,7 +320,7 @@ impl ShardLeader {
                     if is_turn_over {
                         self.answer(part, Err(Error::Overloaded { retry_after_ms: BULK_WAIT_MS }));
                     } else {
-                        self.complete_dated(&mut op, part.request.trust());
+                        self.complete_write(&mut op, part.request.trust());
                         self.apply_and_queue(part, op, revision, false, leader);
                         is_turn_over = until.is_some_and(|until| until <= Instant::now());
                     }

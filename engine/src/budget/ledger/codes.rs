@@ -1,11 +1,45 @@
 //! The ledger's part in promotion codes: it numbers units, and marks accounts as sold out (docs/adr/0068).
 
+use std::ops::Range;
+
+use bincode::{Decode, Encode};
+
 use super::{Account, Given, Ledger};
 use crate::budget::message::UnitKind;
+use crate::collections::SortDyn;
 use crate::keys::ShardId;
 
 /// The number of ranges into which [`Ledger::reverse_numbers`] splits the numbers that were never granted.
 const REVERSED_RANGES: u64 = 256;
+
+/// The ledger's knowledge of an account's numbers. It is empty if units have no numbers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Numbers {
+    /// The ranges that no shard has, each from its first number to the one after its last.
+    pooled: Vec<(u64, u64)>,
+    /// The range of each shard's latest grant, without the numbers that the ledger has got back.
+    granted: Vec<(ShardId, (u64, u64))>,
+}
+
+impl Numbers {
+    /// Returns the spent numbers in ascending order. `unspent` returns the length of the unspent end of a shard's range.
+    pub fn spent(&self, unspent: &dyn Fn(ShardId) -> u64) -> Vec<Range<u64>> {
+        let on_shards =
+            self.granted.iter().map(|&(shard, (first, end))| (end.saturating_sub(unspent(shard)).max(first), end));
+        let mut free: Vec<(u64, u64)> = self.pooled.iter().copied().chain(on_shards).collect();
+        free.sort_dyn_by_key(|range| *range);
+
+        let mut spent = Vec::new();
+        let mut next = 0;
+        for (first, end) in free {
+            if next < first {
+                spent.push(next..first);
+            }
+            next = next.max(end);
+        }
+        spent
+    }
+}
 
 impl Ledger {
     /// Makes every account grant its free numbers in reverse order, after the ledger has gone back in time. The numbers that
@@ -24,6 +58,13 @@ impl Ledger {
 }
 
 impl Account {
+    /// Returns the ranges in which the account's unspent numbers lie.
+    pub fn numbers(&self) -> Numbers {
+        let UnitKind::Numbered(unused) = self.kind else { return Numbers::default() };
+        let pooled = self.returned_numbers.iter().copied().chain([(unused, self.limit)]).collect();
+        Numbers { pooled, granted: self.shards.iter().map(|(shard, given)| (*shard, given.numbers)).collect() }
+    }
+
     /// Returns the kind of the units, as a message to `shard` states it.
     pub(super) fn kind_for(&self, shard: ShardId) -> UnitKind {
         match self.kind {

@@ -28,7 +28,7 @@ record! {
         pub id: Option<String> => "id" = None,
         /// Rows only: the row's key. `id` names the schema, and `set` is the whole row.
         pub row: Option<String> => "row" = None,
-        /// Code pools only: the hash of the uploaded codes to add.
+        /// Code pools only: the hash of the uploaded codes to add or to revoke.
         pub codes: Option<String> => "codes" = None,
         /// The fields to change, or the whole body of a new entity.
         pub set: Value => "set" = Value::Null,

@@ -13,6 +13,7 @@ use super::{Change, Subject, revokes};
 use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
 use crate::catalog::refusal::Refusal;
 use crate::catalog::tables::by_key::ByKey;
+use crate::catalog::tables::code_list::CodeCounts;
 use crate::catalog::tables::table::SharedMap;
 use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::catalog::write::audit::differing;
@@ -224,8 +225,8 @@ pub struct Write {
     pub changes: Vec<u32>,
     pub(crate) old: Version,
     pub(crate) new: Version,
-    /// The number of a pool's imported codes, before and after the write.
-    pub(super) codes: [u64; 2],
+    /// The numbers of a pool's imported and revoked codes, before and after the write.
+    pub(super) codes: [CodeCounts; 2],
     /// Until publication, the ids of the active rules that a changed offer must end up with.
     pub(super) rules: BTreeSet<String>,
 }
@@ -243,7 +244,7 @@ impl Write {
 
     /// Returns false if the set leaves every field as it is.
     pub fn is_change(&self) -> bool {
-        self.adds_codes() || !self.old.has_same_fields(&self.new)
+        self.changes_codes() || !self.old.has_same_fields(&self.new)
     }
 
     /// Returns the row's key, or the entity's name; after the change, unless it is deleted.
@@ -255,7 +256,7 @@ impl Write {
     /// Returns the old and the new values of the fields that change. A side is null where the subject does not exist.
     pub fn difference(&self) -> (Value, Value) {
         let [old, new] = self.codes;
-        differing(self.with_code_count(self.old.fields(), old), self.with_code_count(self.new.fields(), new))
+        differing(self.with_code_counts(self.old.fields(), old), self.with_code_counts(self.new.fields(), new))
     }
 
     /// Returns the kind and name of the subject, for a message.

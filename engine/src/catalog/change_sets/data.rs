@@ -7,6 +7,7 @@ use super::{Change, Content, EncodedChange, Piece, Run, Subject, Version, Write}
 use crate::catalog::command::Op;
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::refusal::Refusal;
+use crate::catalog::tables::code_list::CodeCounts;
 use crate::catalog::tenant::TenantCatalog;
 use crate::fields::fault::Faults;
 use crate::limits::WRITE_WORK_BYTES;
@@ -23,10 +24,10 @@ impl Subject {
         if self.row().is_some() { WRITE_WORK_BYTES / 8 } else { WRITE_WORK_BYTES }
     }
 
-    /// Returns the number of a pool's imported codes; 0 for other subjects.
-    pub(super) fn codes_in(&self, tenant: &TenantCatalog) -> u64 {
-        let Subject::Entity(EntityKind::CodePool, id) = self else { return 0 };
-        tenant.code_pools.key_of(id).map_or(0, |pool| tenant.imported_count(pool))
+    /// Returns the numbers of a pool's imported and revoked codes; zeros for other subjects.
+    pub(super) fn codes_in(&self, tenant: &TenantCatalog) -> CodeCounts {
+        let Subject::Entity(EntityKind::CodePool, id) = self else { return CodeCounts::default() };
+        tenant.code_pools.key_of(id).map(|pool| tenant.code_counts(pool)).unwrap_or_default()
     }
 }
 
@@ -76,32 +77,41 @@ impl Change {
 }
 
 impl Content {
-    /// Returns the hashes of the staged codes that the changes add.
+    /// Returns the hashes of the staged codes that the changes add or revoke.
     pub(crate) fn code_hashes(&self) -> Vec<String> {
-        let writes = self.writes_of(EntityKind::CodePool).filter(|write| write.adds_codes());
+        let writes = self.writes_of(EntityKind::CodePool).filter(|write| write.changes_codes());
         writes.flat_map(|write| &write.changes).filter_map(|place| self.change(*place)?.codes).collect()
     }
 }
 
 impl Write {
-    pub(super) fn adds_codes(&self) -> bool {
-        self.codes[0] < self.codes[1]
+    /// Returns true if the write adds or revokes codes.
+    pub(super) fn changes_codes(&self) -> bool {
+        let [old, new] = self.codes;
+        old.imported < new.imported || old.revoked < new.revoked
     }
 
-    /// Adds `importedCodes` to the `fields` of a pool that gets codes. No set claims it, so several drafts can add codes.
-    pub(super) fn with_code_count(&self, mut fields: Value, count: u64) -> Value {
+    /// Adds the `counts` to the `fields` of a pool whose codes change. No set claims them, so several drafts can change codes.
+    pub(super) fn with_code_counts(&self, mut fields: Value, counts: CodeCounts) -> Value {
         if let Value::Map(members) = &mut fields
-            && self.adds_codes()
+            && self.changes_codes()
         {
-            Arc::make_mut(members).insert("importedCodes".into(), Value::Number(count as f64));
+            let members = Arc::make_mut(members);
+            members.insert("importedCodes".into(), Value::Number(counts.imported as f64));
+            members.insert("revokedCodes".into(), Value::Number(counts.revoked as f64));
         }
         fields
     }
 
-    /// Returns the refusal of the write's revert, if it adds codes.
+    /// Returns the refusal of the write's revert, if it adds or revokes codes.
     pub(super) fn codes_obstacle(&self) -> Option<Refusal> {
-        let reason = "added codes cannot be taken back, because customers may have them; pause the pool instead";
-        self.adds_codes().then(|| Refusal::conflict(format!("{}: {reason}", self.describe())))
+        let [old, new] = self.codes;
+        let reason = if old.imported < new.imported {
+            "added codes cannot be taken back, because customers may have them; revoke them, or pause the pool"
+        } else {
+            "a revoked code stays revoked; import new codes instead"
+        };
+        self.changes_codes().then(|| Refusal::conflict(format!("{}: {reason}", self.describe())))
     }
 
     /// Returns the changes that revert a write of rows or codes, or their refusal; `None` for other writes.

@@ -390,7 +390,7 @@ impl Run {
         }
 
         // Also if the offer is excluded already: the earlier exclusion may not have reached every node yet.
-        self.changed.excludes |= op.excludes_offer();
+        self.changed.excludes |= op.excludes_offer() || changed.excludes;
         Ok(changed)
     }
 

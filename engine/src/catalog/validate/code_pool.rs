@@ -2,6 +2,7 @@
 
 use crate::catalog::entity::{Authored, Context, Deletion, FORCE_REMEDY, Findings, entity_ref_of, resolve};
 use crate::catalog::refusal::Touched;
+use crate::catalog::tables::code_list::CodeCounts;
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
@@ -15,7 +16,7 @@ use crate::value::Value;
 impl Authored for CodePool {
     const ROWS_MAX: usize = 10_000;
     const UNIQUE_NAME: bool = true;
-    const READ_ONLY: &'static [&'static str] = &["importedCodes"];
+    const READ_ONLY: &'static [&'static str] = &["importedCodes", "revokedCodes"];
     const MERGED: &'static [&'static str] = &["terms"];
     const DEPENDENT: &'static [(&'static str, &'static str)] = &[("kind", "code")];
 
@@ -61,6 +62,13 @@ impl Authored for CodePool {
                         format!("the code is already used by the pool {:?}; choose a different code", other.body.name),
                     );
                 }
+
+                let is_new = context.before.is_none_or(|before| before.body.code != self.code);
+                if is_new && tenant.has_imported(code) {
+                    findings
+                        .conflicts
+                        .add_at("code", "the code was imported as a personal code; choose a different code");
+                }
             }
             (PoolKind::Generated | PoolKind::Imported, Some(_)) => {
                 faults.add_at("code", "is allowed only for a shared pool; remove it, or set kind to shared")
@@ -94,7 +102,8 @@ impl Authored for CodePool {
     }
 
     fn computed_members(row: &Entity<PoolKey, Self>, tenant: &TenantCatalog) -> Vec<(&'static str, Value)> {
-        vec![("importedCodes", Value::Number(tenant.imported_count(row.key) as f64))]
+        let CodeCounts { imported, revoked } = tenant.code_counts(row.key);
+        vec![("importedCodes", Value::Number(imported as f64)), ("revokedCodes", Value::Number(revoked as f64))]
     }
 
     fn check_deletion(row: &Entity<PoolKey, Self>, deletion: &Deletion<'_>, findings: &mut Findings) {

@@ -1,31 +1,40 @@
-//! Looks up code pools, and stores the lists of imported codes (docs/adr/0068).
+//! Looks up code pools, and stores their imported codes and revocations (docs/adr/0068, docs/adr/0079).
 //!
 //! A list is first staged under its hash, and then added to its pool, directly or by a change set. The uploading node checks
-//! it against all imported and drafted codes. Only one complete list is ever outside those two groups, so no code is added twice.
+//! new codes against all imported and drafted codes. Only one complete list of new codes is ever outside those two groups, so no
+//! code is added twice.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use sha2::{Digest, Sha256};
+use xxhash_rust::xxh3::xxh3_64;
 
+use crate::catalog::caps::CapOrigin;
 use crate::catalog::change_sets::Separate;
 use crate::catalog::kinds::EntityKind;
 use crate::catalog::refusal::{Changed, Refusal, Touched};
+use crate::catalog::tables::code_list::{CodeCounts, CodeId, CodeList, CodeRun};
 use crate::catalog::tables::history::Replaced;
 use crate::catalog::tenant::TenantCatalog;
-use crate::keys::{OfferKey, PoolKey};
-use crate::limits::{CODE_PIECE_BYTES, CODE_UPLOAD_GRACE_MS, GENERATED_CODES_MAX, IMPORTED_CODES_MAX};
-use crate::model::code_pool::{CodePool, PoolKind};
+use crate::codec::encode;
+use crate::collections::CollectByInsert;
+use crate::keys::{CapKey, OfferKey, PoolKey};
+use crate::limits::{CODE_UPLOAD_GRACE_MS, GENERATED_CODES_MAX, IMPORTED_CODES_MAX};
+use crate::model::code_pool::{CodePool, CodeState, PoolKind};
 use crate::model::creative::{Creative, template};
 use crate::model::{Entity, Status};
 use crate::time::Timestamp;
 
-/// Neighboring codes of a list. Spaces pad each code to the same width.
-#[derive(Clone, PartialEq, Encode, Decode)]
-pub(crate) struct CodeRun {
-    width: u8,
-    text: Arc<str>,
+/// A list of new codes or of revocations, split into commands.
+pub struct CodeUpload {
+    /// The salted hash under which the list is staged.
+    pub hash: String,
+    /// The pieces to stage, in order.
+    pub pieces: Vec<CodePiece>,
+    /// For each code that is imported as given or redeemed: its place in the input, and its id once the list is added.
+    pub owned: Vec<(usize, CodeId)>,
 }
 
 /// One command's part of a list of codes. Storing a piece twice changes nothing.
@@ -34,6 +43,8 @@ pub struct CodePiece {
     /// The hash of the whole list.
     hash: String,
     salt: Salt,
+    /// The cap of the pool that the list was checked for. A later pool with the same id has another cap.
+    cap: CapKey,
     /// The piece's place in the list, from 0.
     index: u32,
     /// The tenant's `code_generation` when the list was checked for duplicates.
@@ -45,20 +56,14 @@ pub struct CodePiece {
 #[derive(Clone, Copy, PartialEq, Encode, Decode)]
 struct Salt([u8; 16]);
 
-/// A list of codes. A code's number is its place in the list.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct CodeList {
-    /// The runs, each with the number of its first code.
-    runs: Vec<(u64, CodeRun)>,
-    bytes: usize,
-}
-
 /// An uploaded list that is not in its pool yet. It is complete once `digest` equals the hash that it is stored under.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct StagedCodes {
     pool: PoolKey,
     /// A SHA-256 chain over the salt and the runs so far.
     digest: String,
+    /// The number of stored pieces.
+    pieces: u32,
     /// The time of the first piece.
     at: Timestamp,
     /// True once a change set has named the list.
@@ -67,12 +72,6 @@ pub(crate) struct StagedCodes {
 }
 
 // Commands appear in logs.
-impl std::fmt::Debug for CodeRun {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} codes", self.len())
-    }
-}
-
 impl std::fmt::Debug for Salt {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("hidden")
@@ -85,62 +84,46 @@ pub(super) fn sha256(parts: &[&[u8]]) -> String {
     hash.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-impl CodeRun {
-    fn len(&self) -> u64 {
-        self.text.len().checked_div(self.width.into()).unwrap_or(0) as u64
-    }
-
-    fn get(&self, index: u64) -> Option<&str> {
-        let start = usize::try_from(index).ok()?.checked_mul(self.width.into())?;
-        Some(self.text.get(start..)?.get(..self.width.into())?.trim_end())
-    }
-
-    /// Returns the hash of a list that has this run after the runs with the hash `previous`.
-    fn hash_after(&self, previous: &str) -> String {
-        sha256(&[previous.as_bytes(), &[self.width], self.text.as_bytes()])
-    }
-
-    /// Returns the size that counts against the quota. The overhead is a fixed number, so that all releases agree.
-    fn bytes(&self) -> usize {
-        self.text.len() + 64
-    }
+/// Returns the hash of a list that has `run` after the runs with the hash `previous`.
+fn hash_after(previous: &str, run: &CodeRun) -> String {
+    sha256(&[previous.as_bytes(), &encode(run)])
 }
 
-impl CodePiece {
-    /// Splits valid and distinct `codes` into pieces, and returns them after the list's hash. `salt` must be random.
+impl CodeUpload {
+    /// Returns the upload of valid and distinct `codes` into the pool that `cap` counts. `salt` must be random.
     /// The codes were checked against [`TenantCatalog::imported_codes`] and [`TenantCatalog::drafted_codes`] of `catalog`.
-    pub fn with_hash(codes: &[&str], salt: [u8; 16], catalog: &TenantCatalog) -> (String, Vec<CodePiece>) {
-        let width = codes.iter().map(|code| code.len()).max().unwrap_or(1);
-        let runs = codes.chunks(CODE_PIECE_BYTES / width).map(|codes| {
-            let text: String = codes.iter().map(|code| format!("{code:width$}")).collect();
-            CodeRun { width: width as u8, text: text.into() }
-        });
-        let runs: Vec<_> = runs.collect();
-        let hash = runs.iter().fold(sha256(&[&salt]), |hash, run| run.hash_after(&hash));
+    pub fn of_codes(codes: &[(&str, CodeState)], cap: CapKey, salt: [u8; 16], catalog: &TenantCatalog) -> Self {
+        // The upper half orders uploads (see `is_abandoned`). The lower half is random, and keeps the id from being 0.
+        let upload = catalog.state.code_generation << 32 | xxh3_64(&salt) >> 32 | 1;
 
+        let mut runs = Vec::new();
+        let mut owned = Vec::new();
+        for state in [CodeState::Free, CodeState::Given, CodeState::Redeemed, CodeState::Revoked] {
+            let places: Vec<usize> = (0..codes.len()).filter(|place| codes[*place].1 == state).collect();
+            let texts: Vec<&str> = places.iter().map(|place| codes[*place].0).collect();
+            runs.extend(CodeRun::split(&texts, if state == CodeState::Free { 0 } else { upload }, state));
+
+            if matches!(state, CodeState::Given | CodeState::Redeemed) {
+                let ids = (owned.len() as u32..).map(|number| CodeId { upload, number });
+                owned.extend(places.into_iter().zip(ids));
+            }
+        }
+
+        CodeUpload { owned, ..CodeUpload::of_runs(runs, cap, salt, catalog) }
+    }
+
+    /// Returns the upload that revokes codes of the pool that `cap` counts. `salt` must be random.
+    /// There must be from 1 to [`REVOKED_CODES_PER_CALL`](crate::limits::REVOKED_CODES_PER_CALL) `ids`.
+    pub fn of_revocations(ids: Vec<CodeId>, cap: CapKey, salt: [u8; 16], catalog: &TenantCatalog) -> Self {
+        CodeUpload::of_runs(vec![CodeRun::Revocations(ids)], cap, salt, catalog)
+    }
+
+    fn of_runs(runs: Vec<CodeRun>, cap: CapKey, salt: [u8; 16], catalog: &TenantCatalog) -> Self {
+        let hash = runs.iter().fold(sha256(&[&salt]), |hash, run| hash_after(&hash, run));
         let generation = catalog.state.code_generation;
-        let piece = |(run, index)| CodePiece { hash: hash.clone(), salt: Salt(salt), index, generation, run };
+        let piece = |(run, index)| CodePiece { hash: hash.clone(), salt: Salt(salt), cap, index, generation, run };
         let pieces = runs.into_iter().zip(0..).map(piece).collect();
-        (hash, pieces)
-    }
-}
-
-impl CodeList {
-    fn len(&self) -> u64 {
-        self.runs.last().map_or(0, |(first, run)| first + run.len())
-    }
-
-    pub(crate) fn runs(&self) -> impl Iterator<Item = &CodeRun> {
-        self.runs.iter().map(|(_, run)| run)
-    }
-
-    fn codes(&self) -> impl Iterator<Item = &str> {
-        self.runs().flat_map(|run| (0..run.len()).filter_map(move |index| run.get(index)))
-    }
-
-    pub(crate) fn push(&mut self, run: CodeRun) {
-        self.bytes += run.bytes();
-        self.runs.push((self.len(), run));
+        CodeUpload { hash, pieces, owned: Vec::new() }
     }
 }
 
@@ -173,37 +156,71 @@ impl TenantCatalog {
         match pool.body.kind {
             PoolKind::Shared => None,
             PoolKind::Generated => Some(GENERATED_CODES_MAX),
-            PoolKind::Imported => Some(self.imported_count(pool.key)),
+            PoolKind::Imported => Some(self.code_list(pool.key).map_or(0, |list| list.len_of(0).into())),
         }
     }
 
-    /// Returns the number of codes that were imported into a pool.
-    pub fn imported_count(&self, pool: PoolKey) -> u64 {
-        self.code_lists.get(&pool).map_or(0, |list| list.len())
+    /// Returns the offer of a pool of personal codes, and the cap that counts its codes; `None` for a shared pool.
+    pub fn cap_of_pool(&self, pool: PoolKey) -> Option<(OfferKey, CapKey)> {
+        let offer = self.offers.key_of(&self.code_pools.get(pool)?.body.offer_id.0)?;
+        let cap = self.caps(offer).iter().find(|cap| cap.origin == CapOrigin::Codes)?;
+        Some((offer, cap.cap))
     }
 
-    /// Returns the imported code with this number. O(log codes).
-    pub(crate) fn imported_code(&self, pool: PoolKey, number: u64) -> Option<&str> {
-        let runs = &self.code_lists.get(&pool)?.runs;
-        let (first, run) = runs[..runs.partition_point(|(first, _)| *first <= number)].last()?;
-        run.get(number - first)
+    pub(crate) fn code_list(&self, pool: PoolKey) -> Option<&CodeList> {
+        self.code_lists.get(&pool).map(Arc::as_ref)
     }
 
-    /// Returns every imported code with its pool. Never show them to a caller.
+    /// Returns the list of each pool that has imported or revoked codes, by the pool's cap. O(such pools).
+    pub(crate) fn code_lists_by_cap(&self) -> BTreeMap<CapKey, Arc<CodeList>> {
+        let lists =
+            self.code_lists.iter().filter_map(|(pool, list)| Some((self.cap_of_pool(*pool)?.1, Arc::clone(list))));
+        lists.collect_by_insert()
+    }
+
+    /// Returns the numbers of a pool's imported and revoked codes.
+    pub fn code_counts(&self, pool: PoolKey) -> CodeCounts {
+        self.code_list(pool).map(CodeList::counts).unwrap_or_default()
+    }
+
+    /// Returns a pool's imported codes from the id `start` on, in the order of their ids. Show them only to an admin.
+    pub fn codes_from(&self, pool: PoolKey, start: CodeId) -> impl Iterator<Item = (CodeId, &str)> {
+        self.code_list(pool).into_iter().flat_map(move |list| list.codes_from(start))
+    }
+
+    /// Returns the pool and the id of an imported code, in any case. O(imported codes).
+    pub fn find_imported(&self, code: &str) -> Option<(PoolKey, CodeId)> {
+        self.code_lists.iter().find_map(|(pool, list)| Some((*pool, list.find(code)?)))
+    }
+
+    /// Returns true if a pool or a staged list has this code, in any case. O(imported codes).
+    pub(crate) fn has_imported(&self, code: &str) -> bool {
+        self.find_imported(code).is_some() || self.staged_codes.values().any(|staged| staged.list.find(code).is_some())
+    }
+
+    /// Returns every imported code with its pool. Show them only to an admin.
     pub fn imported_codes(&self) -> impl Iterator<Item = (PoolKey, &str)> {
-        self.code_lists.iter().flat_map(|(pool, list)| list.codes().map(move |code| (*pool, code)))
+        let pools = self.code_lists.keys().copied();
+        pools.flat_map(|pool| self.codes_from(pool, CodeId::default()).map(move |(_, code)| (pool, code)))
     }
 
     /// Returns every code that an unpublished change set would add, with its pool. Never show them to a caller.
     pub fn drafted_codes(&self) -> impl Iterator<Item = (PoolKey, &str)> {
         let drafted = self.staged_codes.values().filter(|staged| staged.is_drafted);
-        drafted.flat_map(|staged| staged.list.codes().map(move |code| (staged.pool, code)))
+        drafted.flat_map(|staged| staged.list.codes_from(CodeId::default()).map(move |(_, code)| (staged.pool, code)))
+    }
+
+    /// Returns true if an upload that is in no pool can never be added. A newer upload than this catalog is not abandoned.
+    pub(crate) fn is_abandoned(&self, upload: u64) -> bool {
+        // Pieces are staged only in their own generation, so a later catalog has seen all of them.
+        upload >> 32 < self.state.code_generation
+            && self.staged_codes.values().all(|staged| staged.list.len_of(upload) == 0)
     }
 
     /// Returns the bytes of all lists of codes, which count against the quota `catalogBytes`.
     pub(crate) fn code_bytes(&self) -> usize {
-        let staged = self.staged_codes.values().map(|staged| staged.list.bytes);
-        self.code_lists.values().map(|list| list.bytes).chain(staged).sum()
+        let staged = self.staged_codes.values().map(|staged| staged.list.bytes());
+        self.code_lists.values().map(|list| list.bytes()).chain(staged).sum()
     }
 
     /// Updates an offer's caps after its pool has changed.
@@ -212,65 +229,83 @@ impl TenantCatalog {
         self.define_caps(offer, false);
     }
 
-    /// Returns the keys of a pool that takes imported codes, and of its offer.
-    fn importing_pool(&self, id: &str) -> Result<(PoolKey, OfferKey), Refusal> {
-        let pool = self.code_pools.by_id(id).ok_or_else(|| Refusal::not_found(EntityKind::CodePool, id))?;
-        match self.offers.key_of(&pool.body.offer_id.0) {
-            Some(offer) if pool.body.kind == PoolKind::Imported => Ok((pool.key, offer)),
-            Some(_) | None => Err(Refusal::conflict("codes can be imported only into a pool of kind imported")),
-        }
+    /// Returns the keys of a pool of personal codes, of its offer and of its cap.
+    fn personal_pool(&self, id: &str) -> Result<(PoolKey, OfferKey, CapKey), Refusal> {
+        let pool = self.code_pools.key_of(id).ok_or_else(|| Refusal::not_found(EntityKind::CodePool, id))?;
+        let (offer, cap) =
+            self.cap_of_pool(pool).ok_or_else(|| Refusal::conflict("a shared pool has no personal codes"))?;
+        Ok((pool, offer, cap))
     }
 
-    /// Stores one piece of a list. It replaces the pool's other uploads, and the last piece replaces those of all pools.
+    /// Stores one piece of a list. New codes replace the pool's other uploads of new codes, and their last piece replaces
+    /// those of all pools. Revocations conflict with no other upload, and need no room.
     pub(crate) fn stage_codes(&mut self, id: &str, piece: &CodePiece, at: Timestamp) -> Result<(), Refusal> {
-        let (pool, _) = self.importing_pool(id)?;
+        let (pool, _, cap) = self.personal_pool(id)?;
+        if cap != piece.cap {
+            return Err(Refusal::conflict("the pool was replaced during the upload; send the codes again"));
+        }
+
         let mut staged = self.staged_codes.get(&piece.hash).cloned().unwrap_or_else(|| StagedCodes {
             pool,
             digest: sha256(&[&piece.salt.0]),
+            pieces: 0,
             at,
             is_drafted: false,
             list: Separate::default(),
         });
-        let stored = staged.list.runs.len();
-        if stored > piece.index as usize || staged.digest == piece.hash {
+        if staged.pieces > piece.index || staged.digest == piece.hash {
             return Ok(());
         }
-        if stored < piece.index as usize || piece.generation != self.state.code_generation {
-            return Err(Refusal::conflict(
-                "another import of codes ran at the same time, so none of these codes were stored; import them again",
-            ));
-        }
-        self.check_room()?;
+        staged.digest = hash_after(&staged.digest, &piece.run);
 
-        staged.digest = piece.run.hash_after(&staged.digest);
+        if let CodeRun::Texts(texts) = &piece.run {
+            if staged.pieces < piece.index || piece.generation != self.state.code_generation {
+                return Err(Refusal::conflict(
+                    "another import of codes ran at the same time, so none of these codes were stored; import them again",
+                ));
+            }
+            if texts.codes().any(|code| self.shared_pool(code).is_some()) {
+                return Err(Refusal::conflict(
+                    "one of the codes became a shared code during the import, so none were stored; import them again",
+                ));
+            }
+            self.check_room()?;
+
+            let is_partial = staged.digest != piece.hash;
+            self.staged_codes
+                .retain(|_, other| other.is_drafted || !other.list.has_texts() || is_partial && other.pool != pool);
+        }
+
+        staged.pieces += 1;
         Arc::make_mut(&mut staged.list.0).push(piece.run.clone());
-        let is_partial = staged.digest != piece.hash;
-        self.staged_codes.retain(|_, other| other.is_drafted || is_partial && other.pool != pool);
         self.staged_codes.insert(piece.hash.clone(), staged);
         Ok(())
     }
 
-    /// Moves a complete staged list into its pool. O(runs).
+    /// Moves a complete staged list into its pool. O(runs + revocations).
     pub(crate) fn add_codes(&mut self, id: &str, hash: &str) -> Result<Changed, Refusal> {
-        let (pool, offer) = self.importing_pool(id)?;
+        let (pool, offer, _) = self.personal_pool(id)?;
         let Some(staged) = self.staged_codes.get(hash).filter(|staged| staged.pool == pool && staged.digest == hash)
         else {
             return Err(Refusal::conflict(
-                "the uploaded codes were already added, discarded or replaced by another import; import them again",
+                "the uploaded codes were already added, discarded or replaced by another import; send them again",
             ));
         };
-        if self.imported_count(pool) + staged.list.len() > IMPORTED_CODES_MAX {
+        if self.code_counts(pool).imported + staged.list.counts().imported > IMPORTED_CODES_MAX {
             return Err(Refusal::conflict(format!(
                 "the pool would exceed its limit of {IMPORTED_CODES_MAX} codes; import fewer codes"
             )));
         }
 
+        let is_revocation = !staged.list.has_texts();
         let list = Arc::make_mut(self.code_lists.entry(pool).or_default());
-        staged.list.runs().for_each(|run| list.push(run.clone()));
+        staged.list.runs().into_iter().for_each(|run| list.push(run));
         self.staged_codes.remove(hash);
-        self.state.code_generation += 1;
+        self.state.code_generation += u64::from(!is_revocation);
         self.follow_pool(offer);
-        Ok(Changed::plain(id, vec![Touched::Offer(offer)]))
+
+        // Like an emergency exclusion, a revocation is in force on every node before it is acknowledged.
+        Ok(Changed { excludes: is_revocation, ..Changed::plain(id, vec![Touched::Offer(offer)]) })
     }
 
     /// Marks the staged lists that unpublished sets name, and frees those that nothing needs. O(sets), if any list is staged.
@@ -288,7 +323,7 @@ impl TenantCatalog {
             let is_named = named.contains(hash);
             if is_named && !staged.is_drafted {
                 staged.is_drafted = true;
-                self.state.code_generation += 1;
+                self.state.code_generation += u64::from(staged.list.has_texts());
             }
             let is_uploading = !staged.is_drafted && now < staged.at.plus_ms(CODE_UPLOAD_GRACE_MS);
             (is_named || is_uploading) && self.code_pools.get(staged.pool).is_some()
@@ -312,8 +347,13 @@ mod tests {
         fixture
     }
 
-    fn piece(fixture: &Fixture, code: &str, salt: u8) -> CodePiece {
-        CodePiece::with_hash(&[code], [salt; 16], fixture.tenant()).1.remove(0)
+    fn cap(fixture: &Fixture, pool: &str) -> CapKey {
+        fixture.tenant().personal_pool(pool).unwrap().2
+    }
+
+    fn piece(fixture: &Fixture, pool: &str, code: &str, salt: u8) -> CodePiece {
+        let upload = CodeUpload::of_codes(&[(code, CodeState::Free)], cap(fixture, pool), [salt; 16], fixture.tenant());
+        upload.pieces[0].clone()
     }
 
     fn stage(pool: &str, piece: &CodePiece) -> Op {
@@ -327,8 +367,8 @@ mod tests {
     #[test]
     fn other_codes_cannot_take_the_place_of_a_hash_and_their_upload_expires() {
         let mut fixture = pools();
-        let approved = piece(&fixture, "GOOD", 1);
-        let forged = CodePiece { hash: approved.hash.clone(), ..piece(&fixture, "EVIL", 1) };
+        let approved = piece(&fixture, "p", "GOOD", 1);
+        let forged = CodePiece { hash: approved.hash.clone(), ..piece(&fixture, "p", "EVIL", 1) };
         fixture.apply(stage("p", &forged)).unwrap();
         assert!(fixture.apply(add("p", &approved)).is_err());
 
@@ -341,7 +381,8 @@ mod tests {
     #[test]
     fn only_one_of_several_racing_uploads_is_added() {
         let mut fixture = pools();
-        let [first, second, late] = [1, 2, 3].map(|salt| piece(&fixture, "SAME", salt));
+        let [first, second, late] =
+            [("p", 1), ("q", 2), ("p", 3)].map(|(pool, salt)| piece(&fixture, pool, "SAME", salt));
         fixture.apply(stage("p", &first)).unwrap();
         fixture.apply(stage("q", &second)).unwrap();
         assert!(fixture.apply(add("p", &second)).is_err());
@@ -351,5 +392,53 @@ mod tests {
             assert!(fixture.apply(op).is_err());
         }
         assert_eq!(fixture.tenant().imported_codes().count(), 1);
+    }
+
+    #[test]
+    fn a_shared_code_and_an_equal_import_exclude_each_other_in_either_order() {
+        for is_staged_first in [false, true] {
+            let mut fixture = pools();
+            fixture.create(EntityKind::Offer, "r", json(r#"{"name":"r"}"#)).unwrap();
+            let checked = piece(&fixture, "p", "Spring", 1);
+            if is_staged_first {
+                fixture.apply(stage("p", &checked)).unwrap();
+            }
+
+            let shared = json(r#"{"name":"r","offerId":"r","kind":"shared","code":"SPRING"}"#);
+            assert_eq!(fixture.create(EntityKind::CodePool, "r", shared).is_ok(), !is_staged_first);
+            assert_eq!(fixture.apply(stage("p", &checked)).is_ok(), is_staged_first);
+        }
+    }
+
+    #[test]
+    fn revocations_and_an_import_that_overlap_are_all_added() {
+        let mut fixture = pools();
+        let import = piece(&fixture, "p", "NEW", 1);
+        let [early, late] = [2, 3].map(|salt| {
+            let ids = vec![CodeId::of_unit(salt.into())];
+            CodeUpload::of_revocations(ids, cap(&fixture, "p"), [salt; 16], fixture.tenant()).pieces.remove(0)
+        });
+
+        for piece in [&early, &import, &late] {
+            fixture.apply(stage("p", piece)).unwrap();
+        }
+        let is_fenced = [&early, &import, &late].map(|piece| fixture.apply(add("p", piece)).unwrap().excludes);
+        assert_eq!(is_fenced, [true, false, true]);
+    }
+
+    #[test]
+    fn an_upload_is_abandoned_only_once_it_can_never_be_added() {
+        let mut fixture = pools();
+        let upload = CodeUpload::of_codes(&[("ANN", CodeState::Given)], cap(&fixture, "p"), [1; 16], fixture.tenant());
+        let id = upload.owned[0].1;
+        assert!(!fixture.tenant().is_abandoned(id.upload), "a shard's catalog can be older than the upload");
+        fixture.apply(stage("p", &upload.pieces[0])).unwrap();
+        assert!(!fixture.tenant().is_abandoned(id.upload));
+
+        let other = piece(&fixture, "q", "OTHER", 2);
+        fixture.apply(stage("q", &other)).unwrap();
+        fixture.apply(add("q", &other)).unwrap();
+        assert!(fixture.tenant().is_abandoned(id.upload));
+        assert!(fixture.apply(stage("p", &upload.pieces[0])).is_err());
     }
 }

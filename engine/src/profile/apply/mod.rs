@@ -11,7 +11,7 @@ pub mod opt_outs;
 mod orders;
 mod past;
 mod patch;
-mod redemptions;
+pub mod redemptions;
 pub mod respond;
 pub(super) mod retries;
 pub(super) mod take;
@@ -175,6 +175,12 @@ pub enum Refusal {
          import fewer records for this customer"
     )]
     HistoryFull,
+    /// The profile has no room for another personal code.
+    #[error(
+        "the customer would have more than 1,024 personal promotion codes; \
+         revoke some of them, or delete pools that are no longer used"
+    )]
+    TooManyCodes,
 }
 
 /// Applies the command at log `position`. A refusal changes nothing, not even log time. The cost depends on the
@@ -269,6 +275,7 @@ fn run<L: StateReader>(
         ShardOp::Respond(respond) if respond.outcome == REDEMPTION => return draft.redeem(respond),
         ShardOp::Respond(respond) => return draft.respond(respond),
         ShardOp::Hold(hold) => draft.hold(hold)?,
+        ShardOp::Codes(update) => draft.update_codes(update)?,
         ShardOp::Past(past) => return draft.import_past(past),
         ShardOp::Event(event) => return draft.record_event(event),
         ShardOp::Release(release) => {
@@ -305,6 +312,7 @@ fn was_decided(op: &ShardOp) -> bool {
         | ShardOp::Level(_)
         | ShardOp::ListErasure { .. }
         | ShardOp::TrimHistory { .. }
+        | ShardOp::Codes(_)
         | ShardOp::KeepUpEvidence { .. }
         | ShardOp::Log(_)
         | ShardOp::Handover(_)

@@ -101,6 +101,7 @@ impl ShardOp {
             ShardOp::PutProfile(put) => Some((&put.tenant, Priority::Data)),
             ShardOp::PutRow(put) => Some((&put.tenant, Priority::Data)),
             ShardOp::Past(past) => Some((&past.tenant, Priority::Data)),
+            ShardOp::Codes(update) => update.added.map(|_| (&update.tenant, Priority::Data)),
             ShardOp::PatchProfile { tenant, patch, .. } => {
                 Some((tenant, or_opt_out(Priority::Data, !patch.opt_outs.add.is_empty())))
             }

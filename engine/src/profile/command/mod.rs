@@ -31,7 +31,7 @@ use crate::profile::command::decision::{Decision, Ghost};
 use crate::profile::command::handover::HandoverStep;
 use crate::profile::command::past::PastRecords;
 use crate::profile::command::patch::ProfilePatch;
-use crate::profile::command::redemption::Hold;
+use crate::profile::command::redemption::{CodeUpdate, Hold};
 use crate::profile::command::trust::Caller;
 use crate::profile::ledger::facts::Order;
 use crate::profile::records::state::LogUpdate;
@@ -167,6 +167,8 @@ pub enum ShardOp {
     Hold(Box<Hold>),
     /// Add impressions, outcomes and events from another system's history.
     Past(Box<PastRecords>),
+    /// Add or remove personal codes of a customer, or skip revoked codes.
+    Codes(Box<CodeUpdate>),
 }
 
 impl ShardOp {
@@ -187,6 +189,7 @@ impl ShardOp {
             | ShardOp::Hold(_)
             | ShardOp::Release(_)
             | ShardOp::Past(_)
+            | ShardOp::Codes(_)
             | ShardOp::ListErasure { .. }
             | ShardOp::TrimHistory { .. }
             | ShardOp::KeepUpEvidence { .. }
@@ -217,6 +220,7 @@ impl ShardOp {
             ShardOp::Merge(merge) => (&merge.tenant, &merge.customer),
             ShardOp::Hold(hold) => (&hold.tenant, &hold.customer),
             ShardOp::Past(past) => (&past.tenant, &past.customer),
+            ShardOp::Codes(update) => (&update.tenant, &update.customer),
             ShardOp::DeleteProfile { tenant, customer, .. }
             | ShardOp::PatchProfile { tenant, customer, .. }
             | ShardOp::TrimHistory { tenant, customer, .. } => (tenant, customer),

@@ -1,12 +1,14 @@
 //! Calls about a promotion code, their verdicts, and the command that holds units for a cart (docs/adr/0068).
 
+use std::ops::Range;
+
 use bincode::{Decode, Encode};
 
 use crate::budget::message::AccountId;
 use crate::keys::{CustomerId, Micros, OfferKey, TenantId};
 use crate::model::code_pool::CodeTerms;
 use crate::profile::command::{CapTake, DecisionId};
-use crate::profile::state::codes::CodeHold;
+use crate::profile::state::codes::{CodeHold, PersonalCode};
 use crate::time::Timestamp;
 
 /// A shop's call about one code of one customer.
@@ -58,7 +60,7 @@ pub struct Accepted {
 /// The reason why a code is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Rejection {
-    /// The code does not exist, belongs to another customer, or its promotion has not begun.
+    /// The code does not exist, is revoked, belongs to another customer, or its promotion has not begun.
     UnknownCode,
     /// The customer has no redemption of the code for this order.
     UnknownOrder,
@@ -70,7 +72,7 @@ pub enum Rejection {
     Ineligible,
     /// The cart's subtotal is below the minimum.
     BelowMinimum,
-    /// The customer has reached a profile cap.
+    /// The customer has reached a profile cap, or the code was imported as redeemed.
     CustomerLimit,
     /// Every unit of a global cap is held or redeemed.
     SoldOut,
@@ -104,4 +106,19 @@ pub struct Hold {
     pub units: Vec<CapTake>,
     /// The promise, with its end. `None` only ends the hold of this cart.
     pub promise: Option<CodeHold>,
+}
+
+/// A command that changes a customer's personal codes. It is safe to repeat.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct CodeUpdate {
+    /// The id of the tenant.
+    pub tenant: TenantId,
+    /// The id of the customer.
+    pub customer: CustomerId,
+    /// A code that an import gives to the customer.
+    pub added: Option<PersonalCode>,
+    /// The customer's codes that can never work again.
+    pub removed: Vec<PersonalCode>,
+    /// The numbers of revoked codes that the shard would give out next. It spends their units instead.
+    pub skipped: Vec<(AccountId, Range<u64>)>,
 }

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::collections::SortDyn;
 use crate::keys::{CategoryKey, OfferKey};
 use crate::limits::{
-    CODE_HOLDS_PER_PROFILE, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE,
-    PAST_RECORDS_PER_PROFILE, ROLLING_TIMES, ROLLING_TIMES_PER_PROFILE,
+    CODE_HOLDS_PER_PROFILE, CODES_PER_PROFILE, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE,
+    MANDATORY_PER_PROFILE, PAST_RECORDS_PER_PROFILE, ROLLING_TIMES, ROLLING_TIMES_PER_PROFILE,
 };
 use crate::profile::apply::Refusal;
 use crate::profile::command::Counted;
@@ -107,6 +107,9 @@ impl InteractionHistory {
             self.keyed.push(Keyed { key: keyed.key ^ scope, ..keyed.clone() });
         }
         self.codes.append(&mut other.codes);
+        if self.codes.len() > CODES_PER_PROFILE {
+            return Err(Refusal::TooManyCodes);
+        }
         self.code_holds.append(&mut other.code_holds);
         self.add_erased_orders(other.merges.erased_orders());
         self.metrics.take_in(other.metrics);

@@ -4,14 +4,13 @@
 //! impression of the same kind, or into totals if there are too many kinds. Merged impressions count at a later time
 //! than they happened. So a policy may count one slightly longer than its window (by a 64th of its age, unless the
 //! history is very crowded), but never counts too few. Caps have their own counters, and a cap without room for a
-//! counter has no unit. Orders are never dropped. All other history is dropped oldest first.
+//! counter has no unit. Orders and codes are never dropped. All other history is dropped oldest first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::keys::{CapKey, OfferKey, OptOut};
 use crate::limits::{
-    ANSWERS_PER_PROFILE, CODES_PER_PROFILE, EXPOSURES_PER_PROFILE, INTERACTIONS_PER_PROFILE, OLDER_PER_PROFILE,
-    ROLLING_TIMES_PER_PROFILE,
+    ANSWERS_PER_PROFILE, EXPOSURES_PER_PROFILE, INTERACTIONS_PER_PROFILE, OLDER_PER_PROFILE, ROLLING_TIMES_PER_PROFILE,
 };
 use crate::primitives::counting::Window;
 use crate::profile::command::{Counted, DecisionId};
@@ -61,7 +60,6 @@ impl Profile {
         }
         drop_oldest(&mut interactions.ghosts, INTERACTIONS_PER_PROFILE);
         drop_oldest(&mut interactions.pages, INTERACTIONS_PER_PROFILE);
-        drop_oldest(&mut interactions.codes, CODES_PER_PROFILE);
         if interactions.answered.len() > INTERACTIONS_PER_PROFILE {
             self.prune_answered();
         }

@@ -283,6 +283,24 @@ fn a_hold_keeps_its_bytes() {
 }
 
 #[test]
+fn an_update_of_codes_keeps_its_bytes() {
+    use crate::catalog::CodeId;
+    use crate::profile::command::redemption::CodeUpdate;
+    use crate::profile::state::codes::PersonalCode;
+
+    let code = |upload| PersonalCode { offer: OfferKey(3), cap: CapKey(4), id: CodeId { upload, number: 5 } };
+    let update = CodeUpdate {
+        tenant: TenantId::new("t"),
+        customer: CustomerId::new("c"),
+        added: Some(code(6)),
+        removed: vec![code(0)],
+        skipped: vec![(AccountId { tenant: 1, cap: CapKey(4), ordinal: 0 }, 7..9)],
+    };
+    let bytes = [21, 1, b't', 1, b'c', 1, 3, 4, 6, 5, 1, 3, 4, 0, 5, 1, 1, 4, 0, 7, 9];
+    assert_eq!(encode(&ShardOp::Codes(Box::new(update))), bytes);
+}
+
+#[test]
 fn a_lapse_keeps_its_bytes() {
     let lapse = ShardOp::Lapse(Timestamp(1_000));
     assert_eq!(encode(&lapse), [10, 251, 208, 7]);

@@ -40,7 +40,7 @@ pub(in crate::handlers::customers) struct Export<'a> {
     pub(super) experiments: Vec<Experiment<'a>>,
     /// Offers that were proposed in requests with a `pageKey`.
     pub(super) page_offers: Vec<Mark<'a>>,
-    /// The ids of the offers for which the customer was given a personal code. No export has the code itself.
+    /// The ids of the offers for which the customer was given a personal code. This export does not have the code itself.
     pub(super) promotion_codes: Vec<&'a str>,
     /// The customer's recorded orders, with their refunds.
     pub(super) orders: Vec<Order>,

@@ -14,6 +14,7 @@ use proffer_engine::calendar::iso;
 use proffer_engine::catalog::{CapDefinition, CapOrigin, TenantCatalog};
 use proffer_engine::collections::{CollectByInsert, SortDyn};
 use proffer_engine::keys::{CapKey, ChannelKey, Micros, OfferKey, OutcomeKey};
+use proffer_engine::model::code_pool::CodeState;
 use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::model::settings::currency::Amount;
 use proffer_engine::primitives::counting::Window;
@@ -425,7 +426,12 @@ fn describe<'a>(
             .iter()
             .map(|given| mark(given.page.0, names.offer(given.offer), given.until))
             .collect(),
-        promotion_codes: interactions.codes.iter().filter_map(|code| names.offer(code.offer)).collect(),
+        promotion_codes: interactions
+            .codes
+            .iter()
+            .filter(|code| matches!(code.state(names.catalog), Some(CodeState::Given | CodeState::Redeemed)))
+            .filter_map(|code| names.offer(code.offer))
+            .collect(),
         orders: orders(&interactions.orders),
         bucketing_ids: interactions.bucketing_ids.iter().map(|known| &*known.id.0).collect(),
         merged: interactions

@@ -204,6 +204,7 @@ pub(crate) fn messages() -> Vec<Message> {
         scan(Scan::Experiment { tenant: tenant(), experiment: ExperimentId(9), slice, contest }),
         scan(Scan::Attributes { tenant: tenant(), after: "age".to_owned() }),
         scan(Scan::Values { tenant: tenant(), attribute: Some("tier".to_owned()) }),
+        scan(codes::scan()),
         scan(Scan::Erasures { since: Timestamp(1) }),
         scan(Scan::OptOuts { tenant: tenant() }),
         scan(Scan::Audience {
@@ -345,6 +346,7 @@ fn name_of(answer: &Result<PeerAnswer, Error>) -> &'static str {
                 ShardAnswer::Values(_) => "values",
                 ShardAnswer::Code(_) => "code",
                 ShardAnswer::Short(_) => "short",
+                ShardAnswer::CodeOwners(_) => "code owners",
             },
         },
         Err(error) => match error {
@@ -395,6 +397,7 @@ pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
         pacer: None,
         totals: [(ShardId(5), Totals { granted: 10, returned: 1, minted: 5, lent: -2 })].into(),
         reports: [(ShardId(5), report())].into(),
+        numbers: Default::default(),
     };
     let remains = ReplicaSurvey { replica: 11, last: Some(AT), term: 2, voters: vec![[11, 12].into()], leads: true };
     let grant = Grant { fence: Revision(1), revision: Revision(2), wall: Timestamp(-1), lease_ms: 250 };

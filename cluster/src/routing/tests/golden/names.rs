@@ -35,6 +35,7 @@ pub(super) fn name(message: &Message) -> &'static str {
             ShardRequest::Scan(Scan::Report { .. }, _) => "report rows",
             ShardRequest::Scan(Scan::Audience { .. }, _) => "audience",
             ShardRequest::Scan(Scan::Values { .. }, _) => "values",
+            ShardRequest::Scan(Scan::CodeOwners { .. }, _) => "code owners",
             ShardRequest::LogHead { .. } => "log head",
             ShardRequest::State => "state",
             ShardRequest::Handover(_) => "handover",
