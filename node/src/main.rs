@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use clap::ArgMatches;
 use proffer_node::cli::{
-    Cli, Command, audit, backup, bench, budgets, catalog, certs, cluster, compare, config, decide, demo, demo_cluster,
-    export, import, keys, manual, models, recover_meta, replay, report, serve, welcome,
+    Cli, Command, audit, backup, bench, budgets, catalog, certs, cluster, codes, compare, config, decide, demo,
+    demo_cluster, export, import, keys, manual, models, recover_meta, replay, report, serve, welcome,
 };
 use proffer_node::client::Client;
 use proffer_node::log;
@@ -61,6 +61,7 @@ async fn run(cli: Cli, matches: &ArgMatches) -> anyhow::Result<()> {
         Command::DemoCluster(args) => demo_cluster::run(args).await,
         Command::Cluster(args) => cluster::run(args).await,
         Command::Ready(target) => Client::new(target)?.check_ready().await,
+        Command::Codes(args) => codes::run(args).await,
         Command::Keys(args) => keys::run(args).await,
         Command::Audit(args) => audit::run(args).await,
         Command::Backup(args) => backup::run(args).await,

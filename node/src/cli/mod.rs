@@ -15,6 +15,7 @@ pub mod budgets;
 pub mod catalog;
 pub mod certs;
 pub mod cluster;
+pub mod codes;
 pub mod compare;
 pub mod config;
 pub mod decide;
@@ -86,6 +87,8 @@ pub enum Command {
     Export(export::ExportArgs),
     /// Export the catalog, compare it with a file, or apply a file.
     Catalog(catalog::CatalogArgs),
+    /// Import, export, look up and revoke personal promotion codes.
+    Codes(codes::CodesArgs),
     /// Import a LightGBM or XGBoost model.
     Model(models::ModelArgs),
     /// Estimate from the decision log what a model or flow would have earned.

@@ -7,7 +7,8 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
 use crate::imports::Shop;
-use crate::nodes::{insist, retry};
+use crate::nodes::{eventually, insist, retry};
+use crate::process::Node;
 
 /// More customers than fit into one page.
 const CUSTOMERS: usize = 1_500;
@@ -194,5 +195,55 @@ async fn caps_go_on_after_an_export_with_history() {
     let copy = copy_of(&source);
     for (customer, is_offered) in [("ann", false), ("bob", true), ("cy", false)] {
         assert_eq!([source.offers_to(customer).await, copy.offers_to(customer).await], [is_offered; 2], "{customer}");
+    }
+}
+
+#[tokio::test]
+async fn personal_codes_survive_a_move_and_a_restore_with_their_owners_and_states() {
+    let source = Shop::start();
+    let catalog = json!({
+        "offers": [{"name": "Gift", "status": "active"}],
+        "code-pools": [{"name": "Gift cards", "offerId": "Gift", "kind": "generated"}],
+    });
+    source.node.client().post("/import?wait=all", &catalog).await.expect("the catalog is valid");
+    let client = source.node.client();
+    let mut generated = Value::Null;
+    let gets_code = async || {
+        let answer = insist(async || client.post("/recommend", &json!({"customerId": "ann"})).await).await;
+        generated = answer["decisions"][0]["promotion"]["code"].clone();
+        generated.is_string()
+    };
+    eventually("Ann gets a code", gets_code).await;
+    let generated = generated.as_str().expect("a code");
+
+    source.write("old.csv", "code,customerId,state\nOLD-1,\" Bob, \"\"B\"\"\",\nOLD-2,cat,redeemed\nOLD-3,dan,\n");
+    source
+        .run("proffer codes import 'Gift cards' old.csv && proffer codes revoke 'Gift cards' old-3")
+        .expect("changed");
+    source.run("proffer export profiles out && proffer codes export 'Gift cards' codes.csv").expect("exported");
+    let exported = source.read("codes.csv");
+    let imported = "OLD-1,\" Bob, \"\"B\"\"\",given\nOLD-3,,revoked\nOLD-2,cat,redeemed\n";
+    assert_eq!(exported, format!("code,customerId,state\n{generated},ann,given\n{imported}"));
+
+    let copy = copy_of(&source);
+    copy.write("codes.csv", &exported);
+    copy.run("proffer codes import 'Gift cards' codes.csv").expect("imported");
+
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let data = root.path().join("restored");
+    let restore = format!("proffer backup create b && proffer backup restore b --data {} --shards 3", data.display());
+    source.run(&restore).expect("restored");
+    let restored = Node::start(Some(&data));
+
+    for node in [&copy.node, &restored] {
+        let codes = |line: &str| source.run(&format!("proffer codes {line} --url {}", node.url)).expect(line);
+        let client = node.client();
+        let check = json!({"customerId": "ann", "code": generated, "cartId": "1"});
+        assert_eq!(insist(async || client.post("/redemptions/check", &check).await).await["valid"], true);
+
+        codes("export 'Gift cards' again.csv");
+        let again = source.read("again.csv");
+        assert_eq!(again.lines().collect::<BTreeSet<_>>(), exported.lines().collect::<BTreeSet<_>>());
+        assert_eq!(codes("lookup old-2").trim(), r#"OLD-2: redeemed, customer "cat", pool "Gift cards""#);
     }
 }

@@ -16,7 +16,7 @@ mod tests;
 /// The headings of `proffer help`, each with its commands.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Get started", &["demo", "serve", "demo-cluster"]),
-    ("Data", &["import", "export", "catalog", "model"]),
+    ("Data", &["import", "export", "catalog", "codes", "model"]),
     ("Decisions and results", &["decide", "report", "budgets", "replay", "compare", "evaluate"]),
     ("Operations", &["cluster", "config", "ready", "backup", "recover-meta"]),
     ("Security", &["keys", "certs", "audit"]),
@@ -36,6 +36,10 @@ const EXAMPLES: &[&str] = &[
     "proffer catalog export > catalog.json",
     "proffer catalog diff catalog.json",
     "proffer catalog apply catalog.json --publish",
+    "proffer codes import Cinema codes.csv",
+    "proffer codes export Cinema codes.csv",
+    "proffer codes lookup FILM-7Q2K",
+    "proffer codes revoke Cinema FILM-7Q2K",
     "proffer model import clicks.txt --name Clicks --check rows.csv",
     "proffer decide --customer member-1 --channel web",
     "proffer report --group-by day,offer --csv",
