@@ -7,7 +7,7 @@ import { all, count, person, time, timeZone } from "../lib/format.js";
 import { filteredList, sortableTable } from "../lib/list.js";
 import { flash, output, perform, region } from "../lib/widgets.js";
 import { EVERYWHERE, askToForce, withForce, withoutIds } from "./editor.js";
-import { addedCodes, describeEffects } from "./effects.js";
+import { changesCodes, describeEffects } from "./effects.js";
 import { impactCards, spentLimits } from "./impact.js";
 import { audienceAfter } from "./offer-form.js";
 import { isPaged, pagedEffects, summaryTable } from "./review.js";
@@ -172,7 +172,7 @@ function buttons(view, set, needsApproval, out) {
   const [mayEdit, mayPublish] = [may(WRITE) || (may(DRAFT) && isAuthor), may(WRITE) && !problem && (!needsApproval || approved !== null)];
   const mayJudge = may(APPROVE) && !isAuthor && !approved;
   const main =
-    !set.effects?.some(addedCodes) && set.changes?.find(({ kind, delete: isDeletion, version }) => kinds.has(kind) && !isDeletion && !version);
+    !set.effects?.some(changesCodes) && set.changes?.find(({ kind, delete: isDeletion, version }) => kinds.has(kind) && !isDeletion && !version);
   const schedule = async () => {
     const answer = await ask(
       "Schedule",
@@ -301,7 +301,7 @@ async function changePage(view, id) {
     ),
     !set.published &&
       !conflictOf(set) &&
-      !effects.some(addedCodes) && [isListed && may(ALL_CUSTOMERS) && region(view, () => audienceAfter(view, set)), impactCards(view, set)],
+      !effects.some(changesCodes) && [isListed && may(ALL_CUSTOMERS) && region(view, () => audienceAfter(view, set)), impactCards(view, set)],
     card("Activity", timeline(set)),
   ];
 }

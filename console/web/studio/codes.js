@@ -73,7 +73,11 @@ function importForm(id, reload) {
     await reload();
     return notice("good", p(`Imported ${count(added, "code")}.`));
   };
-  return [row(field("List of codes", input), action("Import codes", ADMIN, out, send)), hint("One code on each line."), out];
+  return [
+    row(field("List of codes", input), action("Import codes", ADMIN, out, send)),
+    hint("One code on each line, or CSV with the columns code, customerId and state."),
+    out,
+  ];
 }
 
 /** @type {(view: View, pool: Entity) => Child} */

@@ -19,6 +19,7 @@ export const SYSTEM_MEMBERS = [
   "decisionFlowVersion",
   "generation",
   "importedCodes",
+  "revokedCodes",
 ];
 
 /** An update that sends one of these members resets the others, unless it sends them too. */

@@ -7,7 +7,7 @@ import { ask, button, go, h, hint, link, named, notice, p, row, show } from "../
 import { capitalized, count } from "../lib/format.js";
 import { failure, flash, output, perform, roleHint } from "../lib/widgets.js";
 import { Draft, membersOf } from "./draft.js";
-import { addedCodes, describeEffects } from "./effects.js";
+import { changesCodes, describeEffects } from "./effects.js";
 import { withAllEffects } from "./review.js";
 
 /** @typedef {import("./draft.js").Loaded} Loaded */
@@ -192,7 +192,8 @@ export async function openDraft(view, source, id, set) {
 
   // Saving replaces all changes of the set, so the form must hold them all.
   set &&= await withAllEffects(view, set);
-  if (set?.effects?.some(addedCodes)) throw new Error("A form cannot edit a change that imports codes. Discard the change, and import them again.");
+  if (set?.effects?.some(changesCodes))
+    throw new Error("A form cannot edit a change that imports or revokes codes. Discard the change, and send the codes again.");
 
   draft.earlier = await earlierSet(view, set ? set.after : view.params.get("after"));
   const creation = set?.changes?.find((change) => change.create && change.kind === kind && change.id === id);

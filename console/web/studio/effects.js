@@ -166,6 +166,12 @@ export const kindTitle = (kind) => (kind === "rows" ? "Row" : capitalized(kinds.
 export const addedCodes = ({ kind, before, after }) =>
   kind === "code-pools" && after ? (after.importedCodes ?? 0) - (before?.importedCodes ?? 0) : 0;
 
+/** Returns true if an effect imports or revokes codes. @param {Effect} effect */
+export const changesCodes = (effect) => addedCodes(effect) !== 0 || revokedCodes(effect) > 0;
+
+/** Returns the number of codes that an effect revokes, or imports as revoked. @param {Effect} effect */
+const revokedCodes = ({ kind, before, after }) => (kind === "code-pools" && after ? (after.revokedCodes ?? 0) - (before?.revokedCodes ?? 0) : 0);
+
 /** Returns an effect's heading, its sentences, and its values before and after. @type {(effect: Effect, sentences: Child, rows: Child[][]) => Child} */
 const effectSection = ({ kind, name, before, after }, sentences, rows) =>
   h(
@@ -213,7 +219,8 @@ function describeEffect(view, effect, isPending) {
     (path[0] === TITLES.draftConfig && after?.publishedConfig && isSame(after.draftConfig, after.publishedConfig));
   const all = differences({ path: [], name: "", schema: known, siblings: {} }, before, after, isPending && !isWhole && Object.keys(after).length > 0);
   const added = addedCodes(effect);
-  if (!all.length && !added) return null;
+  const revoked = revokedCodes(effect);
+  if (!all.length && !changesCodes(effect)) return null;
   const found = all.filter((difference) => !isSaid(difference));
   const title = (/** @type {Difference} */ { path }) => path.filter(Boolean).join(" › ");
   const rows = found.map((difference) => [
@@ -236,7 +243,7 @@ function describeEffect(view, effect, isPending) {
     );
   const codes =
     added !== 0 && p(`${added > 0 ? "Adds" : "Removes"} ${count(Math.abs(added), "code")}. The pool then has ${number(after.importedCodes ?? 0)}.`);
-  return effectSection(effect, [sentences, codes], rows);
+  return effectSection(effect, [sentences, codes, revoked > 0 && p(`Revokes ${count(revoked, "code")}. You cannot undo this.`)], rows);
 }
 
 /**
