@@ -8,7 +8,7 @@ use crate::time::{DAY_MS, SECOND_MS};
 pub const RETENTION_MS: i64 = 400 * DAY_MS;
 /// Maximum number of impression records in a profile's history. Beyond it, similar older records are combined.
 pub const EXPOSURES_PER_PROFILE: usize = 4_096;
-/// Maximum number of entries in each of a profile's other lists: outcomes, reservations, holds, decisions, opt-outs,
+/// Maximum number of entries in each of a profile's other lists: outcomes, reservations, holds, lapsed units, opt-outs,
 /// ghosts, cap uses and idempotency keys. profile/state/room.rs handles a full list.
 pub const INTERACTIONS_PER_PROFILE: usize = 4_096;
 /// Maximum size of one profile's orders and refunds, in bytes. A profile must stay readable in one piece.
@@ -28,8 +28,12 @@ pub const PAST_RECORDS_PER_PROFILE: usize = 32_768;
 pub const PAST_PARTS_PER_COMMAND: usize = 64;
 /// Maximum number of attributes, including removed ones, for which a profile keeps the time of the last write.
 pub const WRITE_TIMES_PER_PROFILE: usize = 2 * ATTRIBUTES_PER_PROFILE;
-/// Maximum number of outcomes that a profile keeps to detect repeats. Also limits its expired reservations.
-pub const ANSWERS_PER_PROFILE: usize = 16_384;
+/// Maximum number of propositions that a profile keeps for outcomes to join.
+pub const PROPOSITIONS_PER_PROFILE: usize = 6_144;
+/// Maximum number of those propositions that have no outcome. An outcome that names a dropped one brings it back.
+pub const UNJOINED_PROPOSITIONS_PER_PROFILE: usize = 2_048;
+/// Maximum size of the outcomes that a profile keeps for attribution and to detect repeats, in bytes.
+pub const OUTCOME_FACT_BYTES: usize = 512 * 1_024;
 /// Maximum number of lifetime counters that a profile keeps for impressions that have left its history.
 pub const OLDER_PER_PROFILE: usize = 16_384;
 /// Maximum number of distinct mandatory offers that a profile counts in one day, whatever the tenant's settings.
@@ -53,9 +57,8 @@ pub const ROWS_PER_PROFILE: usize = 100;
 pub const ATTRIBUTE_BYTES: usize = 64 * 1_024;
 /// Maximum number of attribute, column and segment names of a tenant in one shard, whatever the tenant's quota.
 pub const NAMES_PER_TENANT: usize = 100_000;
-/// Maximum number of orders whose hashes an erased id keeps. A full profile has fewer orders. Each takes the room of two
-/// of the [`PAST_RECORDS_PER_PROFILE`].
-pub const ERASED_ORDERS_PER_PROFILE: usize = PAST_RECORDS_PER_PROFILE / 2;
+/// Maximum number of orders whose hashes an erased id keeps. A full profile has fewer orders.
+pub const ERASED_ORDERS_PER_PROFILE: usize = 16_384;
 /// Time for which an erased customer stays on the erasure list, so that restoring a backup can erase them again.
 pub const ERASURE_LISTED_MS: i64 = 400 * DAY_MS;
 /// Time for which a visitor's opt-outs are kept after the last visit.
@@ -76,9 +79,11 @@ pub const OPT_OUTS_PER_ENTRY: usize = 16;
 pub const DECISION_STEPS_MAX: u32 = 100_000_000;
 /// Maximum size in bytes of an answer kept for retries. A larger answer is kept without its computed fields.
 pub const KEPT_ANSWER_BYTES: usize = 128 * 1_024;
-/// Maximum number of behavioral metric series in one profile: one per ungrouped metric, and one per group.
-/// When the table is full, the least recently updated group is dropped.
-pub const METRIC_SERIES_PER_PROFILE: usize = 256;
+/// Size of one profile's behavioral metrics, in bytes, beyond which writes that enlarge them are refused. It holds about
+/// 10,000 groups without a rolling window.
+pub const METRIC_BYTES_PER_PROFILE: usize = 1_280 * 1_024;
+/// The further bytes that refunds, opt-outs and merges may add to a profile's behavioral metrics.
+pub const METRIC_RESERVE_BYTES: usize = 256 * 1_024;
 /// Maximum number of time buckets in one series of a rolling metric.
 /// Beyond it, buckets within 1/64 of the window are combined under the latest time.
 pub const METRIC_BUCKETS_PER_SERIES: usize = 128;

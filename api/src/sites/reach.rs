@@ -6,7 +6,9 @@ use proffer_cluster::requests::RespondRequest;
 use proffer_engine::decide::analysis::reach::places;
 use proffer_engine::keys::{ChannelKey, CreativeKey, OfferKey, PlacementKey};
 use proffer_engine::model::Status;
+use proffer_engine::profile::ledger::offer_facts::PropositionFact;
 use proffer_engine::profile::records::Dimensions;
+use proffer_engine::profile::state::Exposure;
 use proffer_engine::snapshot::Snapshot;
 
 use crate::sites::visit::Visit;
@@ -43,26 +45,32 @@ impl Reach<'_> {
         self.places.iter().any(|place| place.channel == channel)
     }
 
-    /// Returns true if a page's outcome may join a proposition for `placement`, which is none or on one of the site's channels.
-    pub(super) fn may_join(&self, placement: PlacementKey) -> bool {
-        self.snapshot.channel_of(placement).is_none_or(|channel| self.has_channel(channel))
+    /// Returns the channel of the offer's latest proposition that a page of the site may join.
+    pub(super) fn latest_channel(&self, propositions: &[PropositionFact]) -> Option<ChannelKey> {
+        let fits = |shown: &Exposure| {
+            let is_open = |place: &Dimensions| [place.channel, ChannelKey::NONE].contains(&shown.channel);
+            self.places.iter().any(|place| place.offer == shown.offer && is_open(place))
+        };
+        propositions.iter().map(|proposition| proposition.shown).rfind(fits).map(|shown| shown.channel)
     }
 
     /// Removes the creative, placement and channel that the site cannot serve. An outcome without a channel gets that of its
-    /// placement, or else the site's only channel for the offer.
-    pub(super) fn bind(&self, request: &mut RespondRequest) {
+    /// placement, or else the `proposed` one, or else the site's only channel for the offer.
+    pub(super) fn bind(&self, request: &mut RespondRequest, proposed: Option<ChannelKey>) {
         if self.places.iter().all(|place| place.creative != request.creative) {
             request.creative = CreativeKey::NONE;
         }
 
-        if request.proposition.is_none() && self.places.iter().all(|place| place.placement != request.placement) {
+        if self.places.iter().all(|place| place.placement != request.placement) {
             request.placement = PlacementKey::NONE;
         }
 
         if !self.has_channel(request.channel) {
             let first = self.places.first().map(|place| place.channel);
             let only = first.filter(|first| self.places.iter().all(|place| place.channel == *first));
-            request.channel = self.snapshot.channel_of(request.placement).or(only).unwrap_or(ChannelKey::NONE);
+            let proposed = proposed.filter(|channel| self.has_channel(*channel));
+            request.channel =
+                self.snapshot.channel_of(request.placement).or(proposed).or(only).unwrap_or(ChannelKey::NONE);
         }
     }
 }

@@ -75,7 +75,7 @@ async fn an_export_has_everything_that_calls_left_behind_in_the_names_of_the_api
     );
     assert_eq!(whole["optOuts"], json!([{"scope": "category", "id": "cat_cards"}]));
     assert_eq!(whole["lastPositiveOutcomes"], json!([{"at": at, "offerId": offer}]));
-    let outcomes = json!([{"rank": 1, "outcome": "impression"}, {"rank": 1, "outcome": "click"}]);
+    let outcomes = json!([{"rank": 1, "outcome": "impression"}, {"rank": 1, "outcome": "click"}, {"rank": 1, "outcome": "opt_out"}]);
     assert_eq!(whole["decisions"][0]["outcomes"], outcomes);
     assert_eq!(whole["idempotencyKeys"], json!([]), "keys of outcomes are no part of a profile");
     assert_eq!(whole["metrics"], json!({"views": [{"offerId": offer, "value": 1}]}));

@@ -10,7 +10,8 @@ use proffer_engine::profile::command::measuring::{EventRequest, measure_event, m
 use proffer_engine::profile::command::patch::ProfilePatch;
 use proffer_engine::profile::command::planning::{self, plan_respond};
 use proffer_engine::profile::command::trust::Trust;
-use proffer_engine::profile::command::{CountEvent, Leader, ShardOp, TakeAccount};
+use proffer_engine::profile::command::{CapTake, CountEvent, Leader, ShardOp, TakeAccount};
+use proffer_engine::profile::ledger::facts::Order;
 use proffer_engine::profile::state::view::Instant as Moment;
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::shard::ShardState;
@@ -141,7 +142,7 @@ impl ShardLeader {
         let is_known = |((decision, _), _)| {
             let reader = self.overlay.view(&self.state);
             let history = reader.profile(id).and_then(|profile| profile.interactions.as_ref());
-            history.is_some_and(|history| history.decisions.iter().any(|known| known.decision == decision))
+            history.is_some_and(|history| history.offers.has_decision(decision))
         };
         self.was_erased_after(id, digest, at, trust) && !decided.is_some_and(is_known)
     }
@@ -167,15 +168,29 @@ impl ShardLeader {
         let at = view.snapshot.customer_instant(subject, now).unwrap_or(Moment { now, frame });
         let idempotency = idempotency(key, now.plus_ms(view.catalog.quotas().outcome_key_ms()));
 
+        let escrow = reader.escrow(view.number);
+        let history = subject.profile.and_then(|profile| profile.interactions.as_ref());
+        let is_held =
+            |cap| history.is_some_and(|history| history.reservations.of(cap).iter().any(|held| now < held.expires_at));
+        let missing = |unit: &CapTake| {
+            let TakeAccount::Global { account, amount } = unit.account else { return None };
+            let is_short = reader.account(account).is_some_and(|held| held.left().is_none() && held.free() < amount);
+            (is_short && unit.count_on != CountEvent::Impression && !is_held(unit.cap)).then_some(account)
+        };
+
+        // Returns the accounts that lack units for the conversions of the order's redemptions.
+        let complete = |order: Option<&mut Order>| -> Vec<AccountId> {
+            let Some(order) = order else { return Vec::new() };
+            order.is_excess = provenance.is_excess;
+            order.plan_candidates(&view.catalog, (&id, subject.profile), &escrow, &at);
+            order.candidates.iter().flat_map(|candidate| &candidate.caps).filter_map(missing).collect()
+        };
+
         let request = match event {
             CustomerEvent::Event(request) => {
-                let mut op = measure_event(&view.catalog, subject.profile, request, idempotency, &at);
-                if let ShardOp::Event(event) = &mut op
-                    && let Some(order) = &mut event.order
-                {
-                    order.is_excess = provenance.is_excess;
-                }
-                return Ok((op, Vec::new()));
+                let mut event = measure_event(&view.catalog, subject.profile, request, idempotency, &at);
+                let missed = complete(event.order.as_deref_mut());
+                return Ok((ShardOp::Event(event), missed));
             }
             CustomerEvent::Outcome(request) => request,
         };
@@ -217,25 +232,11 @@ impl ShardLeader {
             withheld: request.withheld,
         };
 
-        let mut respond = plan_respond(&view.catalog, subject.profile, &reader.escrow(view.number), planned, &at);
-        if let Some(order) = &mut respond.order {
-            order.is_excess = provenance.is_excess;
+        let mut respond = plan_respond(&view.catalog, subject.profile, &escrow, planned, &at);
+        let mut missed = complete(respond.order.as_deref_mut());
+        if !respond.order.as_deref().is_some_and(Order::is_refund) {
+            missed.extend(respond.counts.iter().filter_map(missing));
         }
-
-        let is_refund = respond.order.as_ref().is_some_and(|order| order.is_refund());
-
-        let history = subject.profile.and_then(|profile| profile.interactions.as_ref());
-        let is_held =
-            |cap| history.is_some_and(|history| history.reservations.of(cap).iter().any(|held| now < held.expires_at));
-        let needed = respond
-            .counts
-            .iter()
-            .filter(|unit| !is_refund && unit.count_on != CountEvent::Impression && !is_held(unit.cap));
-        let missed = needed.filter_map(|unit| {
-            let TakeAccount::Global { account, amount } = unit.account else { return None };
-            reader.account(account).filter(|held| held.left().is_none() && held.free() < amount).map(|_| account)
-        });
-        let missed = missed.collect();
 
         Ok((measure_respond(&view.catalog, subject.profile, respond, &at), missed))
     }

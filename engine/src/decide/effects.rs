@@ -80,7 +80,8 @@ pub struct Taking {
     /// True if other requests repeatedly took the cap units that this decision had chosen; see
     /// [`FirstAnswer::contended`].
     pub contended: bool,
-    /// True if the decision must be recorded to enroll its customer ([`enrollments_of`]), even if it takes nothing.
+    /// True if the decision must be recorded even if it takes nothing: to enroll its customer ([`enrollments_of`]), or
+    /// because a page's outcomes need its propositions.
     pub enrolls: bool,
     /// The page or visit for which the proposed offers are remembered.
     pub page: Option<PageKey>,

@@ -14,14 +14,15 @@ use crate::model::code_pool::{CodePool, CodeState};
 use crate::model::settings::Sentiment;
 use crate::model::{Entity, Status};
 use crate::profile::command::measuring::measure_respond;
-use crate::profile::command::planning::{RespondRequest, plan_respond};
+use crate::profile::command::planning::{RespondRequest, plan_conversion, plan_respond};
 use crate::profile::command::redemption::{Accepted, CodeCall, CodeStep, Hold, Rejection, Shortage};
 use crate::profile::command::{CapTake, CountEvent, DecisionId, Idempotency, Respond, ShardOp, TakeAccount};
-use crate::profile::ledger::facts::{OrderFacts, OrderReport, RefundId};
+use crate::profile::ledger::facts::{Order, OrderFacts, OrderReport, RefundId};
 use crate::profile::slots::SlotKey;
 use crate::profile::state::codes::{CodeHold, PersonalCode, Promise};
 use crate::profile::state::view::Instant;
 use crate::profile::state::{Profile, Reservation};
+use crate::profile::store::access::ProfileId;
 use crate::snapshot::Binding;
 use crate::snapshot::logic::predicate::Predicate;
 use crate::snapshot::logic::rules::Effect;
@@ -140,7 +141,7 @@ impl Situation<'_> {
         self.check_units(offer, &respond.counts, &accepted)?;
 
         let op = match call.step {
-            CodeStep::Redeem(_) => record(respond),
+            CodeStep::Redeem(_) => record(self.with_conversion(catalog, respond, &at)),
             CodeStep::Hold => {
                 let expires_at = self.end_of_hold(catalog, offer, &respond.counts);
                 let units = respond.counts.into_iter().map(|unit| CapTake { expires_at, ..unit }).collect();
@@ -212,8 +213,10 @@ impl Situation<'_> {
     /// Returns the outcome that would redeem or refund the offer's code, with one unit of each cap on redemptions.
     fn redemption(&self, catalog: &TenantCatalog, promise: &Promise, step: &CodeStep, at: &Instant) -> Respond {
         let order = match step {
-            CodeStep::Redeem(id) => Some(OrderReport { id: id.clone(), refund: None }),
-            CodeStep::Refund(id) => Some(OrderReport { id: id.clone(), refund: Some(RefundId::Given(id.clone())) }),
+            CodeStep::Redeem(id) => Some(OrderReport { id: id.clone(), refund: None, is_mention: false }),
+            CodeStep::Refund(id) => {
+                Some(OrderReport { id: id.clone(), refund: Some(RefundId::Given(id.clone())), is_mention: false })
+            }
             CodeStep::Check | CodeStep::Hold | CodeStep::Release => None,
         };
 
@@ -245,6 +248,20 @@ impl Situation<'_> {
 
         // A held-out customer who has the code uses a unit like anybody else.
         Respond { withheld: false, ..respond }
+    }
+
+    /// Adds the conversion that a redemption gives its offer, as soon as a server reports the order.
+    fn with_conversion(&self, catalog: &TenantCatalog, mut respond: Respond, at: &Instant) -> Respond {
+        let id = ProfileId { tenant: respond.tenant.clone(), customer: respond.customer.clone() };
+        let shown = respond.dimensions();
+        let profile = self.subject.profile;
+        if let Some(order) = &mut respond.order {
+            let purchase = profile.and_then(|profile| profile.order(Order::hash_of(&order.id, None)));
+            let amount = purchase.and_then(|purchase| purchase.balance().amount);
+            let conversion = plan_conversion(catalog, (profile, self.escrow), (&id, order), (shown, amount), at);
+            order.candidates.extend(conversion);
+        }
+        respond
     }
 
     fn known_order(&self, respond: &Respond) -> Option<OrderFacts> {

@@ -1,6 +1,5 @@
 //! Retries: a retry repeats the first answer, without the offers that may no longer be shown (docs/adr/0042).
 
-use crate::catalog::outcomes::IMPRESSION;
 use crate::decide::candidates::{Show, SlotContext};
 use crate::decide::context::{DecisionContext, Scratch};
 use crate::decide::filling::mandatory;
@@ -14,6 +13,7 @@ use crate::keys::{CapKey, CreativeKey};
 use crate::model::offer::CapScope;
 use crate::profile::command::decision::{Proposition, PropositionKind, RemovalReason};
 use crate::profile::command::{DecisionId, FirstAnswer};
+use crate::profile::ledger::offer_facts::OutcomeFact;
 use crate::profile::state::Profile;
 use crate::profile::state::view::{EscrowView, Free, Subject};
 use crate::snapshot::Binding;
@@ -94,11 +94,10 @@ impl Situation<'_> {
         let interactions = before.interactions.get_or_insert_default();
 
         let mut exposures = profile.exposures.to_vec();
-        for shown in interactions.answers.iter().filter(|answer| (answer.decision, answer.outcome) == (id, IMPRESSION))
-        {
-            let offer =
-                first.decision.propositions.get(usize::from(shown.rank) - 1).map(|proposition| proposition.offer);
-            if let Some(own) = exposures.iter().position(|seen| Some(seen.offer) == offer && seen.at() >= decided_at) {
+        let is_own = |outcome: &&OutcomeFact| outcome.proposition().is_some_and(|(decision, _)| decision == id);
+        for shown in interactions.offers.outcomes().iter().filter(is_own).filter(|outcome| outcome.shows_offer()) {
+            let offer = shown.shown.offer;
+            if let Some(own) = exposures.iter().position(|seen| seen.offer == offer && seen.at() >= decided_at) {
                 exposures.remove(own);
             }
         }
@@ -134,7 +133,7 @@ fn lost_code(ctx: &DecisionContext<'_>, proposition: &Proposition) -> Option<Rem
 /// Returns a cap as the removal reason if the proposition's reservation ended before the offer was shown.
 fn lost_unit(ctx: &DecisionContext<'_>, proposition: &Proposition, which: (DecisionId, u16)) -> Option<RemovalReason> {
     let interactions = ctx.profile?.interactions.as_ref()?;
-    if interactions.answers.iter().any(|answer| (answer.decision, answer.rank) == which) {
+    if interactions.offers.outcomes().iter().any(|outcome| outcome.proposition() == Some(which)) {
         return None;
     }
     let lapsed = interactions.lapsed.iter().filter(|lapsed| (lapsed.decision, lapsed.rank) == which);

@@ -130,6 +130,16 @@ record! {
 }
 
 impl Site {
+    /// Returns true if the site's pages may send shop events, such as Promotion Viewed or Order Completed.
+    pub fn tracks_shop_events(&self) -> bool {
+        let has_word = |name: &str, word: &str| {
+            name.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes()))
+        };
+        self.tracked_events
+            .iter()
+            .any(|tracked| has_word(&tracked.event, "promotion") || has_word(&tracked.event, "order"))
+    }
+
     /// Returns true if the site allows `origin`, the value of a request's `Origin` header. O(origins).
     pub fn allows_origin(&self, origin: &str) -> bool {
         self.allowed_origins.iter().any(|allowed| match allowed.split_once('*') {

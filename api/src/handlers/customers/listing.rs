@@ -109,7 +109,10 @@ fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &
         Some(ListedRecord { timestamp: iso(at), outcome, offer_id, exported_by, ..ListedRecord::default() })
     };
 
-    let impressions = profile.exposures.iter().filter_map(|seen| {
+    // An impression that was merged into a later one is exported at that one's time.
+    let crowds = profile.interactions.iter().flat_map(|history| &history.crowds);
+    let merged = crowds.flat_map(|(last, times)| std::iter::repeat_n(last, *times as usize));
+    let impressions = profile.exposures.iter().chain(merged).filter_map(|seen| {
         let record = record(seen.at(), IMPRESSION, seen.offer)?;
         let creative =
             catalog.creatives().get(seen.creative).filter(|row| Some(&*row.body.offer_id.0) == record.offer_id);
@@ -136,10 +139,10 @@ fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &
         let has_offer = |fact: &Fact| fact.message.offer.is_some_and(|offer| catalog.offers().get(offer).is_some());
         let facts = order.for_export().into_iter().filter(|fact| !order.is_redemption() || has_offer(fact));
         for (number, fact) in facts.enumerate() {
-            of_orders.push(ListedRecord {
-                order_id: Some(order.id.clone()),
-                exported_by,
-                ..line_of(catalog, fact, number)
+            let line = ListedRecord { exported_by, ..line_of(catalog, fact, number) };
+            of_orders.push(match order.id.is_empty() {
+                true => ListedRecord { id: Some(format!("{:016x}", order.hash)), ..line },
+                false => ListedRecord { order_id: Some(order.id.clone()), ..line },
             });
         }
     }

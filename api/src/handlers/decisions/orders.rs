@@ -128,7 +128,7 @@ impl Reported<'_> {
         });
         let refund =
             refund_id.map(RefundId::Given).or_else(|| is_refund.then(|| RefundId::Key(idempotency_key.to_owned())));
-        (amount, order_id.map(|id| OrderReport { id, refund }))
+        (amount, order_id.map(|id| OrderReport { id, refund, is_mention: false }))
     }
 
     fn detail(&self, name: &str) -> Option<&Value> {

@@ -89,8 +89,8 @@ pub struct Row<'a> {
     pub site_name: GroupColumn<'a>,
     /// The number of propositions.
     pub proposed: u64,
-    /// The number of counted impressions.
-    pub impressions: u64,
+    /// The number of counted impressions. A merge that shows an earlier day's impression to be a duplicate lowers it.
+    pub impressions: i64,
     /// The number of counted clicks.
     pub clicks: u64,
     /// The number of counted conversions. Refunds do not lower it.
@@ -286,7 +286,7 @@ impl Table {
             refunds: sums.refunds,
             revenue: money(Micros(sums.revenue)),
             spend: money(Micros(sums.spend)),
-            click_rate: rate(sums.clicks, sums.impressions),
+            click_rate: rate(sums.clicks, sums.impressions.try_into().unwrap_or(0)),
             fallback_rate: rate(sums.fallbacks, sums.proposed),
             incomplete: if by.day {
                 day < *complete_from || incomplete_days.contains(&day)

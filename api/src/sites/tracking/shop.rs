@@ -3,17 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use proffer_cluster::requests::{Call, ProfileView, RespondRequest};
+use proffer_cluster::requests::{Call, RespondRequest};
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::{CONVERSION, IMPRESSION};
 use proffer_engine::keys::{ChannelKey, CreativeKey, OfferKey, PlacementKey};
-use proffer_engine::model::offer::CapScope;
 use proffer_engine::profile::command::CountEvent;
 use proffer_engine::profile::command::measuring::EventRequest;
-use proffer_engine::profile::ledger::facts::Order;
+use proffer_engine::profile::ledger::facts::OrderReport;
 use proffer_engine::profile::records::{Dimensions, OutcomeKind, Uncounted, ValueLimit};
 use proffer_engine::profile::state::Reservation;
-use proffer_engine::time::{Day, Timestamp};
+use proffer_engine::time::Day;
 use proffer_engine::value::Value;
 
 use crate::context::request::typed;
@@ -22,14 +21,10 @@ use crate::handlers::lookup::key_named;
 use crate::problem::Problem;
 use crate::sites::ignored::Ignored;
 use crate::sites::json::{Lenient, members};
-use crate::sites::reach::Reach;
 use crate::sites::tracking::body::Message;
 use crate::sites::tracking::messages::Sender;
 use crate::sites::tracking::older_forms::letters;
 use crate::sites::visit::{Person, Visit};
-
-/// The number of times that an impression looks for its proposition.
-const ATTRIBUTION_TRIES: usize = 4;
 
 /// An event with a meaning beyond behavioral metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -183,11 +178,8 @@ impl Sender<'_> {
             false => Ok(()),
         };
 
-        // The first offer gets the revenue.
-        let mut named = self.redeemed_offers(shop, event, person).await?;
-        named.extend(promoted.filter(|offer| !named.contains(offer)));
-        offers.retain(|offer| !named.contains(offer) && self.may_claim(*offer));
-        for &offer in named.iter().chain(&offers) {
+        offers.retain(|offer| promoted != Some(*offer) && self.may_claim(*offer));
+        for offer in promoted.into_iter().chain(offers) {
             let offer_id = catalog.offers().id_of(offer).unwrap_or_default();
             let mut body = vec![
                 ("customerId", Value::Text(Arc::clone(&person.customer.0))),
@@ -204,7 +196,7 @@ impl Sender<'_> {
                 body.extend(token.map(|token| ("recommendationId", Value::Text(token))));
             }
 
-            match self.record_outcome((message, event), &Value::map(body), named.contains(&offer), person).await {
+            match self.record_outcome((message, event), &Value::map(body), promoted == Some(offer), person).await {
                 Err(problem) if problem.retryable() => return Err(problem),
                 recorded => result = result.and(recorded),
             }
@@ -248,26 +240,6 @@ impl Sender<'_> {
         page.log_ignored(ignored, (&person.customer.0, event.order.as_ref().map(|order| &order.id)));
     }
 
-    /// Returns the offers whose codes were redeemed for the order that a server's `event` reports.
-    async fn redeemed_offers(
-        self,
-        shop: ShopEvent,
-        event: &EventRequest,
-        person: &Person,
-    ) -> Result<Vec<OfferKey>, Problem> {
-        let ctx = self.ctx;
-        let catalog = &ctx.view.catalog;
-        let may_have_code =
-            shop == ShopEvent::Completed && self.page.is_none() && catalog.code_pools().iter().next().is_some();
-        let Some(order) = event.order.as_ref().filter(|_| may_have_code) else { return Ok(Vec::new()) };
-
-        let profile = ctx.handle().find_profile(ctx.tenant(), &person.customer, ctx.deadline).await?.profile;
-        let Some(history) = profile.and_then(|profile| profile.interactions) else { return Ok(Vec::new()) };
-
-        let offers = catalog.code_pools().iter().filter_map(|pool| catalog.offers().key_of(&pool.body.offer_id.0));
-        Ok(offers.filter(|offer| history.orders.get(Order::hash_of(&order.id, Some(*offer))).is_some()).collect())
-    }
-
     /// Records one outcome, given as a body of `POST /respond`. A conversion gets the value and the order of `event`.
     async fn record_outcome(
         self,
@@ -279,81 +251,52 @@ impl Sender<'_> {
         let ctx = self.ctx;
         let catalog = &self.ctx.view.catalog;
 
-        let mut named = respond::read(ctx, &typed(body)?, &message.id).await?;
-        named.client_time = event.at;
-        if body.at("outcome").as_text() == Some("conversion") {
-            (named.value, named.order) = (event.value, event.order.clone());
+        let mut request = respond::read(ctx, &typed(body)?, &message.id).await?;
+        request.client_time = event.at;
+        if request.outcome == CONVERSION {
+            request.value = event.value;
+            request.order = event.order.clone().map(|order| OrderReport { is_mention: !is_promoted, ..order });
         }
 
-        let reach = self.page.map(|page| page.reach(named.offer));
-
-        // Two impressions that arrive together can choose the same proposition. The second then chooses again.
-        for attempt in 0..ATTRIBUTION_TRIES {
-            let mut request = named.clone();
-            if named.proposition.is_none() {
-                let profile = ctx.handle().find_profile(ctx.tenant(), &person.customer, ctx.deadline).await?.profile;
-                let profile = profile.unwrap_or_default();
-                let is_offered = was_offered(&profile, request.offer);
-                if !is_promoted && !is_offered {
-                    return Ok(());
-                }
-
-                if self.page.is_some() && !is_offered && request.order.is_some() {
-                    return Err(Problem::Forbidden(
-                        "the offer was not proposed to this person; report the outcome from a server with an API key"
-                            .into(),
-                    ));
-                }
-                if !attribute(&mut request, &profile, reach.as_ref(), ctx.now()) && self.lacks_reservation(&request) {
-                    return Err(Problem::Forbidden(
-                        "the offer has a global cap, and was not proposed to this person; request a decision before \
-                         you report an outcome"
-                            .into(),
-                    ));
-                }
-
-                let placement = catalog.placements().get(request.placement);
-                let of_placement = placement.and_then(|row| catalog.channels().key_of(&row.body.channel_id.0));
-                let given = || key_named(catalog.channels(), message.json.at("properties").at("channel").as_text()?);
-                if request.channel == ChannelKey::NONE {
-                    request.channel = of_placement.or_else(given).unwrap_or(ChannelKey::NONE);
-                }
-            }
-
-            if let Some(reach) = &reach {
-                reach.bind(&mut request);
-            }
-
-            // A page can repeat an outcome at will, so its clicks and conversions count once for each offer and day.
-            let day = self.page.filter(|_| request.outcome != IMPRESSION).map(|_| Day::of(ctx.now()));
-            let id = day.map_or_else(|| message.id.to_string(), |day| format!("day {}", day.0));
-            let (call, key) = self.call(&id, &format!("{} {} {attempt}", request.outcome, request.offer.0), person);
-            if let Some(page) = self.page.filter(|page| !page.is_within_shares(&request, key, call.trust)) {
-                log_beyond_share(page, &request, person);
-                return Err(Problem::Forbidden(
-                    "the outcome is not counted, because the sender has used up its share of the offer's global cap; \
-                     to count more, raise the site's capPercentPerAddress, and its capPercentAnonymous if that is \
-                     below 100"
-                        .into(),
-                ));
-            }
-
-            let is_excess = self.page.is_some_and(|page| page.is_excess(person));
-            let responded = ctx.handle().respond(request, Call { is_excess, ..call }).await?;
-            if !(responded.repeat && named.outcome == IMPRESSION && named.proposition.is_none()) {
-                break;
-            }
+        let channel = message.json.at("properties").at("channel").as_text();
+        if let Some(channel) = channel.filter(|_| request.proposition.is_none() && request.channel == ChannelKey::NONE)
+        {
+            request.channel = key_named(catalog.channels(), channel).unwrap_or(ChannelKey::NONE);
         }
+
+        // A page can repeat an outcome at will, so its clicks and conversions count once for each offer and day.
+        let day = self.page.filter(|_| request.outcome != IMPRESSION).map(|_| Day::of(ctx.now()));
+        let id = day.map_or_else(|| message.id.to_string(), |day| format!("day {}", day.0));
+        let (call, key) = self.call(&id, &format!("{} {}", request.outcome, request.offer.0), person);
+
+        let Some(page) = self.page else { return Ok(ctx.handle().respond(request, call).await.map(drop)?) };
+        let profile = ctx.handle().find_profile(ctx.tenant(), &person.customer, ctx.deadline).await?.profile;
+        let history = profile.and_then(|profile| profile.interactions).unwrap_or_default();
+
+        // A page's mention without a decision would only use up its sender's share, and its key for the day.
+        let reach = page.reach(request.offer);
+        let proposed = reach.latest_channel(history.offers.propositions());
+        if !is_promoted && proposed.is_none() && !history.has_ghost(request.offer) {
+            return Ok(());
+        }
+        reach.bind(&mut request, proposed);
+
+        // The units that a proposition has reserved were counted against the share with its decision.
+        let is_reserved = |held: &Reservation| {
+            held.offer == request.offer && held.count_on == CountEvent::Impression && ctx.now() < held.expires_at
+        };
+        let is_counted = request.outcome == IMPRESSION && history.reservations.iter().any(is_reserved);
+        if !is_counted && !page.is_within_shares(&request, key, call.trust) {
+            log_beyond_share(page, &request, person);
+            return Err(Problem::Forbidden(
+                "the outcome is not counted, because the sender has used up its share of the offer's global cap; to \
+                 count more, raise the site's capPercentPerAddress, and its capPercentAnonymous if that is below 100"
+                    .into(),
+            ));
+        }
+
+        ctx.handle().respond(request, Call { is_excess: page.is_excess(person), ..call }).await?;
         Ok(())
-    }
-
-    /// Returns true if a page may not report an impression without a proposition: a global cap counts it. A soft cap
-    /// reserves nothing, so the sender's share bounds the impression instead.
-    fn lacks_reservation(self, request: &RespondRequest) -> bool {
-        let caps = self.ctx.view.snapshot.caps(request.offer).iter();
-        let mut counting =
-            caps.filter(|cap| cap.scope == CapScope::Global && cap.count_on == Some(CountEvent::Impression));
-        self.page.is_some() && counting.any(|cap| cap.strict || request.outcome != IMPRESSION)
     }
 }
 
@@ -372,41 +315,4 @@ fn log_beyond_share(page: &Visit, request: &RespondRequest, person: &Person) {
         limit: Some(ValueLimit::CapShare),
     };
     page.log_ignored(ignored, (&person.customer.0, request.order.as_ref().map(|order| &order.id)));
-}
-
-/// Returns true if the offer was proposed to the customer or withheld, or if an experiment may count its conversion.
-fn was_offered(profile: &ProfileView, offer: OfferKey) -> bool {
-    profile.exposures.iter().any(|seen| seen.offer == offer)
-        || profile.interactions.as_ref().is_some_and(|history| {
-            history.reservations.iter().any(|held| held.offer == offer)
-                || history.ghosts.iter().any(|(ghost, _)| ghost.offer == offer)
-                || !history.experiments.participations().is_empty()
-        })
-}
-
-/// Gives an outcome that counts an impression to the offer's oldest proposition that waits for one. The impression then
-/// uses the units that the proposition has reserved. Returns false if the impression needs new units.
-fn attribute(request: &mut RespondRequest, profile: &ProfileView, reach: Option<&Reach<'_>>, now: Timestamp) -> bool {
-    if request.outcome != IMPRESSION && profile.exposures.iter().any(|seen| seen.offer == request.offer) {
-        return true;
-    }
-
-    let Some(history) = &profile.interactions else { return false };
-    let is_waiting = |held: &&Reservation| {
-        held.offer == request.offer
-            && held.count_on == CountEvent::Impression
-            && now < held.expires_at
-            && reach.is_none_or(|reach| reach.may_join(held.placement))
-    };
-    let Some(pending) = history.reservations.iter().filter(is_waiting).min_by_key(|held| held.expires_at) else {
-        return false;
-    };
-
-    let Some(decision) = history.decisions.iter().find(|record| record.decision == pending.decision) else {
-        return false;
-    };
-
-    (request.proposition, request.decided_at) = (Some((pending.decision, pending.rank)), Some(decision.at));
-    request.placement = pending.placement;
-    true
 }

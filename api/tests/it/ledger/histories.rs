@@ -80,11 +80,16 @@ pub const HOLDING: &[Feature] = &[
     SecondOrders,
     DifferingAmounts,
     ImportedOrders,
+    UnnamedDecisions,
+    UnclaimedOrders,
+    Coupons,
+    OtherCodes,
+    OrdersUnderTwoIds,
+    CorrectedImports,
 ];
 
 /// The features that wait for a step of docs/adr/0079. That step moves them to [`HOLDING`].
-pub const PENDING: &[Feature] =
-    &[UnnamedDecisions, UnclaimedOrders, Coupons, OtherCodes, OrdersUnderTwoIds, CorrectedImports, ExportAndImport];
+pub const PENDING: &[Feature] = &[ExportAndImport];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Route {
@@ -245,13 +250,20 @@ impl Generator<'_> {
         } else if self.rarely_draws(UnclaimedOrders) {
             self.report(customer, None, claiming(None))
         } else if self.rarely_draws(UnnamedDecisions) {
-            self.report(customer, None, without_decision)
+            // Such an order would imply an impression, and an offer that was shown no longer counts as withheld.
+            self.report(customer, needs.filter(|_| customer == CEM), without_decision)
         } else {
             self.report(customer, needs, claiming(Some(Claim::Named(offer, Some(proposition)))))
         };
         self.refund(customer, offer, order, report);
         self.redeem(customer, offer, order);
 
+        if customer != CEM && self.rarely_draws(Coupons) {
+            let buyer = *self.choices.pick(&[ANN, LEAD]);
+            let claim = Some(Claim::Coupon(*self.choices.pick(&OFFERS)));
+            let order = self.key();
+            self.send(buyer, Route::Tracking, None, Fact::Order { order, amount, claim });
+        }
         if self.rarely_draws(OrdersAsEvents) {
             self.report(customer, Some(report), claiming(None));
         }

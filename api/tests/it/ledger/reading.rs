@@ -83,16 +83,24 @@ pub async fn totals(node: &Node) -> Numbers {
 
 /// Returns the training labels that are 1. It joins the records of the decision log as `proffer export training` does.
 pub fn labels(records: &[Value], run: &Run) -> BTreeSet<String> {
-    let is_label = |record: &&Value| {
-        matches!(record["outcome"].as_str(), Some("impression" | "click" | "conversion"))
-            && matches!(record["notCountedReason"].as_str(), None | Some("overCap" | "repeat"))
-    };
-
     let mut labels = BTreeSet::new();
     for (key, id) in &run.recommendations {
         let Some(proposition) = records.iter().find(|record| record["recommendationId"] == *id) else { continue };
-        let joined = records.iter().filter(|record| record["decisionId"] == proposition["decisionId"]);
-        labels.extend(joined.filter(is_label).map(|record| format!("label {key} {}", text(&record["outcome"]))));
+        let mut joined: Vec<_> =
+            records.iter().filter(|record| record["decisionId"] == proposition["decisionId"]).collect();
+        joined.retain(|record| matches!(record["notCountedReason"].as_str(), None | Some("overCap" | "repeat")));
+        joined.sort_by_key(|record| (text(&record["time"]), record["outcome"] == "unlinked"));
+
+        for record in joined {
+            let outcome = record["linkedOutcome"].as_str().or(record["outcome"].as_str());
+            let Some(outcome @ ("impression" | "click" | "conversion")) = outcome else { continue };
+            let label = format!("label {key} {outcome}");
+            if record["outcome"] == "unlinked" {
+                labels.remove(&label);
+            } else {
+                labels.insert(label);
+            }
+        }
     }
     labels
 }

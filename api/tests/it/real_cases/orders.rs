@@ -64,7 +64,7 @@ async fn export(shop: &Shop) -> Vec<Value> {
 }
 
 /// Sends Order Completed as a server with Segment's SDK does.
-async fn complete_order(shop: &Shop, customer: &str, properties: Value) {
+pub(super) async fn complete_order(shop: &Shop, customer: &str, properties: Value) {
     let message = json!({"type": "track", "event": "Order Completed", "userId": customer, "messageId": customer,
         "properties": with(json!({"order_id": "1"}), properties)});
     let credentials = STANDARD.encode(format!("{}:", key_of(Role::Channel)));

@@ -436,9 +436,13 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
         }
         Refusal::QuotaExceeded(table) => Error::QuotaExceeded(*table),
         Refusal::MemoryLow => Error::unavailable(refusal.to_string()),
-        Refusal::ProfileTooLarge | Refusal::HistoryFull | Refusal::TooManyCodes | Refusal::Malformed(_) => {
-            Error::Invalid(refusal.to_string())
-        }
+        Refusal::ProfileTooLarge
+        | Refusal::HistoryFull
+        | Refusal::TooManyCodes
+        | Refusal::Malformed(_)
+        | Refusal::MetricsFull
+        | Refusal::NotProposed
+        | Refusal::NotReserved => Error::Invalid(refusal.to_string()),
         // A move is over in a moment. A caller that waits for a leader also waits for this.
         Refusal::Moving => Error::NotLed { reason: refusal.to_string() },
         Refusal::WrongShard { epoch } => Error::WrongShard { epoch: *epoch },

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use crate::catalog::outcomes::{CONVERSION, REDEMPTION};
 use crate::collections::SortDyn;
-use crate::keys::{CapKey, Micros};
+use crate::keys::{CapKey, Micros, OfferKey};
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::TakeAccount;
+use crate::profile::command::trust::Trust;
 use crate::profile::ledger::contribution::{Contribution, Line, contribution};
-use crate::profile::ledger::facts::{OrderFacts, Unit, UnitState};
+use crate::profile::ledger::facts::{Claim, OrderFacts, Unit, UnitState};
 use crate::profile::records::{LoggedOutcome, Origin, OutcomeKind};
 use crate::profile::state::InteractionHistory;
 use crate::profile::state::metrics::Metrics;
@@ -20,6 +21,8 @@ pub(super) struct Change {
     /// The versions of the order that are counted now. A merge has up to two.
     pub(super) before: Vec<OrderFacts>,
     pub(super) after: OrderFacts,
+    /// The new claims whose units are taken already, each with the money that they have cost.
+    pub(super) spend: Vec<(Claim, Micros)>,
 }
 
 impl<L: StateReader> Draft<'_, L> {
@@ -34,15 +37,25 @@ impl<L: StateReader> Draft<'_, L> {
         let mut records = Vec::new();
         let mut freed = Vec::new();
         let mut has_lost_extreme = false;
-        for Change { before, after: order } in &mut changes {
+        for Change { before, after: order, spend } in &mut changes {
             let before: Vec<Contribution> = before.iter().map(contribution).collect();
             let after = contribution(order);
             has_lost_extreme |= history.update_counters(&before, &after, now);
 
             let mut own = report_changes(&before, &after, self.day);
+            for &(claim, spend) in spend.iter() {
+                let is_own = |record: &&mut LoggedOutcome| {
+                    (record.dimensions.offer, record.kind) == (claim.shown.offer, OutcomeKind::Reported(claim.outcome))
+                };
+                match own.iter_mut().find(is_own) {
+                    Some(record) => record.spend.0 = record.spend.0.saturating_add(spend.0),
+                    None => add_spend(&mut own, order, (claim.shown.offer, claim.origin.source), spend, self.day),
+                }
+            }
+
             let (taken, surplus) = self.settle_units(history, order, &after);
             for unit in taken {
-                add_spend(&mut own, order, &unit, unit.account.spend(), self.day);
+                add_spend(&mut own, order, (unit.offer, unit.source), unit.account.spend(), self.day);
             }
             records.push(own);
             freed.push(surplus);
@@ -53,7 +66,7 @@ impl<L: StateReader> Draft<'_, L> {
         for ((change, own), units) in changes.iter().zip(&mut records).zip(freed) {
             for unit in units {
                 let returned = self.return_unit(history, &unit);
-                add_spend(own, &change.after, &unit, Micros(-returned.0), self.day);
+                add_spend(own, &change.after, (unit.offer, unit.source), Micros(-returned.0), self.day);
             }
             own.iter_mut().for_each(|record| record.order = Some(change.after.id.as_str().into()));
         }
@@ -173,7 +186,7 @@ impl InteractionHistory {
         for mut order in self.orders.over_cap() {
             let mut inherits = false;
             for lacking in order.units.iter_mut().filter(|unit| unit.state == UnitState::Refused) {
-                let fits = |unit: &Unit| unit.cap == lacking.cap && unit.at <= lacking.at;
+                let fits = |unit: &Unit| unit.can_replace(lacking);
                 let found = donors.iter_mut().find_map(|units| {
                     let place = units.iter().position(fits)?;
                     Some(units.remove(place))
@@ -186,6 +199,18 @@ impl InteractionHistory {
             heirs.extend(inherits.then_some(order));
         }
         self.orders.put(&heirs);
+    }
+}
+
+impl Unit {
+    /// Returns true if this unit of an earlier order lies in the same period of the same cap as the one that is `lacking`.
+    fn can_replace(&self, lacking: &Unit) -> bool {
+        let is_same_period = match (self.account, lacking.account) {
+            (TakeAccount::Profile { window, .. }, _) => window.still_counts(self.at, lacking.at),
+            (TakeAccount::Global { account, .. }, TakeAccount::Global { account: other, .. }) => account == other,
+            (TakeAccount::Global { .. }, TakeAccount::Profile { .. }) => false,
+        };
+        self.cap == lacking.cap && self.at <= lacking.at && is_same_period
     }
 }
 
@@ -249,18 +274,23 @@ fn kind_of(line: &Line, count: i64) -> OutcomeKind {
     }
 }
 
-/// Adds a change of a budget to the last record of the unit's offer and source, or else to a new correction.
-fn add_spend(records: &mut Vec<LoggedOutcome>, order: &OrderFacts, unit: &Unit, spend: Micros, day: Day) {
+/// Adds a change of a budget to the last record of an offer and a source, or else to a new correction.
+fn add_spend(
+    records: &mut Vec<LoggedOutcome>,
+    order: &OrderFacts,
+    (offer, source): (OfferKey, Trust),
+    spend: Micros,
+    day: Day,
+) {
     if spend.0 == 0 {
         return;
     }
 
-    let is_of_unit =
-        |record: &LoggedOutcome| record.dimensions.offer == unit.offer && record.origin.source == unit.source;
+    let is_of_unit = |record: &LoggedOutcome| record.dimensions.offer == offer && record.origin.source == source;
     if let Some(record) = records.iter_mut().rfind(|record| is_of_unit(record)) {
         record.spend.0 = record.spend.0.saturating_add(spend.0);
-    } else if let Some(claim) = order.live_claims().find(|claim| claim.shown.offer == unit.offer) {
-        let origin = Origin { source: unit.source, ..claim.origin };
+    } else if let Some(claim) = order.live_claims().find(|claim| claim.shown.offer == offer) {
+        let origin = Origin { source, ..claim.origin };
         let correction = LoggedOutcome::new(origin, OutcomeKind::Correction, claim.shown, claim.proposition);
         records.push(LoggedOutcome { day, spend, ..correction });
     }

@@ -1,6 +1,6 @@
 //! The working copy of a command: changes are collected here, and stored together once the command cannot be refused.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use smallvec::SmallVec;
@@ -29,6 +29,8 @@ pub(crate) struct Draft<'a, L> {
     pub(crate) trust: Trust,
     /// The date in the tenant's time zone.
     pub(crate) day: Day,
+    /// The hashes of the orders whose outcomes have moved to another proposition, until their claims follow.
+    pub(super) moved_orders: BTreeSet<u64>,
 }
 
 /// The writes of one command, detached from the state that the command read.
@@ -55,7 +57,8 @@ pub(crate) struct Writes {
 
 impl<'a, L: StateReader> Draft<'a, L> {
     pub(crate) fn new(reader: &'a L, now: Timestamp) -> Self {
-        Draft { reader, writes: Writes { now, ..Writes::default() }, trust: Trust::default(), day: Day::default() }
+        let writes = Writes { now, ..Writes::default() };
+        Draft { reader, writes, trust: Trust::default(), day: Day::default(), moved_orders: BTreeSet::new() }
     }
 
     pub(crate) fn reader(&self) -> &'a L {

@@ -21,10 +21,9 @@ impl<L: StateReader> Draft<'_, L> {
         match event.order.as_deref() {
             Some(order) if profile.interactions.as_ref().is_some_and(|of| of.is_erased_order(order.hash)) => {}
             Some(order) => {
-                let history = profile.interactions.get_or_insert_default();
                 let fact = order.fact(self.trust.into(), at, None, &event.metrics.feeds);
-                let recorded = self.record_fact(&id, history, order, &fact, Vec::new())?;
-                history.metrics.forget(&event.metrics.deleted);
+                let recorded = self.record_fact(&id, &mut profile, order, &fact, Default::default())?;
+                profile.interactions.get_or_insert_default().metrics.forget(&event.metrics.deleted);
 
                 answer = recorded.answer;
                 self.log_outcomes(&id, recorded.records, answer);

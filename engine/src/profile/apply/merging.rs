@@ -303,11 +303,6 @@ impl<L: StateReader> Draft<'_, L> {
         names.check_bytes(profile)?;
         let fresh = names.fresh();
         profile.prune_buckets(self.now());
-        let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
-        self.log(&id, RecordBody::Merge(from.clone()));
-        if let Some(history) = &mut profile.interactions {
-            self.merge_facts(&id, history, &facts)?;
-        }
 
         for (id, terms) in &transfer.accounts {
             if self.account(*id).is_none() && id.ordinal >= self.reader().closed_below(id.tenant, id.cap) {
@@ -315,6 +310,12 @@ impl<L: StateReader> Draft<'_, L> {
             }
         }
         self.take_anew(profile, &transfer.held);
+
+        let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
+        self.log(&id, RecordBody::Merge(from.clone()));
+        self.merge_facts(&id, profile, &facts)?;
+        self.follow_links(&id, profile);
+
         let hash = self.reader().share().key.digest(&merge.tenant, &from.0);
         // The clock of the source's shard may be ahead.
         let own = LoggedId { hash, after: transfer.merged_before, through: self.now().max(transfer.sealed_at) };

@@ -2,10 +2,12 @@
 //! refused command changes nothing.
 
 mod booking;
+mod candidates;
 pub(super) mod draft;
 pub mod erasures;
 mod events;
 pub(super) mod generation;
+mod linking;
 pub mod merging;
 pub mod opt_outs;
 mod orders;
@@ -181,6 +183,21 @@ pub enum Refusal {
          revoke some of them, or delete pools that are no longer used"
     )]
     TooManyCodes,
+    /// The profile has no room for further groups of its behavioral metrics.
+    #[error(
+        "the profile has no room for more groups of behavioral metrics, so nothing was recorded; delete a metric with \
+         many groups, or group it by a property with fewer values"
+    )]
+    MetricsFull,
+    /// A web page has claimed an order for an offer that no decision has proposed.
+    #[error("the offer was not proposed to this person; report the outcome from a server with an API key")]
+    NotProposed,
+    /// A web page has reported an impression for which no unit of a global cap is reserved.
+    #[error(
+        "the offer has a global cap, and was not proposed to this person; request a decision before you report an \
+         outcome"
+    )]
+    NotReserved,
 }
 
 /// Applies the command at log `position`. A refusal changes nothing, not even log time. The cost depends on the
@@ -218,6 +235,7 @@ pub(super) fn prepare<'a, L: StateReader>(
     (draft.trust, draft.day) = (command.caller.trust, command.caller.day);
     draft.writes.report_bytes = command.caller.report_bytes;
     let outcome = run(&mut draft, position, command)?;
+    draft.check_metrics(&command.op)?;
     draft.note_visit(&command.op, &command.caller, draft.now());
     if let Some(evictions) = &command.caller.evictions
         && let Some((tenant, _)) = command.op.growth()

@@ -3,22 +3,31 @@
 use std::collections::BTreeMap;
 
 use crate::catalog::outcomes::{CONVERSION, REDEMPTION};
+use crate::keys::{CapKey, Micros};
 use crate::limits::FACTS_PER_ORDER;
+use crate::model::settings::Sentiment;
 use crate::profile::apply::booking::Change;
-use crate::profile::apply::draft::{Charge, Draft};
-use crate::profile::apply::respond::is_repeat;
+use crate::profile::apply::draft::Draft;
+use crate::profile::apply::respond::{is_forgotten, is_repeat, named_outcomes};
 use crate::profile::apply::{Refusal, Responded};
 use crate::profile::command::past::PastRecord;
 use crate::profile::command::trust::Trust;
-use crate::profile::command::{CountEvent, Respond, TakeAccount};
+use crate::profile::command::{CapTake, CountEvent, Respond, TakeAccount};
 use crate::profile::ledger::contribution::OrderError;
 use crate::profile::ledger::fact_set::{FactSet, Write};
-use crate::profile::ledger::facts::{Claim, Fact, Order, OrderFacts, Source, Unit, UnitState};
+use crate::profile::ledger::facts::{Basis, Candidate, Claim, Fact, Order, OrderFacts, Source, Unit, UnitState};
 use crate::profile::records::{LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::tallies::evidence_rules::Provenance;
 use crate::time::{Day, Timestamp};
+
+/// The cap units that a fact comes with, and the money that they have cost.
+#[derive(Default)]
+pub(super) struct Cost {
+    pub(super) units: Vec<Unit>,
+    pub(super) spend: Micros,
+}
 
 /// The result of adding a fact.
 #[derive(Default)]
@@ -41,21 +50,18 @@ impl<L: StateReader> Draft<'_, L> {
     pub(super) fn record_fact(
         &mut self,
         id: &ProfileId,
-        history: &mut InteractionHistory,
+        profile: &mut Profile,
         order: &Order,
         fact: &Fact,
-        units: Vec<Unit>,
+        cost: Cost,
     ) -> Result<Recorded, OrderError> {
-        let before = history.orders.get(order.hash).unwrap_or_default();
+        let history = profile.interactions.get_or_insert_default();
+        let (before, mut after) = history.open_order(order, order.hash);
         check_fit(&before, fact)?;
 
-        let mut after = OrderFacts { id: order.id.to_string(), hash: order.hash, ..before.clone() };
-        if before.reports().next().is_none() {
-            after.until = order.until;
-        }
         after.promise = after.promise.or_else(|| order.promise.clone());
         after.add(fact.clone());
-        after.units.extend(units);
+        after.units.extend(cost.units);
 
         let is_crowded = after.facts.iter().filter(|known| known.source == fact.source).count() > FACTS_PER_ORDER;
         if is_crowded && after.facts.len() > before.facts.len() {
@@ -63,12 +69,9 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         if fact.is_live() && fact.is_outcome() && !order.is_refund() && !after.is_redemption() {
+            after.received_at.get_or_insert(self.now());
+            order.candidates.iter().for_each(|candidate| after.add_candidate(candidate.clone()));
             self.join_experiments(id, history, &before, &mut after, fact, order.is_excess);
-        }
-
-        let answer = answer_to(fact, &before, &after);
-        if after == before {
-            return Ok(Recorded { answer, ..Recorded::default() });
         }
 
         let write = match (fact.source.is_page(), order.is_refund()) {
@@ -76,17 +79,60 @@ impl<L: StateReader> Draft<'_, L> {
             (false, true) => Write::Refund,
             (false, false) => Write::Order,
         };
+        let answer = answer_to(fact, &before, &after);
+        let spend = Vec::from_iter(fact.claim.map(|claim| (claim, cost.spend)));
+        let recorded = self.store_order(id, profile, (before, after), spend, write)?;
+
+        if recorded.has_lost_extreme && fact.is_live() {
+            profile.interactions.get_or_insert_default().restore_extremes(self.now());
+        }
+        Ok(Recorded { answer, ..recorded })
+    }
+
+    /// Adds claims that may have to wait for their support to the order with this `hash`, and logs those that count now.
+    pub(super) fn record_candidates(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        (order, hash): (&Order, u64),
+        candidates: &[Candidate],
+    ) -> Result<(), OrderError> {
+        let history = profile.interactions.get_or_insert_default();
+        if history.is_erased_order(hash) {
+            return Ok(());
+        }
+
+        let (before, mut after) = history.open_order(order, hash);
+        candidates.iter().for_each(|candidate| after.add_candidate(candidate.clone()));
+
+        let write = if self.trust == Trust::Key { Write::Order } else { Write::Page };
+        let recorded = self.store_order(id, profile, (before, after), Vec::new(), write)?;
+        self.log_outcomes(id, recorded.records, Responded::default());
+        Ok(())
+    }
+
+    /// Accepts the candidates that the order's facts now support, and books the change.
+    fn store_order(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        (before, mut after): (OrderFacts, OrderFacts),
+        mut spend: Vec<(Claim, Micros)>,
+        write: Write,
+    ) -> Result<Recorded, OrderError> {
+        spend.extend(self.accept_candidates(id, profile, &mut after, None));
+        if after == before {
+            return Ok(Recorded::default());
+        }
+
+        let history = profile.interactions.get_or_insert_default();
         let size = history.orders.size();
         let is_new = after.facts != before.facts;
-        let (records, has_lost_extreme) = self.book(history, vec![Change { before: vec![before], after }]);
+        let (records, has_lost_extreme) = self.book(history, vec![Change { before: vec![before], after, spend }]);
         if !history.orders.size().is_allowed(size, write) {
             return Err(OrderError::ProfileFull);
         }
-
-        if has_lost_extreme && fact.is_live() {
-            history.restore_extremes(self.now());
-        }
-        Ok(Recorded { is_new, has_lost_extreme, answer, records })
+        Ok(Recorded { is_new, has_lost_extreme, records, answer: Responded::default() })
     }
 
     /// Links an order to the experiments whose window holds its time, and counts its new `report` for uplift.
@@ -128,9 +174,15 @@ impl<L: StateReader> Draft<'_, L> {
         profile: &mut Profile,
         respond: &Respond,
         order: &Order,
-    ) -> Result<Responded, OrderError> {
+    ) -> Result<Responded, Refusal> {
         if profile.interactions.as_ref().is_some_and(|history| history.is_erased_order(order.hash)) {
             return Ok(self.ignore_erased_order(id, respond, order));
+        }
+
+        if order.is_mention {
+            let candidate = Candidate::new(respond, order, Basis::Mention, self.trust);
+            self.record_candidates(id, profile, (order, order.hash), &[candidate])?;
+            return Ok(Responded::default());
         }
 
         let mut claim = Claim::new(respond.dimensions(), respond.outcome, respond.sentiment);
@@ -139,18 +191,17 @@ impl<L: StateReader> Draft<'_, L> {
         claim.client_time = respond.client_time;
 
         let mut answer = Responded::default();
-        let (charge, units) = match order.is_refund() {
-            true => Default::default(),
-            false => self.charge_order(id, profile, (respond, order), &mut claim, &mut answer),
+        let cost = match order.is_refund() {
+            true => Cost::default(),
+            false => self.claim_order(id, profile, (respond, order), &mut claim, &mut answer)?,
         };
 
-        let history = profile.interactions.get_or_insert_default();
         let fact = order.fact(self.trust.into(), self.now(), Some(claim), &respond.metrics.feeds);
-        let Recorded { answer: of_refund, mut records, .. } = self.record_fact(id, history, order, &fact, units)?;
-        history.metrics.forget(&respond.metrics.deleted);
+        let Recorded { answer: of_refund, mut records, .. } = self.record_fact(id, profile, order, &fact, cost)?;
+        profile.interactions.get_or_insert_default().metrics.forget(&respond.metrics.deleted);
 
         // The log has a record of each call, even if the call changes no report.
-        let mut call = respond.logged(self.origin());
+        let mut call = LoggedOutcome { proposition: claim.proposition, ..respond.logged(self.origin()) };
         if order.is_refund() {
             answer = of_refund;
             call.kind = OutcomeKind::Refund;
@@ -158,14 +209,11 @@ impl<L: StateReader> Draft<'_, L> {
         } else {
             call.uncounted = claim.uncounted.or(Some(Uncounted::Repeat));
         }
-        let is_logged = records.iter().any(|record| order.is_refund() || record.kind == call.kind);
-        if !is_logged {
-            records.insert(0, call.clone());
+        let is_own = |record: &LoggedOutcome| (record.kind, record.dimensions.offer) == (call.kind, respond.offer);
+        if !records.iter().any(|record| order.is_refund() || is_own(record)) {
+            records.insert(0, call);
         }
 
-        if let Some(own) = records.iter_mut().find(|record| record.kind == call.kind) {
-            own.spend.0 = own.spend.0.saturating_add(charge.spend.0);
-        }
         self.log_outcomes(id, records, answer);
         Ok(answer)
     }
@@ -182,72 +230,97 @@ impl<L: StateReader> Draft<'_, L> {
         answer
     }
 
-    /// Counts the impression that an order's outcome implies, and asks the caps for units unless the outcome is a repeat.
-    fn charge_order(
+    /// Joins an order's outcome to a proposition, and asks the caps for units unless the outcome is a repeat.
+    fn claim_order(
         &mut self,
         id: &ProfileId,
         profile: &mut Profile,
         (respond, order): (&Respond, &Order),
         claim: &mut Claim,
         answer: &mut Responded,
-    ) -> (Charge, Vec<Unit>) {
-        let orders = profile.interactions.as_ref().map(|history| history.orders.clone()).unwrap_or_default();
-        let known = orders.get(order.hash).unwrap_or_default();
-        let is_same = |other: &Claim| other.subject() == claim.subject() && (respond.withheld || !other.is_withheld());
-        let is_sibling = |other: OrderFacts| {
-            other.live_claims().any(|other| is_same(&other) && other.proposition == claim.proposition)
-        };
+    ) -> Result<Cost, Refusal> {
+        let known = profile.order(order.hash).unwrap_or_default();
+        let is_same = |other: Claim| other.subject() == claim.subject() && (respond.withheld || !other.is_withheld());
 
         // A proposition's first order is the outcome that a pixel may have reported without an order id.
-        let is_answered = is_repeat(profile, respond);
-        answer.repeat =
-            known.live_claims().any(|other| is_same(&other)) || is_answered && !orders.iter().any(is_sibling);
-
-        claim.uncounted =
-            if respond.withheld { Some(Uncounted::Holdout) } else { answer.repeat.then_some(Uncounted::Repeat) };
-        if respond.withheld || is_answered && answer.repeat {
-            return Default::default();
+        let has_sibling =
+            named_outcomes(profile, respond).any(|of| of.outcome == respond.outcome && of.order.is_some());
+        answer.repeat = known.live_claims().any(is_same) || is_repeat(profile, respond) && !has_sibling;
+        if respond.withheld {
+            claim.uncounted = Some(Uncounted::Holdout);
+            return Ok(Cost::default());
         }
+
+        // A code may come from a flyer or a friend, so its redemption joins no proposition and implies no impression.
+        // A repeat must not bring back an outcome that has left its window.
+        let may_add = !answer.repeat
+            || respond.proposition.is_some()
+            || profile.offer_facts().has_order(respond.offer, order.hash);
+        if respond.outcome != REDEMPTION && may_add && !is_forgotten(profile, respond) {
+            let joined = self.join(id, profile, respond, known.received_at.unwrap_or(self.now()), answer)?;
+            claim.proposition = joined.proposition;
+            self.return_spare(joined.spare);
+        }
+
+        if answer.repeat {
+            claim.uncounted = Some(Uncounted::Repeat);
+            return Ok(Cost::default());
+        }
+
+        if respond.outcome == REDEMPTION {
+            self.hear(profile, respond);
+        }
+        Ok(self.charge_claim(profile, &known, (&respond.counts, &order.kept_caps), claim, answer))
+    }
+
+    /// Asks the caps for the units of an order's new claim, and notes their answer in the claim.
+    pub(super) fn charge_claim(
+        &mut self,
+        profile: &mut Profile,
+        order: &OrderFacts,
+        (caps, kept_caps): (&[CapTake], &[CapKey]),
+        claim: &mut Claim,
+        answer: &mut Responded,
+    ) -> Cost {
+        let offer = claim.shown.offer;
+        let event = CountEvent::Outcome(claim.outcome);
 
         // An import may have counted the order in the profile's caps.
-        let mut respond = respond.clone();
-        respond.counts.retain(|take| known.units.iter().all(|unit| unit.cap != take.cap));
-        let (charge, taken) = self.count(id, profile, &respond, answer);
-        if answer.repeat {
-            return Default::default();
-        }
+        let is_needed = |take: &&CapTake| take.count_on == event && order.units.iter().all(|unit| unit.cap != take.cap);
+        let needed: Vec<CapTake> = caps.iter().filter(is_needed).copied().collect();
+        let (charge, taken) =
+            self.use_cap_units(profile, &needed, (offer, claim.proposition, event), &mut Vec::new(), answer);
 
         claim.is_over_cap = answer.over_cap;
         claim.uncounted = charge.uncounted();
-        if respond.outcome == REDEMPTION {
-            self.hear(profile, &respond);
+        if claim.sentiment == Sentiment::Positive {
+            profile.interactions.get_or_insert_default().note_positive(offer, self.now());
         }
 
-        // A refund does not undo the impression.
-        let needed = respond.counts.iter().filter(|take| take.count_on != CountEvent::Impression);
-        let units = needed.map(|take| {
+        let units = needed.iter().map(|take| {
             let account = taken.iter().find(|(cap, _)| *cap == take.cap).map(|(_, account)| *account);
             Unit {
-                offer: respond.offer,
+                offer,
                 cap: take.cap,
                 account: account.unwrap_or(take.account),
                 at: self.now(),
-                source: self.trust,
-                is_kept: order.kept_caps.contains(&take.cap),
+                source: claim.origin.source,
+                is_kept: kept_caps.contains(&take.cap),
                 state: if account.is_some() { UnitState::Taken } else { UnitState::Refused },
             }
         });
-        (charge, units.collect())
+        Cost { units: units.collect(), spend: charge.spend }
     }
 
     /// Records an imported order or refund, or corrects it.
     pub(super) fn import_order(
         &mut self,
         id: &ProfileId,
-        history: &mut InteractionHistory,
+        profile: &mut Profile,
         (record, order): (&PastRecord, &Order),
         at: Timestamp,
     ) -> Result<Recorded, Refusal> {
+        let history = profile.interactions.get_or_insert_default();
         if history.is_erased_order(order.hash) {
             return Ok(Recorded::default());
         }
@@ -271,20 +344,25 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let fact = order.fact(Source::Import, at, record.claim, &record.feeds);
-        Ok(self.record_fact(id, history, order, &fact, units)?)
+        Ok(self.record_fact(id, profile, order, &fact, Cost { units, spend: Micros(0) })?)
     }
 
-    /// Adds the facts of a merged profile, whose counters `history` already includes. O(facts of both profiles).
+    /// Adds the orders of a merged profile, whose counters and outcomes `profile` already includes, and attributes the
+    /// outcomes of both again. O(facts of both profiles).
     pub(super) fn merge_facts(
         &mut self,
         id: &ProfileId,
-        history: &mut InteractionHistory,
+        profile: &mut Profile,
         incoming: &FactSet,
     ) -> Result<(), Refusal> {
+        let history = profile.interactions.get_or_insert_default();
         let mut versions = BTreeMap::<u64, Vec<OrderFacts>>::new();
         for order in history.orders.iter().chain(incoming.iter()) {
             versions.entry(order.hash).or_default().push(order);
         }
+
+        history.offers.date_orders(|hash| versions.get(&hash)?.iter().filter_map(|order| order.received_at).min());
+        self.relink_all(id, profile);
 
         let mut changes = Vec::new();
         for before in versions.into_values() {
@@ -292,15 +370,17 @@ impl<L: StateReader> Draft<'_, L> {
 
             // One id may have been enrolled, while the other has ordered.
             let report = after.leading_report().filter(|report| !report.source.is_page() && !after.is_redemption());
-            if let Some(at) = report.map(|report| report.at) {
-                after.experiments = history.experiments.open_at(at, Provenance::default());
+            if let Some((report, experiments)) = report.zip(profile.experiments()) {
+                after.experiments = experiments.open_at(report.at, Provenance::default());
             }
 
+            let spend = self.accept_candidates(id, profile, &mut after, None);
             if after != before[0] || incoming.get(after.hash).is_some() {
-                changes.push(Change { before, after });
+                changes.push(Change { before, after, spend });
             }
         }
 
+        let history = profile.interactions.get_or_insert_default();
         let size = history.orders.size();
         let (records, has_lost_extreme) = self.book(history, changes);
         if has_lost_extreme {
@@ -316,6 +396,18 @@ impl<L: StateReader> Draft<'_, L> {
         for record in records {
             self.log(id, RecordBody::Outcome(Box::new(LoggedOutcome { flags, ..record })));
         }
+    }
+}
+
+impl InteractionHistory {
+    /// Returns the stored facts of the order with this `hash`, and a copy for the command to change.
+    fn open_order(&self, order: &Order, hash: u64) -> (OrderFacts, OrderFacts) {
+        let before = self.orders.get(hash).unwrap_or_default();
+        let mut after = OrderFacts { id: order.id.to_string(), hash, ..before.clone() };
+        if before.reports().next().is_none() {
+            after.until = order.until;
+        }
+        (before, after)
     }
 }
 

@@ -22,14 +22,19 @@ impl<L: StateReader> Draft<'_, L> {
         for record in &past.records {
             let at = record.counts_at(now);
             if let Some(order) = record.order.as_deref() {
-                let history = profile.interactions.get_or_insert_default();
-                let recorded = self.import_order(&id, history, (record, order), at)?;
+                let recorded = self.import_order(&id, &mut profile, (record, order), at)?;
                 records += u32::from(recorded.is_new);
                 has_lost_extreme |= recorded.has_lost_extreme;
                 continue;
             }
 
             let has_entry = profile.add_entry(record, at, now)?;
+            if let PastEntry::Impression(seen) = record.entry
+                && has_entry
+            {
+                self.confirm_mentions(&id, &mut profile, seen.offer, at);
+            }
+
             let history = profile.interactions.get_or_insert_default();
             let updates = MetricUpdates { feeds: history.new_feeds(record, at, now)?, deleted: Vec::new() };
             if has_entry || !updates.feeds.is_empty() {
@@ -67,8 +72,9 @@ impl Profile {
             PastEntry::None => {}
             PastEntry::Impression(exposure) => {
                 let place = self.exposures.partition_point(|seen| seen.at() <= at);
-                self.expose(exposure.moved_to(at));
+                self.expose(exposure.moved_to(at).imported());
                 self.exposures[place..].rotate_right(1);
+                self.replace_implied(exposure.offer, now);
             }
             PastEntry::Outcome(mut outcome, is_positive) => {
                 outcome.at = at;
@@ -98,7 +104,7 @@ impl InteractionHistory {
     /// Remembers the hash of an imported record. Returns false if the hash was known.
     pub(super) fn note_past(&mut self, hash: u64) -> Result<bool, Refusal> {
         let Err(place) = self.past_records.binary_search(&hash) else { return Ok(false) };
-        if self.past_hashes() >= PAST_RECORDS_PER_PROFILE {
+        if self.past_records.len() >= PAST_RECORDS_PER_PROFILE {
             return Err(Refusal::HistoryFull);
         }
         self.past_records.insert(place, hash);

@@ -17,6 +17,7 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Outcome, Refusal};
 use crate::profile::command::redemption::{CodeUpdate, Hold};
 use crate::profile::command::{CapTake, CountEvent, DecisionId, Respond, Take, TakeAccount};
+use crate::profile::ledger::facts::Order;
 use crate::profile::state::backfill::Backfill;
 use crate::profile::state::codes::PersonalCode;
 use crate::profile::state::{Profile, Reservation};
@@ -70,6 +71,11 @@ impl<L: StateReader> Draft<'_, L> {
         let responded = self.record_order(&id, &mut profile, respond, order)?;
         if responded.over_cap {
             return Err(Refusal::CapRefused { offers: vec![respond.offer], caps: Vec::new() });
+        }
+
+        if !order.candidates.is_empty() {
+            let purchase = Order::hash_of(&order.id, None);
+            self.record_candidates(&id, &mut profile, (order, purchase), &order.candidates)?;
         }
         self.store_profile(id, profile);
         Ok(Outcome::Responded(responded))

@@ -1,87 +1,256 @@
-//! Records the outcome of a proposition (`respond`).
+//! Records the outcome of an offer (`respond`).
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use crate::budget::message::AccountId;
-use crate::catalog::outcomes::{IMPRESSION, REDEMPTION};
-use crate::keys::{CapKey, Micros, OfferKey, OptOut, OutcomeKey};
+use crate::catalog::outcomes::IMPRESSION;
+use crate::keys::{CapKey, Micros, OfferKey, OptOut};
 use crate::model::settings::Sentiment;
-use crate::primitives::counting::Window;
 use crate::profile::apply::draft::{Charge, Draft};
+use crate::profile::apply::linking::{Joined, Spare};
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::trust::Trust;
-use crate::profile::command::{CountEvent, Respond, TakeAccount};
+use crate::profile::command::{CapTake, CountEvent, Respond, TakeAccount};
+use crate::profile::ledger::offer_facts::{Evidence, Implied, OutcomeFact, PropositionFact, PropositionId};
 use crate::profile::records::{Dimensions, LoggedOutcome, Origin, OutcomeKind, RecordBody, Uncounted};
-use crate::profile::state::metrics::Trigger;
-use crate::profile::state::{
-    Answer, DecisionRecord, Exposure, InteractionHistory, OutcomeRecord, Profile, Reservation,
-};
+use crate::profile::state::metrics::{Feed, Trigger};
+use crate::profile::state::{InteractionHistory, OutcomeRecord, Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::store::key_table::KeyKind;
 use crate::profile::tallies::evidence::Observation;
 use crate::time::{Day, Timestamp};
 
 /// The caps that have counted an outcome, each with the account of its unit.
-type Taken = Vec<(CapKey, TakeAccount)>;
+pub(super) type Taken = Vec<(CapKey, TakeAccount)>;
 
 impl<L: StateReader> Draft<'_, L> {
     pub(crate) fn respond(&mut self, respond: &Respond) -> Result<Outcome, Refusal> {
         if respond.proposition.is_some_and(|(_, rank)| rank == 0) {
             return Err(Refusal::Malformed("the rank of a proposition must be 1 or greater".to_owned()));
         }
+
         let id = ProfileId { tenant: respond.tenant.clone(), customer: respond.customer.clone() };
         if let Some(first) = self.first_answer(KeyKind::Outcome, &id, &respond.idempotency)? {
             return Ok(Outcome::Responded(first));
         }
+
         let mut profile = self.open_active(&id)?;
-        if let Some(is_evidence) = respond.proposition.and_then(|shown| self.kept_impression(&id, shown))
-            && !was_shown(&profile, respond)
-        {
-            self.note_answer(&mut profile, respond, IMPRESSION, false, is_evidence);
-        }
+        self.restore_impression(&id, &mut profile, respond);
         let responded = match respond.order.as_deref() {
             Some(order) => self.record_order(&id, &mut profile, respond, order)?,
-            None => self.record(&id, &mut profile, respond),
+            None => self.record(&id, &mut profile, respond)?,
         };
+        self.follow_links(&id, &mut profile);
+
         if let Some(opt_out) = respond.opt_out {
             profile.interactions.get_or_insert_default().bar(opt_out);
         }
+
         self.keep_answer(KeyKind::Outcome, &id, &respond.idempotency, responded);
         self.store_profile(id, profile);
         Ok(Outcome::Responded(responded))
     }
 
+    /// Brings back the impression that the named proposition had before its visitor was evicted, without counting it.
+    fn restore_impression(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond) {
+        let Some(named) = respond.named_proposition(self.now()) else { return };
+        let Some(is_evidence) = self.kept_impression(id, named.id()) else { return };
+
+        let facts = &mut profile.interactions.get_or_insert_default().offers;
+        if facts.proposition(respond.offer, named.id()).is_none() {
+            let evidence = if is_evidence { Evidence::Impression } else { Evidence::Nothing };
+            facts.add_proposition(PropositionFact { is_joined: true, evidence, ..named });
+            facts.add_outcome(OutcomeFact::new(named.shown, IMPRESSION, Some(named.id()), named.until));
+        }
+    }
+
     /// Counts an outcome without an order, and adds it to the history.
-    fn record(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond) -> Responded {
+    fn record(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond) -> Result<Responded, Refusal> {
         let now = self.now();
-        let is_answered = is_repeat(profile, respond);
-        let is_revenue = !respond.withheld && respond.outcome != IMPRESSION && respond.sentiment != Sentiment::Negative;
-        let value = respond.value.filter(|_| is_revenue).unwrap_or_default().value;
-        let revenue = if is_answered { Micros(0) } else { value };
-        let mut responded = Responded { repeat: is_answered, ..Responded::default() };
+        let repeat = is_repeat(profile, respond) || self.is_repeated_view(profile, respond);
+        let mut answer = Responded { repeat, ..Responded::default() };
+
         // A page can repeat an outcome at will, so experiments hear it once for each offer and day.
-        let is_heard = respond.provenance.trust == Trust::Key
-            || respond.is_first_of_day(profile, now, |answer| answer.outcome == respond.outcome);
-        let counts = !is_answered && !respond.withheld;
-        let charge = if counts { self.count(id, profile, respond, &mut responded).0 } else { Charge::default() };
-        let uncounted =
-            if respond.withheld { Some(Uncounted::Holdout) } else { responded.repeat.then_some(Uncounted::Repeat) };
-        let logged = charge.on(LoggedOutcome { uncounted, revenue, ..respond.logged(self.origin()) });
-        self.log(id, RecordBody::Outcome(Box::new(LoggedOutcome { flags: responded, ..logged })));
+        let is_heard = respond.provenance.trust == Trust::Key || respond.is_first_of_day(profile, now);
+
+        let mut logged = respond.logged(self.origin());
+        let mut charge = Charge::default();
+        if !repeat && !respond.withheld {
+            let joined = self.join(id, profile, respond, now, &mut answer)?;
+            logged.proposition = joined.proposition;
+            answer.repeat = joined.was_implied;
+            charge = self.count(profile, respond, joined, &mut answer);
+        }
+
+        if respond.withheld || answer.repeat {
+            logged.uncounted = Some(if respond.withheld { Uncounted::Holdout } else { Uncounted::Repeat });
+        } else if respond.outcome != IMPRESSION && respond.sentiment != Sentiment::Negative {
+            logged.revenue = respond.value.map_or(Micros(0), |value| value.value);
+        }
+        self.log(id, RecordBody::Outcome(Box::new(LoggedOutcome { flags: answer, ..charge.on(logged) })));
+
         // A held-out customer has acted too, although not because of the offer.
-        let is_unprompted = respond.withheld && respond.outcome != IMPRESSION && respond.opt_out.is_none();
-        if is_unprompted {
-            profile.update_metrics(&respond.metrics, Trigger::Itself, self.now());
+        if respond.withheld && respond.outcome != IMPRESSION && respond.opt_out.is_none() {
+            profile.update_metrics(&respond.metrics, Trigger::Itself, now);
         }
         if is_heard {
             self.hear(profile, respond);
         }
-        if respond.outcome != IMPRESSION || responded.repeat || responded.over_cap {
-            let record =
-                OutcomeRecord { over_cap: responded.over_cap, repeat: responded.repeat, ..respond.record(now) };
+
+        if respond.outcome != IMPRESSION || answer.repeat || answer.over_cap {
+            let record = OutcomeRecord { over_cap: answer.over_cap, repeat: answer.repeat, ..respond.record(now) };
             profile.interactions.get_or_insert_default().note_outcome(record);
         }
-        responded
+
+        // A purchase can overtake the view that led to it.
+        if let Some(seen_at) = respond.client_time.filter(|_| respond.outcome == IMPRESSION) {
+            self.confirm_mentions(id, profile, respond.offer, seen_at);
+        }
+        Ok(answer)
+    }
+
+    /// Returns true for a page's view that finds no proposition, after another such view of the offer on the same day.
+    fn is_repeated_view(&self, profile: &Profile, respond: &Respond) -> bool {
+        if !self.needs_proof(respond) || respond.outcome != IMPRESSION {
+            return false;
+        }
+
+        let now = self.now();
+        let facts = profile.offer_facts();
+        let is_earlier_view = |known: &OutcomeFact| {
+            known.outcome == IMPRESSION && known.proposition().is_none() && Day::of(known.shown.at()) == Day::of(now)
+        };
+        facts.outcomes_of(respond.offer).any(is_earlier_view)
+            && facts.proposition_for(respond.fact(self.trust, now)).is_none()
+    }
+
+    /// Returns true for an outcome that a page reports without a token, so that anybody may have invented it.
+    fn needs_proof(&self, respond: &Respond) -> bool {
+        self.trust != Trust::Key && respond.proposition.is_none() && respond.opt_out.is_none()
+    }
+
+    /// Adds the outcome to the facts at time `at`, counts the impression that it implies, and tells learning of it.
+    ///
+    /// # Errors
+    /// A page reports an outcome that needs a proposition or a reservation, and the profile has none.
+    pub(super) fn join(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        respond: &Respond,
+        at: Timestamp,
+        answer: &mut Responded,
+    ) -> Result<Joined, Refusal> {
+        let named = respond.named_proposition(self.now());
+        let history = profile.interactions.get_or_insert_default();
+        history.metrics.forget(&respond.metrics.deleted);
+        named.into_iter().for_each(|named| history.offers.add_proposition(named));
+
+        let known = named.and_then(|named| history.offers.proposition(respond.offer, named.id()));
+        let is_first = known.is_some_and(|known| !known.is_joined);
+        let reservations = self.needs_proof(respond).then(|| history.reservations.to_vec());
+
+        // An impression that names its proposition keeps it, so later outcomes of that proposition never imply one.
+        let mut fact = respond.fact(self.trust, at);
+        if respond.outcome != IMPRESSION && !named_outcomes(profile, respond).any(|known| known.outcome == IMPRESSION) {
+            fact.implied = Some(Implied::new(self.origin(), &respond.counts, &respond.metrics.feeds));
+        }
+
+        let joined = self.add_outcome(id, profile, fact, answer);
+        if let Some(reservations) = reservations {
+            self.check_proof(respond, &joined, &reservations, answer.repeat)?;
+        }
+
+        self.learn(id, profile, respond, is_first);
+        Ok(joined)
+    }
+
+    /// A page's order needs a proposition. Its impression needs a reservation of each strict global cap. A soft cap
+    /// reserves nothing, so the sender's share bounds a reported impression, and an implied one needs a proposition.
+    fn check_proof(
+        &self,
+        respond: &Respond,
+        joined: &Joined,
+        reservations: &[Reservation],
+        is_repeat: bool,
+    ) -> Result<(), Refusal> {
+        if respond.order.is_some() && joined.proposition.is_none() && !is_repeat {
+            return Err(Refusal::NotProposed);
+        }
+
+        let is_reported = respond.outcome == IMPRESSION && !joined.was_implied;
+        let lacks_unit = |unit: &CapTake| {
+            let TakeAccount::Global { account, .. } = unit.account else { return false };
+            let is_own = |held: &Reservation| Some((held.decision, held.rank)) == joined.proposition;
+            match self.reader().account(account).is_some_and(|held| held.left().is_some()) {
+                true => joined.has_implied && joined.proposition.is_none(),
+                false => !reservations.iter().any(|held| held.cap == unit.cap && is_own(held)),
+            }
+        };
+
+        let mut caps = respond.counts.iter().filter(|unit| unit.count_on == CountEvent::Impression);
+        if (is_reported || joined.has_implied) && caps.any(lacks_unit) { Err(Refusal::NotReserved) } else { Ok(()) }
+    }
+
+    /// Counts the first outcome of a named proposition as its impression, and its first positive outcome as a success.
+    /// An outcome is evidence exactly if its impression was, so the limits on evidence do not bias the rate.
+    fn learn(&mut self, id: &ProfileId, profile: &mut Profile, respond: &Respond, is_first: bool) {
+        let Some(named) = respond.proposition else { return };
+        let day = respond.day(self.now());
+        let facts = &mut profile.interactions.get_or_insert_default().offers;
+        let is_evidence = is_first
+            && respond.evidence
+            && self.may_count(id, respond.provenance, day)
+            && facts.has_no_evidence(respond.offer, day);
+        let Some(proposition) = facts.proposition_mut(respond.offer, named) else { return };
+
+        let mut observe = |shown, positive| {
+            let Respond { offer, category, .. } = *respond;
+            let feature_bins = respond.feature_bins.clone();
+            let source = respond.provenance.source();
+            let seen = Observation { offer, category, feature_bins, source, day, shown, positive };
+            self.tally(&id.tenant, [TallyUpdate::Observation(seen)]);
+        };
+
+        if is_evidence {
+            proposition.evidence = Evidence::Impression;
+            observe(true, false);
+        }
+
+        let is_success = respond.sentiment == Sentiment::Positive && respond.outcome != IMPRESSION;
+        if is_success && proposition.evidence == Evidence::Impression {
+            proposition.evidence = Evidence::Success;
+            observe(false, true);
+        }
+    }
+
+    /// Counts a joined outcome without an order in caps, metrics and fatigue, unless it only confirms an implied impression.
+    fn count(
+        &mut self,
+        profile: &mut Profile,
+        respond: &Respond,
+        mut joined: Joined,
+        answer: &mut Responded,
+    ) -> Charge {
+        let now = self.now();
+        let mut charge = Charge::default();
+        if respond.outcome != IMPRESSION {
+            let subject = (respond.offer, joined.proposition, CountEvent::Outcome(respond.outcome));
+            charge = self.use_cap_units(profile, &respond.counts, subject, &mut Vec::new(), answer).0;
+            profile.update_metrics(&respond.metrics, Trigger::Itself, now);
+        } else if !joined.was_implied {
+            let shown = joined.newly_shown.or(joined.proposition);
+            let subject = (respond.offer, shown, CountEvent::Impression);
+            charge = self.use_cap_units(profile, &respond.counts, subject, &mut joined.spare, answer).0;
+            profile.count_impression(respond.dimensions().at(now), shown, respond.metrics.feeds.iter());
+        }
+        self.return_spare(joined.spare);
+
+        if respond.sentiment == Sentiment::Positive && !joined.was_implied {
+            profile.interactions.get_or_insert_default().note_positive(respond.offer, now);
+        }
+        charge
     }
 
     /// Counts an outcome in experiments, once per idempotency key. Repeated, late, over-cap and withheld outcomes count
@@ -103,177 +272,104 @@ impl<L: StateReader> Draft<'_, L> {
         }
     }
 
-    /// Counts the reported or implied impression, and then the outcome itself unless it repeats an order. Returns the
-    /// units that the outcome itself has used.
-    pub(super) fn count(
+    /// Takes one unit of each of the `caps` that count `event`: the one that the proposition has reserved, or else a
+    /// `spare` one, or else a new one.
+    pub(super) fn use_cap_units(
         &mut self,
-        id: &ProfileId,
         profile: &mut Profile,
-        respond: &Respond,
-        responded: &mut Responded,
+        caps: &[CapTake],
+        (offer, proposition, event): (OfferKey, Option<PropositionId>, CountEvent),
+        spare: &mut Vec<Spare>,
+        answer: &mut Responded,
     ) -> (Charge, Taken) {
-        let mut own = Default::default();
-        let is_impression = respond.outcome == IMPRESSION;
-        let observe = |draft: &mut Self, shown, positive| {
-            let offer = respond.offer;
-            let category = respond.category;
-            let feature_bins = respond.feature_bins.clone();
-            let source = respond.provenance.source();
-            let day = respond.day(draft.now());
-            let seen = Observation { offer, category, feature_bins, source, day, shown, positive };
-            draft.tally(&id.tenant, [TallyUpdate::Observation(seen)]);
-        };
-        // A code may come from a flyer or a friend, so its redemption implies no impression.
-        if is_impression || respond.outcome != REDEMPTION && !was_shown(profile, respond) {
-            let (charge, taken) = self.use_cap_units(profile, respond, CountEvent::Impression, responded);
-            if is_impression {
-                own = (charge, taken);
-            } else {
-                let shown = LoggedOutcome::new(
-                    self.origin(),
-                    OutcomeKind::Reported(IMPRESSION),
-                    respond.dimensions(),
-                    respond.proposition,
-                );
-                self.log(id, RecordBody::Outcome(Box::new(charge.on(LoggedOutcome { is_implied: true, ..shown }))));
-            }
-            let exposure =
-                Exposure::new(self.now(), respond.offer, respond.creative, respond.channel, respond.placement);
-            profile.expose(exposure.in_category(respond.category));
-            if let Some((decision, rank)) = respond.proposition {
-                let holds = &mut profile.interactions.get_or_insert_default().policy_holds;
-                holds.retain(|hold| (hold.decision, hold.rank) != (decision, rank));
-            }
-            let is_evidence = respond.evidence
-                && respond.proposition.is_some()
-                && self.may_count(id, respond.provenance, respond.day(self.now()))
-                && respond.is_first_of_day(profile, self.now(), |answer| answer.is_evidence);
-            self.note_answer(profile, respond, IMPRESSION, false, is_evidence);
-            profile.update_metrics(&respond.metrics, Trigger::Impression(0), self.now());
-            if is_evidence {
-                observe(self, true, false);
-            }
-        }
-        if responded.repeat {
-            return own;
-        }
-        if !is_impression {
-            let positive = respond.sentiment == Sentiment::Positive;
-            own = self.use_cap_units(profile, respond, CountEvent::Outcome(respond.outcome), responded);
-            // An outcome is evidence exactly if its impression was, so the limits on evidence do not bias the rate.
-            if positive
-                && !had_good_news(profile, respond)
-                && answers(profile, respond).any(|answer| answer.is_evidence)
-            {
-                observe(self, false, true);
-            }
-            if !answers(profile, respond).any(|answer| answer.outcome == respond.outcome) {
-                self.note_answer(profile, respond, respond.outcome, positive, false);
-            }
-            if respond.order.is_none() {
-                profile.update_metrics(&respond.metrics, Trigger::Itself, self.now());
-            }
-        }
-        if respond.sentiment == Sentiment::Positive {
-            profile.interactions.get_or_insert_default().note_positive(respond.offer, self.now());
-        }
-        own
-    }
+        let history = profile.interactions.get_or_insert_default();
+        let mut taken = self.confirm_reservations(history, caps, (offer, proposition, event));
 
-    /// Confirms the units that the proposition has reserved for `event`, and uses a new unit of each cap that has no
-    /// reservation. Reservations for caps of other offers are left to expire.
-    fn use_cap_units(
-        &mut self,
-        profile: &mut Profile,
-        respond: &Respond,
-        event: CountEvent,
-        responded: &mut Responded,
-    ) -> (Charge, Taken) {
-        let now = self.now();
         let mut charge = Charge::default();
-        let mut confirmed = Taken::new();
-        // A shop's back end seldom knows the decision. Its order uses a unit that the customer holds for this outcome of the offer.
-        let held = || {
-            let mut held = profile.interactions.iter().flat_map(|interactions| interactions.reservations.iter());
-            let held = held.find(|held| (held.offer, held.count_on) == (respond.offer, event))?;
-            (event != CountEvent::Impression).then_some((held.decision, held.rank))
-        };
-        if let Some((decision, rank)) = respond.proposition.or_else(held) {
-            let interactions = profile.interactions.get_or_insert_default();
-            let is_counted = |cap| respond.counts.iter().any(|unit| unit.cap == cap);
-            let mine = |held: &Reservation| {
-                (held.decision, held.rank, held.count_on) == (decision, rank, event) && is_counted(held.cap)
-            };
-            // A reservation across midnight holds a unit of each period. One is confirmed, the other goes back.
-            for unit in interactions.reservations.take(mine).into_iter().rev() {
-                match unit.account {
-                    TakeAccount::Profile { window, .. } => {
-                        interactions.count_use(unit.cap, window_now(respond, unit.cap).unwrap_or(window), now)
-                    }
-                    TakeAccount::Global { account, .. }
-                        if confirmed.iter().any(|(cap, _)| *cap == unit.cap) || self.is_of_another_period(account) =>
-                    {
-                        self.give_back(unit.account);
-                        continue;
-                    }
-                    TakeAccount::Global { account, amount } => {
-                        if let Some(account) = self.account(account) {
-                            account.confirm(amount, now);
-                        }
-                    }
-                }
-                confirmed.push((unit.cap, unit.account));
-            }
-        }
-        for unit in respond.counts.iter().filter(|unit| unit.count_on == event) {
-            if confirmed.iter().any(|(cap, _)| *cap == unit.cap) {
+        for unit in caps.iter().filter(|unit| unit.count_on == event) {
+            if taken.iter().any(|(cap, _)| *cap == unit.cap) {
                 continue;
             }
-            let lapsed = profile.interactions.iter().flat_map(|interactions| &interactions.lapsed);
-            charge.is_late |= lapsed
-                .filter(|lapsed| Some((lapsed.decision, lapsed.rank)) == respond.proposition)
-                .any(|lapsed| lapsed.cap == unit.cap);
+            if let Some(place) = spare.iter().position(|spare| spare.cap == unit.cap) {
+                taken.push((unit.cap, spare.remove(place).account));
+                continue;
+            }
+
+            let mut lapsed = profile.interactions.iter().flat_map(|interactions| &interactions.lapsed);
+            charge.is_late |=
+                lapsed.any(|lapsed| Some((lapsed.decision, lapsed.rank)) == proposition && lapsed.cap == unit.cap);
+
             let is_used = self.use_unit(profile, unit);
             charge.is_over_cap |= !is_used;
 
             // The command does not say whether a profile cap is strict, as caps on impressions are by default.
             let may_exceed = event != CountEvent::Impression || matches!(unit.account, TakeAccount::Global { .. });
             if is_used || may_exceed && self.count_past_limit(profile, unit) {
-                confirmed.push((unit.cap, unit.account));
+                taken.push((unit.cap, unit.account));
             }
         }
-        confirmed.iter().for_each(|(_, account)| charge.add(*account));
-        responded.late |= charge.is_late;
-        responded.over_cap |= charge.is_over_cap;
-        (charge, confirmed)
+
+        taken.iter().for_each(|(_, account)| charge.add(*account));
+        answer.late |= charge.is_late;
+        answer.over_cap |= charge.is_over_cap;
+        (charge, taken)
+    }
+
+    /// Turns the units that a proposition has reserved of `caps` for `event` into uses.
+    fn confirm_reservations(
+        &mut self,
+        history: &mut InteractionHistory,
+        caps: &[CapTake],
+        (offer, proposition, event): (OfferKey, Option<PropositionId>, CountEvent),
+    ) -> Taken {
+        let now = self.now();
+        let planned = |cap| caps.iter().find(|unit| unit.cap == cap).map(|unit| unit.account);
+        let is_usable = |held: &Reservation| held.count_on == event && planned(held.cap).is_some();
+
+        // A purchase may follow an earlier proposition than the one that holds its unit.
+        let holders = history.reservations.iter().filter(|held| is_usable(held) && held.offer == offer);
+        let holders: Vec<PropositionId> = holders.map(|held| (held.decision, held.rank)).collect();
+        let any_holder = holders.first().copied().filter(|_| event != CountEvent::Impression);
+        let Some(holder) = proposition.filter(|own| holders.contains(own)).or(any_holder) else { return Taken::new() };
+
+        let mut taken = Taken::new();
+        let is_own = |held: &Reservation| (held.decision, held.rank) == holder && is_usable(held);
+        for held in history.reservations.take(is_own).into_iter().rev() {
+            match (held.account, planned(held.cap)) {
+                // The outcome may fall into a later window than its decision.
+                (TakeAccount::Profile { .. }, Some(TakeAccount::Profile { window, .. }))
+                | (TakeAccount::Profile { window, .. }, Some(TakeAccount::Global { .. }) | None) => {
+                    history.count_use(held.cap, window, now);
+                }
+                // A reservation across midnight holds a unit of each period. One is confirmed, and the other goes back.
+                (TakeAccount::Global { account, .. }, _)
+                    if taken.iter().any(|(cap, _)| *cap == held.cap) || self.is_of_another_period(account) =>
+                {
+                    self.give_back(held.account);
+                    continue;
+                }
+                (TakeAccount::Global { account, amount }, _) => {
+                    if let Some(account) = self.account(account) {
+                        account.confirm(amount, now);
+                    }
+                }
+            }
+            taken.push((held.cap, held.account));
+        }
+        taken
     }
 
     fn is_of_another_period(&self, account: AccountId) -> bool {
         self.reader().account(account).is_some_and(|account| !account.span().contains(self.now()))
     }
+}
 
-    /// Remembers that the proposition had this outcome.
-    fn note_answer(
-        &self,
-        profile: &mut Profile,
-        respond: &Respond,
-        outcome: OutcomeKey,
-        positive: bool,
-        is_evidence: bool,
-    ) {
-        let Some((decision, rank)) = respond.proposition else { return };
-        let now = self.now();
-        let interactions = profile.interactions.get_or_insert_default();
-        if !interactions.decisions.iter().any(|record| record.decision == decision) {
-            interactions.decisions.push(DecisionRecord {
-                decision,
-                at: respond.decided_at.unwrap_or(now),
-                until: respond.answerable_until.unwrap_or(now),
-            });
-        }
-        let offer = respond.offer;
-        let day = respond.day(now);
-        interactions.answers.push(Answer { decision, rank, outcome, positive, offer, day, is_evidence });
+impl Implied {
+    /// Returns the impression that an outcome with these caps and metrics can imply.
+    pub(super) fn new(origin: Origin, caps: &[CapTake], feeds: &[Feed]) -> Arc<Self> {
+        let caps = caps.iter().filter(|unit| unit.count_on == CountEvent::Impression).copied().collect();
+        let feeds = feeds.iter().filter(|feed| feed.trigger != Trigger::Itself).cloned().collect();
+        Arc::new(Implied { origin, caps, feeds, booked: None })
     }
 }
 
@@ -283,14 +379,34 @@ impl Respond {
         Day::of(self.decided_at.unwrap_or(now))
     }
 
-    /// Returns true if `matches` rejects every earlier outcome of the offer's propositions from the same day.
-    fn is_first_of_day(&self, profile: &Profile, now: Timestamp, matches: impl Fn(&Answer) -> bool) -> bool {
-        profile.interactions.as_ref().is_none_or(|history| history.has_none_on(self.offer, self.day(now), matches))
+    /// Returns true if no proposition of the offer from the day of the decision has had this outcome.
+    fn is_first_of_day(&self, profile: &Profile, now: Timestamp) -> bool {
+        let facts = profile.offer_facts();
+        let Some(propositions) = facts.propositions_on(self.offer, self.day(now)) else { return false };
+
+        let propositions: Vec<_> = propositions.map(|proposition| Some(proposition.id())).collect();
+        let mut same = facts.outcomes_of(self.offer).filter(|known| known.outcome == self.outcome);
+        !same.any(|known| propositions.contains(&known.proposition()))
     }
 
-    pub(super) fn dimensions(&self) -> Dimensions {
+    pub(crate) fn dimensions(&self) -> Dimensions {
         let Respond { offer, category, creative, channel, placement, .. } = *self;
         Dimensions { offer, category, creative, channel, placement }
+    }
+
+    /// Returns the proposition that the outcome's token describes.
+    fn named_proposition(&self, now: Timestamp) -> Option<PropositionFact> {
+        let shown = self.dimensions().at(self.decided_at.map_or(now, |at| at.min(now)));
+        Some(PropositionFact::new(self.proposition?, shown, self.answerable_until.unwrap_or(now)))
+    }
+
+    /// Returns the outcome as a fact at time `at`, without its implied impression.
+    pub(crate) fn fact(&self, trust: Trust, at: Timestamp) -> OutcomeFact {
+        let until = self.answerable_until.unwrap_or(at);
+        let mut fact = OutcomeFact::new(self.dimensions().at(at), self.outcome, self.proposition, until);
+        fact.order = self.order.as_ref().and_then(|order| NonZeroU64::new(order.hash));
+        fact.bind(trust, self.order.is_some());
+        fact
     }
 
     /// Returns the outcome's record for the decision log, as far as the command tells it.
@@ -313,7 +429,7 @@ impl Respond {
 
 impl InteractionHistory {
     /// Returns true if the last decision that chose the offer withheld it.
-    pub(crate) fn has_ghost(&self, offer: OfferKey) -> bool {
+    pub fn has_ghost(&self, offer: OfferKey) -> bool {
         self.ghosts.iter().any(|(ghost, _)| ghost.offer == offer)
     }
 
@@ -324,44 +440,21 @@ impl InteractionHistory {
     }
 }
 
-/// Returns a profile cap's window at the time of the outcome, which may be later than its window at the decision.
-fn window_now(respond: &Respond, cap: CapKey) -> Option<Window> {
-    match respond.counts.iter().find(|unit| unit.cap == cap)?.account {
-        TakeAccount::Profile { window, .. } => Some(window),
-        TakeAccount::Global { .. } => None,
-    }
-}
-
-fn answers<'a>(profile: &'a Profile, respond: &Respond) -> impl Iterator<Item = &'a Answer> {
+/// Returns the earlier outcomes that name the same proposition.
+pub(super) fn named_outcomes<'a>(profile: &'a Profile, respond: &Respond) -> impl Iterator<Item = &'a OutcomeFact> {
     let proposition = respond.proposition;
-    let answers = profile.interactions.iter().flat_map(|interactions| &interactions.answers);
-    answers.filter(move |answer| Some((answer.decision, answer.rank)) == proposition)
+    let of_offer = profile.offer_facts().outcomes_of(respond.offer);
+    of_offer.filter(move |known| known.is_named && known.proposition() == proposition)
 }
 
-/// Returns true if the proposition already had this outcome, or if its outcomes were dropped for lack of room. An
-/// outcome without a proposition is never a repeat.
+/// Returns true if the named proposition already had this outcome, or was dropped for lack of room. An outcome that
+/// names no proposition is never a repeat.
 pub(super) fn is_repeat(profile: &Profile, respond: &Respond) -> bool {
-    answers(profile, respond).any(|answer| answer.outcome == respond.outcome) || is_forgotten(profile, respond)
+    named_outcomes(profile, respond).any(|known| known.outcome == respond.outcome) || is_forgotten(profile, respond)
 }
 
-fn is_forgotten(profile: &Profile, respond: &Respond) -> bool {
-    let (Some(interactions), Some((decision, _)), Some(at)) =
-        (&profile.interactions, respond.proposition, respond.decided_at)
-    else {
-        return false;
-    };
-    at <= interactions.forgotten_until && !interactions.decisions.iter().any(|record| record.decision == decision)
-}
-
-fn had_good_news(profile: &Profile, respond: &Respond) -> bool {
-    answers(profile, respond).any(|answer| answer.positive)
-}
-
-/// Returns true if the proposition already has an impression. Without a proposition, any impression of the offer
-/// counts.
-fn was_shown(profile: &Profile, respond: &Respond) -> bool {
-    match respond.proposition {
-        Some(_) => answers(profile, respond).any(|answer| answer.outcome == IMPRESSION),
-        None => profile.exposures.iter().any(|seen| seen.offer == respond.offer),
-    }
+pub(super) fn is_forgotten(profile: &Profile, respond: &Respond) -> bool {
+    let facts = profile.offer_facts();
+    let Some((named, at)) = respond.proposition.zip(respond.decided_at) else { return false };
+    facts.may_have_forgotten(at) && facts.proposition(respond.offer, named).is_none()
 }

@@ -15,15 +15,16 @@ use crate::profile::apply::draft::{Charge, Draft};
 use crate::profile::apply::{Outcome, Refusal, Took};
 use crate::profile::command::decision::PropositionKind;
 use crate::profile::command::{CapTake, CountEvent, Counted, Idempotency, Take, TakeAccount, TakenProposition};
+use crate::profile::ledger::offer_facts::{Evidence, OutcomeFact, PropositionFact};
 use crate::profile::records::{Dimensions, LoggedDecision, LoggedOutcome, LoggedProposition, OutcomeKind, RecordBody};
 use crate::profile::state::codes::PersonalCode;
 use crate::profile::state::keyed::Keyed;
 use crate::profile::state::metrics::Trigger;
 use crate::profile::state::pages::PageOffer;
-use crate::profile::state::{Answer, DecisionRecord, Exposure, PolicyHold, Profile, Reservation};
+use crate::profile::state::{PolicyHold, Profile, Reservation};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
 use crate::profile::tallies::evidence::Observation;
-use crate::time::{Day, Timestamp};
+use crate::time::{Day, SECOND_MS, Timestamp};
 
 /// The offers and caps of a decision that had no unit left.
 #[derive(Default)]
@@ -53,15 +54,29 @@ impl TakenProposition {
         }
     }
 
+    fn dimensions(&self) -> Dimensions {
+        let TakenProposition { offer, category, creative, channel, placement, .. } = *self;
+        Dimensions { offer, category, creative, channel, placement }
+    }
+
+    fn fact(&self, take: &Take, rank: u16, now: Timestamp) -> PropositionFact {
+        let of_caps =
+            self.takes.iter().filter(|unit| unit.count_on == CountEvent::Impression).map(|unit| unit.expires_at);
+        let of_policies = take.policies.iter().filter(|policy| policy.rank == rank).map(|policy| policy.expires_at);
+        let pending_ms = of_caps.chain(of_policies).max().map_or(0, |until| until.since_ms(now));
+
+        let fact = PropositionFact::new((take.decision, rank), self.dimensions().at(now), take.answerable_until);
+        PropositionFact { pending_seconds: u32::try_from(pending_ms / SECOND_MS).unwrap_or(0), ..fact }
+    }
+
     fn logged(&self) -> LoggedProposition {
-        let TakenProposition { offer, category, creative, channel, placement, selection, .. } = *self;
         let kind = match (self.mandatory, self.fallback) {
             (true, _) => PropositionKind::Mandatory,
             (false, true) => PropositionKind::Fallback,
             (false, false) => PropositionKind::Regular,
         };
-        let dimensions = Dimensions { offer, category, creative, channel, placement };
-        LoggedProposition { dimensions, kind, score: self.paced_score.unwrap_or(self.score), selection }
+        let score = self.paced_score.unwrap_or(self.score);
+        LoggedProposition { dimensions: self.dimensions(), kind, score, selection: self.selection }
     }
 }
 
@@ -181,7 +196,7 @@ impl<L: StateReader> Draft<'_, L> {
             return Err(Refusal::KeyTableFull);
         }
         let interactions = profile.interactions.get_or_insert_default();
-        if interactions.decisions.iter().any(|record| record.decision == take.decision) {
+        if interactions.offers.has_decision(take.decision) {
             return Err(Refusal::DecisionRepeated);
         }
         if let Some(superseded) = take.supersedes {
@@ -189,12 +204,9 @@ impl<L: StateReader> Draft<'_, L> {
         }
         // A stored profile has no spare capacity. Growing to the exact size saves a second copy when it is stored.
         interactions.reservations.reserve_exact(take.propositions.iter().map(|one| one.takes.len()).sum());
-        interactions.decisions.reserve_exact(1);
-        interactions.decisions.push(DecisionRecord {
-            decision: take.decision,
-            at: self.now(),
-            until: take.answerable_until,
-        });
+        let now = self.now();
+        let propositions = take.propositions.iter().zip(1..take.propositions.len() as u16 + 1);
+        interactions.offers.add_decision(propositions.map(|(taken, rank)| taken.fact(take, rank, now)), now);
 
         let missing = self.take_units(&id, &mut profile, take);
         if !missing.offers.is_empty() {
@@ -314,7 +326,7 @@ impl<L: StateReader> Draft<'_, L> {
                 let shown = LoggedOutcome::new(
                     self.origin(),
                     OutcomeKind::Reported(IMPRESSION),
-                    taken.logged().dimensions,
+                    taken.dimensions(),
                     Some((take.decision, rank)),
                 );
                 self.log(id, RecordBody::Outcome(Box::new(charge.on(LoggedOutcome { is_implied: true, ..shown }))));
@@ -424,19 +436,23 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// Records the implied impression of a proposition, on a channel where a decision counts as shown.
     fn show(&mut self, id: &ProfileId, profile: &mut Profile, take: &Take, rank: u16, shown: &TakenProposition) {
-        let exposure = Exposure::new(self.now(), shown.offer, shown.creative, shown.channel, shown.placement);
-        profile.expose(exposure.in_category(shown.category));
+        let exposure = shown.dimensions().at(self.now());
+        profile.expose(exposure);
         profile.update_metrics(&take.metrics, Trigger::Impression(rank), self.now());
-        let interactions = profile.interactions.get_or_insert_default();
+
+        // The proposition is newer than all outcomes, so its impression changes no other link.
+        let proposition = (take.decision, rank);
+        let facts = &mut profile.interactions.get_or_insert_default().offers;
+        facts.add_outcome(OutcomeFact::new(exposure, IMPRESSION, Some(proposition), take.answerable_until));
+
         let offer = shown.offer;
         let day = Day::of(self.now());
-        let is_evidence = shown.evidence
+        if shown.evidence
             && self.may_count(id, take.provenance, day)
-            && interactions.has_none_on(offer, day, |answer| answer.is_evidence);
-        let decision = take.decision;
-        let outcome = IMPRESSION;
-        interactions.answers.push(Answer { decision, rank, outcome, positive: false, offer, day, is_evidence });
-        if is_evidence {
+            && facts.has_no_evidence(offer, day)
+            && let Some(proposition) = facts.proposition_mut(offer, proposition)
+        {
+            proposition.evidence = Evidence::Impression;
             let category = shown.category;
             let feature_bins = take.feature_bins.clone();
             let source = take.provenance.source();

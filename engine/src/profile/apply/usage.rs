@@ -3,8 +3,8 @@
 use crate::keys::TenantId;
 use crate::limits::{
     ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, EVICTIONS_PER_COMMAND, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE,
-    MERGES_PER_PROFILE, ROLLING_TIMES_PER_PROFILE, SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE, VISITOR_BYTES_FLOOR,
-    VISITOR_BYTES_STEP,
+    MERGES_PER_PROFILE, METRIC_BYTES_PER_PROFILE, METRIC_RESERVE_BYTES, ROLLING_TIMES_PER_PROFILE,
+    SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE, VISITOR_BYTES_FLOOR, VISITOR_BYTES_STEP,
 };
 use crate::model::settings::quotas::{Quotas, ShardTable};
 use crate::profile::apply::draft::Draft;
@@ -14,6 +14,7 @@ use crate::profile::command::{MergeStep, ShardOp};
 use crate::profile::ledger::facts::Order;
 use crate::profile::slots::SLOTS;
 use crate::profile::state::Profile;
+use crate::profile::state::metrics::Metrics;
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::overlay::View;
 
@@ -136,6 +137,39 @@ impl ShardOp {
             | ShardOp::Log(_)
             | ShardOp::Level(_) => None,
         }
+    }
+}
+
+impl<L: StateReader> Draft<'_, L> {
+    /// Refuses a command that enlarges a profile's metrics beyond their limit. Pages may fill half of it. An opt-out
+    /// that would exceed even the reserve is stored without counting in metrics.
+    pub(super) fn check_metrics(&mut self, op: &ShardOp) -> Result<(), Refusal> {
+        let reader = self.reader();
+        let weight = |profile: &Profile| profile.metrics().map_or(0, Metrics::weight);
+        let Some((id, profile)) = self.writes.profiles.first_mut() else { return Ok(()) };
+        let size = weight(profile);
+        if size <= METRIC_BYTES_PER_PROFILE / 2 {
+            return Ok(());
+        }
+
+        let priority = op.growth().map_or(Priority::Traffic, |(_, priority)| priority);
+        let limit = match (self.trust, priority) {
+            (Trust::Key, Priority::Data | Priority::Traffic) if !op.is_refund() => METRIC_BYTES_PER_PROFILE,
+            (Trust::Key, _) => METRIC_BYTES_PER_PROFILE + METRIC_RESERVE_BYTES,
+            (Trust::Token(_) | Trust::Anonymous(_), _) => METRIC_BYTES_PER_PROFILE / 2,
+        };
+
+        let stored = reader.profile(id);
+        if size <= limit.max(stored.map_or(0, weight)) {
+            return Ok(());
+        }
+        if priority != Priority::OptOut {
+            return Err(priority.refusal(Refusal::MetricsFull));
+        }
+
+        profile.interactions.get_or_insert_default().metrics =
+            stored.and_then(Profile::metrics).cloned().unwrap_or_default();
+        Ok(())
     }
 }
 

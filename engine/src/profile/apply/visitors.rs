@@ -5,13 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::{CustomerId, TenantId};
 use crate::limits::{ALIAS_UNEVICTABLE_MS, VISIT_GRAIN_MS, VISITOR_OPT_OUT_MS};
 use crate::primitives::counting::Window;
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::trust::{Caller, Evictions};
 use crate::profile::command::{ShardOp, TakeAccount};
+use crate::profile::ledger::offer_facts::Evidence;
 use crate::profile::state::merges::unlink;
 use crate::profile::state::{InteractionHistory, Profile, Visitor};
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
@@ -160,16 +160,10 @@ impl<L: StateReader> Draft<'_, L> {
         unlink(&mut profile, now);
         let mut history = profile.interactions.unwrap_or_default();
         history.give_back(self, |_| true);
-        let recent = history.decisions.iter().filter(|record| keeps_keys && now.since_ms(record.at) < DAY_MS);
-        let recent: BTreeSet<_> = recent.map(|record| record.decision).collect();
-        // Only the first positive outcome of a proposition is evidence.
-        let positive = history.answers.iter().filter(|answer| answer.positive);
-        let positive: BTreeSet<_> = positive.map(|answer| (answer.decision, answer.rank)).collect();
-        for shown in history.answers.iter().filter(|answer| answer.outcome == IMPRESSION) {
-            if recent.contains(&shown.decision) {
-                let proposition = (shown.decision, shown.rank);
-                self.keep_impression(&id, proposition, shown.is_evidence && !positive.contains(&proposition));
-            }
+        let shown = history.offers.propositions().iter().filter(|known| known.is_joined && keeps_keys);
+        for recent in shown.filter(|known| now.since_ms(known.shown.at()) < DAY_MS) {
+            // Only the first positive outcome of a proposition is evidence.
+            self.keep_impression(&id, recent.id(), recent.evidence == Evidence::Impression);
         }
         if keeps_keys {
             self.close_counted_days(&id, &history);
@@ -184,7 +178,8 @@ impl<L: StateReader> Draft<'_, L> {
     /// [`Draft::close_day`] for today and yesterday, if the visitor counted on that day.
     pub(crate) fn close_counted_days(&mut self, id: &ProfileId, history: &InteractionHistory) {
         let enrolled = history.experiments.participations().iter().filter_map(|part| part.began()).map(Day::of);
-        let counted = history.answers.iter().filter(|answer| answer.is_evidence).map(|answer| answer.day);
+        let counted = history.offers.propositions().iter().filter(|known| known.evidence != Evidence::Nothing);
+        let counted = counted.map(|known| Day::of(known.shown.at()));
         let today = Day::of(self.now());
         for day in enrolled.chain(counted).filter(|day| today.since(*day) < 2).collect::<BTreeSet<_>>() {
             self.close_day(id, day);

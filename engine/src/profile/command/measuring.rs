@@ -19,6 +19,7 @@ use crate::model::settings::currency::Amount;
 use crate::primitives::counting::cap_window;
 use crate::profile::command::{Event, Idempotency, Respond, ShardOp, Take};
 use crate::profile::ledger::facts::{Message, Order, OrderReport};
+use crate::profile::records::Dimensions;
 use crate::profile::state::Profile;
 use crate::profile::state::metrics::{Feed, Group, GroupRef, MetricUpdates, Metrics, Trigger, aggregate};
 use crate::profile::state::view::Instant;
@@ -112,6 +113,36 @@ pub fn measure_respond(
     ShardOp::Respond(Box::new(respond))
 }
 
+/// Returns the metrics that count the conversion of a redemption's order. A sum reads whatever amount the order turns
+/// out to have. A metric that filters by the value counts only if the order's `amount` is known.
+pub(super) fn feeds_of_conversion(
+    catalog: &TenantCatalog,
+    shown: Dimensions,
+    amount: Option<Amount>,
+    at: &Instant,
+) -> Vec<Feed> {
+    let happening = MetricEvent {
+        what: EventKind::Outcome("conversion"),
+        value: Some(amount.unwrap_or_default().value),
+        offer: Some(shown.offer),
+        category: shown.category,
+        channel: Some(shown.channel).filter(|channel| *channel != ChannelKey::NONE),
+        placement: Some(shown.placement).filter(|placement| *placement != PlacementKey::NONE),
+        properties: None,
+    };
+    let mut feeds = Vec::new();
+    feeds_of(catalog, &happening, Trigger::Itself, at, &mut feeds);
+
+    let filters = |feed: &Feed| catalog.metrics().get(feed.metric)?.body.filters.as_ref();
+    feeds.retain(|feed| {
+        amount.is_some() || filters(feed).is_none_or(|filters| !filters_by(filters, &|field| field == VALUE))
+    });
+
+    // An order's contribution limits each value to the order's amount.
+    feeds.iter_mut().filter(|feed| feed.is_value).for_each(|feed| feed.number = Micros(i64::MAX));
+    feeds
+}
+
 /// Returns the operation that records a decision, with the metric updates of its implied impressions.
 /// O(metrics · propositions).
 pub fn measure_take(catalog: &TenantCatalog, profile: Option<&Profile>, mut take: Box<Take>, at: &Instant) -> ShardOp {
@@ -158,14 +189,14 @@ pub fn metric_over_budget(catalog: &TenantCatalog, request: &EventRequest) -> Op
     meter.top_spender().filter(|_| !is_paid)
 }
 
-/// Returns the operation that records an event, with its metric updates. O(metrics).
+/// Returns the command that records an event, with its metric updates. O(metrics).
 pub fn measure_event(
     catalog: &TenantCatalog,
     profile: Option<&Profile>,
     request: &EventRequest,
     idempotency: Idempotency,
     at: &Instant,
-) -> ShardOp {
+) -> Box<Event> {
     let offer = request.offer.and_then(|offer| catalog.offers().get(offer));
     let category = offer.and_then(|offer| catalog.categories().key_of(&offer.body.category_id.as_ref()?.0));
     let reported = (&*request.event_type, None, request.value);
@@ -191,7 +222,7 @@ pub fn measure_event(
     let tenant = request.tenant.clone();
     let customer = request.customer.clone();
     let metrics = MetricUpdates { feeds, deleted: gone(catalog, profile) };
-    ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order, metrics, at: past }))
+    Box::new(Event { tenant, customer, idempotency, order, metrics, at: past })
 }
 
 impl Message {
@@ -208,18 +239,20 @@ impl Message {
     }
 }
 
+/// Returns true if any condition reads a field for which `is_wanted` returns true.
+fn filters_by(filters: &FilterGroup, is_wanted: &dyn Fn(&str) -> bool) -> bool {
+    filters.conditions.iter().any(|term| match term {
+        FilterTerm::Group(group) => filters_by(group, is_wanted),
+        FilterTerm::Condition(condition) => is_wanted(&condition.field),
+    })
+}
+
 /// Returns true if the metric aggregates, groups or filters by the property `name`.
 fn reads_property(metric: &BehavioralMetric, name: &str) -> bool {
-    fn filters_by(filters: &FilterGroup, name: &str) -> bool {
-        filters.conditions.iter().any(|term| match term {
-            FilterTerm::Group(group) => filters_by(group, name),
-            FilterTerm::Condition(condition) => condition.field.strip_prefix(PROPERTIES) == Some(name),
-        })
-    }
-
-    metric.field.strip_prefix(PROPERTIES) == Some(name)
+    let is_property = |field: &str| field.strip_prefix(PROPERTIES) == Some(name);
+    is_property(&metric.field)
         || metric.group_by.iter().any(|by| matches!(by, Dimension::Property(own) if own.as_str() == name))
-        || metric.filters.as_ref().is_some_and(|filters| filters_by(filters, name))
+        || metric.filters.as_ref().is_some_and(|filters| filters_by(filters, &is_property))
 }
 
 /// Returns each active metric with its value at `now`: one value, or one for each group that has counts.

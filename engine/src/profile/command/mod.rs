@@ -203,9 +203,12 @@ impl ShardOp {
         }
     }
 
-    /// Returns true if the operation can change reports.
+    /// Returns true if the operation can change reports. An imported impression can show that a live order followed an offer.
     pub fn is_reported(&self) -> bool {
-        matches!(self, ShardOp::Take(_) | ShardOp::Respond(_) | ShardOp::Event(_) | ShardOp::Merge(_))
+        matches!(
+            self,
+            ShardOp::Take(_) | ShardOp::Respond(_) | ShardOp::Event(_) | ShardOp::Merge(_) | ShardOp::Past(_)
+        )
     }
 
     /// Returns the slot of the customer that the operation is about; `None` for an operation on the whole shard.
@@ -486,7 +489,7 @@ pub struct Respond {
     pub proposition: Option<(DecisionId, u16)>,
     /// The time of the proposition's decision.
     pub decided_at: Option<Timestamp>,
-    /// The end of the window in which the decision's propositions accept outcomes.
+    /// The end of the outcome window, which begins with the named decision, or else now.
     pub answerable_until: Option<Timestamp>,
     /// The key of the offer.
     pub offer: OfferKey,

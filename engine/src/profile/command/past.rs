@@ -31,7 +31,7 @@ pub struct PastRequest<'a> {
     pub at: Timestamp,
     /// The date of a record that has no time of day.
     pub day: Option<Day>,
-    /// The order that the record reports or refunds.
+    /// The order that the record reports or refunds. An empty id stands for a record that has only an `id` of its own.
     pub order: Option<OrderReport>,
     /// The name of the outcome, or the type of the event.
     pub kind: EventKind<'a>,
@@ -141,6 +141,9 @@ impl PastRecord {
         if let Some(order) = &mut order {
             order.message.keep_details(catalog, &happening);
             order.message.variant = digest;
+            if order.id.is_empty() {
+                order.hash = digest;
+            }
         }
 
         let latest = at.plus_ms(if day.is_some() { 2 * DAY_MS } else { 0 }).min(now.now);

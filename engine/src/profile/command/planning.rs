@@ -4,19 +4,24 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::budget::message::AccountId;
 use crate::catalog::caps::CapDefinition;
-use crate::catalog::outcomes::{IMPRESSION, REDEMPTION};
+use crate::catalog::outcomes::{CONVERSION, IMPRESSION, REDEMPTION};
 use crate::catalog::tenant::TenantCatalog;
 use crate::keys::{ChannelKey, CreativeKey, CustomerId, OfferKey, OptOut, OutcomeKey, PlacementKey, TenantId};
 use crate::model::offer::{CapScope, CountOn, OfferKind};
 use crate::model::settings::currency::Amount;
 use crate::model::settings::{GLOBAL_HOLDOUT, Sentiment};
 use crate::primitives::counting::cap_window;
+use crate::profile::command::measuring::feeds_of_conversion;
+use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, CountEvent, DecisionId, Idempotency, Respond, TakeAccount};
-use crate::profile::ledger::facts::{Fact, Message, Order, OrderReport};
+use crate::profile::ledger::facts::{Basis, Candidate, Fact, Message, Order, OrderFacts, OrderReport};
+use crate::profile::ledger::offer_facts::OutcomeFact;
+use crate::profile::records::Dimensions;
 use crate::profile::state::Profile;
 use crate::profile::state::backfill::Backfill;
 use crate::profile::state::metrics::MetricUpdates;
 use crate::profile::state::view::{EscrowView, Instant};
+use crate::profile::store::access::ProfileId;
 use crate::profile::tallies::evidence_rules::Provenance;
 use crate::profile::tallies::experiments::ExperimentId;
 use crate::profile::tallies::receptions::FeatureBins;
@@ -82,9 +87,21 @@ pub fn plan_respond(
     catalog: &TenantCatalog,
     profile: Option<&Profile>,
     escrow: &dyn EscrowView,
-    request: RespondRequest,
+    mut request: RespondRequest,
     at: &Instant,
 ) -> Respond {
+    let reported = (catalog.outcomes().word(request.outcome).unwrap_or_default(), Some(request.offer), request.value);
+    // Each impression counts, also on the page of one order. An opt-out must not fail for lack of room for orders.
+    let report = request.order.as_ref().filter(|_| request.outcome != IMPRESSION && request.opt_out.is_none());
+    let order = report.map(|report| Order::plan(catalog, report, reported, at.now));
+
+    if let Some(profile) = profile {
+        let known = order.as_ref().and_then(|order| profile.order(order.hash)).unwrap_or_default();
+        let arrived_at = known.received_at.unwrap_or(at.now);
+        request.withheld |= was_withheld(catalog, profile, (&request, &known), arrived_at);
+        request.inherit_place(profile, order.is_some(), arrived_at);
+    }
+
     let offer = catalog.offers().get(request.offer);
     let category = offer
         .and_then(|offer| offer.body.category_id.as_ref())
@@ -116,19 +133,15 @@ pub fn plan_respond(
             CapTake { cap: cap.cap, account, count_on, expires_at: at.now }
         })
         .collect();
-    let reported = (catalog.outcomes().word(request.outcome).unwrap_or_default(), Some(request.offer), request.value);
-    // Each impression counts, also on the page of one order. An opt-out must not fail for lack of room for orders.
-    let report = request.order.as_ref().filter(|_| request.outcome != IMPRESSION && request.opt_out.is_none());
-    let order = report.map(|report| Order::plan(catalog, report, reported, at.now));
-    let withheld = request.withheld
-        || profile.is_some_and(|profile| was_withheld(catalog, profile, (&request, order.as_deref()), at.now));
+
+    let window_end = at.now.plus_ms(catalog.outcome_window_ms());
     Respond {
         tenant: request.tenant,
         customer: request.customer,
         idempotency: request.idempotency,
         proposition: request.proposition.map(|of| (of.decision, of.rank)),
         decided_at: request.proposition.map(|of| of.decided_at),
-        answerable_until: request.proposition.map(|of| of.answerable_until),
+        answerable_until: Some(request.proposition.map_or(window_end, |of| of.answerable_until)),
         offer: request.offer,
         creative: request.creative,
         channel: request.channel,
@@ -144,9 +157,63 @@ pub fn plan_respond(
         feature_bins: request.feature_bins,
         counts,
         opt_out: request.opt_out,
-        withheld,
+        withheld: request.withheld,
         metrics: MetricUpdates::default(),
     }
+}
+
+impl RespondRequest {
+    /// Completes the place of an outcome that names no proposition from the one that it joins at time `at`.
+    fn inherit_place(&mut self, profile: &Profile, has_order: bool, at: Timestamp) {
+        if self.proposition.is_some() || self.withheld || self.outcome == REDEMPTION {
+            return;
+        }
+
+        let RespondRequest { offer, creative, channel, placement, .. } = *self;
+        let mut shown = Dimensions { offer, category: None, creative, channel, placement };
+        let mut outcome = OutcomeFact::new(shown.at(at), self.outcome, None, at);
+        outcome.bind(self.provenance.trust, has_order);
+
+        if let Some(proposition) = profile.offer_facts().proposition_for(outcome) {
+            shown.inherit(proposition.shown.into());
+            Dimensions { creative: self.creative, channel: self.channel, placement: self.placement, .. } = shown;
+        }
+    }
+}
+
+/// Plans the conversion that the redemption of an offer's code waits for. `order` is the redemption or a report of
+/// its order, and `value` is the order's amount if it is known.
+pub(crate) fn plan_conversion(
+    catalog: &TenantCatalog,
+    (profile, escrow): (Option<&Profile>, &dyn EscrowView),
+    (id, order): (&ProfileId, &Order),
+    (shown, value): (Dimensions, Option<Amount>),
+    at: &Instant,
+) -> Option<Candidate> {
+    let request = RespondRequest {
+        tenant: id.tenant.clone(),
+        customer: id.customer.clone(),
+        idempotency: Idempotency { key: 0, body: 0, until: at.now },
+        proposition: None,
+        provenance: Provenance::default(),
+        feature_bins: Vec::new(),
+        offer: shown.offer,
+        creative: shown.creative,
+        channel: shown.channel,
+        placement: shown.placement,
+        outcome: CONVERSION,
+        sentiment: Sentiment::Positive,
+        value: None,
+        order: Some(OrderReport { id: order.id.to_string(), refund: None, is_mention: false }),
+        client_time: None,
+        opt_out: None,
+        withheld: false,
+    };
+
+    let mut respond = plan_respond(catalog, profile, escrow, request, at);
+    respond.counts.retain(|unit| unit.count_on != CountEvent::Impression);
+    respond.metrics.feeds = feeds_of_conversion(catalog, respond.dimensions(), value, at);
+    Some(Candidate::new(&respond, respond.order.as_ref()?, Basis::Redemption(at.now), Trust::Key))
 }
 
 /// Returns true if the profile shows that a holdout kept the outcome's offer from the customer. A shop reports its orders
@@ -154,32 +221,30 @@ pub fn plan_respond(
 fn was_withheld(
     catalog: &TenantCatalog,
     profile: &Profile,
-    (request, order): (&RespondRequest, Option<&Order>),
-    now: Timestamp,
+    (request, order): (&RespondRequest, &OrderFacts),
+    at: Timestamp,
 ) -> bool {
     let Some(history) = profile.interactions.as_ref().filter(|_| request.outcome != IMPRESSION) else { return false };
+
     // An order stays withheld when it is sent again, unless it now names a proposition that came before it.
     // A later proposition cannot have led to the order, whatever its offer.
-    let known = order.and_then(|order| history.orders.get(order.hash));
     let is_withheld = |report: &Fact| {
         report.claim.filter(|claim| claim.is_withheld()).is_some_and(|claim| {
             request.proposition.map_or(claim.shown.offer == request.offer, |proposed| proposed.decided_at >= report.at)
         })
     };
-    if known.is_some_and(|order| order.reports().any(is_withheld)) {
+    if order.reports().any(is_withheld) {
         return true;
     }
     let is_held_out_of_all = || {
-        let part = history.experiments.participation(ExperimentId::of(GLOBAL_HOLDOUT), now);
+        let part = history.experiments.participation(ExperimentId::of(GLOBAL_HOLDOUT), at);
         let offer = catalog.offers().get(request.offer).map(|offer| &offer.body);
         catalog.settings().global_holdout.is_some()
             && part.is_some_and(|part| part.control && !part.moved)
             && offer.is_some_and(|offer| offer.kind == OfferKind::General && !offer.mandatory)
     };
     request.proposition.is_none()
-        && (history.has_ghost(request.offer) || is_held_out_of_all())
-        && history.reservations.iter().all(|held| held.offer != request.offer)
-        && profile.exposures.iter().all(|seen| seen.offer != request.offer)
+        && (profile.was_withheld(request.offer, at) || is_held_out_of_all() && profile.is_stranger_to(request.offer))
 }
 
 /// Returns the event that a cap counts; `None` for an outcome that the tenant no longer has.
@@ -235,7 +300,25 @@ impl Order {
             kept_caps,
             is_excess: false,
             promise: None,
+            is_mention: report.is_mention && offer.is_some(),
+            candidates: Vec::new(),
         })
+    }
+
+    /// Plans the conversions that the order's earlier redemptions wait for, now that its amount is known.
+    pub fn plan_candidates(
+        &mut self,
+        catalog: &TenantCatalog,
+        (id, profile): (&ProfileId, Option<&Profile>),
+        escrow: &dyn EscrowView,
+        at: &Instant,
+    ) {
+        let known = profile.and_then(|profile| profile.order(self.hash)).filter(|_| !self.is_refund());
+        let waiting = known.iter().flat_map(|known| &known.candidates).filter(|waiting| waiting.is_redemption());
+        let plan = |waiting: &Candidate| {
+            plan_conversion(catalog, (profile, escrow), (id, self), (waiting.claim.shown, self.message.amount), at)
+        };
+        self.candidates = waiting.filter_map(plan).collect();
     }
 }
 

@@ -10,7 +10,7 @@ use crate::collections::SortDyn;
 use crate::keys::{Micros, OutcomeKey};
 use crate::model::settings::Sentiment;
 use crate::model::settings::currency::{Amount, Currency};
-use crate::profile::ledger::facts::{Claim, Fact, OrderFacts, RefundId, Source, largest};
+use crate::profile::ledger::facts::{Basis, Claim, Fact, OrderFacts, RefundId, Source, largest};
 use crate::profile::records::Uncounted;
 use crate::profile::state::OutcomeRecord;
 use crate::profile::state::metrics::Feed;
@@ -22,7 +22,7 @@ use crate::time::Timestamp;
 pub enum OrderError {
     /// The profile has no room for the fact.
     #[error(
-        "the profile has no room for more orders, so nothing was recorded; orders leave it after historySeconds, \
+        "the profile has no room for more orders or imported records, so nothing was recorded; they leave it after historySeconds, \
          and web pages may fill only a small part; check whether several people share this customer id"
     )]
     ProfileFull,
@@ -133,7 +133,9 @@ impl OrderFacts {
         facts.retain(|fact| !is_outranked(fact) && !is_ignored(fact));
 
         let total = balance.amount.unwrap_or_default();
-        for amount in facts.iter_mut().filter_map(|fact| fact.message.amount.as_mut()) {
+        for amount in
+            facts.iter_mut().filter(|fact| !fact.has_own_value()).filter_map(|fact| fact.message.amount.as_mut())
+        {
             if amount.value > total.value {
                 *amount = total;
             }
@@ -205,7 +207,9 @@ impl<'a> Balance<'a> {
     fn of(facts: impl Iterator<Item = &'a Fact>) -> Self {
         let (refunds, reports): (Vec<&Fact>, Vec<&Fact>) = facts.partition(|fact| fact.message.refund.is_some());
 
-        let amount = trusted_amount(reports.iter().copied());
+        // The value of another event may be a cart's, or a number of points. It stands in until a server reports the purchase.
+        let purchases = reports.iter().copied().filter(|report| report.is_outcome() && !report.source.is_page());
+        let amount = trusted_amount(purchases).or_else(|| trusted_amount(reports.iter().copied()));
         let left = amount.unwrap_or_default().original;
         let mut balance = Balance { stands: !reports.is_empty(), reports, amount, left, deductions: Vec::new() };
         balance.deduct(&refunds);
@@ -279,8 +283,12 @@ impl<'a> Balance<'a> {
 
     /// Returns `value`, at most the order's, scaled by the share of the order that was not refunded.
     fn net(&self, value: Micros) -> Micros {
-        let total = self.amount.unwrap_or_default();
-        value.min(total.value).share(self.left, total.original)
+        self.scaled(value.min(self.amount.unwrap_or_default().value))
+    }
+
+    /// Returns `value`, scaled by the share of the order that was not refunded.
+    fn scaled(&self, value: Micros) -> Micros {
+        self.amount.map_or(value, |total| value.share(self.left, total.original))
     }
 
     /// Returns the refunds that are also events or outcomes of a type of their own, such as `refund`.
@@ -304,10 +312,16 @@ impl<'a> Balance<'a> {
         let mut counted = Vec::new();
         for (series, reports) in selected.iter().filter(|_| self.stands) {
             let trusted = most_trusted(reports.clone());
-            let feeds = trusted.iter().flat_map(|report| &report.feeds).filter(|feed| feed.series() == *series);
-            let Some((report, feed)) = trusted.first().zip(feeds.max_by_key(|feed| feed.number)) else { continue };
+            let feeds = trusted.iter().flat_map(|report| report.feeds.iter().map(move |feed| (*report, feed)));
+            let numbers =
+                feeds.filter(|(_, feed)| feed.series() == *series).map(|(report, feed)| match feed.is_value {
+                    true if report.has_own_value() => (self.scaled(feed.number), feed),
+                    true => (self.net(feed.number), feed),
+                    false => (self.net_property(feed), feed),
+                });
 
-            let number = if feed.is_value { self.net(feed.number) } else { self.net_property(feed) };
+            let largest = numbers.max_by_key(|(number, _)| *number);
+            let Some((report, (number, feed))) = trusted.first().zip(largest) else { continue };
             counted.push((Feed { number, ..feed.clone() }, report.at));
         }
 
@@ -375,12 +389,22 @@ impl<'a> Balance<'a> {
         }
     }
 
-    /// Each claimed offer gets the outcome and its refunds. The first one that came with a value also gets the revenue,
-    /// but a page takes no revenue from an offer that a server names.
+    /// Returns the strongest basis that any report has for a claim.
+    fn basis(&self, claim: &Claim) -> Basis {
+        let same =
+            self.reports.iter().filter_map(|report| report.claim).filter(|other| other.subject() == claim.subject());
+        same.map(|other| other.basis).fold(claim.basis, Ord::min)
+    }
+
+    /// Each claimed offer gets the outcome and its refunds. The revenue goes to the offer of the first redemption, or else
+    /// to the strongest claim that came with a value. A page takes no revenue from an offer that a server claims.
     fn lines(&self) -> Vec<Line> {
         let claims: Vec<_> = self.claims().into_iter().map(|claim| self.confirmed(claim)).collect();
         let earning = claims.iter().filter(|(_, claim)| !claim.is_withheld() && claim.sentiment != Sentiment::Negative);
-        let earner = earning.min_by_key(|(report, _)| (report.message.amount.is_none(), report.source.is_page()));
+        let earner = earning.min_by_key(|(report, claim)| {
+            let basis = self.basis(claim);
+            (basis.min(Basis::Named), report.message.amount.is_none(), report.source.is_page(), basis)
+        });
         let earner = earner.map(|(_, claim)| claim.subject());
 
         let total = self.amount.unwrap_or_default().original;

@@ -9,7 +9,7 @@ use bincode::{Decode, Encode};
 
 use crate::codec;
 use crate::limits::{FACT_BYTES_PER_PROFILE, MERGED_FACT_BYTES, PAGE_FACT_BYTES, SERVER_FACT_BYTES};
-use crate::profile::ledger::facts::{OrderFacts, UnitState};
+use crate::profile::ledger::facts::{OrderFacts, Source, UnitState};
 use crate::time::Timestamp;
 
 /// The facts of a profile, by order. A clone is O(1), and shares the facts.
@@ -30,6 +30,8 @@ pub(crate) struct Packed {
     /// The part of the order's weight that web pages have caused.
     page_bytes: u32,
     lacks_unit: bool,
+    /// The time at which the order arrived, if it has candidates; otherwise 0.
+    waits_since: Timestamp,
     bytes: Arc<[u8]>,
 }
 
@@ -75,14 +77,18 @@ impl Size {
 impl Packed {
     fn new(order: &OrderFacts) -> Self {
         let bytes: Arc<[u8]> = codec::encode(order).into();
-        let page_bytes = if order.facts.iter().all(|fact| fact.source.is_page()) {
+        let facts = order.facts.iter().map(|fact| (fact.source, codec::encoded_len(fact)));
+        let candidates = order.candidates.iter().map(|of| (of.claim.origin.source.into(), codec::encoded_len(of)));
+        let parts: Vec<(Source, usize)> = facts.chain(candidates).collect();
+        let page_bytes = if parts.iter().all(|(source, _)| source.is_page()) {
             size_of::<Packed>() + bytes.len()
         } else {
-            order.facts.iter().filter(|fact| fact.source.is_page()).map(codec::encoded_len).sum()
+            parts.iter().filter(|(source, _)| source.is_page()).map(|(_, bytes)| bytes).sum()
         };
 
         let lacks_unit = order.units.iter().any(|unit| unit.state == UnitState::Refused);
-        Packed { hash: order.hash, until: order.until, page_bytes: page_bytes as u32, lacks_unit, bytes }
+        let waits_since = order.received_at.filter(|_| !order.candidates.is_empty()).unwrap_or_default();
+        Packed { hash: order.hash, until: order.until, page_bytes: page_bytes as u32, lacks_unit, waits_since, bytes }
     }
 
     fn unpack(&self) -> Option<OrderFacts> {
@@ -133,6 +139,12 @@ impl FactSet {
     /// Returns the orders that a cap has refused.
     pub(crate) fn over_cap(&self) -> impl Iterator<Item = OrderFacts> {
         self.packed().iter().filter(|order| order.lacks_unit).filter_map(Packed::unpack)
+    }
+
+    /// Returns the orders with candidates that have arrived at or after time `at`.
+    pub(crate) fn waiting_since(&self, at: Timestamp) -> impl Iterator<Item = OrderFacts> {
+        let is_waiting = move |order: &&Packed| order.waits_since > Timestamp(0) && order.waits_since >= at;
+        self.packed().iter().filter(is_waiting).filter_map(Packed::unpack)
     }
 
     /// Inserts or replaces the facts of some orders. O(orders), without copying the facts of other orders.

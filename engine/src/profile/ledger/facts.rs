@@ -11,7 +11,7 @@ use crate::keys::{CapKey, ChannelKey, OfferKey, OutcomeKey};
 use crate::model::settings::Sentiment;
 use crate::model::settings::currency::Amount;
 use crate::profile::command::trust::Trust;
-use crate::profile::command::{DecisionId, TakeAccount};
+use crate::profile::command::{CapTake, DecisionId, Respond, TakeAccount};
 use crate::profile::records::{Dimensions, Origin, Uncounted};
 use crate::profile::state::codes::Promise;
 use crate::profile::state::metrics::{Feed, Trigger};
@@ -29,6 +29,8 @@ pub struct OrderReport {
     pub id: String,
     /// Present if the call is a refund.
     pub refund: Option<RefundId>,
+    /// True if the order does not name the outcome's offer, but only lists its coupon or its product.
+    pub is_mention: bool,
 }
 
 /// The id by which a refund is deduplicated.
@@ -57,6 +59,36 @@ pub struct Order {
     pub is_excess: bool,
     /// The code and the terms of a redemption.
     pub promise: Option<Box<Promise>>,
+    /// True if the order does not name the outcome's offer, but only lists its coupon or its product.
+    pub is_mention: bool,
+    /// The conversions that the order's redemptions wait for, as planned under the current catalog.
+    pub candidates: Vec<Candidate>,
+}
+
+/// A claim that waits for its support: a redemption for its order, or a mention for an earlier contact with the offer.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct Candidate {
+    /// The claim. It gets its day and its proposition when it is accepted.
+    pub claim: Claim,
+    /// The caps that count the outcome or its implied impression.
+    pub caps: Vec<CapTake>,
+    pub(crate) message: Message,
+    pub(crate) kept_caps: Vec<CapKey>,
+    /// The metrics that count the outcome or its implied impression.
+    pub(crate) feeds: Vec<Feed>,
+    /// The end of the outcome window.
+    pub(crate) until: Timestamp,
+}
+
+/// The reason why an order counts for an offer, strongest first. The strongest claim gets the revenue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub enum Basis {
+    /// The order redeemed the offer's code at this time.
+    Redemption(Timestamp),
+    /// The sender named the offer.
+    Named,
+    /// The order lists the offer's coupon or product, and the customer had met the offer before.
+    Mention,
 }
 
 /// A report or a refund of an order, in the form that all routes translate to.
@@ -120,7 +152,9 @@ pub struct Claim {
     pub outcome: OutcomeKey,
     /// The outcome's sentiment.
     pub sentiment: Sentiment,
-    /// The decision and the rank, if the outcome named a proposition.
+    /// The reason for the claim.
+    pub basis: Basis,
+    /// The decision and the rank, if the outcome named or joined a proposition when it arrived.
     pub proposition: Option<(DecisionId, u16)>,
     /// The reason why reports do not count the outcome; `None` if they do.
     pub uncounted: Option<Uncounted>,
@@ -155,10 +189,10 @@ pub(crate) enum UnitState {
     Idle,
 }
 
-/// Everything that is known about one order, or about its redemption of one offer's code.
+/// Everything that is known about one order, about its redemption of one offer's code, or about one imported line with an `id`.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct OrderFacts {
-    /// The `orderId`.
+    /// The `orderId`. Empty for an imported line without one.
     pub id: String,
     /// The key of these facts, from [`Order::hash_of`].
     pub hash: u64,
@@ -168,6 +202,10 @@ pub struct OrderFacts {
     pub facts: Vec<Fact>,
     /// The code and the terms of a redemption.
     pub promise: Option<Box<Promise>>,
+    /// The log time at which the first live purchase or outcome arrived. Only earlier propositions can have led to it.
+    pub(crate) received_at: Option<Timestamp>,
+    /// The claims that do not count yet.
+    pub candidates: Vec<Candidate>,
     pub(crate) units: Vec<Unit>,
     /// The experiments whose window holds the order's time.
     pub(crate) experiments: Vec<ExperimentId>,
@@ -212,6 +250,31 @@ impl Order {
     }
 }
 
+impl Candidate {
+    /// Returns the claim that `respond` makes about its order, on behalf of `source`.
+    pub(crate) fn new(respond: &Respond, order: &Order, basis: Basis, source: Trust) -> Self {
+        let mut claim = Claim::new(respond.dimensions(), respond.outcome, respond.sentiment);
+        claim.basis = basis;
+        claim.origin.source = source;
+        claim.client_time = respond.client_time;
+        claim.uncounted = respond.withheld.then_some(Uncounted::Holdout);
+
+        Candidate {
+            claim,
+            caps: respond.counts.clone(),
+            message: order.message.clone(),
+            kept_caps: order.kept_caps.clone(),
+            feeds: respond.metrics.feeds.clone(),
+            until: respond.answerable_until.unwrap_or_default(),
+        }
+    }
+
+    /// Returns true if the claim is that of a redemption.
+    pub fn is_redemption(&self) -> bool {
+        matches!(self.claim.basis, Basis::Redemption(_))
+    }
+}
+
 impl Claim {
     /// Returns the claim of a counted outcome without a proposition.
     pub(crate) fn new(shown: Dimensions, outcome: OutcomeKey, sentiment: Sentiment) -> Self {
@@ -220,6 +283,7 @@ impl Claim {
             origin: Origin::default(),
             outcome,
             sentiment,
+            basis: Basis::Named,
             proposition: None,
             uncounted: None,
             is_over_cap: false,
@@ -254,6 +318,11 @@ impl Fact {
             || PURCHASE_EVENTS.contains(&self.message.name.to_ascii_lowercase().replace('_', " ").as_str())
     }
 
+    /// Returns true for a trusted event that only mentions its order. Its value can exceed the order's amount.
+    pub(super) fn has_own_value(&self) -> bool {
+        !self.is_outcome() && !self.source.is_page()
+    }
+
     /// Returns the way in which the shop reported the fact: an event type, or an outcome type and its offer.
     pub(super) fn way(&self) -> (&str, Option<OfferKey>) {
         (&self.message.name, self.claim.map(|claim| claim.shown.offer))
@@ -276,9 +345,11 @@ impl Fact {
         self.message.amount = largest([self.message.amount, repeat.message.amount].into_iter().flatten());
 
         let is_counted = |claim: Option<Claim>| claim.is_some_and(|claim| claim.uncounted.is_none());
+        let basis = self.claim.iter().chain(&repeat.claim).map(|claim| claim.basis).min();
         if is_counted(repeat.claim) && !is_counted(self.claim) {
             self.claim = repeat.claim;
         }
+        self.claim = self.claim.zip(basis).map(|(claim, basis)| Claim { basis, ..claim });
 
         for feed in repeat.feeds {
             match self.feeds.iter_mut().find(|known| known.series() == feed.series()) {
@@ -361,6 +432,30 @@ impl OrderFacts {
         })
     }
 
+    /// Adds a candidate, in place of an earlier plan for it.
+    pub(crate) fn add_candidate(&mut self, mut candidate: Candidate) {
+        let identity = |of: &Candidate| (of.claim.subject(), of.claim.origin.source, of.is_redemption());
+        match self.candidates.iter_mut().find(|known| identity(known) == identity(&candidate)) {
+            Some(known) => {
+                candidate.claim.basis = candidate.claim.basis.min(known.claim.basis);
+                *known = candidate;
+            }
+            None => self.candidates.push(candidate),
+        }
+        self.candidates.sort_dyn_by_key(|candidate| candidate.claim.basis);
+    }
+
+    /// Gives the basis of `claim` to the live claims on the same offer and outcome, if it is stronger. Returns one of them.
+    pub(crate) fn strengthen_claim(&mut self, claim: &Claim) -> Option<Claim> {
+        let reports = self.facts.iter_mut().filter(|fact| fact.is_live() && fact.message.refund.is_none());
+        for known in reports.filter_map(|report| report.claim.as_mut()) {
+            if known.subject() == claim.subject() {
+                known.basis = known.basis.min(claim.basis);
+            }
+        }
+        self.live_claims().filter(|known| known.subject() == claim.subject()).min_by_key(Claim::is_withheld)
+    }
+
     /// Adds a reported fact. A code's refund undoes each redemption that is known by now.
     pub(crate) fn add(&mut self, fact: Fact) {
         if fact.is_live_redemption() && fact.message.refund.is_some() {
@@ -408,6 +503,8 @@ impl OrderFacts {
             union.insert(fact);
         }
 
+        self.candidates.iter().for_each(|candidate| union.add_candidate(candidate.clone()));
+        union.received_at = self.received_at.into_iter().chain(other.received_at).min();
         union.until = self.until.max(other.until);
         union.promise = self.promise.clone().or(union.promise);
         union.units.extend(&self.units);

@@ -1,8 +1,12 @@
-//! The ledger of a customer's orders (docs/adr/0079).
+//! The ledger of a customer (docs/adr/0079).
 //!
-//! A profile stores what was reported ([`facts`]) in a [`fact_set::FactSet`]. One pure function says what the facts of
-//! an order count ([`contribution`]). Counters are a cache of that, which `apply/booking.rs` keeps up to date.
+//! A profile stores the reports of its orders ([`facts`]) in a [`fact_set::FactSet`], and its recent propositions and
+//! outcomes in [`offer_facts`]. Two pure functions read them: [`contribution`] says what the facts of an order count,
+//! and `attribution` joins outcomes to propositions. Counters and links are a cache of that, which `apply/booking.rs`
+//! and `apply/linking.rs` keep up to date.
 
+pub(crate) mod attribution;
 pub mod contribution;
 pub mod fact_set;
 pub mod facts;
+pub mod offer_facts;

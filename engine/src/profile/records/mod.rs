@@ -23,6 +23,7 @@ use crate::profile::command::decision::{EmptyReason, Ghost, PropositionKind};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{DecisionId, Position};
 use crate::profile::records::report::{ReportKey, ReportSums};
+use crate::profile::state::Exposure;
 use crate::profile::state::merges::LoggedId;
 use crate::profile::tallies::receptions::FeatureBins;
 use crate::time::{Day, Span, Timestamp};
@@ -227,6 +228,33 @@ pub struct Dimensions {
     pub placement: PlacementKey,
 }
 
+impl Dimensions {
+    /// Returns an impression of the offer in this place.
+    pub(crate) fn at(self, at: Timestamp) -> Exposure {
+        Exposure::new(at, self.offer, self.creative, self.channel, self.placement).in_category(self.category)
+    }
+
+    /// Takes the unknown parts of the place from a proposition, unless that was for another channel.
+    pub(crate) fn inherit(&mut self, proposed: Dimensions) {
+        if self.channel == ChannelKey::NONE {
+            self.channel = proposed.channel;
+        }
+        if self.channel == proposed.channel && self.creative == CreativeKey::NONE {
+            self.creative = proposed.creative;
+        }
+        if self.channel == proposed.channel && self.placement == PlacementKey::NONE {
+            self.placement = proposed.placement;
+        }
+    }
+}
+
+impl From<Exposure> for Dimensions {
+    fn from(shown: Exposure) -> Self {
+        let Exposure { offer, creative, channel, .. } = shown;
+        Dimensions { offer, category: shown.category(), creative, channel, placement: shown.placement() }
+    }
+}
+
 /// The source that reported an outcome, and the day on which it did. The refunds and corrections of an order have the
 /// origin of the report that they change, whoever sends them and whenever.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
@@ -248,7 +276,7 @@ pub struct LoggedOutcome {
     pub kind: OutcomeKind,
     /// The offer, and where it was shown.
     pub dimensions: Dimensions,
-    /// The decision and the rank, if the outcome named a proposition.
+    /// The decision and the rank, if the outcome has named or joined a proposition.
     pub proposition: Option<(DecisionId, u16)>,
     /// Time of the outcome by the client's clock.
     pub client_time: Option<Timestamp>,
@@ -313,6 +341,12 @@ pub enum OutcomeKind {
     WithdrawnConversion,
     /// A refund no longer counts, for example because two merged profiles had both reported it.
     WithdrawnRefund,
+    /// An implied impression no longer counts, because a reported one has taken its place.
+    WithdrawnImpression,
+    /// An earlier outcome of this type now belongs to the record's proposition. It counts nothing again.
+    Linked(OutcomeKey),
+    /// The record's proposition no longer has an outcome of this type, because a later fact has moved it to another one.
+    Unlinked(OutcomeKey),
     /// The value of a page's outcome was ignored. The outcome itself has a record of its own.
     IgnoredValue,
 }
@@ -408,6 +442,8 @@ impl LogRecord {
                 (None, OutcomeKind::Refund) => sums.refunds = 1,
                 (None, OutcomeKind::WithdrawnConversion) => sums.conversions = -1,
                 (None, OutcomeKind::WithdrawnRefund) => sums.refunds = -1,
+                (None, OutcomeKind::WithdrawnImpression) => sums.impressions = -1,
+                (None, OutcomeKind::Linked(_) | OutcomeKind::Unlinked(_)) => return,
                 (None, OutcomeKind::Reported(_) | OutcomeKind::Correction | OutcomeKind::IgnoredValue) => {}
             }
 

@@ -36,7 +36,7 @@ pub struct ReportSums {
     /// The number of propositions that were fallback offers.
     pub fallbacks: u64,
     /// The number of counted impressions.
-    pub impressions: u64,
+    pub impressions: i64,
     /// The number of counted clicks.
     pub clicks: u64,
     /// The number of counted conversions.

@@ -61,7 +61,7 @@ impl Backfill {
         kept.map(|(_, times)| times).chain(older).map(u64::from).sum()
     }
 
-    /// Counts the offer's pending propositions that were reserved before this cap existed. O(reservations + answers).
+    /// Counts the offer's pending propositions that were reserved before this cap existed. O(reservations + outcomes).
     pub fn reservations(&self, profile: &Profile, now: Timestamp) -> u64 {
         let Some(interactions) = &profile.interactions else { return 0 };
         let live = interactions
@@ -71,11 +71,10 @@ impl Backfill {
             .filter(|held| self.placement.is_none_or(|only| only == held.placement));
         let mut open: BTreeSet<_> = live.map(|held| (held.decision, held.rank)).collect();
         let awaited = if let CountEvent::Outcome(outcome) = self.count_on { outcome } else { IMPRESSION };
-        let answered = interactions
-            .answers
-            .iter()
-            .filter(|answer| answer.outcome == awaited)
-            .map(|answer| (answer.decision, answer.rank));
+        let of_offer = interactions.offers.outcomes_of(self.offer);
+        let answered =
+            of_offer.filter(|known| known.outcome == awaited || awaited == IMPRESSION && known.shows_offer());
+        let answered = answered.filter_map(|known| known.proposition());
         for counted in
             answered.chain(interactions.reservations.of(self.cap).iter().map(|held| (held.decision, held.rank)))
         {

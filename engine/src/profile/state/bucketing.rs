@@ -79,8 +79,7 @@ impl Profile {
         let parts = self.experiments().into_iter().flat_map(|experiments| experiments.participations());
         let windows =
             parts.filter(|part| experiment.is_none_or(|id| id == part.experiment)).flat_map(|part| &part.windows);
-        let decided =
-            self.interactions.as_ref().and_then(|interactions| interactions.decisions.first()).map(|record| record.at);
+        let decided = self.offer_facts().propositions().first().map(|first| first.shown.at());
         let proposed =
             decided.into_iter().chain(self.exposures.first().map(Exposure::at)).filter(|_| experiment.is_none());
         let first = windows.map(|window| window.at).chain(proposed).min();

@@ -95,12 +95,9 @@ impl InteractionHistory {
         let mut withheld = BTreeSet::new();
         self.ghosts = in_order(self.ghosts.drain(..).chain(other.ghosts), |(_, at)| *at);
         self.ghosts.retain(|(ghost, _)| withheld.insert(ghost.offer));
-        self.decisions = in_order(self.decisions.drain(..).chain(other.decisions), |record| record.at);
-        other.answers.append(&mut self.answers);
-        self.answers = other.answers;
+        self.offers.take_in(other.offers);
         other.lapsed.append(&mut self.lapsed);
         self.lapsed = other.lapsed;
-        self.forgotten_until = self.forgotten_until.max(other.forgotten_until);
         // An id that comes for the second time has some that came with it before.
         let known: BTreeSet<u128> = self.keyed.iter().map(|keyed| keyed.key).collect();
         for keyed in other.keyed.iter().filter(|keyed| !known.contains(&(keyed.key ^ scope))) {
@@ -124,7 +121,7 @@ impl InteractionHistory {
             && self.rolling_times() + held <= ROLLING_TIMES_PER_PROFILE
             && self.policy_holds.len() <= INTERACTIONS_PER_PROFILE
             && self.code_holds.len() <= CODE_HOLDS_PER_PROFILE
-            && self.past_hashes() <= PAST_RECORDS_PER_PROFILE
+            && self.past_records.len() <= PAST_RECORDS_PER_PROFILE
             && self.experiments.is_within_limits()
             && self.keyed.len() <= INTERACTIONS_PER_PROFILE
             && self.keyed.bytes() <= KEYED_BYTES_PER_PROFILE

@@ -1,10 +1,12 @@
 //! Expiry in a profile: reservations lapse, answered keys and old history are dropped, vectors shrink.
 
+use std::collections::BTreeSet;
+
 use crate::limits::RETENTION_MS;
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::{Counted, DecisionId, TakeAccount};
 use crate::profile::state::merges::unlink;
-use crate::profile::state::{DecisionRecord, Due, Exposure, InteractionHistory, Lapsed, Profile, Reservation, Used};
+use crate::profile::state::{Due, Exposure, InteractionHistory, Lapsed, Profile, Reservation, Used};
 use crate::profile::store::access::StateReader;
 use crate::time::Timestamp;
 
@@ -27,7 +29,9 @@ impl Profile {
         interactions.keyed.lapse(now);
         interactions.pages.retain(|given| now < given.until);
         interactions.orders.lapse(now);
-        interactions.forget_decisions(|record| record.until <= now);
+        if interactions.offers.lapse(now) {
+            interactions.prune_lapsed();
+        }
         interactions.cap_uses.retain(|use_of| match &use_of.used {
             Used::Lifetime(_) => true,
             Used::Calendar(span, _) => now < span.until,
@@ -145,7 +149,7 @@ impl Profile {
     /// Drops the last positive outcomes of offers that have no impression left, because they no longer affect fatigue.
     pub(crate) fn prune_answered(&mut self) {
         let Some(interactions) = self.interactions.as_mut() else { return };
-        let shown: std::collections::BTreeSet<_> = self.exposures.iter().map(|seen| seen.offer).collect();
+        let shown: BTreeSet<_> = self.exposures.iter().map(|seen| seen.offer).collect();
         interactions.answered.retain(|(offer, _)| shown.contains(offer));
     }
 }
@@ -156,13 +160,12 @@ impl InteractionHistory {
         let global = self.reservations.iter().filter(|held| matches!(held.account, TakeAccount::Global { .. }));
         let held = global.map(|held| held.expires_at);
         let keyed = self.keyed.iter().map(|keyed| keyed.until);
-        let decisions = self.decisions.iter().map(|record| record.until);
         let marks = self.pages.iter().map(|given| given.until).chain(self.orders.due());
         Due(held
             .chain(self.code_holds.iter().map(|hold| hold.expires_at))
             .chain(marks)
             .chain(keyed)
-            .chain(decisions)
+            .chain(self.offers.due())
             .chain(self.experiments.due())
             .chain(self.merges.due())
             .min())
@@ -190,16 +193,12 @@ impl InteractionHistory {
         }
     }
 
-    /// Drops the matching decisions, together with their outcomes and lapsed reservations.
-    pub(crate) fn forget_decisions(&mut self, goes: impl Fn(&DecisionRecord) -> bool) {
-        let mut gone: Vec<DecisionId> =
-            self.decisions.extract_if(.., |record| goes(record)).map(|record| record.decision).collect();
-        if gone.is_empty() {
-            return;
+    /// Drops the lapsed reservations of decisions that the profile no longer has.
+    pub(crate) fn prune_lapsed(&mut self) {
+        if !self.lapsed.is_empty() {
+            let known: BTreeSet<DecisionId> = self.offers.propositions().iter().map(|known| known.decision).collect();
+            self.lapsed.retain(|lapsed| known.contains(&lapsed.decision));
         }
-        gone.sort_unstable();
-        self.answers.retain(|answer| gone.binary_search(&answer.decision).is_err());
-        self.lapsed.retain(|lapsed| gone.binary_search(&lapsed.decision).is_err());
     }
 
     /// Cancels the matching reservations and frees their units. Returns the number canceled. A later outcome that
@@ -219,7 +218,7 @@ impl InteractionHistory {
 
     /// Records that a reservation ended unused, if its decision can still get outcomes.
     pub(crate) fn note_lapsed(&mut self, held: &Reservation) {
-        if self.decisions.iter().any(|record| record.decision == held.decision) {
+        if self.offers.has_decision(held.decision) {
             self.lapsed.push(Lapsed { decision: held.decision, rank: held.rank, cap: held.cap });
         }
     }
@@ -232,11 +231,12 @@ impl InteractionHistory {
         decision: DecisionId,
         ranks: &[u16],
     ) -> usize {
-        let answers = self.answers.iter().filter(|answer| answer.decision == decision);
-        let shown: Vec<u16> = answers.map(|answer| answer.rank).collect();
+        let joined = self.offers.propositions().iter().filter(|known| known.decision == decision && known.is_joined);
+        let shown: Vec<u16> = joined.map(|known| known.rank).collect();
         let goes = |of: DecisionId, rank: u16| {
             of == decision && (ranks.is_empty() || ranks.contains(&rank)) && !shown.contains(&rank)
         };
+        self.offers.release(|(of, rank)| goes(of, rank));
         self.policy_holds.retain(|hold| !goes(hold.decision, hold.rank));
         self.pages.retain(|given| !goes(given.decision, given.rank));
         self.give_back(draft, |held| goes(held.decision, held.rank))
@@ -252,8 +252,7 @@ impl InteractionHistory {
         self.opt_outs.shrink_to_fit();
         self.answered.shrink_to_fit();
         self.ghosts.shrink_to_fit();
-        self.decisions.shrink_to_fit();
-        self.answers.shrink_to_fit();
+        self.offers.shrink_to_fit();
         self.lapsed.shrink_to_fit();
         self.keyed.shrink_to_fit();
         self.pages.shrink_to_fit();

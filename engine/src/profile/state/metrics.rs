@@ -5,13 +5,15 @@
 //! Sums are whole micro-units, so the order of events does not change them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bincode::de::Decoder;
-use bincode::error::DecodeError;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
 use crate::keys::{CategoryKey, ChannelKey, MetricKey, Micros, OfferKey};
-use crate::limits::{METRIC_BUCKETS_PER_SERIES, METRIC_SERIES_PER_PROFILE};
+use crate::limits::METRIC_BUCKETS_PER_SERIES;
 use crate::model::metric::Aggregation;
 use crate::primitives::counting::Window;
 use crate::time::{Span, Timestamp};
@@ -142,8 +144,6 @@ pub struct Series {
     pub group: Group,
     /// The version of the metric's definition that was counted.
     pub generation: u32,
-    /// Time of the last update of the series.
-    pub fed_at: Timestamp,
     /// The tallies, in the form that the metric's window needs.
     pub kept: Kept,
 }
@@ -229,6 +229,14 @@ impl Kept {
         }
     }
 
+    fn has_expired_part(&self, now: Timestamp) -> bool {
+        match self {
+            Kept::Ever(_) => false,
+            Kept::Period(span, _) => span.until <= now,
+            Kept::Rolling(ms, buckets) => buckets.first().is_none_or(|(at, _)| now.since_ms(*at) >= *ms),
+        }
+    }
+
     /// Drops the tallies that have left the window. Returns false if none remain.
     fn lapse(&mut self, now: Timestamp) -> bool {
         match self {
@@ -265,17 +273,29 @@ fn coarsen(buckets: &mut Vec<(Timestamp, Tally)>, grain: i64) {
     });
 }
 
-/// All series of a profile, sorted by metric and group.
-#[derive(Clone, Debug, Default, PartialEq, Encode)]
-pub struct Metrics(Vec<Series>);
+/// All series of a profile, sorted by metric and group. A clone shares them.
+#[derive(Clone, Debug, Default)]
+pub struct Metrics(Option<Arc<Vec<Series>>>);
+
+impl PartialEq for Metrics {
+    fn eq(&self, other: &Self) -> bool {
+        self.series() == other.series()
+    }
+}
+
+impl Encode for Metrics {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        self.series().encode(encoder)
+    }
+}
 
 impl<C> Decode<C> for Metrics {
     fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let series = Vec::<Series>::decode(decoder)?;
-        let is_sound = series.len() <= METRIC_SERIES_PER_PROFILE
-            && series.iter().all(|series| series.kept.is_sound())
+        let is_sound = series.iter().all(|series| series.kept.is_sound())
             && series.windows(2).all(|pair| key(&pair[0]) < key(&pair[1]));
-        if is_sound { Ok(Metrics(series)) } else { Err(DecodeError::Other("inconsistent metric series")) }
+        let shared = (!series.is_empty()).then(|| Arc::new(series));
+        if is_sound { Ok(Metrics(shared)) } else { Err(DecodeError::Other("inconsistent metric series")) }
     }
 }
 bincode::impl_borrow_decode!(Metrics);
@@ -283,15 +303,20 @@ bincode::impl_borrow_decode!(Metrics);
 impl Metrics {
     /// Returns all series, sorted by metric and group.
     pub fn series(&self) -> &[Series] {
-        &self.0
+        self.0.as_ref().map_or(&[], |series| series.as_slice())
+    }
+
+    fn series_mut(&mut self) -> &mut Vec<Series> {
+        Arc::make_mut(self.0.get_or_insert_default())
     }
 
     /// Returns the tally of one group of `metric`, over the metric's window at `now`. Returns `None` if nothing was
     /// counted in the window under this version (`generation`) of the metric's definition. O(log series + tallies).
     pub fn tally(&self, metric: MetricKey, generation: u32, group: &GroupRef<'_>, now: Timestamp) -> Option<Tally> {
-        let place =
-            self.0.binary_search_by(|series| (series.metric, GroupRef::of(&series.group)).cmp(&(metric, *group)));
-        let series = &self.0[place.ok()?];
+        let place = self
+            .series()
+            .binary_search_by(|series| (series.metric, GroupRef::of(&series.group)).cmp(&(metric, *group)));
+        let series = &self.series()[place.ok()?];
         (series.generation == generation).then(|| series.kept.at(now)).flatten()
     }
 
@@ -301,10 +326,9 @@ impl Metrics {
         if !self.adopt_generation(feed.metric, feed.generation) {
             return;
         }
-        match self.0.binary_search_by(|series| key(series).cmp(&(feed.metric, &feed.group))) {
+        match self.series().binary_search_by(|series| key(series).cmp(&(feed.metric, &feed.group))) {
             Ok(place) => {
-                let series = &mut self.0[place];
-                series.fed_at = series.fed_at.max(now);
+                let series = &mut self.series_mut()[place];
                 if !series.kept.add(feed.window, feed.number, now) {
                     series.kept = Kept::of(feed.window, feed.number, now);
                 }
@@ -312,7 +336,7 @@ impl Metrics {
             Err(place) => {
                 let Feed { metric, generation, ref group, window, number, .. } = *feed;
                 let kept = Kept::of(window, number, now);
-                self.insert(place, Series { metric, group: group.clone(), generation, fed_at: now, kept });
+                self.series_mut().insert(place, Series { metric, group: group.clone(), generation, kept });
             }
         }
     }
@@ -320,9 +344,9 @@ impl Metrics {
     /// Drops the series that were counted under earlier versions (generations) of the metric's definition. Returns
     /// false, and drops nothing, if a series has a later version.
     fn adopt_generation(&mut self, metric: MetricKey, generation: u32) -> bool {
-        let is_outdated = self.0.iter().any(|series| series.metric == metric && series.generation > generation);
+        let is_outdated = self.series().iter().any(|series| series.metric == metric && series.generation > generation);
         if !is_outdated {
-            self.0.retain(|series| series.metric != metric || series.generation == generation);
+            self.series_mut().retain(|series| series.metric != metric || series.generation == generation);
         }
         !is_outdated
     }
@@ -331,9 +355,9 @@ impl Metrics {
     /// minimum or maximum may now be out of date. O(series + tallies).
     pub(crate) fn retract(&mut self, feed: &Feed, at: Timestamp) -> bool {
         let is_fed = |series: &Series| (series.metric, series.generation, &series.group) == feed.series();
-        let Some(place) = self.0.iter().position(is_fed) else { return false };
+        let Some(place) = self.series().iter().position(is_fed) else { return false };
 
-        let (has_lost_extreme, is_empty) = match &mut self.0[place].kept {
+        let (has_lost_extreme, is_empty) = match &mut self.series_mut()[place].kept {
             Kept::Period(span, _) if at < span.from => return false,
             Kept::Ever(tally) | Kept::Period(_, tally) => (tally.remove(feed.number), tally.count == 0),
             Kept::Rolling(_, buckets) => {
@@ -352,7 +376,7 @@ impl Metrics {
         };
 
         if is_empty {
-            self.0.remove(place);
+            self.series_mut().remove(place);
         }
         has_lost_extreme
     }
@@ -360,46 +384,26 @@ impl Metrics {
     /// Takes the tallies of `rebuilt` for each series of which it has all occurrences.
     pub(crate) fn adopt_extremes(&mut self, rebuilt: Metrics, now: Timestamp) {
         let totals = |series: &Series| series.kept.at(now).map(|tally| (series.generation, tally.count, tally.sum));
-        for series in rebuilt.0 {
-            if let Ok(place) = self.0.binary_search_by(|known| key(known).cmp(&key(&series)))
-                && totals(&self.0[place]) == totals(&series)
+        for series in rebuilt.series().iter().cloned() {
+            if let Ok(place) = self.series().binary_search_by(|known| key(known).cmp(&key(&series)))
+                && totals(&self.series()[place]) == totals(&series)
             {
-                self.0[place].kept = series.kept;
+                self.series_mut()[place].kept = series.kept;
             }
         }
     }
 
     /// Adds the series of another profile of the same person. Their expired tallies must already be removed.
     pub(crate) fn take_in(&mut self, other: Metrics) {
-        for series in other.0 {
+        for series in other.series().iter().cloned() {
             if !self.adopt_generation(series.metric, series.generation) {
                 continue;
             }
-            match self.0.binary_search_by(|known| key(known).cmp(&key(&series))) {
-                Ok(place) => {
-                    let known = &mut self.0[place];
-                    known.fed_at = known.fed_at.max(series.fed_at);
-                    known.kept.take_in(series.kept);
-                }
-                Err(place) => self.insert(place, series),
+            match self.series().binary_search_by(|known| key(known).cmp(&key(&series))) {
+                Ok(place) => self.series_mut()[place].kept.take_in(series.kept),
+                Err(place) => self.series_mut().insert(place, series),
             }
         }
-    }
-
-    /// Inserts a series. A full table then drops the least recently updated group of the metric with the most groups,
-    /// so that one metric cannot crowd out the others. Ungrouped series are kept: they always fit.
-    fn insert(&mut self, place: usize, series: Series) {
-        self.0.insert(place, series);
-        if self.0.len() <= METRIC_SERIES_PER_PROFILE {
-            return;
-        }
-        let grouped = || self.0.iter().enumerate().filter(|(_, series)| series.group != Group::default());
-        let mut groups = BTreeMap::<MetricKey, usize>::new();
-        grouped().for_each(|(_, series)| *groups.entry(series.metric).or_default() += 1);
-        let largest = groups.into_iter().max_by_key(|(_, count)| *count).map(|(metric, _)| metric);
-        let its = grouped().filter(|(_, series)| Some(series.metric) == largest);
-        let stalest = its.min_by_key(|(place, series)| (series.fed_at, *place)).map(|(place, _)| place);
-        self.0.remove(stalest.unwrap_or(0));
     }
 
     /// Returns the values at `now` of the series that `is_wanted` selects. Each is copied as a series with one tally
@@ -408,31 +412,36 @@ impl Metrics {
         let freeze = |series: &Series| {
             Some(Series { kept: Kept::Ever(series.kept.at(now)?), group: series.group.clone(), ..*series })
         };
-        self.0.iter().filter(|series| is_wanted(series)).filter_map(freeze).collect()
+        self.series().iter().filter(|series| is_wanted(series)).filter_map(freeze).collect()
     }
 
     /// Resets the behavioral metrics in `metrics` to the earlier values in `frozen`, which [`Metrics::frozen`]
     /// returned. Other metrics keep their values.
     pub(crate) fn rewind(&mut self, metrics: &[MetricKey], frozen: &[Series]) {
         self.forget(metrics);
-        self.0.extend(frozen.iter().filter(|series| metrics.contains(&series.metric)).cloned());
-        self.0.sort_by(|left, right| key(left).cmp(&key(right)));
+        self.series_mut().extend(frozen.iter().filter(|series| metrics.contains(&series.metric)).cloned());
+        self.series_mut().sort_by(|left, right| key(left).cmp(&key(right)));
     }
 
     /// Drops the series of deleted metrics.
     pub(crate) fn forget(&mut self, gone: &[MetricKey]) {
         if !gone.is_empty() {
-            self.0.retain(|series| !gone.contains(&series.metric));
+            self.series_mut().retain(|series| !gone.contains(&series.metric));
         }
     }
 
     /// Drops the tallies that have left their windows.
     pub(crate) fn lapse(&mut self, now: Timestamp) {
-        self.0.retain_mut(|series| series.kept.lapse(now));
+        if self.series().iter().any(|series| series.kept.has_expired_part(now)) {
+            self.series_mut().retain_mut(|series| series.kept.lapse(now));
+        }
     }
 
     pub(crate) fn shrink_to_fit(&mut self) {
-        self.0.shrink_to_fit();
+        self.0.take_if(|series| series.is_empty());
+        if let Some(series) = self.0.as_mut().and_then(Arc::get_mut) {
+            series.shrink_to_fit();
+        }
     }
 
     /// Returns an upper bound on the decoded size of all series, in bytes.
@@ -444,7 +453,7 @@ impl Metrics {
             };
             buckets + series.group.property.as_ref().map_or(0, |name| name.len())
         };
-        size_of_val(self.0.as_slice()) + self.0.iter().map(beyond).sum::<usize>()
+        size_of_val(self.series()) + self.series().iter().map(beyond).sum::<usize>()
     }
 }
 

@@ -36,6 +36,7 @@ use crate::model::settings::currency::Amount;
 use crate::profile::command::decision::Ghost;
 use crate::profile::command::{CountEvent, Counted, DecisionId, TakeAccount};
 use crate::profile::ledger::fact_set::FactSet;
+use crate::profile::ledger::offer_facts::OfferFacts;
 use crate::profile::state::by_cap::{ByCap, OfCap};
 use crate::profile::state::codes::{CodeHold, PersonalCode};
 use crate::profile::state::keyed::KeyedCalls;
@@ -44,7 +45,7 @@ use crate::profile::state::metrics::Metrics;
 use crate::profile::state::pages::PageOffer;
 use crate::profile::state::write_times::WriteTime;
 use crate::profile::tallies::experiments::{ExperimentId, Experiments};
-use crate::time::{Day, Span, Timestamp};
+use crate::time::{Span, Timestamp};
 use crate::value::Value;
 
 /// The attributes of a profile or the columns of a row, sorted by the symbols of their names.
@@ -90,17 +91,18 @@ pub struct Exposure {
     pub creative: CreativeKey,
     /// The channel, or [`ChannelKey::NONE`].
     pub channel: ChannelKey,
-    /// The category (16 bits), placement (22 bits) and time (42 bits), lowest bits first.
+    /// The category (16 bits), placement (21 bits), the mark of an import (1 bit) and time (42 bits), lowest bits first.
     packed: [u16; 5],
 }
 
-const PLACEMENT_BITS: u32 = 22;
-const PLACEMENT_NONE: u128 = (1 << PLACEMENT_BITS) - 1;
+const PLACEMENT_NONE: u128 = (1 << 21) - 1;
+const IMPORTED: u128 = 1 << 37;
+const TIME_SHIFT: u32 = 38;
 const CATEGORY_NONE: u128 = u16::MAX as u128;
 const TIME_MAX: i64 = (1 << 42) - 1;
 
 impl Exposure {
-    /// Returns an impression at `at` (1970 to 2109). Only a tenant's first 4,194,303 placements fit; later ones are
+    /// Returns an impression at `at` (1970 to 2109). Only a tenant's first 2,097,151 placements fit; later ones are
     /// stored as [`PlacementKey::NONE`].
     pub fn new(
         at: Timestamp,
@@ -111,8 +113,7 @@ impl Exposure {
     ) -> Self {
         let at = at.0.clamp(0, TIME_MAX) as u128;
         let placement = u128::from(placement.0).min(PLACEMENT_NONE);
-        Exposure { offer, creative, channel, packed: [0; 5] }
-            .pack(at << (16 + PLACEMENT_BITS) | placement << 16 | CATEGORY_NONE)
+        Exposure { offer, creative, channel, packed: [0; 5] }.pack(at << TIME_SHIFT | placement << 16 | CATEGORY_NONE)
     }
 
     /// Returns this impression with its category set. Only a tenant's first 65,535 categories fit.
@@ -124,12 +125,22 @@ impl Exposure {
 
     /// Returns this impression at another time.
     pub(crate) fn moved_to(self, at: Timestamp) -> Self {
-        Exposure::new(at, self.offer, self.creative, self.channel, self.placement()).in_category(self.category())
+        let at = at.0.clamp(0, TIME_MAX) as u128;
+        self.pack(at << TIME_SHIFT | self.unpack() & ((1 << TIME_SHIFT) - 1))
+    }
+
+    /// Returns this impression as one from another system's history.
+    pub(crate) fn imported(self) -> Self {
+        self.pack(self.unpack() | IMPORTED)
+    }
+
+    pub(crate) fn is_imported(&self) -> bool {
+        self.unpack() & IMPORTED != 0
     }
 
     /// Returns the time of the exposure.
     pub fn at(&self) -> Timestamp {
-        Timestamp((self.unpack() >> (16 + PLACEMENT_BITS)) as i64)
+        Timestamp((self.unpack() >> TIME_SHIFT) as i64)
     }
 
     /// Returns the placement, or [`PlacementKey::NONE`].
@@ -188,16 +199,10 @@ pub struct InteractionHistory {
     pub answered: Vec<(OfferKey, Timestamp)>,
     /// The offers withheld from a held-out customer, each with the time when it was first withheld.
     pub ghosts: Vec<(Ghost, Timestamp)>,
-    /// Recent decisions whose propositions can still get outcomes.
-    pub decisions: Vec<DecisionRecord>,
-    /// The outcomes of the propositions of `decisions`, oldest first. Each outcome type counts once for each
-    /// proposition.
-    pub answers: Vec<Answer>,
+    /// The propositions and outcomes that are still in their outcome window.
+    pub offers: OfferFacts,
     /// Reservations that expired or were released, oldest first. A later outcome for such a reservation is marked late.
     pub lapsed: Vec<Lapsed>,
-    /// The time of the newest decision whose outcomes were dropped for lack of room. Further outcomes of dropped
-    /// decisions count as repeats.
-    pub forgotten_until: Timestamp,
     /// The stored answers of decisions with an idempotency key.
     pub keyed: KeyedCalls,
     /// The offers proposed for each `pageKey`, oldest first.
@@ -345,36 +350,6 @@ pub struct PolicyHold {
     pub counted: Counted,
     /// Time when the hold expires.
     pub expires_at: Timestamp,
-}
-
-/// The record of a decision, kept while its propositions may be answered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct DecisionRecord {
-    /// The id of the decision.
-    pub decision: DecisionId,
-    /// Time of the decision.
-    pub at: Timestamp,
-    /// Time when the record may be dropped, because its propositions can no longer be answered.
-    pub until: Timestamp,
-}
-
-/// An outcome recorded for one proposition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Answer {
-    /// The decision that the proposition belongs to.
-    pub decision: DecisionId,
-    /// The rank of the proposition, from 1.
-    pub rank: u16,
-    /// The outcome type.
-    pub outcome: OutcomeKey,
-    /// True for a positive outcome. Only a proposition's first positive outcome is used for learning.
-    pub positive: bool,
-    /// The proposition's offer.
-    pub offer: OfferKey,
-    /// The day of the decision.
-    pub day: Day,
-    /// True for an impression that was used for learning. A profile has at most one such impression per offer and day.
-    pub is_evidence: bool,
 }
 
 /// A reservation that expired or was released before its cap unit was used.

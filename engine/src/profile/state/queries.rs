@@ -3,19 +3,14 @@
 use crate::keys::{CapKey, OfferKey, OptOut, SchemaKey};
 use crate::primitives::counting::Window;
 use crate::profile::command::{Counted, TakeAccount};
+use crate::profile::ledger::facts::OrderFacts;
+use crate::profile::ledger::offer_facts::OfferFacts;
 use crate::profile::state::metrics::Metrics;
-use crate::profile::state::{Answer, Exposure, InteractionHistory, Named, OutcomeRecord, Profile, Used};
+use crate::profile::state::{Exposure, InteractionHistory, Named, OutcomeRecord, Profile, Used};
 use crate::profile::tallies::experiments::Experiments;
-use crate::time::{Day, Timestamp};
+use crate::time::Timestamp;
 
 impl InteractionHistory {
-    /// Returns true if `matches` rejects every outcome of the propositions of `offer` on `day`. Returns false if
-    /// outcomes of that day were dropped for lack of room.
-    pub(crate) fn has_none_on(&self, offer: OfferKey, day: Day, matches: impl Fn(&Answer) -> bool) -> bool {
-        let is_whole = self.forgotten_until == Timestamp::default() || Day::of(self.forgotten_until) < day;
-        is_whole && !self.answers.iter().any(|answer| (answer.offer, answer.day) == (offer, day) && matches(answer))
-    }
-
     /// Returns the number of impressions of `counted` that are no longer stored individually.
     pub(crate) fn older(&self, counted: Counted) -> u32 {
         let known = self.older.iter().find(|(what, _)| *what == counted).map(|(_, count)| *count);
@@ -140,6 +135,30 @@ impl Profile {
             Some((day, offers)) if day.contains(now) => offers,
             _ => &[],
         }
+    }
+
+    /// Returns the propositions and outcomes that are still in their outcome window.
+    pub fn offer_facts(&self) -> &OfferFacts {
+        static NONE: OfferFacts = OfferFacts::EMPTY;
+        self.interactions.as_ref().map_or(&NONE, |interactions| &interactions.offers)
+    }
+
+    /// Returns the facts of the order with this hash.
+    pub fn order(&self, hash: u64) -> Option<OrderFacts> {
+        self.interactions.as_ref()?.orders.get(hash)
+    }
+
+    /// Returns true if a holdout had withheld the offer by time `at`, and the customer has never seen it.
+    pub(crate) fn was_withheld(&self, offer: OfferKey, at: Timestamp) -> bool {
+        let mut ghosts = self.interactions.iter().flat_map(|interactions| &interactions.ghosts);
+        ghosts.any(|(ghost, since)| ghost.offer == offer && *since <= at) && self.is_stranger_to(offer)
+    }
+
+    /// Returns true if the offer was never shown to the customer, and holds no reservation.
+    pub(crate) fn is_stranger_to(&self, offer: OfferKey) -> bool {
+        let mut reservations = self.interactions.iter().flat_map(|interactions| interactions.reservations.iter());
+        reservations.all(|held| held.offer != offer || held.is_hold())
+            && self.exposures.iter().all(|seen| seen.offer != offer)
     }
 
     /// Returns the counts of the behavioral metrics.

@@ -6,14 +6,12 @@
 //! history is very crowded), but never counts too few. Caps have their own counters, and a cap without room for a
 //! counter has no unit. Orders and codes are never dropped. All other history is dropped oldest first.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::keys::{CapKey, OfferKey, OptOut};
-use crate::limits::{
-    ANSWERS_PER_PROFILE, EXPOSURES_PER_PROFILE, INTERACTIONS_PER_PROFILE, OLDER_PER_PROFILE, ROLLING_TIMES_PER_PROFILE,
-};
+use crate::limits::{EXPOSURES_PER_PROFILE, INTERACTIONS_PER_PROFILE, OLDER_PER_PROFILE, ROLLING_TIMES_PER_PROFILE};
 use crate::primitives::counting::Window;
-use crate::profile::command::{Counted, DecisionId};
+use crate::profile::command::Counted;
 use crate::profile::state::{Exposure, InteractionHistory, OutcomeRecord, Profile, Used};
 use crate::time::Timestamp;
 
@@ -22,7 +20,7 @@ use crate::time::Timestamp;
 const GRAINS: [i64; 4] = [64, 16, 4, 1];
 
 /// Returns the length that a full list is trimmed to: three quarters of its limit, so that trims are rare.
-const fn kept(limit: usize) -> usize {
+pub(crate) const fn kept(limit: usize) -> usize {
     limit / 4 * 3
 }
 
@@ -47,13 +45,10 @@ impl Profile {
         if interactions.outcomes.len() > INTERACTIONS_PER_PROFILE {
             interactions.compact_outcomes();
         }
-        if interactions.decisions.len() > INTERACTIONS_PER_PROFILE {
-            interactions.forget_oldest_decisions();
+        if interactions.offers.make_room() {
+            interactions.prune_lapsed();
         }
-        drop_oldest(&mut interactions.lapsed, ANSWERS_PER_PROFILE);
-        if interactions.answers.len() > ANSWERS_PER_PROFILE {
-            interactions.forget_oldest_answers();
-        }
+        drop_oldest(&mut interactions.lapsed, INTERACTIONS_PER_PROFILE);
         if interactions.opt_outs.len() > INTERACTIONS_PER_PROFILE {
             // Who wants none of so many things wants nothing.
             interactions.opt_outs = vec![OptOut::All];
@@ -62,6 +57,23 @@ impl Profile {
         drop_oldest(&mut interactions.pages, INTERACTIONS_PER_PROFILE);
         if interactions.answered.len() > INTERACTIONS_PER_PROFILE {
             self.prune_answered();
+        }
+    }
+
+    /// Removes one live impression, also from an entry that it was merged into.
+    pub(crate) fn retract_exposure(&mut self, gone: Exposure) {
+        let is_alike = |seen: &Exposure| {
+            (seen.offer, seen.creative, seen.channel, seen.placement())
+                == (gone.offer, gone.creative, gone.channel, gone.placement())
+                && seen.at() >= gone.at()
+        };
+        let Some(place) = self.exposures.iter().position(is_alike) else { return };
+
+        let crowds = &mut self.interactions.get_or_insert_default().crowds;
+        match crowds.iter().position(|(last, _)| *last == self.exposures[place]) {
+            Some(crowd) if crowds[crowd].1 > 1 => crowds[crowd].1 -= 1,
+            Some(crowd) => _ = crowds.remove(crowd),
+            None => self.exposures = [&self.exposures[..place], &self.exposures[place + 1..]].concat().into(),
         }
     }
 
@@ -165,34 +177,6 @@ impl InteractionHistory {
             Ok(index) => self.answered[index].1 = at.max(self.answered[index].1),
             Err(index) => self.answered.insert(index, (offer, at)),
         }
-    }
-
-    /// Drops old decisions: first those with neither outcomes nor reservations, then those without outcomes, then the
-    /// rest. Further outcomes of a dropped decision that had outcomes count as repeats.
-    fn forget_oldest_decisions(&mut self) {
-        let answered: BTreeSet<DecisionId> = self.answers.iter().map(|answer| answer.decision).collect();
-        let holding = self.reservations.iter().map(|held| held.decision);
-        let holding: BTreeSet<DecisionId> = holding.chain(self.policy_holds.iter().map(|hold| hold.decision)).collect();
-        let rank = |id: &DecisionId| (answered.contains(id), holding.contains(id));
-        let mut order: Vec<_> = self.decisions.iter().map(|of| (rank(&of.decision), of.at, of.decision)).collect();
-        order.sort_unstable();
-        order.truncate(self.decisions.len() - kept(INTERACTIONS_PER_PROFILE));
-        for ((was_answered, _), at, _) in &order {
-            if *was_answered {
-                self.forgotten_until = self.forgotten_until.max(*at);
-            }
-        }
-        let gone: BTreeSet<DecisionId> = order.into_iter().map(|(_, _, decision)| decision).collect();
-        self.forget_decisions(|record| gone.contains(&record.decision));
-    }
-
-    fn forget_oldest_answers(&mut self) {
-        let too_many = self.answers.len() - kept(ANSWERS_PER_PROFILE);
-        let gone: BTreeSet<DecisionId> = self.answers[..too_many].iter().map(|answer| answer.decision).collect();
-        for record in self.decisions.iter().filter(|record| gone.contains(&record.decision)) {
-            self.forgotten_until = self.forgotten_until.max(record.at);
-        }
-        self.forget_decisions(|record| gone.contains(&record.decision));
     }
 
     /// Returns true if the profile has room to count another use of `cap`, leaving room for each reservation to become

@@ -47,14 +47,10 @@ impl InteractionHistory {
     /// Returns the orders that the person's ids keep after an erasure. O(facts).
     pub fn orders_after_erasure(&self) -> Vec<ErasedOrder> {
         // A refunded redemption has returned its unit, so a new one for the same order must take a unit again.
-        let standing = self.orders.iter().filter(|order| !order.is_redemption() || !order.is_undone());
+        let reported = self.orders.iter().filter(|order| !order.id.is_empty() && order.reports().next().is_some());
+        let standing = reported.filter(|order| !order.is_redemption() || !order.is_undone());
         let own = standing.map(|order| ErasedOrder { hash: order.hash, until: order.until });
         own.chain(self.merges.erased_orders().iter().copied()).collect()
-    }
-
-    /// Returns how many of the profile's places for hashes the imported records and the erased orders take.
-    pub(crate) fn past_hashes(&self) -> usize {
-        self.past_records.len() + 2 * self.merges.erased_orders().len()
     }
 
     /// Adds erased orders. An erasure is never refused, so the orders that expire first make room in a full list.

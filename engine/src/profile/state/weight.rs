@@ -6,23 +6,23 @@
 use crate::codec::MAX_ENCODED_BYTES;
 use crate::keys::{OfferKey, OptOut, Symbol};
 use crate::limits::{
-    ANSWERS_PER_PROFILE, ATTRIBUTES_PER_PROFILE, CODE_HOLDS_PER_PROFILE, CODES_PER_PROFILE, EXPERIMENTS_PER_PROFILE,
-    EXPOSURES_PER_PROFILE, FACT_BYTES_PER_PROFILE, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE,
-    MANDATORY_PER_PROFILE, MERGED_IDS_MAX, METRIC_BUCKETS_PER_SERIES, METRIC_GROUP_BYTES, METRIC_SERIES_PER_PROFILE,
-    MODELS_MAX, OLDER_PER_PROFILE, OUTCOMES_PER_EXPERIMENT, PAST_RECORDS_PER_PROFILE, REACTIONS_PER_EXPERIMENT,
-    ROLLING_TIMES_PER_PROFILE, ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE,
-    WRITE_TIMES_PER_PROFILE,
+    ATTRIBUTES_PER_PROFILE, CODE_HOLDS_PER_PROFILE, CODES_PER_PROFILE, ERASED_ORDERS_PER_PROFILE,
+    EXPERIMENTS_PER_PROFILE, EXPOSURES_PER_PROFILE, FACT_BYTES_PER_PROFILE, INTERACTIONS_PER_PROFILE,
+    KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, MERGED_IDS_MAX, METRIC_BYTES_PER_PROFILE, METRIC_RESERVE_BYTES,
+    MODELS_MAX, OLDER_PER_PROFILE, OUTCOME_FACT_BYTES, OUTCOMES_PER_EXPERIMENT, PAST_RECORDS_PER_PROFILE,
+    PROPOSITIONS_PER_PROFILE, REACTIONS_PER_EXPERIMENT, ROLLING_TIMES_PER_PROFILE, ROWS_PER_PROFILE,
+    SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE, WRITE_TIMES_PER_PROFILE,
 };
 use crate::profile::command::Counted;
 use crate::profile::command::decision::Ghost;
+use crate::profile::ledger::offer_facts::PropositionFact;
 use crate::profile::state::codes::{CodeHold, PersonalCode};
 use crate::profile::state::merges::{Arrival, LoggedId};
-use crate::profile::state::metrics::{Series, Tally};
 use crate::profile::state::pages::PageOffer;
+use crate::profile::state::suppression::ErasedOrder;
 use crate::profile::state::write_times::WriteTime;
 use crate::profile::state::{
-    Answer, BucketingId, CapUse, DecisionRecord, Exposure, InteractionHistory, Lapsed, Named, OutcomeRecord,
-    PolicyHold, Profile, Reservation,
+    BucketingId, CapUse, Exposure, InteractionHistory, Lapsed, Named, OutcomeRecord, PolicyHold, Profile, Reservation,
 };
 use crate::profile::tallies::experiments::{Opened, Participation, Reaction};
 use crate::profile::tallies::phases::Side;
@@ -42,10 +42,11 @@ const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
             + size_of::<PageOffer>()
             + size_of::<(OfferKey, Timestamp)>()
             + size_of::<(Ghost, Timestamp)>()
-            + size_of::<DecisionRecord>())
+            + size_of::<Lapsed>())
     + ROLLING_TIMES_PER_PROFILE * size_of::<Timestamp>()
     + MANDATORY_PER_PROFILE as usize * size_of::<OfferKey>()
-    + ANSWERS_PER_PROFILE * (size_of::<Answer>() + size_of::<Lapsed>())
+    + PROPOSITIONS_PER_PROFILE * size_of::<PropositionFact>()
+    + OUTCOME_FACT_BYTES
     + (EXPERIMENTS_PER_PROFILE + 1) * (size_of::<BucketingId>() + ID_BYTES)
     + CODES_PER_PROFILE * size_of::<PersonalCode>()
     + CODE_HOLDS_PER_PROFILE * size_of::<CodeHold>()
@@ -53,12 +54,10 @@ const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
     + WRITE_TIMES_PER_PROFILE * size_of::<WriteTime>()
     + KEYED_BYTES_PER_PROFILE as usize
     + FACT_BYTES_PER_PROFILE as usize
-    + METRIC_BYTES_MAX
+    + METRIC_BYTES_PER_PROFILE
+    + METRIC_RESERVE_BYTES
     + EXPERIMENT_BYTES_MAX
     + MERGE_BYTES_MAX;
-
-const METRIC_BYTES_MAX: usize = METRIC_SERIES_PER_PROFILE
-    * (size_of::<Series>() + METRIC_GROUP_BYTES + METRIC_BUCKETS_PER_SERIES * size_of::<(Timestamp, Tally)>());
 
 const EXPERIMENT_BYTES_MAX: usize = EXPERIMENTS_PER_PROFILE
     * (size_of::<Participation>()
@@ -67,7 +66,8 @@ const EXPERIMENT_BYTES_MAX: usize = EXPERIMENTS_PER_PROFILE
     + INTERACTIONS_PER_PROFILE * size_of::<Opened>();
 
 const MERGE_BYTES_MAX: usize = MERGED_IDS_MAX * (size_of::<Arrival>() + size_of::<LoggedId>() + ID_BYTES)
-    + INTERACTIONS_PER_PROFILE * size_of::<Reservation>();
+    + INTERACTIONS_PER_PROFILE * size_of::<Reservation>()
+    + ERASED_ORDERS_PER_PROFILE * size_of::<ErasedOrder>();
 
 // The largest profile can be decoded. It is alone in its stored piece, so the margin is for its id and the framing.
 const _: () = assert!(
@@ -127,8 +127,7 @@ impl InteractionHistory {
             + mandatory
             + size_of_val(self.answered.as_slice())
             + size_of_val(self.ghosts.as_slice())
-            + size_of_val(self.decisions.as_slice())
-            + size_of_val(self.answers.as_slice())
+            + self.offers.weight()
             + size_of_val(self.lapsed.as_slice())
             + size_of_val(self.pages.as_slice())
             + self.orders.weight()
@@ -172,8 +171,10 @@ mod tests {
     use crate::keys::SchemaKey;
     use crate::profile::command::FirstAnswer;
     use crate::profile::ledger::fact_set::Packed;
+    use crate::profile::ledger::offer_facts::{Implied, OutcomeFact};
     use crate::profile::state::Visitor;
     use crate::profile::state::keyed::Keyed;
+    use crate::profile::state::metrics::{Series, Tally};
 
     /// Weights decide what `apply` refuses and where a stored piece ends, so replicas of two releases must agree on them.
     /// If a size changes, keep its old number in the weights until the feature level rises (docs/adr/0073).
@@ -184,8 +185,8 @@ mod tests {
         }
         insta::assert_snapshot!(sizes! {
             Value, (Symbol, Value), (SchemaKey, Named), Keyed, FirstAnswer, Profile, Visitor, InteractionHistory, Exposure,
-            Counted, OutcomeRecord, CapUse, Reservation, PolicyHold, OptOut, PageOffer, Packed, Ghost, DecisionRecord,
-            Answer, Lapsed, BucketingId, PersonalCode, WriteTime, Series, Tally, Participation, Side, Reaction, Opened, Arrival,
+            Counted, OutcomeRecord, CapUse, Reservation, PolicyHold, OptOut, PageOffer, Packed, Ghost, PropositionFact,
+            OutcomeFact, Implied, Lapsed, BucketingId, PersonalCode, WriteTime, Series, Tally, Participation, Side, Reaction, Opened, Arrival,
             CodeHold
         });
     }

@@ -357,12 +357,10 @@ impl ShardState {
         let histories = || profiles().filter_map(|profile| profile.interactions.as_deref());
         prefetch(profiles().map(|of| (of.attributes.first().map(|(name, _)| *name), of.segments.first().copied())));
         prefetch(profiles().flat_map(|of| &of.attributes).map(|(_, value)| value.as_text()?.bytes().next()));
-        prefetch(histories().map(|of| of.decisions.len()));
-        prefetch(
-            histories().map(|of| {
-                (of.decisions.first().map(|first| first.at), of.reservations.first().map(|first| first.rank))
-            }),
-        );
+        prefetch(histories().map(|of| of.offers.propositions().len()));
+        prefetch(histories().map(|of| {
+            (of.offers.propositions().first().map(|first| first.rank), of.reservations.first().map(|first| first.rank))
+        }));
         entries
     }
 

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use crate::calendar::{Calendar, WeekStart};
 use crate::keys::*;
-use crate::limits::{METRIC_BUCKETS_PER_SERIES, METRIC_SERIES_PER_PROFILE};
+use crate::limits::METRIC_BUCKETS_PER_SERIES;
 use crate::model::metric::Aggregation;
 use crate::primitives::counting::Window;
 use crate::profile::apply::{Outcome, Refusal, Responded, apply};
@@ -202,49 +202,27 @@ fn means_are_rounded_to_the_micro_unit_and_nothing_has_none() {
 }
 
 #[test]
-fn of_too_many_groups_the_one_that_was_fed_least_recently_goes_and_what_counts_all_stays() {
+fn full_metrics_refuse_a_new_group_and_forget_none() {
     let mut state = ShardState::new();
-    let one = |of: u32| {
-        let whole = Feed {
-            metric: MetricKey(1),
-            group: Group::default(),
-            window: Window::Lifetime,
-            ..feeds(START, of, 1).remove(0)
-        };
-        vec![whole.clone(), Feed { metric: MetricKey(7), group: group(of), ..whole }]
+    let feed = |number: u32| {
+        let group = Group { property: Some(format!("{number:0>200}").into()), ..Group::default() };
+        Feed { metric: MetricKey(7), group, window: Window::Lifetime, ..feeds(START, 1, 1).remove(0) }
     };
-    let many = METRIC_SERIES_PER_PROFILE as u32 + 10;
-    for of in 1..=many {
-        let now = START.plus_ms(i64::from(of));
-        assert!(!matches!(run(&mut state, &event(now, of.into(), one(of))), Outcome::Refused(_)));
-    }
-    let metrics = state.profile(&ann()).and_then(Profile::metrics).unwrap();
-    assert_eq!(metrics.series().len(), METRIC_SERIES_PER_PROFILE);
-    let whole = metrics.tally(MetricKey(1), GENERATION, &GroupRef::default(), START).unwrap();
-    assert_eq!(whole.count, u64::from(many));
-    let kept: Vec<u32> = metrics.series().iter().filter_map(|series| series.group.offer).map(|offer| offer.0).collect();
-    assert_eq!((kept[0], kept.len()), (12, METRIC_SERIES_PER_PROFILE - 1));
-    assert_eq!(ShardState::decode_chunks(state.encode_chunks()).unwrap().hash(), state.hash());
-}
+    let batch = |number: u32| event(START, number.into(), (number * 100..(number + 1) * 100).map(feed).collect());
 
-#[test]
-fn a_metric_whose_groups_have_no_end_costs_no_other_its_counts() {
-    let mut state = ShardState::new();
-    let feed = |metric: u32, of: u32| Feed {
-        metric: MetricKey(metric),
-        group: group(of),
-        window: Window::Lifetime,
-        ..feeds(START, of, 1).remove(0)
-    };
-    for of in 1..=3 {
-        run(&mut state, &event(START, of.into(), vec![feed(7, of)]));
-    }
-    for of in 1..=2 * METRIC_SERIES_PER_PROFILE as u32 {
-        run(&mut state, &event(START.plus_ms(of.into()), u128::from(of) + 100, vec![feed(8, of)]));
-    }
+    let accepted = (0..100).take_while(|number| matches!(run(&mut state, &batch(*number)), Outcome::Responded(_)));
+    let accepted = accepted.count() as u32;
+    assert!(accepted > 30, "{accepted}");
+    assert_eq!(run(&mut state, &batch(accepted)), Outcome::Refused(Refusal::MetricsFull));
+    assert!(
+        matches!(run(&mut state, &event(START, 999, vec![feed(0)])), Outcome::Responded(_)),
+        "a known group counts"
+    );
+
     let metrics = state.profile(&ann()).and_then(Profile::metrics).unwrap();
-    let of = |metric: u32| metrics.series().iter().filter(|series| series.metric == MetricKey(metric)).count();
-    assert_eq!((of(7), of(8)), (3, METRIC_SERIES_PER_PROFILE - 3));
+    assert_eq!(metrics.series().len(), accepted as usize * 100);
+    assert_eq!(metrics.tally(MetricKey(7), GENERATION, &GroupRef::of(&feed(0).group), START).unwrap().count, 2);
+    assert_eq!(ShardState::decode_chunks(state.encode_chunks()).unwrap().hash(), state.hash());
 }
 
 #[test]

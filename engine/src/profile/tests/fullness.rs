@@ -15,7 +15,8 @@ use crate::primitives::counting::Window;
 use crate::profile::apply::{Outcome, Refusal, apply};
 use crate::profile::command::decision::{Decision, FlowChoice, Funnel, Ghost, Proposition, PropositionKind, Remarks};
 use crate::profile::command::*;
-use crate::profile::records::LoggedSelection;
+use crate::profile::ledger::offer_facts::{OutcomeFact, PropositionFact};
+use crate::profile::records::{Dimensions, LoggedSelection};
 use crate::profile::state::keyed::Keyed;
 use crate::profile::state::*;
 use crate::profile::store::access::{ProfileId, StateReader, TallyUpdate};
@@ -341,22 +342,22 @@ impl Full {
         interactions
             .opt_outs
             .extend((0..if_full(self.opt_outs)).map(|index| OptOut::Offer(OfferKey(1_000_000 + index))));
-        interactions.decisions.extend((0..if_full(self.decisions)).map(|index| DecisionRecord {
-            decision: DecisionId(index.into()),
-            at: ago(many - index),
-            until: NOW.plus_ms(DAY_MS),
-        }));
+        let until = NOW.plus_ms(DAY_MS);
+        let count = if self.decisions { PROPOSITIONS_PER_PROFILE as u32 } else { 0 };
+        for index in 0..count {
+            let shown = Dimensions { offer: OfferKey(index), ..Dimensions::default() }.at(ago(count - index));
+            let proposition = PropositionFact::new((DecisionId(index.into()), 1), shown, until);
+            let is_joined = self.answered || index as usize >= UNJOINED_PROPOSITIONS_PER_PROFILE;
+            interactions.offers.add_decision([PropositionFact { is_joined, ..proposition }].into_iter(), shown.at());
+        }
         if self.answered {
-            interactions.answers.extend((0..ANSWERS_PER_PROFILE as u32).map(|index| Answer {
-                decision: DecisionId((index % many).into()),
-                rank: 1,
-                outcome: OutcomeKey((index / many) as u16),
-                positive: false,
-                offer: OfferKey(index),
-                day: Default::default(),
-                is_evidence: false,
-            }));
-            interactions.lapsed.extend((0..ANSWERS_PER_PROFILE as u32).map(|index| Lapsed {
+            let count = (OUTCOME_FACT_BYTES / size_of::<OutcomeFact>()) as u32;
+            let outcome = |index| {
+                let shown = Dimensions { offer: OfferKey(index), ..Dimensions::default() }.at(ago(count - index));
+                OutcomeFact::new(shown, IMPRESSION, None, until)
+            };
+            interactions.offers.change_outcomes(|list| list.extend((0..count).map(outcome)));
+            interactions.lapsed.extend((0..many).map(|index| Lapsed {
                 decision: DecisionId((index % many).into()),
                 rank: 1,
                 cap: CapKey(index),

@@ -25,11 +25,11 @@ fn full_metrics_weigh_at_least_their_size() {
     check(|history| {
         let group = Group { property: Some("p".repeat(METRIC_GROUP_BYTES).as_str().into()), ..Group::default() };
         let feed = Feed { group, window: Window::Rolling { ms: 90 * DAY_MS }, ..golden::metrics().feeds[1].clone() };
-        for metric in 0..METRIC_SERIES_PER_PROFILE {
+        for metric in 0..METRICS_MAX {
             let feed = Feed { metric: MetricKey(metric.try_into().unwrap()), ..feed.clone() };
             (0..90).for_each(|day| history.metrics.feed(&feed, Timestamp(day * DAY_MS)));
         }
-        assert_eq!(history.metrics.series().len(), METRIC_SERIES_PER_PROFILE);
+        assert_eq!(history.metrics.series().len(), METRICS_MAX);
     });
 }
 

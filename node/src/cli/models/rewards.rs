@@ -60,6 +60,7 @@ pub(super) struct Record {
     pub(super) trace_id: Option<String>,
     pub(super) features: Option<BTreeMap<String, Value>>,
     outcome: Option<String>,
+    linked_outcome: Option<String>,
     not_counted_reason: Option<String>,
     implied: bool,
     revenue: f64,
@@ -90,6 +91,7 @@ pub(super) enum Shown {
 /// An outcome of a proposition.
 struct Reaction {
     time: Timestamp,
+    outcome: String,
     /// For an impression, true if it was implied.
     impression: Option<bool>,
     is_success: bool,
@@ -129,6 +131,7 @@ pub(super) async fn read<T>(
     let mut propositions = Vec::new();
     let mut reactions = HashMap::<Key, Vec<Reaction>>::new();
     let mut erased = HashMap::<_, Vec<(Timestamp, Timestamp)>>::new();
+    let mut unlinked = Vec::new();
     let mut gaps = Vec::new();
     let mut watermark = None;
     let mut start = format!("from={}", query_escaped(args.from.as_deref().unwrap_or_default()));
@@ -143,15 +146,19 @@ pub(super) async fn read<T>(
                 ("proposition", Some(key)) if time < until => {
                     propositions.extend(keep(record).map(|kept| (time, key, hex(&record.customer_hash), kept)));
                 }
+                ("outcome", Some(key)) if record.outcome.as_deref() == Some("unlinked") => {
+                    unlinked.push((key, record.linked_outcome.clone().unwrap_or_default(), time));
+                }
                 // An outcome beyond a cap has happened all the same.
                 ("outcome", Some(key))
                     if matches!(record.not_counted_reason.as_deref(), None | Some("overCap" | "repeat")) =>
                 {
-                    let outcome = record.outcome.as_deref().unwrap_or_default();
+                    let outcome = record.linked_outcome.as_deref().or(record.outcome.as_deref()).unwrap_or_default();
                     let impression = (outcome == "impression").then_some(record.implied);
                     let is_success = successes.iter().any(|own| own == outcome);
                     reactions.entry(key).or_default().push(Reaction {
                         time,
+                        outcome: outcome.to_owned(),
                         impression,
                         is_success,
                         revenue: record.revenue,
@@ -183,6 +190,12 @@ pub(super) async fn read<T>(
     propositions.retain(|(time, _, customer, _)| {
         !erased.get(customer).into_iter().flatten().any(|(from, until)| from < time && time <= until)
     });
+
+    // The records of merged profiles come from different shards, so only their times tell their order.
+    for (key, outcome, time) in unlinked {
+        reactions.entry(key).or_default().retain(|reaction| reaction.outcome != outcome || reaction.time > time);
+    }
+
     propositions.sort_dyn_by_key(|(time, key, ..)| (*time, *key));
 
     let mut rewards = Rewards { rows: Vec::new(), left_out: BTreeMap::new() };

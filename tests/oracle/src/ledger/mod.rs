@@ -64,7 +64,7 @@ impl Ledger {
     pub fn totals(&self) -> Numbers {
         let mut numbers = Numbers::default();
         for customer in self.customers() {
-            let person = Person::new(self.entries_of(customer).filter(|entry| entry.source == Source::Live));
+            let person = Person::new(self.entries_of(customer)).live();
             numbers.add_reports(&person);
             numbers.add_budgets(&person);
             numbers.add_experiment(&person);

@@ -13,6 +13,8 @@ pub(super) struct Order {
     pub(super) refunds: usize,
     /// The offers that the order counts for, best claim first. An offer can be listed again, to no effect.
     claims: Vec<(Offer, Outcome)>,
+    /// The offers that a live report claims. Any other claim comes from a code, which a flyer may have brought.
+    reported: Vec<Offer>,
 }
 
 struct Report {
@@ -32,6 +34,10 @@ impl Order {
     pub(super) fn conversion(&self, offer: Offer) -> Option<Outcome> {
         let (_, outcome) = self.claims.iter().find(|(claimed, _)| *claimed == offer)?;
         (!outcome.is_withheld()).then_some(*outcome)
+    }
+
+    pub(super) fn implies_impression(&self, offer: Offer) -> bool {
+        self.reported.contains(&offer)
     }
 
     /// Only the first offer gets the revenue.
@@ -75,28 +81,29 @@ impl Person {
             }
         }
 
-        let claims = self.claimed_offers(id, time, reports).into_iter().map(|offer| {
+        let redeemed = self.facts().filter_map(|fact| match fact {
+            Fact::Redemption { order, offer } if order == id && source == Source::Live => Some(offer),
+            _ => None,
+        });
+        let claims = redeemed.chain(self.claimed_offers(time, reports.iter())).map(|offer| {
             let proposition = self.proposition(named_decision(offer, reports));
             (offer, self.attribute(offer, Outcome { time, source, proposition }))
         });
-        Some(Order { time, net, refunds, claims: claims.collect() })
+        let reported = self.claimed_offers(time, reports.iter().filter(|report| report.source == Source::Live));
+        Some(Order { time, net, refunds, claims: claims.collect(), reported })
     }
 
-    /// Returns the offers of an order's redemptions, then the named offers, then those of its coupons that the person knew.
-    fn claimed_offers(&self, id: Key, time: Time, reports: &[Report]) -> Vec<Offer> {
-        let redeemed = self.facts().filter_map(|fact| match fact {
-            Fact::Redemption { order, offer } if order == id => Some(offer),
-            _ => None,
-        });
-        let named = reports.iter().filter_map(|report| match report.claim? {
+    /// Returns the offers that an order's reports name, and then those of its coupons that the person knew.
+    fn claimed_offers<'a>(&self, time: Time, reports: impl Iterator<Item = &'a Report> + Clone) -> Vec<Offer> {
+        let named = reports.clone().filter_map(|report| match report.claim? {
             Claim::Named(offer, _) => Some(offer),
             Claim::Coupon(_) => None,
         });
-        let of_coupons = reports.iter().filter_map(|report| match report.claim? {
+        let of_coupons = reports.filter_map(|report| match report.claim? {
             Claim::Coupon(offer) => self.knows(offer, time).then_some(offer),
             Claim::Named(..) => None,
         });
-        redeemed.chain(named).chain(of_coupons).collect()
+        named.chain(of_coupons).collect()
     }
 }
 

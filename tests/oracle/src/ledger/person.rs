@@ -8,6 +8,8 @@ pub(super) type Time = usize;
 /// The distinct facts of one person, oldest first.
 pub(super) struct Person {
     entries: Vec<Entry>,
+    /// The offers with an imported impression.
+    seen_before: Vec<Offer>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -49,7 +51,18 @@ impl Person {
         }
 
         entries.sort_by_key(|entry| entry.source);
-        Person { entries }
+        let imported = entries.iter().filter(|entry| entry.source == Source::Imported);
+        let seen_before = imported.filter_map(|entry| match entry.fact {
+            Fact::Outcome { action: Action::Impression, offer, .. } => Some(offer),
+            _ => None,
+        });
+        Person { seen_before: seen_before.collect(), entries }
+    }
+
+    /// Leaves out the imported facts. They count in no total, but still show that the person knew an offer.
+    pub(super) fn live(mut self) -> Person {
+        self.entries.retain(|entry| entry.source == Source::Live);
+        self
     }
 
     pub(super) fn timeline(&self) -> impl Iterator<Item = (Time, Entry)> {
@@ -75,10 +88,12 @@ impl Person {
         self.propositions().filter(move |proposition| proposition.offer == offer && proposition.time < time)
     }
 
-    /// Returns true if the offer was proposed or shown before `time`.
+    /// Returns true if the offer was proposed, shown or clicked before `time`.
     pub(super) fn knows(&self, offer: Offer, time: Time) -> bool {
-        let was_shown = self.reported(Action::Impression, offer).iter().any(|impression| impression.time < time);
-        was_shown || self.propositions_before(offer, time).next().is_some()
+        let outcomes = [self.reported(Action::Impression, offer), self.reported(Action::Click, offer)].concat();
+        self.seen_before.contains(&offer)
+            || outcomes.iter().any(|outcome| outcome.source == Source::Live && outcome.time < time)
+            || self.propositions_before(offer, time).next().is_some()
     }
 
     /// Returns outcomes as they were reported: each joins only a proposition that it names.
@@ -120,19 +135,18 @@ impl Person {
         self.orders().iter().filter_map(|order| order.conversion(offer)).collect()
     }
 
-    /// Returns all impressions. A live outcome implies one while its proposition, or else its offer, has none.
+    /// Returns all impressions. A live outcome implies one while its proposition has none. Outcomes without a proposition
+    /// imply one together, while no impression without a proposition was reported.
     pub(super) fn impressions(&self, offer: Offer) -> Vec<Outcome> {
-        let mut reactions = [self.clicks(offer), self.conversions(offer)].concat();
+        let orders = self.orders();
+        let claiming = orders.iter().filter(|order| order.implies_impression(offer));
+        let mut reactions = self.clicks(offer);
+        reactions.extend(claiming.filter_map(|order| order.conversion(offer)));
         reactions.retain(|reaction| reaction.source == Source::Live);
-        reactions.sort_by_key(|reaction| reaction.proposition.is_none());
 
         let mut impressions = self.reported_impressions(offer);
         for reaction in reactions {
-            let was_shown = match reaction.proposition {
-                Some(proposition) => any_joins(&impressions, proposition),
-                None => impressions.iter().any(|impression| !impression.is_withheld()),
-            };
-            if !was_shown {
+            if impressions.iter().all(|impression| impression.proposition != reaction.proposition) {
                 impressions.push(reaction);
             }
         }

@@ -366,7 +366,7 @@ fn measured(catalog: &TenantCatalog, at: &Instant, dice: &mut Dice) -> Metrics {
         };
         let idempotency = Idempotency { key, body: 1, until: now.plus_ms(DAY_MS) };
         let moment = Instant { now, frame: calendar.frame(now) };
-        let op = measure_event(catalog, state.profile(&id), &request, idempotency, &moment);
+        let op = ShardOp::Event(measure_event(catalog, state.profile(&id), &request, idempotency, &moment));
         let leader = Leader { term: 1, replica: 1 };
         let command = ShardCommand { now, leader, revision: Revision(1), op, caller: Default::default() };
         let outcome = apply(&mut state, Position { leader, index: 1 }, &command);

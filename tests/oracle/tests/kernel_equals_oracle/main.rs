@@ -154,7 +154,7 @@ impl Kernel {
             .profile
             .iter()
             .flat_map(|profile| &profile.interactions)
-            .map(|interactions| interactions.decisions.len());
+            .map(|interactions| interactions.offers.propositions().len());
         let decision_id = DecisionId(0xda7e + earlier.sum::<usize>() as u64);
         let taking = Taking {
             decision: decision_id,

@@ -5,7 +5,7 @@ use proffer_engine::catalog::{EntityKind, Op};
 use proffer_engine::keys::{ChannelKey, CustomerId, Revision};
 use proffer_engine::profile::apply::apply;
 use proffer_engine::profile::command::measuring::{EventRequest, measure_event};
-use proffer_engine::profile::command::{Idempotency, Leader, Position, ShardCommand};
+use proffer_engine::profile::command::{Idempotency, Leader, Position, ShardCommand, ShardOp};
 use proffer_engine::profile::store::access::{ProfileId, StateReader};
 use proffer_engine::profile::store::shard::ShardState;
 use proffer_engine::time::{DAY_MS, HOUR_MS, Timestamp};
@@ -45,7 +45,7 @@ fn did(scene: &mut Scene, actions: &[Action<'_>]) {
             frame: Calendar::of(scene.catalog().settings()).frame(now),
         };
         let idempotency = Idempotency { key, body: 1, until: now.plus_ms(DAY_MS) };
-        let op = measure_event(scene.catalog(), state.profile(&id), &request, idempotency, &at);
+        let op = ShardOp::Event(measure_event(scene.catalog(), state.profile(&id), &request, idempotency, &at));
         let leader = Leader::default();
         let command = ShardCommand { now, leader, revision: Revision(1), op, caller: Default::default() };
         apply(&mut state, Position { leader, index: 1 }, &command);

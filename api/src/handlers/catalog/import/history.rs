@@ -128,7 +128,7 @@ struct Planner<'a> {
     dry_run: bool,
     offers: Known<OfferKey>,
     channels: Known<ChannelKey>,
-    /// The first line number and the value of each order and refund, by the hash of its customer and its identity.
+    /// The first line number and the value of each order, refund and record with an id, by the hash of its customer and its identity.
     orders: HashMap<u64, (usize, Option<Amount>)>,
     planned: Planned,
 }
@@ -219,6 +219,11 @@ impl<'a> Planner<'a> {
             self.planned.skipped += 1;
             return None;
         }
+
+        // An outcome or event with an id becomes a fact of its own, so that a later file can correct it.
+        let is_correctable = line.id.is_some() && !matches!(kind, EventKind::Outcome("impression"));
+        let own = is_correctable.then(|| OrderReport { id: String::new(), refund: None, is_mention: false });
+        let order = order.or(own);
         if self.dry_run && order.is_none() {
             return Some(());
         }
@@ -229,14 +234,19 @@ impl<'a> Planner<'a> {
         let mut digest = xxh3_64(&codec::encode(&(subject, id.is_none().then_some(content))));
         if let Some(order) = &order {
             // An export numbers the reports of an order. In other files, an id may be that of an item.
-            let exported_id = line.exported_by.as_ref().and(line.id.as_ref());
+            let exported_id = line.exported_by.as_ref().and(line.id.as_ref()).filter(|_| line.order_id.is_some());
             digest = xxh3_64(&codec::encode(&(digest, &order.refund, exported_id)));
 
             let key = xxh3_64_with_seed(line.customer_id.0.as_bytes(), digest);
             let (first, known) = *self.orders.entry(key).or_insert((number, value));
             if known != value {
-                let remedy = "write one line for each order, with its total, and give each refund its own refundId";
-                faults.add_at("value", format!("differs from line {first}, which has the same orderId; {remedy}"));
+                let fault = match line.order_id {
+                    Some(_) => {
+                        "orderId; write one line for each order, with its total, and give each refund its own refundId"
+                    }
+                    None => "id; give each record its own id",
+                };
+                faults.add_at("value", format!("differs from line {first}, which has the same {fault}"));
             }
         }
         if self.dry_run {
@@ -322,5 +332,5 @@ fn order_of(line: &PastLine, faults: &mut Faults) -> Option<OrderReport> {
     if refund.is_some() && !is_negative && (line.value.is_some() || line.exported_by.is_none()) {
         faults.add_at("value", "must be negative in a refund");
     }
-    Some(OrderReport { id, refund })
+    Some(OrderReport { id, refund, is_mention: false })
 }

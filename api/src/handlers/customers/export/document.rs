@@ -189,6 +189,8 @@ pub(super) struct Decision<'a> {
     pub(super) decision: String,
     pub(super) at: String,
     pub(super) answerable_until: String,
+    /// The proposed offers, in rank order.
+    pub(super) offer_ids: Vec<Option<&'a str>>,
     pub(super) outcomes: Vec<DecisionOutcome<'a>>,
     /// Ranks of the propositions whose reserved units were released.
     pub(super) lapsed_ranks: BTreeSet<u16>,
@@ -313,7 +315,8 @@ pub(super) struct Original {
 #[schemars(rename = "ExportedOrder")]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Order {
-    pub(super) order_id: String,
+    /// Null for an imported outcome or event that has an `id`, but no order.
+    pub(super) order_id: Option<String>,
     /// The order's value in the reporting currency, before refunds.
     pub(super) value: Option<Number>,
     /// The reported amount before currency conversion. Absent if its currency is unknown.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use proffer_cluster::requests::{Found, ProfileView};
 use proffer_engine::calendar::iso;
+use proffer_engine::catalog::outcomes::IMPRESSION;
 use proffer_engine::catalog::{CapDefinition, CapOrigin, TenantCatalog};
 use proffer_engine::collections::{CollectByInsert, SortDyn};
 use proffer_engine::keys::{CapKey, ChannelKey, Micros, OfferKey, OutcomeKey};
@@ -240,29 +241,39 @@ impl<'a> Names<'a> {
 
     fn decisions(&self, interactions: &InteractionHistory) -> Vec<Decision<'a>> {
         let mut decisions: BTreeMap<DecisionId, Decision<'a>> = BTreeMap::new();
-        for record in &interactions.decisions {
-            let known = Decision {
-                decision: decision_id(record.decision),
-                at: iso(record.at),
-                answerable_until: iso(record.until),
+        for proposition in interactions.offers.propositions() {
+            let decision = decisions.entry(proposition.decision).or_insert_with(|| Decision {
+                decision: decision_id(proposition.decision),
+                at: iso(proposition.shown.at()),
+                answerable_until: iso(proposition.until),
+                offer_ids: Vec::new(),
                 outcomes: Vec::new(),
                 lapsed_ranks: BTreeSet::new(),
-            };
-            decisions.insert(record.decision, known);
+            });
+            decision.offer_ids.push(self.offer(proposition.shown.offer));
         }
 
-        for answer in &interactions.answers {
-            if let Some(decision) = decisions.get_mut(&answer.decision) {
-                decision.outcomes.push(DecisionOutcome { rank: answer.rank, outcome: self.outcome(answer.outcome) });
-            }
+        for fact in interactions.offers.outcomes() {
+            let Some((decision, rank)) = fact.proposition() else { continue };
+            let Some(decision) = decisions.get_mut(&decision) else { continue };
+
+            let implied = (fact.shows_offer() && fact.outcome != IMPRESSION).then_some(IMPRESSION);
+            let outcomes = implied.into_iter().chain([fact.outcome]);
+            decision.outcomes.extend(outcomes.map(|outcome| DecisionOutcome { rank, outcome: self.outcome(outcome) }));
         }
+
         for lapsed in &interactions.lapsed {
             if let Some(decision) = decisions.get_mut(&lapsed.decision) {
                 decision.lapsed_ranks.insert(lapsed.rank);
             }
         }
 
-        interactions.decisions.iter().filter_map(|record| decisions.remove(&record.decision)).collect()
+        interactions
+            .offers
+            .propositions()
+            .iter()
+            .filter_map(|proposition| decisions.remove(&proposition.decision))
+            .collect()
     }
 }
 
@@ -279,7 +290,7 @@ fn original(amount: Amount) -> Option<document::Original> {
 }
 
 fn orders(facts: &FactSet) -> Vec<document::Order> {
-    let mut orders: Vec<OrderFacts> = facts.iter().collect();
+    let mut orders: Vec<OrderFacts> = facts.iter().filter(|order| !order.facts.is_empty()).collect();
     orders.sort_dyn_by_key(|order| (order.facts.first().map(|fact| fact.at), order.id.clone()));
     orders.iter().map(order).collect()
 }
@@ -299,7 +310,7 @@ fn order(order: &OrderFacts) -> document::Order {
     };
 
     document::Order {
-        order_id: order.id.clone(),
+        order_id: Some(order.id.clone()).filter(|id| !id.is_empty()),
         value: balance.amount.map(|amount| money(amount.value)),
         original: balance.amount.and_then(original),
         reports: order.reports().map(report).collect(),

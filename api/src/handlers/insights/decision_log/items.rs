@@ -61,7 +61,7 @@ pub const COLUMNS: &[(ColumnType, &[&str])] = &[
     (ColumnType::Integer, &["catalogRevision"]),
     (ColumnType::Text, &["traceId"]),
     (ColumnType::Json, &["attributes", "features", "withheldOfferIds"]),
-    (ColumnType::Label, &["outcome", "notCountedReason", "ignoredReason", "currency"]),
+    (ColumnType::Label, &["outcome", "linkedOutcome", "notCountedReason", "ignoredReason", "currency"]),
     (ColumnType::Time, &["clientTime"]),
     (ColumnType::Text, &["orderId"]),
     (ColumnType::Decimal, &["value", "ignoredValue", "revenue", "spend"]),
@@ -101,6 +101,10 @@ struct Head<'a> {
 #[derive(schemars::JsonSchema, Serialize)]
 #[schemars(inline)]
 #[serde(tag = "type", rename_all = "camelCase", rename_all_fields = "camelCase")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "an item lives only until it is written, and a box would allocate for each"
+)]
 enum Content<'a> {
     /// One offer of a decision, or a decision without an offer.
     Proposition(#[schemars(with = "Proposition")] Decision<'a>),
@@ -275,6 +279,8 @@ struct Outcome<'a> {
     source_day: String,
     /// The key of the outcome, `refund`, `value_ignored`, or a later change: `correction`, `conversion_withdrawn` or `refund_withdrawn`.
     outcome: Option<&'a str>,
+    /// In a `linked` or `unlinked` record, the outcome type that the proposition has gained or lost.
+    linked_outcome: Option<&'a str>,
     /// The reason why reports do not count the outcome.
     not_counted_reason: Option<&'static str>,
     /// The currency of `value`.
@@ -596,6 +602,11 @@ impl<'a> Renderer<'a> {
 
     fn outcome(&self, customer: Customer<'a>, outcome: &'a LoggedOutcome) -> Outcome<'a> {
         let (decision, rank): (Option<DecisionId>, _) = outcome.proposition.unzip();
+        let linked = match outcome.kind {
+            OutcomeKind::Linked(key) | OutcomeKind::Unlinked(key) => Some(key),
+            _ => None,
+        };
+
         Outcome {
             customer,
             decision_id: decision.map(|id| Hex(id.0)),
@@ -609,8 +620,12 @@ impl<'a> Renderer<'a> {
                 OutcomeKind::Correction => Some("correction"),
                 OutcomeKind::WithdrawnConversion => Some("conversion_withdrawn"),
                 OutcomeKind::WithdrawnRefund => Some("refund_withdrawn"),
+                OutcomeKind::WithdrawnImpression => Some("impression_withdrawn"),
+                OutcomeKind::Linked(_) => Some("linked"),
+                OutcomeKind::Unlinked(_) => Some("unlinked"),
                 OutcomeKind::IgnoredValue => Some("value_ignored"),
             },
+            linked_outcome: linked.and_then(|key| self.view.catalog.outcomes().word(key)),
             not_counted_reason: outcome.uncounted.map(|reason| reason.as_str()),
             currency: outcome.value.and_then(|value| value.currency).map(|currency| currency.to_string()),
             client_time: outcome.client_time.map(instant),
@@ -620,7 +635,7 @@ impl<'a> Renderer<'a> {
             ignored_reason: outcome.ignored_by.map(|limit| limit.as_str()),
             revenue: money(outcome.revenue),
             spend: money(outcome.spend),
-            counted: outcome.uncounted.is_none() && outcome.kind != OutcomeKind::IgnoredValue,
+            counted: outcome.uncounted.is_none() && outcome.kind != OutcomeKind::IgnoredValue && linked.is_none(),
             implied: outcome.is_implied,
             repeat: outcome.flags.repeat,
             late: outcome.flags.late,

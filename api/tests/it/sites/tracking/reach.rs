@@ -129,3 +129,20 @@ async fn an_event_token_counts_one_impression_however_often_a_call_repeats_it() 
     assert_eq!(shop.post("/web/v1/web/events", json!({"events": vec![event; 30]})).await.status, 204);
     assert_eq!(shop.rows("", &["impressions"]).await, json!([[1]]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_strangers_own_views_prove_no_proposition_and_count_once_a_day() {
+    let shop = Shop::tracking(json!([])).await;
+    let view = || track("eve", "Promotion Viewed", json!({"promotion_id": "Bike"}));
+    let order = |id| super::sources::order("eve", id, 80);
+
+    assert_eq!(shop.as_page(&[view(), view(), view()]).await, ALL_ACCEPTED);
+    let rejected = shop.as_page(&[order("1")]).await;
+    assert!(rejected[0].contains("was not proposed"), "{rejected:?}");
+    assert_eq!(shop.rows("offerId=Bike", &["impressions", "conversions", "revenue"]).await, json!([[1, 0, 0]]));
+
+    // The offer has no cap, so only the site's shop events make the profile keep the proposition.
+    shop.hero(json!({"visitor": "eve"})).await;
+    assert_eq!(shop.as_page(&[view(), order("2")]).await, ALL_ACCEPTED);
+    assert_eq!(shop.rows("offerId=Bike", &["impressions", "conversions", "revenue"]).await, json!([[2, 1, 80]]));
+}

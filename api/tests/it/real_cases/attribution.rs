@@ -1,0 +1,242 @@
+//! Outcomes, orders and redemptions join what the profile knows, in any order of arrival (docs/adr/0079).
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::orders::complete_order;
+use super::refunds::{event, outcome, with};
+use super::{NOTHING, Shop, names};
+use crate::decision_log::{columns, records};
+
+fn unnamed(customer: &str, outcome: &str) -> Value {
+    json!({"customerId": customer, "offerId": "A", "outcome": outcome})
+}
+
+/// Returns these columns of the offer's report.
+async fn report<const N: usize>(shop: &Shop, names: [&str; N]) -> [Value; N] {
+    let report = shop.get("reports?groupBy=offer").await;
+    names.map(|name| report["items"][0][name].clone())
+}
+
+/// Opens a shop whose offer has a budget that pays 1 for each `paid` outcome.
+async fn shop_with_budget(paid: &str) -> Shop {
+    let shop = Shop::open().await;
+    shop.put("offers/a", json!({"budget": {"maxDailyBudget": 100, "costPerAction": 1, "countOn": paid}})).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    shop
+}
+
+async fn spent(shop: &Shop) -> Value {
+    shop.get("offers/a/budget?consistency=linearizable").await["spent"].clone()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_click_that_overtakes_its_view_costs_one_impression() {
+    for decisions in 0..3 {
+        let shop = shop_with_budget("impression").await;
+        for _ in 0..decisions {
+            shop.recommend("ann").await;
+        }
+
+        shop.report("respond", unnamed("ann", "click")).await;
+        shop.report("respond", unnamed("ann", "impression")).await;
+
+        assert_eq!(report(&shop, ["impressions", "clicks", "spend"]).await, [1, 1, 1], "{decisions} decisions");
+        assert_eq!(spent(&shop).await, 1);
+        assert_eq!(shop.get("profiles/ann/export").await["caps"][0]["used"], 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_withdraws_the_impression_that_the_other_id_has_reported() {
+    let shop = shop_with_budget("impression").await;
+    shop.report("respond", unnamed("lead", "impression")).await;
+    shop.report("respond", unnamed("ann", "click")).await;
+    assert_eq!(report(&shop, ["impressions", "spend"]).await, [2, 2]);
+
+    shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
+    assert_eq!(report(&shop, ["impressions", "spend"]).await, [1, 1]);
+    assert_eq!(spent(&shop).await, 1);
+    assert_eq!(shop.get("profiles/ann/export").await["exposures"].as_array().unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merged_click_uses_the_last_unit_that_the_other_id_has_reserved() {
+    let shop = Shop::with_cap(json!({"scope": "global", "limit": 1})).await;
+    while names(&shop.recommend("ann").await).is_empty() {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+
+    shop.report("respond", unnamed("lead", "click")).await;
+    shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
+    shop.report("respond", unnamed("ann", "impression")).await;
+
+    assert_eq!(report(&shop, ["impressions"]).await, [1]);
+    assert_eq!(spent(&shop).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_orders_revenue_and_refunds_follow_it_to_the_proposition_that_a_merge_finds() {
+    let shop = Shop::open().await;
+    shop.recommend("ann").await;
+    shop.report("respond", with(outcome("1", 100), json!({"customerId": "lead"}))).await;
+    shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
+    shop.report("events", event("1", -30)).await;
+
+    let outcomes = records(&shop.node, "outcome").await;
+    let revenue = |is_linked: bool| -> i64 {
+        let own = outcomes.iter().filter(|record| record["decisionId"].is_null() != is_linked);
+        own.map(|record| record["revenue"].as_i64().unwrap()).sum()
+    };
+    assert_eq!([revenue(true), revenue(false)], [70, 0]);
+    assert_eq!(report(&shop, ["impressions", "conversions", "refunds", "revenue"]).await, [1, 1, 1, 70]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outcome_without_a_decision_gets_its_label_its_channel_and_its_reservation() {
+    let shop = Shop::with_cap(json!({"scope": "profile", "limit": 1})).await;
+    shop.recommend("ann").await;
+
+    assert_eq!(shop.report("respond", unnamed("ann", "impression")).await["overCap"], false);
+    shop.report("respond", unnamed("ann", "click")).await;
+
+    let place = ["decisionId", "rank", "channel"];
+    let proposed = columns(&records(&shop.node, "proposition").await, &place)[0].clone();
+    assert!(!proposed[0].is_null());
+    assert_eq!(columns(&records(&shop.node, "outcome").await, &place), json!([proposed, proposed]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_view_joins_the_decision_that_still_waits_and_not_one_that_was_never_shown() {
+    let shop = Shop::with_cap(json!({"scope": "profile", "limit": 1, "reservationSeconds": 60})).await;
+    shop.recommend("ann").await;
+    shop.travel_to("2026-06-01T13:00:00Z");
+    assert_eq!(names(&shop.recommend("ann").await), ["A"]);
+
+    let answer = shop.report("respond", unnamed("ann", "impression")).await;
+    assert_eq!([&answer["late"], &answer["overCap"]], [false, false]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_redemption_and_its_order_convert_once_whichever_comes_first() {
+    for (is_order_first, buyer) in [(false, "ann"), (true, "ann"), (false, "lead")] {
+        let shop = shop_with_budget("conversion").await;
+        shop.post(
+            "code-pools",
+            json!({"name": "Sale", "offerId": "a", "kind": "shared", "code": "SALE", "terms": {"percent": 20}}),
+        )
+        .await;
+        let filters = json!({"conditions": [{"field": "value", "operator": "gt", "value": 100}]});
+        shop.post("behavioral-metrics", json!({"name": "large", "outcomes": ["conversion"], "filters": filters})).await;
+        shop.post("behavioral-metrics", json!({"name": "spent", "aggregation": "sum", "outcomes": ["conversion"]}))
+            .await;
+
+        let redemption = json!({"customerId": "ann", "code": "SALE", "cartId": "1", "orderId": "1"});
+        let order = with(event("1", 80), json!({"customerId": buyer, "type": "purchase"}));
+        if is_order_first {
+            shop.report("events", order.clone()).await;
+        }
+        shop.post("redemptions/redeem", redemption).await;
+        shop.report("events", order).await;
+        shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
+
+        let sums = ["redemptions", "conversions", "revenue", "spend", "impressions"];
+        assert_eq!(report(&shop, sums).await, [1, 1, 80, 1, 0], "{is_order_first}, {buyer}");
+        assert_eq!(shop.get("profiles/ann").await["metrics"], json!({"large": 0, "spent": 80}));
+
+        shop.report("events", event("1", -80)).await;
+        assert_eq!(report(&shop, ["revenue", "spend"]).await, [0, 0]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_product_converts_once_a_merge_shows_that_the_buyer_had_seen_its_offer() {
+    let shop = Shop::open().await;
+    shop.report("respond", unnamed("lead", "impression")).await;
+    complete_order(&shop, "ann", json!({"total": 80, "products": [{"sku": "A"}]})).await;
+    assert_eq!(report(&shop, ["conversions"]).await, [0]);
+
+    shop.post("profiles/ann/merge", json!({"from": "lead"})).await;
+    assert_eq!(report(&shop, ["impressions", "conversions", "revenue"]).await, [1, 1, 80]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_product_converts_when_an_earlier_view_arrives_but_not_after_a_later_one() {
+    for (seen_at, conversions) in [("2026-06-01T11:00:00Z", 1), ("2026-06-01T12:30:00Z", 0)] {
+        let shop = Shop::open().await;
+        complete_order(&shop, "ann", json!({"total": 80, "products": [{"sku": "A"}]})).await;
+
+        shop.travel_to("2026-06-01T13:00:00Z");
+        shop.report("respond", with(unnamed("ann", "impression"), json!({"timestamp": seen_at}))).await;
+        assert_eq!(report(&shop, ["impressions", "conversions"]).await, [1, conversions]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_with_more_points_than_its_order_has_money_leaves_a_full_refund_full() {
+    let shop = Shop::with_cap(json!({"scope": "profile", "limit": 1, "countOn": "conversion"})).await;
+    shop.post("behavioral-metrics", json!({"name": "points", "aggregation": "sum", "events": ["Points Earned"]})).await;
+
+    shop.report("respond", outcome("1", 80)).await;
+    shop.report("events", with(event("1", 800), json!({"type": "Points Earned"}))).await;
+    assert_eq!(shop.get("profiles/ann").await["metrics"]["points"], 800);
+    assert_eq!(names(&shop.simulate("ann").await), NOTHING);
+
+    shop.report("respond", outcome("1", -80)).await;
+    assert_eq!(report(&shop, ["revenue"]).await, [0]);
+    assert_eq!(shop.get("profiles/ann").await["metrics"]["points"], 0);
+    assert_eq!(names(&shop.simulate("ann").await), ["A"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_of_yesterdays_order_does_not_pay_for_an_order_past_todays_cap() {
+    let shop = Shop::with_cap(
+        json!({"scope": "global", "limit": 1, "per": "day", "countOn": "conversion", "enforcement": "strict"}),
+    )
+    .await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    shop.report("respond", outcome("1", 80)).await;
+
+    shop.travel_to("2026-06-02T12:00:00Z");
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert_eq!(shop.report("respond", outcome("2", 80)).await["overCap"], false);
+    assert_eq!(shop.report("respond", outcome("3", 80)).await["overCap"], true);
+
+    // The third order stands, so it takes the unit of the second.
+    shop.report("respond", outcome("1", -80)).await;
+    shop.report("respond", outcome("2", -80)).await;
+    assert_eq!(spent(&shop).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_metric_remembers_the_first_of_many_groups() {
+    let shop = Shop::open().await;
+    shop.post("behavioral-metrics", json!({"name": "bought", "events": ["buy"], "groupBy": ["properties.sku"]})).await;
+    shop.rule(json!({"expression": "metric.bought.sku0 == 0"})).await;
+
+    let line = |sku| json!({"customerId": "ann", "timestamp": "2026-05-01", "type": "buy", "properties": {"sku": format!("sku{sku}")}});
+    shop.import(json!({"history": (0..300).map(line).collect::<Vec<_>>()})).await;
+
+    assert_eq!(names(&shop.simulate("ann").await), NOTHING);
+    assert_eq!(names(&shop.simulate("ben").await), ["A"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_line_with_an_id_is_corrected_by_a_later_file_and_must_agree_within_one() {
+    let shop = Shop::open().await;
+    for (name, aggregation) in [("spent", "sum"), ("most", "max")] {
+        let metric = json!({"name": name, "aggregation": aggregation, "outcomes": ["conversion"], "events": ["buy"]});
+        shop.post("behavioral-metrics", metric).await;
+    }
+
+    let line = |id: &str, value: i32| json!({"customerId": "ann", "timestamp": "2026-05-01", "id": id, "value": value});
+    let conversion = |value| with(line("1", value), json!({"outcome": "conversion", "offerId": "A"}));
+    let purchase = |value| with(line("2", value), json!({"type": "buy"}));
+    shop.import(json!({"history": [conversion(8_000), purchase(5)]})).await;
+    shop.import(json!({"history": [conversion(80), purchase(-5)]})).await;
+    assert_eq!(shop.get("profiles/ann").await["metrics"], json!({"spent": 75, "most": 80}));
+
+    let refusal = shop.refused("POST", "import", json!({"history": [conversion(1), conversion(2)]})).await;
+    assert!(refusal.contains("has the same id"), "{refusal}");
+}

@@ -1,0 +1,370 @@
+//! Keeps links and implied impressions equal to the attribution of the facts (docs/adr/0079).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+use crate::catalog::outcomes::{CONVERSION, IMPRESSION};
+use crate::keys::{CapKey, Micros, OfferKey, OutcomeKey};
+use crate::profile::apply::Responded;
+use crate::profile::apply::booking::Change;
+use crate::profile::apply::draft::{Charge, Draft};
+use crate::profile::command::{CapTake, CountEvent, TakeAccount};
+use crate::profile::ledger::attribution::{Link, attribute};
+use crate::profile::ledger::offer_facts::{Booked, Implied, OutcomeFact, PropositionId};
+use crate::profile::records::{Dimensions, LoggedOutcome, OutcomeKind};
+use crate::profile::state::metrics::Feed;
+use crate::profile::state::{Exposure, Profile, Reservation};
+use crate::profile::store::access::{ProfileId, StateReader};
+use crate::time::Timestamp;
+
+/// A unit of a global cap that a withdrawn impression has freed. The next impression takes it over, because a returned
+/// unit goes back to the pool, and the shard may have no other.
+pub(super) struct Spare {
+    pub(super) cap: CapKey,
+    pub(super) account: TakeAccount,
+    spent_at: Timestamp,
+}
+
+/// The effect of a new outcome on the attribution of its offer.
+#[derive(Default)]
+pub(super) struct Joined {
+    /// The proposition that the outcome has named or joined.
+    pub(super) proposition: Option<PropositionId>,
+    /// The proposition that has its first impression now. It can be another one, if an earlier impression has moved on.
+    pub(super) newly_shown: Option<PropositionId>,
+    /// True if the outcome is an impression that another outcome of its proposition has implied.
+    pub(super) was_implied: bool,
+    /// True if the outcome has implied an impression.
+    pub(super) has_implied: bool,
+    /// The caller must hand these units to `return_spare`.
+    pub(super) spare: Vec<Spare>,
+}
+
+/// The outcome types that each proposition has, with the place of one such outcome. They are the training labels.
+type Labels = BTreeMap<(PropositionId, OutcomeKey), Exposure>;
+
+impl<L: StateReader> Draft<'_, L> {
+    /// Adds an outcome to the facts, and books what that changes for the other outcomes of its offer. The caller counts
+    /// and logs the outcome itself. `answer` gets the flags of an implied impression.
+    pub(super) fn add_outcome(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        outcome: OutcomeFact,
+        answer: &mut Responded,
+    ) -> Joined {
+        let offer = outcome.shown.offer;
+        let facts = &mut profile.interactions.get_or_insert_default().offers;
+        let before = labels(facts.outcomes_of(offer));
+        let own = facts.add_outcome(outcome);
+        self.relink(id, profile, offer, (before, Some(own)), answer)
+    }
+
+    /// Attributes the outcomes of each offer again, after a merge. O(offers · facts).
+    pub(super) fn relink_all(&mut self, id: &ProfileId, profile: &mut Profile) {
+        // Outcomes that name their proposition have not met any fact of the other profile, unless they have an order.
+        let movable = profile.offer_facts().outcomes().iter().filter(|of| !of.is_named || of.order.is_some());
+        let offers: BTreeSet<OfferKey> = movable.map(|outcome| outcome.shown.offer).collect();
+
+        for offer in offers {
+            let before = labels(profile.offer_facts().outcomes_of(offer));
+            let joined = self.relink(id, profile, offer, (before, None), &mut Responded::default());
+            self.return_spare(joined.spare);
+
+            // The other profile has counted these impressions already.
+            let after = labels(profile.offer_facts().outcomes_of(offer));
+            let is_shown = |held: &Reservation| {
+                held.count_on == CountEvent::Impression && after.contains_key(&((held.decision, held.rank), IMPRESSION))
+            };
+            for held in profile.interactions.get_or_insert_default().reservations.take(is_shown) {
+                self.give_back(held.account);
+            }
+        }
+    }
+
+    /// Books the difference between the stored links and the attribution. `own` is the index of a new outcome.
+    fn relink(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        offer: OfferKey,
+        (before, own): (Labels, Option<usize>),
+        answer: &mut Responded,
+    ) -> Joined {
+        let links = attribute(profile.offer_facts(), offer, &profile.exposures);
+        let stored = profile.offer_facts().outcomes();
+        let own_link = links.iter().find(|link| Some(link.index) == own);
+        let own_type = own.map(|own| stored[own].outcome);
+        let mut joined = Joined { proposition: own_link.and_then(|link| link.proposition), ..Joined::default() };
+
+        let is_stale = |link: &&Link| {
+            let outcome = &stored[link.index];
+            link.proposition != outcome.proposition() || link.implies_impression || outcome.booked().is_some()
+        };
+        let mut changed: Vec<_> =
+            links.iter().filter(is_stale).map(|link| (link, stored[link.index].clone())).collect();
+
+        let has_moved = |link: &&Link| link.is_superseded || link.proposition != stored[link.index].proposition();
+        let moved = links.iter().filter(has_moved).filter(|link| link.is_superseded || Some(link.index) != own);
+        self.moved_orders.extend(moved.filter_map(|link| stored[link.index].order).map(NonZeroU64::get));
+
+        // Withdrawals come first, so that their units are free for the new impressions.
+        changed.sort_by_key(|(link, _)| link.implies_impression);
+        let mut logged = BTreeSet::from_iter(joined.proposition.zip(own_type));
+        for (link, outcome) in &mut changed {
+            let is_confirmed = own_type == Some(IMPRESSION)
+                && joined.proposition.is_some()
+                && outcome.booked().is_some_and(|booked| booked.uncounted.is_none())
+                && outcome.proposition() == joined.proposition;
+            if is_confirmed {
+                outcome.set_booked(None);
+                joined.was_implied = true;
+            }
+
+            if self.update_implied(id, profile, outcome, link, (&mut joined.spare, answer)) {
+                logged.extend(link.proposition.map(|proposition| (proposition, IMPRESSION)));
+                joined.has_implied |= Some(link.index) == own;
+            }
+        }
+
+        let facts = &mut profile.interactions.get_or_insert_default().offers;
+        if !changed.is_empty() || links.iter().any(|link| link.is_superseded) {
+            facts.change_outcomes(|list| {
+                changed.into_iter().for_each(|(link, outcome)| list[link.index] = outcome);
+                links.iter().rev().filter(|link| link.is_superseded).for_each(|link| _ = list.remove(link.index));
+            });
+        }
+
+        let after = labels(facts.outcomes_of(offer));
+        let propositions: BTreeSet<PropositionId> = after.keys().map(|(proposition, _)| *proposition).collect();
+        facts.mark_joined(offer, |proposition| propositions.contains(&proposition));
+
+        let gained = || after.iter().filter(|(label, _)| !before.contains_key(label));
+        joined.newly_shown = gained().find(|((_, outcome), _)| *outcome == IMPRESSION).map(|((shown, _), _)| *shown);
+
+        let lost = before.iter().filter(|(label, _)| !after.contains_key(label));
+        self.log_labels(id, lost, OutcomeKind::Unlinked);
+        self.log_labels(id, gained().filter(|(label, _)| !logged.contains(label)), OutcomeKind::Linked);
+        joined
+    }
+
+    /// Moves the conversions of the orders whose links have changed, so that their revenue and refunds follow the label.
+    pub(super) fn follow_links(&mut self, id: &ProfileId, profile: &mut Profile) {
+        let mut changes = Vec::new();
+        for before in std::mem::take(&mut self.moved_orders).into_iter().filter_map(|hash| profile.order(hash)) {
+            let mut after = before.clone();
+            let live = after.facts.iter_mut().filter(|fact| fact.is_live() && fact.message.refund.is_none());
+            let claims = live.filter_map(|report| report.claim.as_mut());
+
+            for claim in claims.filter(|claim| claim.outcome == CONVERSION && claim.uncounted.is_none()) {
+                let mut of_offer = profile.offer_facts().outcomes_of(claim.shown.offer);
+                let own = of_offer.find(|own| own.order == NonZeroU64::new(before.hash) && own.outcome == CONVERSION);
+                claim.proposition = own.map_or(claim.proposition, OutcomeFact::proposition);
+            }
+
+            if after != before {
+                changes.push(Change { before: vec![before], after, spend: Vec::new() });
+            }
+        }
+
+        if !changes.is_empty() {
+            let (records, _) = self.book(profile.interactions.get_or_insert_default(), changes);
+            self.log_outcomes(id, records, Responded::default());
+        }
+    }
+
+    fn log_labels<'l>(
+        &mut self,
+        id: &ProfileId,
+        labels: impl Iterator<Item = (&'l (PropositionId, OutcomeKey), &'l Exposure)>,
+        kind: fn(OutcomeKey) -> OutcomeKind,
+    ) {
+        for (&(proposition, outcome), shown) in labels {
+            let record = LoggedOutcome::new(self.origin(), kind(outcome), Dimensions::from(*shown), Some(proposition));
+            self.log_outcomes(id, vec![record], Responded::default());
+        }
+    }
+
+    /// Moves an outcome to its new link, and counts or withdraws its implied impression. Returns true if it has counted one.
+    fn update_implied(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        outcome: &mut OutcomeFact,
+        link: &Link,
+        (spare, answer): (&mut Vec<Spare>, &mut Responded),
+    ) -> bool {
+        let offer = outcome.shown.offer;
+        let has_import = || profile.exposures.iter().any(|seen| seen.offer == offer && seen.is_imported());
+        let is_in_profile = link.proposition.is_some() || !has_import();
+
+        // An impression that moves to a proposition with reservations is counted again, so that it uses them.
+        let mut reservations = profile.interactions.iter().flat_map(|history| history.reservations.iter());
+        let finds_units = link.proposition != outcome.proposition()
+            && reservations.any(|held| held.awaits_impression_of(link.proposition));
+
+        let stays =
+            |booked: &Booked| link.implies_impression && !finds_units && (booked.is_in_profile || !is_in_profile);
+        if !outcome.booked().is_none_or(stays) {
+            self.withdraw(id, profile, outcome, spare);
+        } else if !is_in_profile {
+            profile.uncount_implied(outcome, self.now());
+        }
+        outcome.link(link.proposition);
+
+        let is_new = link.implies_impression && outcome.booked().is_none();
+        let Some(implied) = outcome.implied.clone().filter(|_| is_new) else { return false };
+        let booked = self.count_implied(id, profile, (outcome, &implied), is_in_profile, (spare, answer));
+        outcome.set_booked(Some(booked));
+        true
+    }
+
+    fn count_implied(
+        &mut self,
+        id: &ProfileId,
+        profile: &mut Profile,
+        (outcome, implied): (&OutcomeFact, &Implied),
+        is_in_profile: bool,
+        (spare, answer): (&mut Vec<Spare>, &mut Responded),
+    ) -> Booked {
+        let is_global = |unit: &CapTake| matches!(unit.account, TakeAccount::Global { .. });
+        let caps = implied.caps.iter().filter(|unit| is_in_profile || is_global(unit));
+        let caps: Vec<CapTake> = caps.map(|unit| self.in_current_period(*unit)).collect();
+
+        let proposition = outcome.proposition();
+        let subject = (outcome.shown.offer, proposition, CountEvent::Impression);
+        let (charge, units) = self.use_cap_units(profile, &caps, subject, spare, answer);
+        if is_in_profile {
+            profile.count_impression(outcome.shown.moved_to(self.now()), proposition, implied.feeds.iter());
+        }
+
+        let record = self.implied_record(outcome, implied, OutcomeKind::Reported(IMPRESSION));
+        let record = charge.on(record);
+        let flags = record.flags;
+        self.log_outcomes(id, vec![record], flags);
+        Booked { at: self.now(), units, uncounted: Charge::uncounted(charge), is_in_profile }
+    }
+
+    /// Undoes an implied impression. The units of global caps go to `spare`, unless their period has ended.
+    fn withdraw(&mut self, id: &ProfileId, profile: &mut Profile, outcome: &mut OutcomeFact, spare: &mut Vec<Spare>) {
+        let now = self.now();
+        profile.uncount_implied(outcome, now);
+        let Some(implied) = outcome.implied.clone() else { return };
+        let Some(booked) = &implied.booked else { return };
+
+        let mut spend = 0_i64;
+        for &(cap, account) in &booked.units {
+            if let TakeAccount::Global { account: held, .. } = account
+                && self.reader().account(held).is_some_and(|held| held.span().contains(now))
+            {
+                spend = spend.saturating_sub(account.spend().0);
+                spare.push(Spare { cap, account, spent_at: booked.at });
+            }
+        }
+
+        if booked.uncounted.is_none() {
+            let record = self.implied_record(outcome, &implied, OutcomeKind::WithdrawnImpression);
+            self.log_outcomes(id, vec![LoggedOutcome { spend: Micros(spend), ..record }], Responded::default());
+        }
+        outcome.set_booked(None);
+    }
+
+    fn implied_record(&self, outcome: &OutcomeFact, implied: &Implied, kind: OutcomeKind) -> LoggedOutcome {
+        let record = LoggedOutcome::new(implied.origin, kind, outcome.shown.into(), outcome.proposition());
+        LoggedOutcome { day: self.day, is_implied: true, ..record }
+    }
+
+    /// Returns the units that no impression has taken over.
+    pub(super) fn return_spare(&mut self, spare: Vec<Spare>) {
+        let now = self.now();
+        for unit in spare {
+            if let TakeAccount::Global { account, amount } = unit.account
+                && let Some(held) = self.account(account)
+            {
+                held.refund(amount, unit.spent_at, now);
+            }
+        }
+    }
+
+    /// Moves a unit that was planned earlier to its global cap's current account.
+    pub(super) fn in_current_period(&self, unit: CapTake) -> CapTake {
+        let TakeAccount::Global { account, amount } = unit.account else { return unit };
+        let current = self.reader().current_account(account.tenant, unit.cap, self.now());
+        let account = current.map_or(account, |(current, _)| current);
+        CapTake { account: TakeAccount::Global { account, amount }, ..unit }
+    }
+}
+
+impl Reservation {
+    fn awaits_impression_of(&self, proposition: Option<PropositionId>) -> bool {
+        self.count_on == CountEvent::Impression && Some((self.decision, self.rank)) == proposition
+    }
+}
+
+impl OutcomeFact {
+    fn set_booked(&mut self, booked: Option<Booked>) {
+        if let Some(implied) = &mut self.implied {
+            Arc::make_mut(implied).booked = booked;
+        }
+    }
+}
+
+impl Profile {
+    /// Adds an impression to the history and to the metrics, and ends the policy holds of its proposition.
+    pub(super) fn count_impression<'f>(
+        &mut self,
+        shown: Exposure,
+        proposition: Option<PropositionId>,
+        feeds: impl Iterator<Item = &'f Feed>,
+    ) {
+        self.expose(shown);
+
+        let history = self.interactions.get_or_insert_default();
+        history.policy_holds.retain(|hold| Some((hold.decision, hold.rank)) != proposition);
+        feeds.for_each(|feed| history.metrics.feed(feed, shown.at()));
+    }
+
+    /// Takes an outcome's implied impression out of the history, the metrics and the profile caps.
+    fn uncount_implied(&mut self, outcome: &mut OutcomeFact, now: Timestamp) {
+        let Some(implied) = outcome.implied.as_mut().map(Arc::make_mut) else { return };
+        let Some(booked) = implied.booked.as_mut().filter(|booked| booked.is_in_profile) else { return };
+        booked.is_in_profile = false;
+        self.retract_exposure(outcome.shown.moved_to(booked.at));
+
+        let history = self.interactions.get_or_insert_default();
+        for feed in implied.feeds.iter().filter(|feed| feed.window.still_counts(booked.at, now)) {
+            history.metrics.retract(feed, booked.at);
+        }
+        for (cap, _) in booked.units.extract_if(.., |(_, account)| matches!(account, TakeAccount::Profile { .. })) {
+            history.uncount_use(cap, booked.at);
+        }
+    }
+
+    /// Lets an imported impression replace the one that an outcome without a proposition has implied. Reports and budgets
+    /// see no imported history, so they keep the implied one.
+    pub(super) fn replace_implied(&mut self, offer: OfferKey, now: Timestamp) {
+        let is_replaced = |outcome: &OutcomeFact| {
+            outcome.shown.offer == offer
+                && outcome.proposition().is_none()
+                && outcome.booked().is_some_and(|booked| booked.is_in_profile)
+        };
+        let Some(index) = self.offer_facts().outcomes().iter().position(is_replaced) else { return };
+
+        let mut outcome = self.offer_facts().outcomes()[index].clone();
+        self.uncount_implied(&mut outcome, now);
+        self.interactions.get_or_insert_default().offers.change_outcomes(|list| list[index] = outcome);
+    }
+}
+
+fn labels<'a>(outcomes: impl Iterator<Item = &'a OutcomeFact>) -> Labels {
+    let mut labels = Labels::new();
+    for outcome in outcomes {
+        let Some(proposition) = outcome.proposition() else { continue };
+        labels.insert((proposition, outcome.outcome), outcome.shown);
+        if outcome.shows_offer() {
+            labels.insert((proposition, IMPRESSION), outcome.shown);
+        }
+    }
+    labels
+}

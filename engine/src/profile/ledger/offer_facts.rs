@@ -1,0 +1,459 @@
+//! The propositions and the live outcomes of a profile, for as long as a further outcome can join them.
+//!
+//! After the outcome window, only the history of impressions and outcomes and the counters remain.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::{Decode, Encode};
+
+use crate::catalog::outcomes::IMPRESSION;
+use crate::collections::SortDyn;
+use crate::keys::{CapKey, ChannelKey, OfferKey, OutcomeKey};
+use crate::limits::{OUTCOME_FACT_BYTES, PROPOSITIONS_PER_PROFILE, UNJOINED_PROPOSITIONS_PER_PROFILE};
+use crate::profile::command::trust::Trust;
+use crate::profile::command::{CapTake, DecisionId, TakeAccount};
+use crate::profile::records::{Origin, Uncounted};
+use crate::profile::state::Exposure;
+use crate::profile::state::metrics::Feed;
+use crate::profile::state::room::kept;
+use crate::time::{Day, SECOND_MS, Timestamp};
+
+/// A decision, and the rank of one of its propositions, from 1.
+pub type PropositionId = (DecisionId, u16);
+
+/// A decision has chosen an offer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct PropositionFact {
+    /// The id of the decision.
+    pub decision: DecisionId,
+    /// The rank of the proposition, from 1.
+    pub rank: u16,
+    /// The offer, its place, and the time of the decision.
+    pub shown: Exposure,
+    /// The end of the outcome window.
+    pub until: Timestamp,
+    /// The seconds after the decision for which its reservations wait for an impression.
+    pub(crate) pending_seconds: u32,
+    /// Orders the propositions and outcomes of one millisecond.
+    pub(crate) sequence: u16,
+    /// True once an outcome has joined the proposition.
+    pub(crate) is_joined: bool,
+    pub(crate) evidence: Evidence,
+}
+
+/// What learning has counted of a proposition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) enum Evidence {
+    Nothing,
+    /// Its impression. A profile has at most one such proposition for each offer and day.
+    Impression,
+    /// Its impression, and its first positive outcome.
+    Success,
+}
+
+/// A customer has seen an offer, or has reacted to it.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct OutcomeFact {
+    /// The offer, its place, and the log time. An order has the time at which its first report arrived.
+    pub shown: Exposure,
+    /// The outcome type.
+    pub outcome: OutcomeKey,
+    /// True if the sender named the proposition. Otherwise the link is a cache of the attribution.
+    pub is_named: bool,
+    /// True if the outcome may join only propositions of its own channel.
+    pub(crate) is_bound: bool,
+    /// The hash of the outcome's order.
+    pub(crate) order: Option<NonZeroU64>,
+    /// The end of the outcome window. The fact is dropped earlier together with its proposition.
+    pub(crate) until: Timestamp,
+    /// `None` if the outcome can never imply an impression.
+    pub(crate) implied: Option<Arc<Implied>>,
+    /// Orders the propositions and outcomes of one millisecond.
+    sequence: u16,
+    decision: DecisionId,
+    /// 0 if the outcome has no proposition.
+    rank: u16,
+}
+
+/// The impression that an outcome implies while no reported impression covers it.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub(crate) struct Implied {
+    pub(crate) origin: Origin,
+    /// The caps that count the impression.
+    pub(crate) caps: Vec<CapTake>,
+    /// The metrics that count the impression.
+    pub(crate) feeds: Vec<Feed>,
+    /// Present while the impression counts.
+    pub(crate) booked: Option<Booked>,
+}
+
+/// What an implied impression has counted, so that it can be withdrawn.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub(crate) struct Booked {
+    pub(crate) at: Timestamp,
+    pub(crate) units: Vec<(CapKey, TakeAccount)>,
+    pub(crate) uncounted: Option<Uncounted>,
+    /// False if only reports and budgets count the impression, because the profile has an imported one in its place.
+    pub(crate) is_in_profile: bool,
+}
+
+/// The propositions and outcomes of a profile, each oldest first. A clone shares the outcomes.
+#[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
+pub struct OfferFacts {
+    propositions: Vec<PropositionFact>,
+    outcomes: SharedOutcomes,
+    /// The time of the newest proposition that was dropped with its outcomes, for lack of room.
+    forgotten_until: Timestamp,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+struct SharedOutcomes(Option<Arc<Outcomes>>);
+
+#[derive(Clone, Debug, PartialEq)]
+struct Outcomes {
+    list: Vec<OutcomeFact>,
+    bytes: usize,
+    due: Timestamp,
+}
+
+impl PropositionFact {
+    /// Returns a proposition without reservations or outcomes.
+    pub(crate) fn new((decision, rank): PropositionId, shown: Exposure, until: Timestamp) -> Self {
+        let evidence = Evidence::Nothing;
+        PropositionFact { decision, rank, shown, until, pending_seconds: 0, sequence: 0, is_joined: false, evidence }
+    }
+
+    /// Returns the decision and the rank.
+    pub fn id(&self) -> PropositionId {
+        (self.decision, self.rank)
+    }
+
+    /// Returns true if the proposition's reservations still wait for an impression at time `at`.
+    pub(crate) fn is_pending(&self, at: Timestamp) -> bool {
+        at.since_ms(self.shown.at()) < i64::from(self.pending_seconds) * SECOND_MS
+    }
+
+    pub(super) fn moment(&self) -> (Timestamp, u16) {
+        (self.shown.at(), self.sequence)
+    }
+}
+
+impl OutcomeFact {
+    /// Returns an outcome without an order, which implies no impression.
+    pub(crate) fn new(shown: Exposure, outcome: OutcomeKey, named: Option<PropositionId>, until: Timestamp) -> Self {
+        let (decision, rank) = named.unwrap_or_default();
+        let is_named = named.is_some();
+        OutcomeFact {
+            shown,
+            outcome,
+            is_named,
+            is_bound: false,
+            order: None,
+            until,
+            implied: None,
+            sequence: u16::MAX,
+            decision,
+            rank,
+        }
+    }
+
+    /// Returns the proposition that the outcome has named or joined.
+    pub fn proposition(&self) -> Option<PropositionId> {
+        (self.rank > 0).then_some((self.decision, self.rank))
+    }
+
+    /// Binds the outcome to its channel. A page speaks only for its own, but a purchase may follow an offer on any.
+    pub(crate) fn bind(&mut self, sender: Trust, has_order: bool) {
+        self.is_bound = sender != Trust::Key || !has_order && self.shown.channel != ChannelKey::NONE;
+    }
+
+    pub(crate) fn link(&mut self, proposition: Option<PropositionId>) {
+        (self.decision, self.rank) = proposition.unwrap_or_default();
+    }
+
+    /// Returns what the outcome's implied impression has counted; `None` while it implies none.
+    pub(crate) fn booked(&self) -> Option<&Booked> {
+        self.implied.as_ref()?.booked.as_ref()
+    }
+
+    /// Returns true if the outcome is an impression, or implies one.
+    pub fn shows_offer(&self) -> bool {
+        self.outcome == IMPRESSION || self.booked().is_some()
+    }
+
+    pub(super) fn moment(&self) -> (Timestamp, u16) {
+        (self.shown.at(), self.sequence)
+    }
+
+    fn weight(&self) -> usize {
+        let beyond = self.implied.as_deref().map_or(0, |implied| {
+            let groups = implied.feeds.iter().filter_map(|feed| feed.group.property.as_deref()).map(str::len);
+            let units = implied.booked.as_ref().map_or(0, |booked| size_of_val(booked.units.as_slice()));
+            size_of::<Implied>()
+                + size_of_val(implied.caps.as_slice())
+                + size_of_val(implied.feeds.as_slice())
+                + groups.sum::<usize>()
+                + units
+        });
+        size_of::<OutcomeFact>() + beyond
+    }
+}
+
+impl OfferFacts {
+    pub(crate) const EMPTY: OfferFacts =
+        OfferFacts { propositions: Vec::new(), outcomes: SharedOutcomes(None), forgotten_until: Timestamp(0) };
+
+    /// Returns the propositions, oldest first.
+    pub fn propositions(&self) -> &[PropositionFact] {
+        &self.propositions
+    }
+
+    /// Returns the outcomes, oldest first.
+    pub fn outcomes(&self) -> &[OutcomeFact] {
+        self.outcomes.0.as_ref().map_or(&[], |outcomes| &outcomes.list)
+    }
+
+    /// Returns true if the profile has a proposition of this decision. O(propositions).
+    pub fn has_decision(&self, decision: DecisionId) -> bool {
+        self.propositions.iter().rev().any(|proposition| proposition.decision == decision)
+    }
+
+    pub(crate) fn proposition(&self, offer: OfferKey, id: PropositionId) -> Option<&PropositionFact> {
+        self.propositions.iter().rfind(|known| known.id() == id && known.shown.offer == offer)
+    }
+
+    pub(crate) fn proposition_mut(&mut self, offer: OfferKey, id: PropositionId) -> Option<&mut PropositionFact> {
+        self.propositions.iter_mut().rfind(|known| known.id() == id && known.shown.offer == offer)
+    }
+
+    /// Returns the outcomes of one offer, oldest first.
+    pub(crate) fn outcomes_of(&self, offer: OfferKey) -> impl Iterator<Item = &OutcomeFact> {
+        self.outcomes().iter().filter(move |outcome| outcome.shown.offer == offer)
+    }
+
+    /// Returns true if the order with this hash still has an outcome of the offer.
+    pub(crate) fn has_order(&self, offer: OfferKey, order: u64) -> bool {
+        self.outcomes_of(offer).any(|outcome| outcome.order == NonZeroU64::new(order))
+    }
+
+    /// Returns true if propositions from time `at` may have been dropped with their outcomes, for lack of room.
+    pub(crate) fn may_have_forgotten(&self, at: Timestamp) -> bool {
+        at <= self.forgotten_until
+    }
+
+    /// Returns the propositions of an offer from one day; `None` if some may have been dropped.
+    pub(crate) fn propositions_on(&self, offer: OfferKey, day: Day) -> Option<impl Iterator<Item = &PropositionFact>> {
+        let is_whole = self.forgotten_until == Timestamp::default() || Day::of(self.forgotten_until) < day;
+        let is_wanted = move |known: &&PropositionFact| known.shown.offer == offer && Day::of(known.shown.at()) == day;
+        is_whole.then(|| self.propositions.iter().filter(is_wanted))
+    }
+
+    /// Returns true if learning has counted no proposition of the offer from this day.
+    pub(crate) fn has_no_evidence(&self, offer: OfferKey, day: Day) -> bool {
+        self.propositions_on(offer, day).is_some_and(|mut all| all.all(|known| known.evidence == Evidence::Nothing))
+    }
+
+    /// Adds the propositions of a decision that is made now, after all known facts.
+    pub(crate) fn add_decision(
+        &mut self,
+        propositions: impl ExactSizeIterator<Item = PropositionFact>,
+        now: Timestamp,
+    ) {
+        let last = self.outcomes().last().filter(|last| last.shown.at() == now);
+        let sequence = last.map_or(0, |last| last.sequence.saturating_add(1));
+
+        // A stored profile has no spare capacity. Growing to the exact size saves a second copy when it is stored.
+        self.propositions.reserve_exact(propositions.len());
+        self.propositions.extend(propositions.map(|proposition| PropositionFact { sequence, ..proposition }));
+    }
+
+    /// Adds a proposition that an outcome's token describes, unless the profile has it.
+    pub(crate) fn add_proposition(&mut self, proposition: PropositionFact) {
+        if self.proposition(proposition.shown.offer, proposition.id()).is_none() {
+            let place = self.propositions.partition_point(|known| known.moment() <= proposition.moment());
+            self.propositions.insert(place, proposition);
+        }
+    }
+
+    /// Adds an outcome after all known facts of its millisecond. Returns its index.
+    pub(crate) fn add_outcome(&mut self, outcome: OutcomeFact) -> usize {
+        if let Some(named) = outcome.proposition().and_then(|id| self.proposition_mut(outcome.shown.offer, id)) {
+            named.is_joined = true;
+        }
+
+        let at = outcome.shown.at();
+        let earlier = &self.propositions[..self.propositions.partition_point(|known| known.shown.at() <= at)];
+        let last = earlier.last().filter(|last| last.shown.at() == at);
+        let sequence = last.map_or(0, |last| last.sequence);
+
+        let place = self.outcomes().partition_point(|known| known.moment() <= (at, sequence));
+        self.change_outcomes(|list| list.insert(place, OutcomeFact { sequence, ..outcome }));
+        place
+    }
+
+    /// Changes the outcomes, which `change` must leave oldest first. O(outcomes).
+    pub(crate) fn change_outcomes(&mut self, change: impl FnOnce(&mut Vec<OutcomeFact>)) {
+        let shared = self.outcomes.0.take();
+        let mut list = shared.map(|outcomes| Arc::unwrap_or_clone(outcomes).list).unwrap_or_default();
+        change(&mut list);
+        self.outcomes = SharedOutcomes::new(list);
+    }
+
+    /// Marks the offer's propositions for which `is_joined` returns true.
+    pub(crate) fn mark_joined(&mut self, offer: OfferKey, is_joined: impl Fn(PropositionId) -> bool) {
+        for proposition in self.propositions.iter_mut().filter(|known| known.shown.offer == offer) {
+            proposition.is_joined |= is_joined(proposition.id());
+        }
+    }
+
+    /// Ends the wait for the impressions of the propositions for which `is_released` returns true.
+    pub(crate) fn release(&mut self, is_released: impl Fn(PropositionId) -> bool) {
+        for proposition in self.propositions.iter_mut().filter(|known| is_released(known.id())) {
+            proposition.pending_seconds = 0;
+        }
+    }
+
+    /// Adds the facts of another profile. The caller must attribute the outcomes again.
+    pub(crate) fn take_in(&mut self, other: OfferFacts) {
+        self.change_outcomes(|list| {
+            list.extend_from_slice(other.outcomes());
+            list.sort_dyn_by_key(OutcomeFact::moment);
+        });
+
+        self.propositions.extend(other.propositions);
+        self.propositions.sort_dyn_by_key(PropositionFact::moment);
+        self.forgotten_until = self.forgotten_until.max(other.forgotten_until);
+    }
+
+    /// Moves the outcomes of each order to the time that `time_of` returns for the order's hash, if that is earlier.
+    pub(crate) fn date_orders(&mut self, time_of: impl Fn(u64) -> Option<Timestamp>) {
+        self.change_outcomes(|list| {
+            for outcome in list.iter_mut() {
+                if let Some(at) = outcome.order.and_then(|order| time_of(order.get())) {
+                    outcome.shown = outcome.shown.moved_to(at.min(outcome.shown.at()));
+                }
+            }
+            list.sort_dyn_by_key(OutcomeFact::moment);
+        });
+    }
+
+    /// Returns the time at which the next fact expires. O(propositions).
+    pub(crate) fn due(&self) -> Option<Timestamp> {
+        let of_outcomes = self.outcomes.0.as_ref().map(|outcomes| outcomes.due);
+        self.propositions.iter().map(|proposition| proposition.until).chain(of_outcomes).min()
+    }
+
+    /// Drops the facts whose outcome window has ended. Returns true if there were any.
+    pub(crate) fn lapse(&mut self, now: Timestamp) -> bool {
+        if self.due().is_none_or(|due| now < due) {
+            return false;
+        }
+
+        self.drop_propositions(|proposition| proposition.until <= now);
+        self.change_outcomes(|list| list.retain(|outcome| outcome.rank > 0 || now < outcome.until));
+        true
+    }
+
+    /// Drops propositions together with their outcomes, which leaves the attribution of all other outcomes unchanged.
+    fn drop_propositions(&mut self, mut goes: impl FnMut(&PropositionFact) -> bool) {
+        let gone = self.propositions.extract_if(.., |proposition| goes(proposition));
+        let joined: BTreeSet<_> = gone.filter(|gone| gone.is_joined).map(|gone| Some(gone.id())).collect();
+        if !joined.is_empty() {
+            self.change_outcomes(|list| list.retain(|outcome| !joined.contains(&outcome.proposition())));
+        }
+    }
+
+    /// Keeps the facts within their limits. Returns true if it has dropped any.
+    pub(crate) fn make_room(&mut self) -> bool {
+        let before = self.propositions.len();
+        if before > UNJOINED_PROPOSITIONS_PER_PROFILE {
+            self.drop_unjoined();
+        }
+
+        if self.propositions.len() > PROPOSITIONS_PER_PROFILE {
+            let last = self.propositions[self.propositions.len() - kept(PROPOSITIONS_PER_PROFILE) - 1];
+            self.forget_through(last.shown.at());
+        }
+
+        if self.outcome_bytes() > OUTCOME_FACT_BYTES {
+            let mut bytes = 0;
+            let last = self.outcomes().iter().rev().find(|outcome| {
+                bytes += outcome.weight();
+                bytes > kept(OUTCOME_FACT_BYTES)
+            });
+            self.forget_through(last.map(|last| last.shown.at()).unwrap_or_default());
+        }
+        self.propositions.len() < before
+    }
+
+    /// Drops the oldest propositions without an outcome, if there are too many. An outcome that names one brings it back.
+    fn drop_unjoined(&mut self) {
+        let unjoined = self.propositions.iter().filter(|proposition| !proposition.is_joined).count();
+        if unjoined <= UNJOINED_PROPOSITIONS_PER_PROFILE {
+            return;
+        }
+
+        let mut surplus = unjoined - kept(UNJOINED_PROPOSITIONS_PER_PROFILE);
+        self.drop_propositions(|proposition| {
+            let goes = surplus > 0 && !proposition.is_joined;
+            surplus -= usize::from(goes);
+            goes
+        });
+    }
+
+    /// Drops all facts up to time `at`. Further outcomes that name one of those propositions count as repeats.
+    fn forget_through(&mut self, at: Timestamp) {
+        let joined = self.propositions.iter().filter(|known| known.is_joined && known.shown.at() <= at);
+        self.forgotten_until = joined.map(|known| known.shown.at()).fold(self.forgotten_until, Ord::max);
+
+        self.drop_propositions(|proposition| proposition.shown.at() <= at);
+        self.change_outcomes(|list| list.retain(|outcome| at < outcome.shown.at()));
+    }
+
+    fn outcome_bytes(&self) -> usize {
+        self.outcomes.0.as_ref().map_or(0, |outcomes| outcomes.bytes)
+    }
+
+    /// Returns the size of the facts in memory, in bytes. O(1).
+    pub(crate) fn weight(&self) -> usize {
+        size_of_val(self.propositions.as_slice()) + self.outcome_bytes()
+    }
+
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.propositions.shrink_to_fit();
+    }
+}
+
+impl SharedOutcomes {
+    fn new(mut list: Vec<OutcomeFact>) -> Self {
+        if list.is_empty() {
+            return SharedOutcomes(None);
+        }
+
+        // A linked outcome expires with its proposition.
+        let unlinked = list.iter().filter(|outcome| outcome.rank == 0);
+        let due = unlinked.map(|outcome| outcome.until).min().unwrap_or(Timestamp::FOREVER);
+        let bytes = list.iter().map(OutcomeFact::weight).sum();
+
+        list.shrink_to_fit();
+        SharedOutcomes(Some(Arc::new(Outcomes { list, bytes, due })))
+    }
+}
+
+impl Encode for SharedOutcomes {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        self.0.as_ref().map_or(&[][..], |outcomes| &outcomes.list).encode(encoder)
+    }
+}
+
+impl<C> Decode<C> for SharedOutcomes {
+    fn decode<D: Decoder<Context = C>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        Ok(SharedOutcomes::new(Vec::decode(decoder)?))
+    }
+}
+bincode::impl_borrow_decode!(SharedOutcomes);
