@@ -9,9 +9,9 @@ use crate::catalog::slug::slug;
 use crate::catalog::tables::index::EntityRef;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
+use crate::catalog::validate::flow;
 use crate::catalog::validate::offer::fallback;
-use crate::catalog::validate::{flow, site};
-use crate::keys::ActivityKey;
+use crate::keys::{ActivityKey, PlacementKey};
 use crate::model::activity::Activity;
 use crate::model::collection::Collection;
 use crate::model::offer::{Offer, OfferKind};
@@ -46,7 +46,7 @@ impl Authored for Activity {
         resolve::<Collection>(tenant, "collectionId", &mut self.collection_id, faults);
         let placement = resolve::<Placement>(tenant, "placementId", &mut self.placement_id, faults);
         if let Some(before) = context.before.filter(|before| before.body.placement_id != self.placement_id) {
-            findings.forbidden = site::refuse_move(context, [EntityRef::new(EntityKind::Activity, before.key)]);
+            findings.forbidden = refuse_move(context, before, placement).map(str::to_owned);
         }
 
         if let Some(offer) = resolve::<Offer>(tenant, "fallbackOfferId", &mut self.fallback_offer_id, faults) {
@@ -87,4 +87,28 @@ impl Authored for Activity {
     fn find_by_key<'t>(tenant: &'t TenantCatalog, key: &str) -> Option<&'t Arc<Entity<ActivityKey, Self>>> {
         tenant.activity(key)
     }
+}
+
+/// Returns the reason why the actor may not move an activity to `placement`.
+fn refuse_move(
+    context: &Context<'_, Activity>,
+    before: &Entity<ActivityKey, Activity>,
+    placement: Option<PlacementKey>,
+) -> Option<&'static str> {
+    if context.actor.admin {
+        return None;
+    }
+
+    // The site's pages would get other creatives, and its cookie banner could lift another channel's opt-outs.
+    let tenant = context.tenant;
+    let this = EntityRef::new(EntityKind::Activity, before.key);
+    if tenant.index.users_of_kind(this, EntityKind::Site).next().is_some() {
+        return Some("only an admin may change the placement or channel of an activity that a site uses");
+    }
+
+    let old_channel = tenant.placements.key_of(&before.body.placement_id.0).and_then(|old| tenant.channel_of(old));
+    (tenant.channel_of(placement?) != old_channel).then_some(
+        "only an admin may move an activity to another channel, because the old channel's opt-outs would no longer \
+         apply to it",
+    )
 }

@@ -11,7 +11,7 @@ use crate::catalog::tables::table::TableKey;
 use crate::catalog::tenant::TenantCatalog;
 use crate::catalog::validate::common::text;
 use crate::catalog::validate::offer::fallback::Supply;
-use crate::catalog::validate::{settings, site};
+use crate::catalog::validate::settings;
 use crate::catalog::write::delete::id_of;
 use crate::fields::fault::MAX_FAULTS;
 use crate::keys::PlacementKey;
@@ -48,10 +48,11 @@ impl Authored for Placement {
 
         if let Some(before) = context.before {
             let has_moved = before.body.channel_id != self.channel_id;
-            if has_moved {
-                let this = EntityRef::new(EntityKind::Placement, before.key);
-                findings.forbidden =
-                    site::refuse_move(context, context.tenant.index.users_of_kind(this, EntityKind::Activity));
+            // Callers can ask for a placement without naming its channel.
+            if has_moved && !context.actor.admin {
+                let reason = "only an admin may move a placement to another channel, because the old channel's opt-outs \
+                              would no longer apply to it";
+                findings.forbidden = Some(reason.to_owned());
             }
 
             let is_stored = context.is_stored(self);

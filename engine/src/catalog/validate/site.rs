@@ -135,17 +135,6 @@ impl Authored for Site {
     }
 }
 
-/// Returns the reason why the actor may not move these activities to another place, if a site shows one of them.
-/// The site's pages would get another channel's creatives, and its cookie banner would lift that channel's opt-outs.
-pub(super) fn refuse_move<T: Authored>(
-    context: &Context<'_, T>,
-    activities: impl IntoIterator<Item = EntityRef>,
-) -> Option<String> {
-    let is_public = |activity| context.tenant.index.users_of_kind(activity, EntityKind::Site).next().is_some();
-    let is_refused = !context.actor.admin && activities.into_iter().any(is_public);
-    is_refused.then(|| "only an admin may change the placement or channel of an activity that a site uses".to_owned())
-}
-
 /// Returns true for text that needs no escaping in a path or a cookie's name.
 fn is_plain_word(text: &str) -> bool {
     (1..=SITE_KEY_BYTES_MAX).contains(&text.len())
