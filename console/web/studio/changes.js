@@ -109,7 +109,7 @@ function changeList(view) {
 export async function undo(view, set) {
   if (set.revertedBy) return notice("", p("This change was already undone. ", link("View the undo", "changes", { id: set.revertedBy })));
   const { requireApproval } = await call("get", "/api/v1/settings");
-  const inverted = (set.effects ?? []).map((effect) => ({ ...effect, before: effect.after, after: effect.before }));
+  const inverted = (set.effects ?? []).map((effect) => ({ ...effect, before: effect.after, after: effect.before, restarts: [] }));
   const summary = set.summary.map((sums) => ({ ...sums, created: sums.deleted, deleted: sums.created }));
   const question = [
     p("This reverses all of ", h("b", {}, named(set.name)), requireApproval ? ", once somebody has approved the undo." : "."),

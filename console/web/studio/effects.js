@@ -10,7 +10,7 @@ import { fileSummary } from "./models.js";
 import { preview } from "./preview.js";
 import { capSentence, contactHoursSentence, isRestricting, limitSentences, ruleSentence, scheduleSentence, scopeText } from "./words.js";
 
-/** @typedef {{kind: string, id: string | null, name: string, before: Json, after: Json}} Effect */
+/** @typedef {{kind: string, id: string | null, name: string, before: Json, after: Json, restarts?: string[]}} Effect */
 
 /**
  * @typedef {object} Difference
@@ -243,7 +243,9 @@ function describeEffect(view, effect, isPending) {
     );
   const codes =
     added !== 0 && p(`${added > 0 ? "Adds" : "Removes"} ${count(Math.abs(added), "code")}. The pool then has ${number(after.importedCodes ?? 0)}.`);
-  return effectSection(effect, [sentences, codes, revoked > 0 && p(`Revokes ${count(revoked, "code")}. You cannot undo this.`)], rows);
+  const restarts = effect.restarts?.map((warning) => p(badge("warn", "Restart"), " ", capitalized(warning)));
+  const revocations = revoked > 0 && p(`Revokes ${count(revoked, "code")}. You cannot undo this.`);
+  return effectSection(effect, [sentences, codes, revocations, restarts], rows);
 }
 
 /**

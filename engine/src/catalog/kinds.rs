@@ -53,6 +53,10 @@ macro_rules! entity_kinds {
                 match self { $(AnyEntity::$variant(row) => &row.body.name,)+ }
             }
 
+            pub(crate) fn status(&self) -> crate::model::Status {
+                match self { $(AnyEntity::$variant(row) => crate::catalog::tenant::Stored::status(&row.body),)+ }
+            }
+
             pub(crate) fn revision(&self) -> keys::Revision {
                 match self { $(AnyEntity::$variant(row) => row.revision,)+ }
             }

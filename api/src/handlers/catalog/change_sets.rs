@@ -138,6 +138,8 @@ record! {
         /// The new values of the fields that change. Null for a deleted entity.
         /// Until the set is published, both sides also have the fields that it sets to their current values.
         pub after: Value => "after" = Value::Null,
+        /// A warning for each cap, budget or metric of the entity that restarts its count, or may do so at publication.
+        pub restarts: Vec<String> => "restarts" = Vec::new(),
     }
 }
 
@@ -253,7 +255,7 @@ impl EffectPage {
             let (kind, id) = write.subject.kind_and_id();
             let kind = kind.to_owned();
             let id = id.map(str::to_owned);
-            ChangeSetEffect { kind, id, name: write.name().to_owned(), before, after }
+            ChangeSetEffect { kind, id, name: write.name().to_owned(), before, after, restarts: write.restarts.clone() }
         };
 
         let writes = (0_u32..).zip(set.content.writes()).skip(start as usize);
@@ -346,7 +348,7 @@ impl StoredChangeSet {
     /// Describes a set in full. An unpublished one is tried against the catalog of `view`, and against the stored profiles.
     async fn whole(ctx: &RequestContext, view: &Arc<TenantView>, set: &Arc<ChangeSet>, checks: Checks) -> Value {
         let mut listed = Self::listed(set);
-        let mut found = set.warnings.clone();
+        let mut found = view.catalog.warnings_of_set(set);
         if set.publication.is_none() {
             found.extend(warnings::of_unpublished(ctx, set, checks).await);
 

@@ -8,7 +8,7 @@ use proffer_engine::profile::command::patch::ProfilePatch;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::assert_refused;
+use super::{assert_refused, path};
 use crate::real_cases::{Shop, names};
 
 fn lapses(answer: &Value) -> usize {
@@ -199,6 +199,146 @@ async fn offers_that_leave_a_category_get_one_warning() {
     assert_eq!(lapses(&shop.act(Role::Admin, &set, "revert", Value::Null).await), 1);
     assert_eq!(lapses(&shop.put("offers/X", json!({"category": "Food"})).await), 1);
     assert_eq!(lapses(&shop.put("offers/Y", json!({"category": "Food", "status": "archived"})).await), 1);
+}
+
+fn move_to(offer: &str, category: &str) -> Value {
+    json!({"kind": "offers", "id": offer, "set": {"category": category}})
+}
+
+/// Returns true if an answer warns about the opt-outs of `scope`, which loses these `entities`.
+fn warns(answer: &Value, scope: &str, entities: &str) -> bool {
+    let warning = format!("{scope} CAN BE CONTACTED AGAIN, because it loses {entities}");
+    answer.to_string().replace("\\\"", "").contains(&warning)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_move_of_a_draft_warns_because_the_draft_can_go_live() {
+    let shop = Shop::open().await;
+    shop.post("offers", json!({"name": "Poker", "category": "Bet"})).await;
+    let set = shop.draft(Role::Editor, json!([move_to("Poker", "Fun")])).await;
+    assert!(warns(&set, "category Bet", "1 offer (Poker)") && set.to_string().contains("NOT LIVE"), "{set}");
+
+    shop.put("offers/Poker", json!({"status": "active"})).await;
+    shop.require_approval().await;
+    let approved = shop.approve(&set).await;
+    let published = shop.act(Role::Editor, &set, "publish", Value::Null).await;
+    for answer in [approved, published] {
+        assert!(lapses(&answer) == 1 && !answer.to_string().contains("NOT LIVE"), "{answer}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_set_warns_about_the_category_that_an_earlier_scheduled_set_assigns() {
+    for is_monday_first in [false, true] {
+        let shop = Shop::open().await;
+        shop.post("categories", json!({"name": "Bet"})).await;
+        shop.post("offers", json!({"name": "Poker", "status": "active", "category": "Fun"})).await;
+
+        let friday = shop.draft(Role::Editor, json!([move_to("Poker", "Bet")])).await;
+        let monday = shop.draft(Role::Editor, json!([move_to("Poker", "Fun")])).await;
+        let unrelated =
+            shop.draft(Role::Editor, json!([{"kind": "offers", "id": "Poker", "set": {"priority": 1}}])).await;
+        assert_eq!(lapses(&monday), 0);
+
+        let mut schedules = [(&friday, "2026-06-05"), (&monday, "2026-06-08")];
+        schedules.rotate_left(usize::from(is_monday_first));
+        for (set, at) in schedules {
+            shop.act(Role::Editor, set, "publish", json!({"at": at})).await;
+        }
+        assert_eq!(lapses(&shop.get(&path(&friday)).await), 1);
+        assert_eq!(lapses(&shop.get(&path(&unrelated)).await), 0);
+
+        let mut answers = vec![shop.get(&path(&monday)).await];
+        for (set, at) in [(&friday, "2026-06-05T00:00:00Z"), (&monday, "2026-06-08T00:00:00Z")] {
+            shop.travel_to(at);
+            assert_eq!(shop.after_schedule(set).await["status"], "published");
+            answers.push(shop.get(&path(&monday)).await);
+        }
+        for answer in answers {
+            assert!(lapses(&answer) == 1 && warns(&answer, "category Bet", "1 offer (Poker)"), "{answer}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_category_that_offers_leave_is_named_or_counted() {
+    let shop = Shop::open().await;
+    let offer = |number: usize| json!({"name": format!("O{number}"), "category": format!("C{}", number % 103)});
+    shop.import(json!({"offers": (0..104).map(offer).collect::<Vec<_>>()})).await;
+    let moves = |numbers: Vec<usize>| numbers.iter().map(|number| move_to(&format!("O{number}"), "Fun")).collect();
+
+    let few = shop.draft(Role::Editor, moves(vec![0, 1, 103])).await;
+    assert!(warns(&few, "category C0", "2 offers") && warns(&few, "category C1", "1 offer (O1)"), "{few}");
+
+    let all = shop.draft(Role::Editor, moves((0..104).collect())).await;
+    assert_eq!(lapses(&all), 101);
+    assert!(all.to_string().contains("other categories (3 more)"), "{}", all["warnings"]);
+}
+
+/// Opens a shop in which the activity `News` fills a placement of the channel `mail`, and `Spare` is unused.
+async fn shop_with_newsletter() -> Shop {
+    let shop = Shop::open().await;
+    let creative = |channel: &str| json!({"name": channel, "status": "active", "offerId": "F", "channelId": channel, "content": "F"});
+    let placement = |name: &str, channel: &str| json!({"name": name, "channelId": channel});
+    shop.import(json!({
+        "channels": [{"name": "mail"}, {"name": "fax"}],
+        "placements": [placement("Head", "mail"), placement("Foot", "mail"), placement("Spare", "mail"), placement("Page", "fax")],
+        "offers": [{"name": "F", "kind": "fallback", "status": "active"}],
+        "creatives": [creative("mail"), creative("fax"), {"name": "Ad", "offerId": "A", "channelId": "mail", "content": "A"}],
+        "collections": [{"name": "Everything"}],
+        "activities": [{"name": "News", "placementId": "Head", "collectionId": "Everything", "fallbackOfferId": "F"}],
+    }))
+    .await;
+    shop
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_admin_moves_a_slot_to_another_channel_and_gets_a_warning() {
+    let shop = shop_with_newsletter().await;
+    let within = shop.by(Role::Editor, "PUT", "activities/News", json!({"placementId": "Foot"})).await;
+    assert!(within.status == 200 && lapses(&within.json()) == 0, "{}", within.json());
+
+    for (kind, name, field, target, lost) in [
+        ("placements", "Spare", "channelId", "fax", "1 placement (Spare)"),
+        ("activities", "News", "placementId", "Page", "1 activity (News)"),
+    ] {
+        let entity = format!("{kind}/{name}");
+        let patch = json!({field: target});
+        assert_refused(&shop.by(Role::Editor, "PUT", &entity, patch.clone()).await, 403, "only an admin may move");
+
+        let set = shop.draft(Role::Editor, json!([{"kind": kind, "id": name, "set": patch}])).await;
+        assert_refused(
+            &shop.try_action(Role::Editor, &set, "publish", Value::Null).await,
+            403,
+            "only an admin may move",
+        );
+
+        let file = json!({kind: [{"id": shop.get(&entity).await["id"], field: target}]});
+        for answer in [set, shop.post("import?dryRun=true", file).await, shop.put(&entity, patch).await] {
+            assert!(warns(&answer, "channel mail", lost), "{answer}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_that_passes_to_another_channel_gets_a_warning() {
+    let shop = shop_with_newsletter().await;
+    for (channel, expected) in [("mail", 0), ("fax", 1)] {
+        let deletion = json!({"kind": "placements", "id": "Spare", "delete": true});
+        let heir = json!({"kind": "placements", "set": {"name": "Heir", "key": "spare", "channelId": channel}});
+        assert_eq!(lapses(&shop.draft(Role::Editor, json!([deletion, heir])).await), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_creative_that_leaves_its_offer_or_channel_gets_a_warning() {
+    let shop = shop_with_newsletter().await;
+    assert_eq!(lapses(&shop.put("creatives/Ad", json!({"name": "mail ad"})).await), 0);
+
+    for (patch, scope) in [(json!({"offerId": "F"}), "offer A"), (json!({"channelId": "fax"}), "channel mail")] {
+        let answer = shop.put("creatives/mail%20ad", patch).await;
+        assert!(lapses(&answer) == 1 && warns(&answer, scope, "1 creative"), "{answer}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

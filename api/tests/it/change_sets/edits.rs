@@ -77,7 +77,7 @@ async fn a_budget_changes_its_event_only_with_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_list_of_warnings_still_tells_of_restarts() {
+async fn restarts_are_counted_beyond_the_limit_of_warnings() {
     let shop = Shop::open().await;
     let mut offers = Vec::new();
     let mut changes = Vec::new();
@@ -90,7 +90,7 @@ async fn a_full_list_of_warnings_still_tells_of_restarts() {
     shop.import(json!({"offers": offers})).await;
 
     let set = shop.draft(Role::Editor, json!(changes)).await;
-    assert!(set["warnings"].to_string().contains("restart their counts"), "{set}");
+    assert!(set["warnings"].to_string().contains("in all, 501 offers"), "{set}");
 }
 
 #[tokio::test(start_paused = true)]

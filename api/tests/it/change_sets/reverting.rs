@@ -457,6 +457,44 @@ async fn deleted_creatives_return_to_the_customers_who_saw_them() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_revert_counts_all_its_restarts_and_shows_each_in_its_effects() {
+    // A set that is published at once looks for other warnings only in its first 1,000 writes.
+    for (needs_approval, count) in [(true, 12), (false, 1_002)] {
+        let shop = Shop::open().await;
+        let file = |budget: Value| {
+            let offer = |number| json!({"name": format!("O{number}"), "status": "active", "budget": budget});
+            json!({"offers": (0..count).map(offer).collect::<Vec<_>>()})
+        };
+        shop.import(file(json!({"maxImpressions": 1}))).await;
+        let lifted = shop.import(file(Value::Null)).await["changeSet"].take();
+        if needs_approval {
+            shop.require_approval().await;
+        }
+
+        let mut inverse = shop.act(Role::Admin, &lifted, "revert?restart=true", Value::Null).await;
+        if needs_approval {
+            assert!(inverse["warnings"].to_string().contains("in all, 12 offers"), "{inverse}");
+            inverse = shop.act(Role::Admin, &shop.approve(&inverse).await, "publish", Value::Null).await;
+        }
+        assert!(
+            inverse["warnings"].to_string().contains(&format!("in all, {count} offers")),
+            "{}",
+            inverse["warnings"]
+        );
+
+        let mut shown = 0;
+        let mut query = Some(String::new());
+        while let Some(cursor) = query {
+            let page = shop.get(&format!("{}/effects?limit=100{cursor}", path(&inverse))).await;
+            shown +=
+                page["items"].as_array().unwrap().iter().filter(|effect| effect["restarts"][0].is_string()).count();
+            query = page["nextCursor"].as_str().map(|cursor| format!("&cursor={cursor}"));
+        }
+        assert_eq!(shown, count);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_prune_is_reverted_as_one_and_hands_out_a_budget_again_only_on_request() {
     for needs_approval in [false, true] {
         let shop = Shop::with_cap(json!({"scope": "global", "limit": 5000})).await;

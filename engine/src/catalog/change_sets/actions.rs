@@ -322,15 +322,19 @@ impl Runner<'_> {
         self.live.check_room_for(&set, actor).map(|()| set.into())
     }
 
-    /// Gives `set` the writes of a complete run. A saved set keeps its hash and its warnings.
+    /// Gives `set` the writes of a complete run. A saved set keeps its hash, and the warnings that still hold.
     fn take_content(&self, set: &mut ChangeSet, run: &Run) {
         let review = &run.review;
-        if !matches!(run.source, Source::Saved(_)) {
+        if matches!(run.source, Source::Saved(_)) {
+            self.live.drop_draft_warnings(&set.content, &mut set.warnings);
+        } else {
             let hash = Sha256::digest(codec::encode(&(&set.id, &set.name, &set.after_hash, review.digest)));
             set.hash = hash.iter().map(|byte| format!("{byte:02x}")).collect();
-            set.warnings = run.content.opt_out_warnings(&run.base, &run.copy, &|_| true);
-            set.warnings.extend_from_slice(&review.warnings);
+            set.warnings = review.warnings.clone();
         }
+        set.losses = run.content.opt_out_warnings(&run.base, &run.copy, &|_| true);
+        set.losses.extend(review.restart_warnings());
+
         set.content = run.content.clone();
         set.summary = review.summary.clone();
         set.has_change = review.has_change;

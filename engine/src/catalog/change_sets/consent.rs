@@ -1,16 +1,27 @@
 //! Warns about writes after which opt-outs cover less, and about exclusions that are not published yet.
 
 use super::content::Version;
-use super::{Content, Subject, Write, revokes};
+use super::{Content, Subject, Write, moves, revokes};
 use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
 use crate::catalog::tenant::{Stored, TenantCatalog};
-use crate::model::Status;
 
 /// Maximum number of names that get a warning of their own.
 const NAMES_LISTED_MAX: usize = 10;
 
 /// A subject, with its old and its new version.
-type Edit<'a> = (&'a Subject, &'a Version, &'a Version);
+pub(super) type Edit<'a> = (&'a Subject, &'a Version, &'a Version);
+
+impl EntityKind {
+    /// The kinds whose writes can make opt-outs cover less.
+    pub const AFFECTING_OPT_OUTS: [EntityKind; 6] = [
+        EntityKind::Channel,
+        EntityKind::Category,
+        EntityKind::Offer,
+        EntityKind::Creative,
+        EntityKind::Placement,
+        EntityKind::Activity,
+    ];
+}
 
 impl Content {
     /// Returns the opt-out warnings of the writes for which `is_wanted` is true. O(writes · log entities).
@@ -20,7 +31,7 @@ impl Content {
         after: &TenantCatalog,
         is_wanted: &dyn Fn(&Write) -> bool,
     ) -> Vec<String> {
-        let writes = EntityKind::WITH_OPT_OUTS.into_iter().flat_map(|kind| self.writes_of(kind));
+        let writes = EntityKind::AFFECTING_OPT_OUTS.into_iter().flat_map(|kind| self.writes_of(kind));
         let edits: Vec<_> =
             writes.filter(|write| is_wanted(write)).map(|write| (&write.subject, &write.old, &write.new)).collect();
         warnings_of(before, after, &edits)
@@ -49,7 +60,7 @@ impl Write {
 impl TenantCatalog {
     /// Returns the opt-out warnings of a direct write, which has changed an entity since `before`.
     pub fn opt_out_warnings(&self, before: &TenantCatalog, kind: EntityKind, id: &str) -> Vec<String> {
-        if !EntityKind::WITH_OPT_OUTS.contains(&kind) {
+        if !EntityKind::AFFECTING_OPT_OUTS.contains(&kind) {
             return Vec::new();
         }
 
@@ -60,7 +71,9 @@ impl TenantCatalog {
 }
 
 fn warnings_of(before: &TenantCatalog, after: &TenantCatalog, edits: &[Edit<'_>]) -> Vec<String> {
-    let named = || edits.iter().filter(|(_, old, new)| new.exists() && old.name() != new.name());
+    let has_opt_outs = |subject: &Subject| subject.kind().is_some_and(|kind| EntityKind::WITH_OPT_OUTS.contains(&kind));
+    let named =
+        || edits.iter().filter(|(subject, old, new)| has_opt_outs(subject) && new.exists() && old.name() != new.name());
     let taken =
         named().filter_map(|edit| taken_name(before, after, *edit).or_else(|| reused_channel_name(after, *edit)));
     let freed = named().filter_map(|edit| freed_channel_name(after, *edit));
@@ -71,17 +84,7 @@ fn warnings_of(before: &TenantCatalog, after: &TenantCatalog, edits: &[Edit<'_>]
         warnings.push("further names change, and OPT-OUTS DO NOT FOLLOW A NAME; check each one".to_owned());
     }
 
-    let mut moves = edits.iter().filter_map(|edit| Some((edit.2.name(), left_category(after, *edit)?)));
-    if let Some((offer, category)) = moves.next() {
-        let others = match moves.count() {
-            0 => String::new(),
-            count => format!(" (the first of {} offers that leave a category)", count + 1),
-        };
-        warnings.push(format!(
-            "customers who opted out of the category {category:?} CAN BE CONTACTED AGAIN with the offer {offer:?}, \
-             because it leaves that category{others}; keep it there, or import those opt-outs for the offer"
-        ));
-    }
+    warnings.extend(moves::warnings_of(before, after, edits));
     warnings
 }
 
@@ -122,14 +125,4 @@ fn freed_channel_name(after: &TenantCatalog, (_, old, new): Edit<'_>) -> Option<
             old.name()
         )
     })
-}
-
-/// Returns the name of the category that an offer other than a draft leaves. A category's deletion has its own check for opt-outs.
-fn left_category<'t>(after: &'t TenantCatalog, (_, old, new): Edit<'_>) -> Option<&'t str> {
-    let Version::Entity(AnyEntity::Offer(old), _) = old else { return None };
-    let Version::Entity(AnyEntity::Offer(new), _) = new else { return None };
-    let is_launched = old.body.status != Status::Draft || new.body.status != Status::Draft;
-    let leaves = is_launched && old.body.category_id != new.body.category_id;
-    let category = old.body.category_id.as_ref().filter(|_| leaves)?;
-    Some(after.categories().by_id(&category.0)?.body.name.as_str())
 }

@@ -229,6 +229,8 @@ pub struct Write {
     pub(super) codes: [CodeCounts; 2],
     /// Until publication, the ids of the active rules that a changed offer must end up with.
     pub(super) rules: BTreeSet<String>,
+    /// A warning for each of the subject's counts that restarts or, until publication, may restart.
+    pub restarts: Vec<String>,
 }
 
 impl Write {

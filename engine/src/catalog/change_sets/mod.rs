@@ -8,6 +8,7 @@
 //! | `transaction` | Carrying a run over several commands, and publishing its copy (docs/adr/0078) |
 //! | `actions`, `approval` | The transitions of a stored set, and the direct writes that need no approval |
 //! | `claims`, `screening`, `schedule` | The conflicts of a saved set, and the order of scheduled sets (docs/adr/0077) |
+//! | `consent`, `moves` | Warnings about writes after which opt-outs cover less |
 //! | `undo`, `obstacles` | The inverse of a published set, and the writes that have none |
 
 mod actions;
@@ -18,6 +19,7 @@ mod consent;
 mod content;
 mod data;
 mod failure;
+mod moves;
 mod obstacles;
 mod review;
 mod run;
@@ -75,8 +77,10 @@ pub struct ChangeSet {
     is_feed: bool,
     /// The SHA-256 of the id, name, `after_hash`, changes and saved writes, in hexadecimal.
     pub hash: String,
-    /// Likely mistakes, and consequences that a reviewer should know.
-    pub warnings: Vec<String>,
+    /// The warnings about opt-outs and restarted counts when the set was saved or, once it is published, at that time.
+    losses: Vec<String>,
+    /// The other warnings when the set was saved.
+    warnings: Vec<String>,
     /// True if the inverse changes were valid when the set was saved or published.
     pub is_revertible: bool,
     /// Everybody who has saved the set.
@@ -293,6 +297,15 @@ impl TenantCatalog {
     /// Returns the tenant's change sets, sorted by id.
     pub fn change_sets(&self) -> impl DoubleEndedIterator<Item = &Arc<ChangeSet>> {
         self.change_sets.into_iter().map(|(_, set)| set)
+    }
+
+    /// Returns the stored warnings of a set. An unpublished one loses those about drafts that have gone live. O(writes).
+    pub fn warnings_of_set(&self, set: &ChangeSet) -> Vec<String> {
+        let mut warnings = [&set.losses[..], &set.warnings].concat();
+        if set.publication.is_none() {
+            self.drop_draft_warnings(&set.content, &mut warnings);
+        }
+        warnings
     }
 
     /// Returns the stored size of some change sets, in bytes. O(sets).

@@ -1,6 +1,6 @@
 //! Checks the state in which a run ends, one write or reader at a time, and sums up the writes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -8,18 +8,21 @@ use bincode::{Decode, Encode};
 use sha2::{Digest as _, Sha256};
 
 use super::claims::active_rules;
+use super::content::Version;
 use super::run::{Run, Runner, Source};
-use super::{ChangeSet, Failure, Subject, Write, WriteCounts};
+use super::{ChangeSet, Content, Failure, Subject, Write, WriteCounts};
 use crate::catalog::entity::FORCE_REMEDY;
 use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
 use crate::catalog::refusal::Refusal;
 use crate::catalog::tables::index::EntityRef;
-use crate::catalog::tenant::Stored;
+use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::catalog::write::apply::check_settled;
 use crate::catalog::write::delete::id_of;
 use crate::catalog::write::readers::{self, Readers};
+use crate::catalog::write::warnings::draft_warning;
 use crate::codec;
 use crate::limits::{AUDITED_CHANGES_MAX, CHANGE_SET_WARNINGS_MAX, WRITE_WORK_BYTES};
+use crate::model::Status;
 
 /// Maximum number of entities that a set names for the same warning, so that it does not bury the others.
 const SAME_WARNINGS_MAX: usize = 10;
@@ -41,6 +44,10 @@ pub(super) struct Review {
     pub(super) bytes: u64,
     pub(super) summary: BTreeMap<String, WriteCounts>,
     pub(super) warnings: Vec<String>,
+    /// The warnings of the first writes that restart counts.
+    restarts: Vec<String>,
+    /// The number of all such writes.
+    restart_count: usize,
     /// True if a write changes a field.
     pub(super) has_change: bool,
     /// True if a write does more than exclude or revoke.
@@ -58,15 +65,24 @@ impl Review {
         }
     }
 
-    /// Warns even if the list is full, because the effects of a set do not show a restart.
-    fn warn_about_restart(&mut self, write: &Write, warning: &str) {
-        self.warn_about(write, warning);
-
-        if let Some(last) = self.warnings.get_mut(CHANGE_SET_WARNINGS_MAX) {
-            *last = "further warnings are not listed, and some are about caps or metrics that restart their counts; \
-                     split the change set to see them"
-                .to_owned();
+    fn note_restarts(&mut self, write: &Write) {
+        self.restart_count += usize::from(!write.restarts.is_empty());
+        if self.restart_count <= SAME_WARNINGS_MAX {
+            self.restarts.extend(write.restarts.iter().map(|warning| format!("{}: {warning}", write.describe())));
         }
+    }
+
+    /// Returns the warnings of the first entities whose counts restart, and the number of all such entities.
+    pub(super) fn restart_warnings(&self) -> Vec<String> {
+        let mut warnings = self.restarts.clone();
+        if self.restart_count > SAME_WARNINGS_MAX {
+            warnings.push(format!(
+                "in all, {} offers or metrics have counts that can restart, and only the first {SAME_WARNINGS_MAX} are \
+                 named here; the effects of the change set show every one",
+                self.restart_count
+            ));
+        }
+        warnings
     }
 
     pub(super) fn warn(&mut self, warning: String) {
@@ -74,6 +90,19 @@ impl Review {
             self.warnings.push(warning);
         } else if self.warnings.len() == CHANGE_SET_WARNINGS_MAX {
             self.warnings.push("further warnings are not listed; check the effects of the change set".to_owned());
+        }
+    }
+}
+
+impl TenantCatalog {
+    /// Removes the warnings that call an entity of `content` a draft, if it is no longer one in this catalog. O(writes).
+    pub(super) fn drop_draft_warnings(&self, content: &Content, warnings: &mut Vec<String>) {
+        for write in content.writes().filter(|write| write.old.exists()) {
+            let (Subject::Entity(kind, id), Version::Entity(new, _)) = (&write.subject, &write.new) else { continue };
+            if new.status() == Status::Draft && self.status(*kind, id).is_some_and(|status| status != Status::Draft) {
+                let outdated = format!("{}: {}", write.describe(), draft_warning(*kind));
+                warnings.retain(|warning| *warning != outdated);
+            }
         }
     }
 }
@@ -118,6 +147,7 @@ impl Run {
         conflict.into_iter().for_each(|refusal| self.failures.add(refusal.into()));
         self.work += origin.map_or(0, |_| write.subject.work());
 
+        self.review.note_restarts(&write);
         self.warn_of(runner, &write);
         self.sum_up(&write);
         self.check_replacement(&write);
@@ -201,14 +231,26 @@ impl Run {
         missing.into_iter().chain(broken).for_each(|refusal| self.failures.add(refusal.into()));
     }
 
-    /// Returns the write of an offer with its rules, which other changes can affect.
+    /// Returns a write with its restarts and, for an offer, its rules. Other changes can affect both.
     fn completed(&self, write: Arc<Write>) -> Arc<Write> {
-        if self.publishes || write.subject.kind() != Some(EntityKind::Offer) {
+        let rules = if self.publishes { BTreeSet::new() } else { active_rules(&self.copy, &write.subject) };
+        let restarts = self.restarts_of(&write);
+        if rules.is_empty() && restarts.is_empty() {
             return write;
         }
+        Arc::new(Write { rules, restarts, ..Write::clone(&write) })
+    }
 
-        let rules = active_rules(&self.copy, &write.subject);
-        Arc::new(Write { rules, ..Write::clone(&write) })
+    fn restarts_of(&self, write: &Write) -> Vec<String> {
+        let Subject::Entity(kind, id) = &write.subject else { return Vec::new() };
+        let mut restarts = self.copy.restart_warnings(&self.base, *kind, id);
+
+        // A draft offer can go live and spend before the set is published.
+        if restarts.is_empty() && !self.publishes && kind.has_counts() && self.content.allows_restart(write) {
+            restarts
+                .push("has \"restart\": true, so publishing may reset what it has counted or spent by then".to_owned());
+        }
+        restarts
     }
 
     fn warn_of(&mut self, runner: &Runner<'_>, write: &Write) {
@@ -219,16 +261,6 @@ impl Run {
             return;
         }
 
-        // A draft offer can go live and spend before the set is published.
-        let mut restarts = self.copy.restart_warnings(&self.base, *kind, id);
-        if restarts.is_empty() && !self.publishes && kind.has_counts() && self.content.allows_restart(write) {
-            restarts
-                .push("has \"restart\": true, so publishing may reset what it has counted or spent by then".to_owned());
-        }
-
-        for warning in restarts {
-            self.review.warn_about_restart(write, &warning);
-        }
         if self.review.warnings.len() > CHANGE_SET_WARNINGS_MAX {
             return;
         }

@@ -419,7 +419,7 @@ impl Run {
 
         self.work += codec::encoded_len(&old) + if place.is_none() { WRITE_WORK_BYTES } else { 0 };
         let rules = BTreeSet::new();
-        let write = Write { subject, changes, old, new, codes, rules };
+        let write = Write { subject, changes, old, new, codes, rules, restarts: Vec::new() };
         self.content.put_write(Arc::new(write));
     }
 

@@ -14,6 +14,12 @@ use crate::value::Value;
 /// Maximum number of entities that the write of a site checks for hidden data.
 const READERS_CHECKED_MAX: usize = 2_000;
 
+/// Returns the warning about an entity that is a draft.
+pub(crate) fn draft_warning(kind: EntityKind) -> String {
+    let remedy = if kind == EntityKind::Flow { "publish it" } else { "set its status to active" };
+    format!("a draft {} is NOT LIVE; {remedy} to use it in decisions", kind.noun())
+}
+
 impl TenantCatalog {
     /// Returns warnings about an entity that is valid but may not behave as intended, such as a draft that is not live.
     /// `sent` is the request body that was just written.
@@ -25,8 +31,7 @@ impl TenantCatalog {
 
         let mut warnings = Vec::new();
         if status == Status::Draft && kind != EntityKind::Metric {
-            let remedy = if kind == EntityKind::Flow { "publish it" } else { "set its status to active" };
-            warnings.push(format!("a draft {noun} is NOT LIVE; {remedy} to use it in decisions"));
+            warnings.push(draft_warning(kind));
         } else if kind == EntityKind::Collection
             && self.collections().by_id(id).is_some_and(|row| row.body.is_everything())
         {

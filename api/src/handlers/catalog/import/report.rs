@@ -121,7 +121,7 @@ impl Imported {
     }
 
     fn warn_of_kind(&mut self, live: &TenantCatalog, trial: &Trial) {
-        if let Some(kind) = EntityKind::parse(&self.kind).filter(|kind| EntityKind::WITH_OPT_OUTS.contains(kind)) {
+        if let Some(kind) = EntityKind::parse(&self.kind).filter(|kind| EntityKind::AFFECTING_OPT_OUTS.contains(kind)) {
             // A category without a change is created by an offer's line.
             let is_own = |write: &Write| {
                 if write.changes.is_empty() { kind == EntityKind::Offer } else { write.subject.kind() == Some(kind) }
