@@ -117,6 +117,7 @@ async fn a_bad_file_names_its_lines_and_gives_no_code_to_anybody() {
         ("\ncode,owner\nOK-1,ann", vec![2]),
         ("code,customerId,customer_id\nOK-1,ann,bob", vec![1]),
         ("OK-1,ann", vec![1]),
+        ("code,customerId\nOK-1,\"ann\nOK-2,\"bob", vec![2]),
     ] {
         let refused = shop.upload("P", file).await;
         let expected: BTreeSet<String> = lines.into_iter().map(|line: u32| format!("/lines/{line}")).collect();

@@ -97,7 +97,8 @@ impl CodeFile {
             };
 
             // An unclosed quote would make the following lines part of an id.
-            if record.len() > count || raw.matches('"').count() % 2 == 1 {
+            let is_unclosed = raw.matches('"').count() % 2 == 1 || record.iter().any(|cell| cell.contains('\n'));
+            if record.len() > count || is_unclosed {
                 add_fault(&mut self.faults, number, || {
                     format!("line {number} has more columns than the header, or an unclosed double quote")
                 });
