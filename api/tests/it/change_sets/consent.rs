@@ -331,6 +331,22 @@ async fn a_key_that_passes_to_another_channel_gets_a_warning() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_key_that_returns_on_another_channel_in_a_later_write_gets_a_warning() {
+    let shop = shop_with_newsletter().await;
+    shop.put("placements/Spare", json!({"key": "other"})).await;
+    shop.call("DELETE", "activities/News", Value::Null).await;
+
+    let placement = json!({"name": "Heir", "key": "spare", "channelId": "fax"});
+    let answer = shop.post("placements", placement).await;
+    assert!(warns(&answer, "channel mail", "1 placement (Heir)"), "{answer}");
+
+    let activity = json!({"name": "News", "placementId": "Page", "collectionId": "Everything", "fallbackOfferId": "F"});
+    let answer = shop.post("activities", activity).await;
+    assert!(warns(&answer, "channel mail", "1 activity (News)"), "{answer}");
+    assert_eq!(lapses(&shop.put("activities/News", json!({"name": "Letter"})).await), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_creative_that_leaves_its_offer_or_channel_gets_a_warning() {
     let shop = shop_with_newsletter().await;
     assert_eq!(lapses(&shop.put("creatives/Ad", json!({"name": "mail ad"})).await), 0);

@@ -108,36 +108,28 @@ fn scopes_of<'a>(tenant: &'a TenantCatalog, version: &'a Version) -> Vec<Scope<'
     }
 }
 
-/// Returns the key by which requests ask for a placement or an activity.
-fn request_key(version: &Version) -> Option<(EntityKind, &str)> {
-    if let Version::Entity(AnyEntity::Placement(row), _) = version {
-        return Some((EntityKind::Placement, row.body.key.as_deref()?));
+/// Returns the channel that requests leave, if a placement or an activity takes a key that was last used on another one.
+fn channel_left_by_key<'a>(after: &'a TenantCatalog, old: &Version, new: &'a Version) -> Option<Scope<'a>> {
+    let Version::Entity(heir, _) = new else { return None };
+    if matches!(old, Version::Entity(old, _) if old.request_key() == heir.request_key()) {
+        return None;
     }
-    let Version::Entity(AnyEntity::Activity(row), _) = version else { return None };
-    Some((EntityKind::Activity, row.body.key.as_deref()?))
+
+    let id = after.former_channel(heir).filter(|former| Some(*former) != after.channel_of_slot(heir))?;
+    Some(Scope { kind: EntityKind::Channel, id, field: "key" })
 }
 
 /// Returns the warnings about the scopes that `edits` leave. The deletion of a scope has its own check for opt-outs.
 pub(super) fn warnings_of(before: &TenantCatalog, after: &TenantCatalog, edits: &[Edit<'_>]) -> Vec<String> {
-    let rekeyed = |(_, old, new): &Edit<'_>| request_key(old) != request_key(new);
-    let mut new_holders: BTreeMap<(EntityKind, &str), &Version> = BTreeMap::new();
-    for (_, _, new) in edits.iter().filter(|edit| rekeyed(edit)) {
-        new_holders.extend(request_key(new).map(|key| (key, *new)));
-    }
-
     let mut moves = Moves::default();
-    for edit in edits {
-        let (_, old, new) = *edit;
-        // Requests follow a key to the entity that takes it over.
-        let heir = request_key(old).filter(|_| rekeyed(edit)).and_then(|key| new_holders.get(&key).copied());
-        let successors = [Some(new).filter(|new| new.exists()), heir];
+    for &(_, old, new) in edits.iter().filter(|(_, _, new)| new.exists()) {
+        let current = scopes_of(after, new);
+        let mut left = scopes_of(before, old);
+        left.retain(|scope| !current.contains(scope) && after.has_id(scope.kind, scope.id));
 
-        for scope in scopes_of(before, old) {
-            let is_left = successors.iter().flatten().any(|next| !scopes_of(after, next).contains(&scope));
-            if is_left && after.has_id(scope.kind, scope.id) {
-                moves.add(scope, old);
-            }
-        }
+        let by_key = channel_left_by_key(after, old, new).filter(|scope| left.iter().all(|other| other.id != scope.id));
+        left.into_iter().for_each(|scope| moves.add(scope, old));
+        by_key.into_iter().for_each(|scope| moves.add(scope, new));
     }
     moves.warnings(after, "")
 }
