@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use proffer_engine::budget::message::AccountId;
-use proffer_engine::catalog::outcomes::REDEMPTION;
+use proffer_engine::catalog::outcomes::{IMPRESSION, REDEMPTION};
 use proffer_engine::keys::{CustomerId, TenantId};
 use proffer_engine::profile::apply::erasures::{ERASURE_TICK_MS, was_erased_since};
 use proffer_engine::profile::command::measuring::{EventRequest, measure_event, measure_respond};
@@ -172,10 +172,13 @@ impl ShardLeader {
         let history = subject.profile.and_then(|profile| profile.interactions.as_ref());
         let is_held =
             |cap| history.is_some_and(|history| history.reservations.of(cap).iter().any(|held| now < held.expires_at));
+        let is_unproposed_view = provenance.trust == Trust::Key
+            && matches!(event, CustomerEvent::Outcome(view) if view.outcome == IMPRESSION && view.proposition.is_none());
         let missing = |unit: &CapTake| {
             let TakeAccount::Global { account, amount } = unit.account else { return None };
             let is_short = reader.account(account).is_some_and(|held| held.left().is_none() && held.free() < amount);
-            (is_short && unit.count_on != CountEvent::Impression && !is_held(unit.cap)).then_some(account)
+            let is_needed = unit.count_on != CountEvent::Impression || is_unproposed_view;
+            (is_short && is_needed && !is_held(unit.cap)).then_some(account)
         };
 
         // Returns the accounts that lack units for the conversions of the order's redemptions.
