@@ -460,6 +460,7 @@ class ChangeSetEffect(TypedDict):
     id: str | None
     kind: str
     name: str
+    restarts: list[str]
 
 
 class ChangeSetEvent(TypedDict):
@@ -531,6 +532,10 @@ Chosen = TypedDict(
         "xdm:score": NotRequired[float | None],
     },
 )
+
+
+class CodeLookup(TypedDict):
+    code: str
 
 
 class CodeTerms(TypedDict):
@@ -892,6 +897,8 @@ class DecisionLogRecord1(TypedDict):
     rank: int | None
     recommendationId: str | None
     score: float | None
+    siteId: str | None
+    source: str
     spend: float
     traceId: str | None
     type: Literal["proposition"]
@@ -913,8 +920,11 @@ class DecisionLogRecord2(TypedDict):
     customerId: str | None
     decisionId: str | None
     exceedsOrder: bool
+    ignoredReason: str | None
+    ignoredValue: float | None
     implied: bool
     late: bool
+    linkedOutcome: str | None
     notCountedReason: str | None
     offerId: str | None
     offerName: str | None
@@ -926,6 +936,9 @@ class DecisionLogRecord2(TypedDict):
     rank: int | None
     repeat: bool
     revenue: float
+    siteId: str | None
+    source: str
+    sourceDay: str
     spend: float
     type: Literal["outcome"]
     value: float | None
@@ -954,12 +967,18 @@ class DecisionLogRecord4(TypedDict):
     type: Literal["merge"]
 
 
-class DecisionLogRecord5(TypedDict):
-    day: str
-    id: str
-    time: str
-    customerHash: str
-    type: Literal["erasure"]
+DecisionLogRecord5 = TypedDict(
+    "DecisionLogRecord5",
+    {
+        "day": str,
+        "id": str,
+        "time": str,
+        "customerHash": str,
+        "from": str,
+        "type": Literal["erasure"],
+        "until": str,
+    },
+)
 
 
 class DecisionLogRecord6(TypedDict):
@@ -1075,6 +1094,26 @@ class DraftedDeletion(TypedDict):
     changeSet: ChangeSetLink
 
 
+DroppedDays = TypedDict(
+    "DroppedDays",
+    {
+        "from": str,
+        "source": Literal["server", "token", "anonymous"] | None,
+        "to": str,
+    },
+)
+
+
+DroppedDaysInput = TypedDict(
+    "DroppedDaysInput",
+    {
+        "from": str,
+        "source": NotRequired[Literal["server", "token", "anonymous"] | None],
+        "to": str,
+    },
+)
+
+
 class Earlier(TypedDict):
     counts: list[Count]
     othersAtMost: int
@@ -1165,6 +1204,7 @@ class Event(TypedDict):
 class EventAnswer(TypedDict):
     duplicate: bool
     exceedsOrder: NotRequired[bool]
+    ignored: NotRequired[bool]
     recorded: bool
     repeat: NotRequired[bool]
     waitingForOrder: NotRequired[bool]
@@ -1451,6 +1491,15 @@ class FormulaWeights(TypedDict):
     upliftWeight: NotRequired[float | None]
 
 
+class FoundCode(TypedDict):
+    code: str
+    customerId: str | None
+    offerId: str
+    poolId: str
+    poolName: str
+    state: str
+
+
 class FoundOffer(TypedDict):
     emergencyExcluded: bool
     id: str
@@ -1581,6 +1630,11 @@ Identity = TypedDict(
 )
 
 
+class IgnoredValue(TypedDict):
+    capShare: float
+    maxValue: float
+
+
 class ImpactBlend(TypedDict):
     businessValue: NotRequired[float | None]
     margin: NotRequired[float | None]
@@ -1686,6 +1740,12 @@ LikelihoodBinInput = TypedDict(
 class LikelihoodInput(TypedDict):
     negative: float
     positive: float
+
+
+class ListedCode(TypedDict):
+    code: str
+    customerId: str | None
+    state: str
 
 
 class ListedRecord(TypedDict):
@@ -2593,6 +2653,7 @@ class ReportRow(TypedDict):
     creativeName: NotRequired[str | None]
     day: NotRequired[str | None]
     fallbackRate: float | None
+    ignoredValue: IgnoredValue
     impressions: int
     incomplete: bool
     notCounted: NotCounted
@@ -2604,6 +2665,9 @@ class ReportRow(TypedDict):
     redemptions: int
     refunds: int
     revenue: float
+    siteId: NotRequired[str | None]
+    siteName: NotRequired[str | None]
+    source: NotRequired[str | None]
     spend: float
 
 
@@ -2626,6 +2690,7 @@ class Respond(TypedDict):
 class RespondAnswer(TypedDict):
     duplicate: bool
     exceedsOrder: NotRequired[bool]
+    ignored: NotRequired[bool]
     late: bool
     overCap: bool
     recorded: bool
@@ -2652,6 +2717,11 @@ ResponseFormat = TypedDict(
         "xdm:includeMetadata": NotRequired[Metadata | None],
     },
 )
+
+
+class RevokedCodes(TypedDict):
+    changeSet: NotRequired[ChangeSetLink | None]
+    revoked: int
 
 
 class RollBack(TypedDict):
@@ -3974,6 +4044,7 @@ class CodePool(TypedDict):
     name: str
     offerId: str
     revision: int
+    revokedCodes: int
     status: Literal["draft", "active", "paused", "archived"]
     terms: CodeTerms
     updatedAt: str
@@ -4241,6 +4312,7 @@ class Decision(TypedDict):
     at: str
     decision: str
     lapsedRanks: list[LapsedRank]
+    offerIds: list[str | None]
     outcomes: list[ExportedAnswer]
 
 
@@ -4326,7 +4398,7 @@ class ExportedExperiment(TypedDict):
 
 
 class ExportedOrder(TypedDict):
-    orderId: str
+    orderId: str | None
     original: NotRequired[OriginalAmount | None]
     refunds: list[ExportedRefund]
     reports: list[ExportedOrderReport]
@@ -4831,6 +4903,7 @@ class OfferAttributeQualificationRuleInput(TypedDict):
 OfferReport = TypedDict(
     "OfferReport",
     {
+        "droppedDays": list[str],
         "from": str,
         "incompleteDays": list[str],
         "items": list[ReportRow],
@@ -5331,6 +5404,7 @@ class Settings(TypedDict):
     customerTimeZoneAttribute: str | None
     defaultFlowKey: str | None
     droppedEvidence: list[DayRange]
+    droppedReports: list[DroppedDays]
     evidenceDays: int
     exchangeRates: dict[str, float]
     explainLimit: int
@@ -5362,6 +5436,7 @@ class SettingsUpdate(TypedDict):
     customerTimeZoneAttribute: NotRequired[str | None]
     defaultFlowKey: NotRequired[str | None]
     droppedEvidence: NotRequired[list[DayRangeInput] | None]
+    droppedReports: NotRequired[list[DroppedDaysInput] | None]
     evidenceDays: NotRequired[int | None]
     exchangeRates: NotRequired[dict[str, float] | None]
     explainLimit: NotRequired[int | None]
@@ -5419,6 +5494,7 @@ class Site(TypedDict):
     createdAt: str
     description: str
     droppedEvidence: list[DayRange]
+    droppedReports: list[DroppedDays]
     events: list[SiteEvent]
     evidenceVisitorsPerAddress: int
     evidenceWeight: float
@@ -5455,6 +5531,7 @@ class SiteInput(TypedDict):
     claimedSegments: NotRequired[list[str] | None]
     description: NotRequired[str | None]
     droppedEvidence: NotRequired[list[DayRangeInput] | None]
+    droppedReports: NotRequired[list[DroppedDaysInput] | None]
     events: NotRequired[list[SiteEventInput] | None]
     evidenceVisitorsPerAddress: NotRequired[int | None]
     evidenceWeight: NotRequired[float | None]
@@ -5487,6 +5564,7 @@ class SiteUpdate(TypedDict):
     claimedSegments: NotRequired[list[str] | None]
     description: NotRequired[str | None]
     droppedEvidence: NotRequired[list[DayRangeInput] | None]
+    droppedReports: NotRequired[list[DroppedDaysInput] | None]
     events: NotRequired[list[SiteEventInput] | None]
     evidenceVisitorsPerAddress: NotRequired[int | None]
     evidenceWeight: NotRequired[float | None]

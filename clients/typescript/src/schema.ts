@@ -697,10 +697,45 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        get?: never;
+        /** List codes */
+        get: operations["getCodePoolsIdCodes"];
         put?: never;
         /** Import codes */
         post: operations["postCodePoolsIdCodes"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/code-pools/{id}/codes/revoke": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Revoke codes */
+        post: operations["postCodePoolsIdCodesRevoke"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/api/v1/codes/lookup": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Look up a code */
+        post: operations["postCodesLookup"];
         delete?: never;
         options?: never;
         head?: never;
@@ -3431,6 +3466,7 @@ export interface components {
             id: string | null;
             kind: string;
             name: string;
+            restarts: string[];
         };
         ChangeSetEvent: {
             at: string;
@@ -3521,6 +3557,9 @@ export interface components {
             "xdm:name"?: string | null;
             "xdm:score"?: number | null;
         };
+        CodeLookup: {
+            code: string;
+        };
         CodePool: {
             code: string | null;
             createdAt: string;
@@ -3532,6 +3571,7 @@ export interface components {
             name: string;
             offerId: string;
             revision: number;
+            revokedCodes: number;
             /** @enum {string} */
             status: "draft" | "active" | "paused" | "archived";
             terms: components["schemas"]["CodeTerms"];
@@ -4035,6 +4075,7 @@ export interface components {
             at: string;
             decision: string;
             lapsedRanks: number[];
+            offerIds: (string | null)[];
             outcomes: components["schemas"]["ExportedAnswer"][];
         };
         DecisionFlow: {
@@ -4112,6 +4153,8 @@ export interface components {
             rank: number | null;
             recommendationId: string | null;
             score: number | null;
+            siteId: string | null;
+            source: string;
             spend: number;
             traceId: string | null;
             /** @constant */
@@ -4129,8 +4172,11 @@ export interface components {
             customerId: string | null;
             decisionId: string | null;
             exceedsOrder: boolean;
+            ignoredReason: string | null;
+            ignoredValue: number | null;
             implied: boolean;
             late: boolean;
+            linkedOutcome: string | null;
             notCountedReason: string | null;
             offerId: string | null;
             offerName: string | null;
@@ -4142,6 +4188,9 @@ export interface components {
             rank: number | null;
             repeat: boolean;
             revenue: number;
+            siteId: string | null;
+            source: string;
+            sourceDay: string;
             spend: number;
             /** @constant */
             type: "outcome";
@@ -4163,8 +4212,10 @@ export interface components {
             type: "merge";
         } | {
             customerHash: string;
+            from: string;
             /** @constant */
             type: "erasure";
+            until: string;
         } | {
             alert: string;
             cap: string;
@@ -4259,6 +4310,17 @@ export interface components {
         };
         DraftedDeletion: {
             changeSet: components["schemas"]["ChangeSetLink"];
+        };
+        DroppedDays: {
+            from: string;
+            source: ("server" | "token" | "anonymous") | null;
+            to: string;
+        };
+        DroppedDaysInput: {
+            from: string;
+            /** @default null */
+            source?: ("server" | "token" | "anonymous") | null;
+            to: string;
         };
         Earlier: {
             counts: components["schemas"]["Count"][];
@@ -4416,6 +4478,7 @@ export interface components {
         EventAnswer: {
             duplicate: boolean;
             exceedsOrder?: boolean;
+            ignored?: boolean;
             recorded: boolean;
             repeat?: boolean;
             waitingForOrder?: boolean;
@@ -4516,7 +4579,7 @@ export interface components {
             until: string;
         };
         ExportedOrder: {
-            orderId: string;
+            orderId: string | null;
             original?: components["schemas"]["OriginalAmount"] | null;
             refunds: components["schemas"]["ExportedRefund"][];
             reports: components["schemas"]["ExportedOrderReport"][];
@@ -4831,6 +4894,14 @@ export interface components {
             /** @default 0 */
             upliftWeight?: number | null;
         };
+        FoundCode: {
+            code: string;
+            customerId: string | null;
+            offerId: string;
+            poolId: string;
+            poolName: string;
+            state: string;
+        };
         FoundOffer: {
             emergencyExcluded: boolean;
             id: string;
@@ -5021,6 +5092,10 @@ export interface components {
             /** @default false */
             "xdm:primary"?: boolean | null;
         };
+        IgnoredValue: {
+            capShare: number;
+            maxValue: number;
+        };
         ImpactBlend: {
             /** @default 0 */
             businessValue?: number | null;
@@ -5171,6 +5246,11 @@ export interface components {
         LikelihoodInput: {
             negative: number;
             positive: number;
+        };
+        ListedCode: {
+            code: string;
+            customerId: string | null;
+            state: string;
         };
         ListedProfile: {
             attributes: Record<string, unknown>;
@@ -5838,6 +5918,7 @@ export interface components {
             tags?: string[] | null;
         };
         OfferReport: {
+            droppedDays: string[];
             from: string;
             incompleteDays: string[];
             items: components["schemas"]["ReportRow"][];
@@ -6665,6 +6746,7 @@ export interface components {
             creativeName?: string | null;
             day?: string | null;
             fallbackRate: number | null;
+            ignoredValue: components["schemas"]["IgnoredValue"];
             impressions: number;
             incomplete: boolean;
             notCounted: components["schemas"]["NotCounted"];
@@ -6676,6 +6758,9 @@ export interface components {
             redemptions: number;
             refunds: number;
             revenue: number;
+            siteId?: string | null;
+            siteName?: string | null;
+            source?: string | null;
             spend: number;
         };
         Respond: {
@@ -6707,6 +6792,7 @@ export interface components {
         RespondAnswer: {
             duplicate: boolean;
             exceedsOrder?: boolean;
+            ignored?: boolean;
             late: boolean;
             overCap: boolean;
             recorded: boolean;
@@ -6753,6 +6839,10 @@ export interface components {
             sequential: components["schemas"]["Sequential"] | null;
             test: components["schemas"]["Test"] | null;
             unreachableShards: number[];
+        };
+        RevokedCodes: {
+            changeSet?: components["schemas"]["ChangeSetLink"] | null;
+            revoked: number;
         };
         RollBack: {
             version: number;
@@ -7120,6 +7210,7 @@ export interface components {
             customerTimeZoneAttribute: string | null;
             defaultFlowKey: string | null;
             droppedEvidence: components["schemas"]["DayRange"][];
+            droppedReports: components["schemas"]["DroppedDays"][];
             evidenceDays: number;
             exchangeRates: {
                 [key: string]: number;
@@ -7153,6 +7244,7 @@ export interface components {
             customerTimeZoneAttribute?: string | null;
             defaultFlowKey?: string | null;
             droppedEvidence?: components["schemas"]["DayRangeInput"][] | null;
+            droppedReports?: components["schemas"]["DroppedDaysInput"][] | null;
             evidenceDays?: number | null;
             exchangeRates?: {
                 [key: string]: number;
@@ -7233,6 +7325,7 @@ export interface components {
             createdAt: string;
             description: string;
             droppedEvidence: components["schemas"]["DayRange"][];
+            droppedReports: components["schemas"]["DroppedDays"][];
             events: components["schemas"]["SiteEvent"][];
             evidenceVisitorsPerAddress: number;
             evidenceWeight: number;
@@ -7291,6 +7384,8 @@ export interface components {
             description?: string | null;
             /** @default [] */
             droppedEvidence?: components["schemas"]["DayRangeInput"][] | null;
+            /** @default [] */
+            droppedReports?: components["schemas"]["DroppedDaysInput"][] | null;
             /** @default [] */
             events?: components["schemas"]["SiteEventInput"][] | null;
             /** @default 1 */
@@ -7360,6 +7455,7 @@ export interface components {
             claimedSegments?: string[] | null;
             description?: string | null;
             droppedEvidence?: components["schemas"]["DayRangeInput"][] | null;
+            droppedReports?: components["schemas"]["DroppedDaysInput"][] | null;
             events?: components["schemas"]["SiteEventInput"][] | null;
             evidenceVisitorsPerAddress?: number | null;
             evidenceWeight?: number | null;
@@ -9976,6 +10072,33 @@ export interface operations {
             default: components["responses"]["problem"];
         };
     };
+    getCodePoolsIdCodes: {
+        parameters: {
+            query?: {
+                cursor?: string;
+            };
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": {
+                        items: components["schemas"]["ListedCode"][];
+                        nextCursor: string | null;
+                    };
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
     postCodePoolsIdCodes: {
         parameters: {
             query?: {
@@ -10007,6 +10130,66 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["ImportedCodes"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postCodePoolsIdCodesRevoke: {
+        parameters: {
+            query?: {
+                wait?: "all";
+            };
+            header?: never;
+            path: {
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "text/plain": string;
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RevokedCodes"];
+                };
+            };
+            202: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RevokedCodes"];
+                };
+            };
+            default: components["responses"]["problem"];
+        };
+    };
+    postCodesLookup: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["CodeLookup"];
+            };
+        };
+        responses: {
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["FoundCode"];
                 };
             };
             default: components["responses"]["problem"];
@@ -11341,6 +11524,7 @@ export interface operations {
                 prune?: boolean;
                 discardData?: boolean;
                 restart?: boolean;
+                skipErased?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -11380,6 +11564,7 @@ export interface operations {
                 dryRun?: boolean;
                 replace?: boolean;
                 restart?: boolean;
+                skipErased?: boolean;
                 wait?: "all";
             };
             header?: never;
@@ -12792,6 +12977,8 @@ export interface operations {
                 to?: string;
                 groupBy?: string;
                 offerId?: string;
+                source?: string;
+                siteId?: string;
                 format?: "json" | "csv";
             };
             header?: never;
