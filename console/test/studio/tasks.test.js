@@ -257,7 +257,7 @@ test("an edit that restarts the count of a cap needs a confirmation", async () =
 
 test("an undo that restarts counts names each offer, and needs a second confirmation", async () => {
   const names = ["Tea", "Chai"];
-  const setCaps = (caps) => call("import", { offers: names.map((name) => ({ id: name.toLowerCase(), name, caps })) });
+  const setCaps = (caps) => call("import", { offers: names.map((name) => ({ id: name.toLowerCase(), name, status: "active", caps })) });
   await setCaps([{ scope: "global", limit: 5, countOn: "decision" }]);
   const { changeSet } = await setCaps([]);
   const page = await open(`changes?id=${changeSet.id}`);

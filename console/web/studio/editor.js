@@ -46,7 +46,8 @@ export async function askToForce(title, error, flag = "force") {
   const faults = error.document.errors ?? [];
   if (!faults.length || !faults.every(({ pointer }) => pointer.endsWith(`/${flag}`))) throw error;
 
-  const reasons = [error, ...faults.slice(1)].map(({ message }) => p(withoutIds(message.replace(/;[^;]*$/, "."))));
+  const messages = [error.message, ...faults.slice(1).map(({ detail }) => detail)];
+  const reasons = messages.map((message) => p(withoutIds(message.replace(/;[^;]*$/, "."))));
   return (await ask(title, reasons)) ? faults.map(({ pointer }) => Number(pointer.split("/")[2])) : null;
 }
 
