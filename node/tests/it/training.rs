@@ -99,3 +99,38 @@ async fn the_log_becomes_training_rows_and_estimates_only_where_it_explored() {
     let fixed = refusal(url, &folder, &format!("evaluate --flow reversed {window} --until {explored_from}"));
     assert!(fixed.contains("no estimate is possible: the decisions did not explore. Set epsilon"), "{fixed}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_order_that_two_merged_profiles_reported_is_in_one_training_row() {
+    let node = Node::start(None);
+    let client = node.client();
+    let offers = json!([{"name": "Book", "status": "active"}]);
+    insist(async || client.post("/import", &json!({"channels": [{"name": "web"}], "offers": offers})).await).await;
+    client
+        .put("/settings", &json!({"trainingData": {"features": ["offer.name"]}}))
+        .await
+        .expect("the setting is valid");
+    publish(&client, "fixed", "E", 0.0).await;
+
+    let started = Instant::now();
+    for customer in ["ann", "ben"] {
+        visit(&client, customer, "fixed", |_| &["impression"]).await;
+        let order = json!({"customerId": customer, "offerId": "Book", "outcome": "conversion", "orderId": "1",
+            "conversionValue": 100, "idempotencyKey": customer});
+        client.post("/respond", &order).await.expect("the order is recorded");
+    }
+    client.post("/profiles/ann/merge", &json!({"from": "ben"})).await.expect("the profiles are merged");
+
+    let export = format!("export training --feature offer.name --window {}ms", started.elapsed().as_millis() + 500);
+    let mut csv = String::new();
+    for _ in 0..120 {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        csv = String::from_utf8_lossy(&run(&node.url, Path::new("."), &export).stdout).into_owned();
+        if csv.lines().count() == 3 {
+            break;
+        }
+    }
+
+    let rows_ending_in = |label_and_revenue: &str| csv.lines().filter(|row| row.ends_with(label_and_revenue)).count();
+    assert_eq!([rows_ending_in(",0,0"), rows_ending_in(",1,100")], [1, 1], "{csv}");
+}

@@ -98,6 +98,15 @@ struct Reaction {
     revenue: f64,
 }
 
+impl Reaction {
+    /// Returns true if this reaction is of the type `outcome`, or adjusts the revenue of one that is.
+    fn leaves_with(&self, outcome: &str) -> bool {
+        let adjusts_conversion =
+            ["conversion_withdrawn", "refund", "refund_withdrawn", "correction"].contains(&&*self.outcome);
+        self.outcome == outcome || outcome == "conversion" && adjusts_conversion
+    }
+}
+
 /// The rewarded propositions of a period, oldest first.
 pub(super) struct Rewards<T> {
     pub(super) rows: Vec<Rewarded<T>>,
@@ -193,7 +202,7 @@ pub(super) async fn read<T>(
 
     // The records of merged profiles come from different shards, so only their times tell their order.
     for (key, outcome, time) in unlinked {
-        reactions.entry(key).or_default().retain(|reaction| reaction.outcome != outcome || reaction.time > time);
+        reactions.entry(key).or_default().retain(|reaction| !reaction.leaves_with(&outcome) || reaction.time > time);
     }
 
     propositions.sort_dyn_by_key(|(time, key, ..)| (*time, *key));
