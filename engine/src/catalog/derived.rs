@@ -23,7 +23,7 @@ pub(crate) fn put<T: Authored>(
         tenant.remember(&replaced);
         tenant.note_rename(T::KIND, &row.id, replaced.body.name(), row.body.name());
         if matches!(T::KIND, EntityKind::Placement | EntityKind::Activity) {
-            tenant.note_freed_key(&T::to_any(&replaced), Some(&T::to_any(&Arc::new(row.clone()))));
+            tenant.note_former_scope(&T::to_any(&replaced), Some(&T::to_any(&Arc::new(row.clone()))));
         }
     }
 

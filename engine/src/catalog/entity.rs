@@ -10,7 +10,7 @@ use crate::catalog::tables::table::Resolved;
 use crate::catalog::tenant::{Stored, TenantCatalog};
 use crate::fields::fault::Faults;
 use crate::fields::record::Record;
-use crate::model::{Entity, Ref};
+use crate::model::{Entity, Ref, Status};
 use crate::value::{Members, Value};
 
 /// The end of a message about a deletion that needs `force`.
@@ -128,6 +128,14 @@ impl<T: Authored> Context<'_, T> {
     /// Returns the key of the entity being updated, or `None` for a new entity.
     pub(crate) fn key(&self) -> Option<T::Key> {
         self.before.map(|row| row.key)
+    }
+
+    /// Returns the stored body, whose unchanged parts need no check. Returns `None` if `status` takes the entity out of
+    /// the archive, because an archived reader has not kept others from removing what it reads.
+    pub(crate) fn checked_before(&self, status: Status) -> Option<&T> {
+        let stored = &self.before?.body;
+        let is_unarchived = stored.status() == Status::Archived && status != Status::Archived;
+        (!is_unarchived || self.is_exported || self.is_revert).then_some(stored)
     }
 }
 

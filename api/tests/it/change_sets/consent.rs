@@ -321,6 +321,63 @@ async fn only_an_admin_moves_a_slot_to_another_channel_and_gets_a_warning() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_site_whose_slots_leave_a_channel_gets_a_warning() {
+    let shop = shop_with_newsletter().await;
+    for (name, placement) in [("Footer", "Foot"), ("Fax", "Page")] {
+        let activity =
+            json!({"name": name, "placementId": placement, "collectionId": "Everything", "fallbackOfferId": "F"});
+        shop.post("activities", activity).await;
+    }
+    let slots = |activity: &str| json!([{"activityId": activity, "scope": "hero"}]);
+    let origins = ["https://shop.example"];
+    let site = json!({"name": "Shop", "kind": "proffer", "siteKey": "shop-key", "allowedOrigins": origins, "slots": slots("News")});
+    shop.post("sites", site).await;
+    assert_eq!(lapses(&shop.put("sites/Shop", json!({"slots": slots("Footer")})).await), 0);
+
+    let patch = json!({"slots": slots("Fax")});
+    let set = shop.draft(Role::Admin, json!([{"kind": "sites", "id": "Shop", "set": patch}])).await;
+    let file = json!({"sites": [{"name": "Shop", "slots": slots("Fax")}]});
+    for answer in [set, shop.post("import?dryRun=true", file).await, shop.put("sites/Shop", patch).await] {
+        assert!(warns(&answer, "channel mail", "1 site (Shop)"), "{answer}");
+    }
+    assert_eq!(lapses(&shop.put("sites/Shop", json!({"slots": []})).await), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_name_that_passes_to_another_channel_gets_a_warning() {
+    for (channel, expected) in [("mail", 0), ("fax", 1)] {
+        let shop = shop_with_newsletter().await;
+        let slot = json!({"name": "Side bar", "key": "side", "channelId": "mail"});
+        let slot = shop.post("placements", slot).await;
+        shop.put(&format!("placements/{}", slot["id"].as_str().unwrap()), json!({"name": "Older"})).await;
+        let heir = json!({"name": "Side bar", "key": "heir", "channelId": channel});
+        assert_eq!(lapses(&shop.post("placements", heir).await), expected);
+
+        // The placement keeps a name that differs from its old key only in case.
+        shop.put("placements/Spare", json!({"key": "reserve"})).await;
+        let heir = json!({"name": "Second heir", "key": "spare", "channelId": channel});
+        assert_eq!(lapses(&shop.post("placements", heir).await), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_offer_that_returns_in_another_category_gets_a_warning() {
+    let shop = Shop::open().await;
+    let fun = shop.post("categories", json!({"name": "Fun"})).await;
+    shop.import(json!({"offers": [{"id": "poker", "name": "Poker", "category": "Bet"}]})).await;
+    let mut poker = shop.get("offers/poker").await;
+    assert_eq!(shop.by(Role::Admin, "DELETE", "offers/poker", Value::Null).await.status, 204);
+    assert_eq!(lapses(&shop.post("import?dryRun=true", json!({"offers": [poker]})).await), 0);
+
+    poker["category"] = fun["name"].clone();
+    poker["categoryId"] = fun["id"].clone();
+    for path in ["import?dryRun=true", "import"] {
+        let answer = shop.post(path, json!({"offers": [poker]})).await;
+        assert!(warns(&answer, "category Bet", "1 offer (Poker)"), "{answer}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_key_that_passes_to_another_channel_gets_a_warning() {
     let shop = shop_with_newsletter().await;
     for (channel, expected) in [("mail", 0), ("fax", 1)] {

@@ -157,10 +157,25 @@ async fn a_metric_is_archived_only_with_its_readers_and_gets_no_new_one() {
         shop.publish(json!([archive("behavioral-metrics", "m"), archive(kind, "Reader")])).await;
 
         let path = format!("{kind}/Reader");
+        shop.post("import", json!({kind: [shop.get(&path).await]})).await;
         assert_refused(&shop.by(Role::Admin, "PUT", &path, json!({"status": "active"})).await, 400, "is archived");
 
         shop.node.ok("DELETE", &format!("/api/v1/{path}"), "").await;
         assert_refused(&shop.by(Role::Admin, "POST", kind, reader).await, 400, "is archived");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revert_warns_about_a_reader_whose_metric_is_archived_by_now() {
+    for (kind, reader) in readers_of_spent() {
+        let shop = Shop::open().await;
+        shop.add_spent_metric().await;
+        shop.post(kind, reader).await;
+        let deletion = shop.publish(json!([{"kind": kind, "id": "Reader", "delete": true}])).await;
+        shop.put("behavioral-metrics/m", json!({"status": "archived"})).await;
+
+        let revert = shop.act(Role::Admin, &deletion, "revert", Value::Null).await.to_string();
+        assert!(revert.contains("DOES NOT MATCH THE CATALOG") && revert.contains("is archived"), "{kind}: {revert}");
     }
 }
 

@@ -334,6 +334,9 @@ impl Runner<'_> {
         }
         set.losses = run.content.opt_out_warnings(&run.base, &run.copy, &|_| true);
         set.losses.extend(review.restart_warnings());
+        if set.reverts.is_some() {
+            set.losses.extend(run.content.stale_reader_warnings(&run.copy));
+        }
 
         set.content = run.content.clone();
         set.summary = review.summary.clone();

@@ -4,6 +4,7 @@ use super::content::Version;
 use super::{Content, Subject, Write, moves, revokes};
 use crate::catalog::kinds::{AnyEntity, EntityKind, for_kind};
 use crate::catalog::tenant::{Stored, TenantCatalog};
+use crate::model::Status;
 
 /// Maximum number of names that get a warning of their own.
 const NAMES_LISTED_MAX: usize = 10;
@@ -13,13 +14,14 @@ pub(super) type Edit<'a> = (&'a Subject, &'a Version, &'a Version);
 
 impl EntityKind {
     /// The kinds whose writes can make opt-outs cover less.
-    pub const AFFECTING_OPT_OUTS: [EntityKind; 6] = [
+    pub const AFFECTING_OPT_OUTS: [EntityKind; 7] = [
         EntityKind::Channel,
         EntityKind::Category,
         EntityKind::Offer,
         EntityKind::Creative,
         EntityKind::Placement,
         EntityKind::Activity,
+        EntityKind::Site,
     ];
 }
 
@@ -35,6 +37,17 @@ impl Content {
         let edits: Vec<_> =
             writes.filter(|write| is_wanted(write)).map(|write| (&write.subject, &write.old, &write.new)).collect();
         warnings_of(before, after, &edits)
+    }
+
+    /// Returns the warnings about live rules, policies and guardrails that a revert restores without what they read.
+    pub(super) fn stale_reader_warnings(&self, after: &TenantCatalog) -> Vec<String> {
+        let kinds = [EntityKind::Rule, EntityKind::Policy, EntityKind::Guardrail];
+        let warnings = kinds.into_iter().flat_map(|kind| self.writes_of(kind)).filter_map(|write| {
+            let Subject::Entity(kind, id) = &write.subject else { return None };
+            let is_live = after.status(*kind, id) == Some(Status::Active);
+            is_live.then(|| after.restored_stale_warning(*kind, id))?
+        });
+        warnings.take(NAMES_LISTED_MAX).collect()
     }
 
     /// Returns the writes that exclude an offer, or revoke a site's tokens or trust. O(writes).

@@ -2,7 +2,7 @@
 //!
 //! The warnings ignore statuses, because a draft can go live at any time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::consent::Edit;
 use super::content::Version;
@@ -15,7 +15,8 @@ use crate::model::Ref;
 const SCOPES_LISTED_MAX: usize = 100;
 
 /// The kinds whose entities fall under the opt-outs of another entity.
-const MOVABLE: [EntityKind; 4] = [EntityKind::Offer, EntityKind::Creative, EntityKind::Placement, EntityKind::Activity];
+const MOVABLE: [EntityKind; 5] =
+    [EntityKind::Offer, EntityKind::Creative, EntityKind::Placement, EntityKind::Activity, EntityKind::Site];
 
 /// A category, offer or channel whose opt-outs cover another entity.
 #[derive(Clone, Copy, PartialEq)]
@@ -103,19 +104,30 @@ fn scopes_of<'a>(tenant: &'a TenantCatalog, version: &'a Version) -> Vec<Scope<'
     } else if let AnyEntity::Activity(row) = entity {
         let placement = tenant.placements().by_id(&row.body.placement_id.0);
         Vec::from_iter(placement.map(|row| scope(EntityKind::Channel, &row.body.channel_id, "placementId")))
+    } else if let AnyEntity::Site(row) = entity {
+        let activities = row.body.slots.iter().filter_map(|slot| tenant.activities().by_id(&slot.activity_id.0));
+        let placements = activities.filter_map(|row| tenant.placements().by_id(&row.body.placement_id.0));
+        let channels: BTreeSet<&str> = placements.map(|row| row.body.channel_id.0.as_str()).collect();
+        channels.into_iter().map(|id| Scope { kind: EntityKind::Channel, id, field: "slots" }).collect()
     } else {
         Vec::new()
     }
 }
 
-/// Returns the channel that requests leave, if a placement or an activity takes a key that was last used on another one.
-fn channel_left_by_key<'a>(after: &'a TenantCatalog, old: &Version, new: &'a Version) -> Option<Scope<'a>> {
+/// Returns the scope that `new` takes over from the past: the category in which an offer was deleted, or the channel on
+/// which the new key or name of a placement or an activity was last used. Returns `None` if `new` is still in that scope.
+fn former_scope<'a>(after: &'a TenantCatalog, old: &Version, new: &'a Version) -> Option<Scope<'a>> {
     let Version::Entity(heir, _) = new else { return None };
-    if matches!(old, Version::Entity(old, _) if old.request_key() == heir.request_key()) {
-        return None;
+    if let AnyEntity::Offer(row) = heir {
+        let current = row.body.category_id.as_ref().map(|id| id.0.as_str());
+        let former = if old.exists() { None } else { after.former_category(&row.id) };
+        let id = former.filter(|former| Some(*former) != current)?;
+        return Some(Scope { kind: EntityKind::Category, id, field: "categoryId" });
     }
 
-    let id = after.former_channel(heir).filter(|former| Some(*former) != after.channel_of_slot(heir))?;
+    let old = if let Version::Entity(old, _) = old { Some(old) } else { None };
+    let mut channels = heir.request_names_unlike(old).filter_map(|name| after.former_channel(heir.kind(), name));
+    let id = channels.find(|former| Some(*former) != after.channel_of_slot(heir))?;
     Some(Scope { kind: EntityKind::Channel, id, field: "key" })
 }
 
@@ -127,9 +139,9 @@ pub(super) fn warnings_of(before: &TenantCatalog, after: &TenantCatalog, edits: 
         let mut left = scopes_of(before, old);
         left.retain(|scope| !current.contains(scope) && after.has_id(scope.kind, scope.id));
 
-        let by_key = channel_left_by_key(after, old, new).filter(|scope| left.iter().all(|other| other.id != scope.id));
+        let former = former_scope(after, old, new).filter(|scope| left.iter().all(|other| other.id != scope.id));
         left.into_iter().for_each(|scope| moves.add(scope, old));
-        by_key.into_iter().for_each(|scope| moves.add(scope, new));
+        former.into_iter().for_each(|scope| moves.add(scope, new));
     }
     moves.warnings(after, "")
 }

@@ -1,5 +1,6 @@
 //! Remembers the former names of channels, offers and categories, because opt-outs do not follow a name.
-//! It also remembers the former channels of the keys by which requests ask for placements and activities.
+//! It also remembers the former channels of the keys and names by which requests ask for placements and activities,
+//! and the categories of deleted offers.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -19,27 +20,42 @@ impl EntityKind {
 }
 
 impl AnyEntity {
-    /// Returns the key by which requests ask for a placement or an activity.
-    pub(crate) fn request_key(&self) -> Option<&str> {
-        if let AnyEntity::Placement(row) = self {
-            return row.body.key.as_deref();
-        }
+    /// Returns the key and the name by which requests ask for a placement or an activity, in lower case.
+    fn request_names(&self) -> [Option<String>; 2] {
+        let key = if let AnyEntity::Placement(row) = self {
+            &row.body.key
+        } else if let AnyEntity::Activity(row) = self {
+            &row.body.key
+        } else {
+            return [None, None];
+        };
+        [key.as_deref(), Some(self.name())].map(|name| name.map(str::to_lowercase))
+    }
 
-        let AnyEntity::Activity(row) = self else { return None };
-        row.body.key.as_deref()
+    /// Returns the key and the name of a placement or an activity, each only if `other` has a different one.
+    /// A kept name does not replace a key, because a request finds a key first.
+    pub(crate) fn request_names_unlike(&self, other: Option<&AnyEntity>) -> impl Iterator<Item = String> + use<> {
+        let others = other.map(AnyEntity::request_names).unwrap_or_default();
+        self.request_names().into_iter().zip(others).filter(|(own, other)| own != other).filter_map(|(own, _)| own)
     }
 }
 
 /// The hashes of former names. Like opt-outs, they outlast a deletion, because the id may return.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Renames {
-    /// The hashes of each renamed entity, newest first. The key of a placement or an activity has those of its channels' ids.
+    /// The hashes of each renamed entity, newest first. A slot's key or name has those of its channels' ids,
+    /// and the [`category_entry`] of a deleted offer has that of its category's id.
     pub(crate) by_id: SharedMap<(EntityKind, String), Vec<u64>>,
     by_hash: SharedSet<(u64, String)>,
 }
 
 fn hash_of(kind: EntityKind, name: &str) -> u64 {
     xxh3_64_with_seed(name.trim().to_lowercase().as_bytes(), kind as u64)
+}
+
+/// Returns the entry that holds the category of a deleted offer. No offer has such an id.
+fn category_entry(offer: &str) -> String {
+    format!("category of {offer}")
 }
 
 impl Renames {
@@ -69,13 +85,17 @@ impl TenantCatalog {
         self.remember_hash(kind, id, hash_of(kind, old), Some(hash_of(kind, new)));
     }
 
-    /// Remembers the channel of a placement or an activity that gives up its key, for which requests may go on asking.
-    pub(crate) fn note_freed_key(&mut self, old: &AnyEntity, new: Option<&AnyEntity>) {
-        let Some(key) = old.request_key().filter(|key| new.and_then(AnyEntity::request_key) != Some(key)) else {
-            return;
-        };
-        if let Some(hash) = self.channel_of_slot(old).map(|channel| hash_of(old.kind(), channel)) {
-            self.remember_hash(old.kind(), key, hash, None);
+    /// Remembers the channel of a placement or an activity that gives up its key or name, for which requests may go on
+    /// asking. Remembers the category of a deleted offer, whose id may return.
+    pub(crate) fn note_former_scope(&mut self, old: &AnyEntity, new: Option<&AnyEntity>) {
+        if let (AnyEntity::Offer(row), None) = (old, new) {
+            let category = row.body.category_id.as_ref().map_or("", |id| &id.0);
+            self.remember_hash(EntityKind::Offer, &category_entry(&row.id), hash_of(EntityKind::Offer, category), None);
+        }
+
+        let Some(hash) = self.channel_of_slot(old).map(|channel| hash_of(old.kind(), channel)) else { return };
+        for name in old.request_names_unlike(new) {
+            self.remember_hash(old.kind(), &name, hash, None);
         }
     }
 
@@ -98,11 +118,16 @@ impl TenantCatalog {
         Some(&self.placements().by_id(&row.body.placement_id.0)?.body.channel_id.0)
     }
 
-    /// Returns the id of the existing channel on which the key of a placement or an activity was last given up. O(channels).
-    pub(crate) fn former_channel(&self, entity: &AnyEntity) -> Option<&str> {
-        let kind = entity.kind();
-        let hash = self.renames.by_id.get(&(kind, entity.request_key()?.to_owned()))?.first()?;
+    /// Returns the id of the existing channel on which a placement or an activity last gave up `request_name`. O(channels).
+    pub(crate) fn former_channel(&self, kind: EntityKind, request_name: String) -> Option<&str> {
+        let hash = self.renames.by_id.get(&(kind, request_name))?.first()?;
         self.channels().iter().map(|row| row.id.as_str()).find(|id| hash_of(kind, id) == *hash)
+    }
+
+    /// Returns the id of the existing category that an offer had when it was last deleted. O(categories).
+    pub(crate) fn former_category(&self, offer: &str) -> Option<&str> {
+        let hash = self.renames.by_id.get(&(EntityKind::Offer, category_entry(offer)))?.first()?;
+        self.categories().iter().map(|row| row.id.as_str()).find(|id| hash_of(EntityKind::Offer, id) == *hash)
     }
 
     /// Returns the id of an existing channel, offer or category that once had `name`, in any case. O(log renames).

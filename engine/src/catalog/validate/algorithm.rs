@@ -67,9 +67,8 @@ impl Authored for AlgorithmModel {
         text::check_key("key", &key, faults);
 
         // An unchanged config was checked when it was written.
-        let is_unchanged =
-            |row: &Entity<_, Self>| row.body.model_type == self.model_type && row.body.config == self.config;
-        let is_new = !context.before.is_some_and(is_unchanged);
+        let is_unchanged = |old: &Self| old.model_type == self.model_type && old.config == self.config;
+        let is_new = !context.checked_before(self.status).is_some_and(is_unchanged);
         faults.within("config", |faults| {
             let Some(mut config) = ModelConfig::read(self.model_type, &self.config, faults).filter(|_| is_new) else {
                 return;

@@ -24,7 +24,7 @@ impl Authored for Guardrail {
         text::check_description(&self.description, faults);
         text::check_range("multiplier", self.multiplier, 0.1, 1.0, faults);
         // Skip an unchanged expression, so that a guardrail whose field is gone by now can still be switched off.
-        if context.before.is_some_and(|row| row.body.expression == self.expression) {
+        if context.checked_before(self.status).is_some_and(|old| old.expression == self.expression) {
             return;
         }
         formula::check_condition(context.tenant, "expression", &self.expression, faults);

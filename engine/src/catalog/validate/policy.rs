@@ -47,7 +47,12 @@ impl Authored for ContactPolicy {
         }
         faults.within("config", |faults| {
             if let Some(mut config) = PolicyConfig::read(self.rule_type, &self.config, faults) {
-                check_config(&mut config, context.tenant, faults);
+                // An archived policy may keep a condition whose metric is archived by now.
+                let stored = context.checked_before(self.status).and_then(Self::config);
+                let is_unchanged = stored.is_some_and(|stored| stored.write() == config.write());
+                if !(is_unchanged && matches!(config, PolicyConfig::MetricCondition(_))) {
+                    check_config(&mut config, context.tenant, faults);
+                }
                 check_strictness(&config, &self.all_scopes(), faults);
                 if let PolicyConfig::AllowOverride(after) = &config
                     && let Some(PolicyConfig::AllowOverride(before)) = context.before.and_then(|row| row.body.config())

@@ -38,7 +38,10 @@ impl Authored for QualificationRule {
         }
 
         // Skip an unchanged config, so that a rule whose field is gone by now can still be switched off.
-        if context.before.is_some_and(|row| row.body.rule_type == self.rule_type && row.body.config == self.config) {
+        if context
+            .checked_before(self.status)
+            .is_some_and(|old| old.rule_type == self.rule_type && old.config == self.config)
+        {
             return;
         }
         faults.within("config", |faults| {

@@ -250,7 +250,7 @@ fn remove<T: Authored>(tenant: &mut TenantCatalog, entity: EntityRef, changed: &
     } else if T::KIND == EntityKind::Channel {
         tenant.note_rename(T::KIND, &row.id, row.body.name(), "");
     }
-    tenant.note_freed_key(&T::to_any(&row), None);
+    tenant.note_former_scope(&T::to_any(&row), None);
 
     tenant.remember(&row);
     tenant.index.bytes -= decoded_size(&row.body);

@@ -15,11 +15,25 @@ pub const FROM_EXPORT: &str = "$fromExport";
 impl TenantCatalog {
     /// Returns a warning if an entity, or a flow's published version, would be accepted only from an export.
     pub fn stale_warning(&self, kind: EntityKind, id: &str) -> Option<String> {
+        self.first_stale_fault(kind, id).map(|(name, fault)| warning(kind.noun(), name, &fault))
+    }
+
+    /// Returns a warning if an entity that a revert has restored reads something that is gone by now.
+    pub(crate) fn restored_stale_warning(&self, kind: EntityKind, id: &str) -> Option<String> {
+        let (name, fault) = self.first_stale_fault(kind, id)?;
+        let noun = kind.noun();
+        Some(format!(
+            "the {noun} {name:?} returns as it was, but DOES NOT MATCH THE CATALOG any more, so correct it: {fault}"
+        ))
+    }
+
+    /// Returns the name of an entity, with the first fault that it has only if stale input is not allowed.
+    fn first_stale_fault(&self, kind: EntityKind, id: &str) -> Option<(&str, Fault)> {
         let (entity, name) = for_kind!(kind, Body => {
             Body::table(self).by_id(id).map(|row| (EntityRef::new(kind, row.key), row.body.name()))
         })?;
         let faults = Definition::of_entity(self, entity)?.stale_faults(self);
-        Some(warning(kind.noun(), name, faults.first()?))
+        Some((name, faults.into_iter().next()?))
     }
 
     /// Returns a warning if the settings would be accepted only from an export.
