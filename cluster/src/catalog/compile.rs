@@ -130,7 +130,7 @@ impl Compiler {
             };
 
             broken.remove(&tenant);
-            let view = TenantView { tenant: tenant.clone(), number, revision: catalog.revision(), catalog, snapshot };
+            let view = TenantView::new(tenant.clone(), number, catalog.revision(), catalog, snapshot);
             let older = tenants.get(&tenant).into_iter().flat_map(|older| site_names(older));
             have_sites_changed |= !older.eq(site_names(&view));
             tenants.insert(tenant, Arc::new(view));

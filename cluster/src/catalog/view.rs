@@ -31,9 +31,23 @@ pub struct TenantView {
     pub catalog: Arc<TenantCatalog>,
     /// The catalog, compiled for deciding.
     pub snapshot: Arc<Snapshot>,
+    /// True if a site lists shop events. They name no decision, so they need every proposition in the profile.
+    pub(crate) keeps_propositions: bool,
 }
 
 impl TenantView {
+    /// Returns the view of a catalog and its snapshot at `revision`. O(tracked events of all sites).
+    pub(crate) fn new(
+        tenant: TenantId,
+        number: u32,
+        revision: Revision,
+        catalog: Arc<TenantCatalog>,
+        snapshot: Arc<Snapshot>,
+    ) -> Self {
+        let keeps_propositions = catalog.sites().iter().any(|site| site.body.tracks_shop_events());
+        TenantView { tenant, number, revision, catalog, snapshot, keeps_propositions }
+    }
+
     /// Returns the error of a decision that has exceeded its work budget, mostly for `spender`.
     pub fn over_budget(&self, spender: Spender) -> Error {
         Error::over_budget(&self.catalog, spender, self.catalog.quotas().decision_steps)

@@ -137,7 +137,7 @@ impl Handle {
         let past = CatalogAt::of(Arc::clone(&view), revision).ok_or(Error::Unknown)?;
         let (catalog, snapshot) =
             self.local().background.run(tenant, move || past.open()).await?.ok_or(Error::Unknown)?;
-        Ok(Arc::new(TenantView { tenant: tenant.clone(), number: view.number, revision, catalog, snapshot }))
+        Ok(Arc::new(TenantView::new(tenant.clone(), view.number, revision, catalog, snapshot)))
     }
 
     /// Returns `view` if it includes `revision`. Otherwise waits for a newer view of the same tenant.

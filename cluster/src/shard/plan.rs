@@ -217,10 +217,7 @@ impl Planner<'_> {
             enrollments.retain(|enrollment| !profile.is_some_and(|profile| profile.has_arm_in(enrollment.experiment)));
         }
 
-        // A page's shop events name no decision, so they need its propositions in the profile.
-        let mut sites = view.catalog.sites().iter();
-        let is_tracked = !decision.propositions.is_empty() && sites.any(|site| site.body.tracks_shop_events());
-
+        let is_tracked = view.keeps_propositions && !decision.propositions.is_empty();
         let taking = Taking {
             decision: decision_id,
             idempotency: call
@@ -228,7 +225,7 @@ impl Planner<'_> {
                 .map(|key| idempotency(key, now.plus_ms(view.catalog.quotas().decision_key_ms()))),
             supersedes: call.supersedes,
             contended: is_contended,
-            enrolls: !enrollments.is_empty() || is_tracked,
+            must_record: !enrollments.is_empty() || is_tracked,
             page: call.page,
             provenance: call.provenance(),
         };

@@ -82,7 +82,7 @@ pub struct Taking {
     pub contended: bool,
     /// True if the decision must be recorded even if it takes nothing: to enroll its customer ([`enrollments_of`]), or
     /// because a page's outcomes need its propositions.
-    pub enrolls: bool,
+    pub must_record: bool,
     /// The page or visit for which the proposed offers are remembered.
     pub page: Option<PageKey>,
     /// The caller that requested the decision.
@@ -187,7 +187,7 @@ pub fn take_of(
                 || implied(proposition.channel)
                 || history.is_some_and(|history| history.has_ghost(proposition.offer))
         });
-    if !takes_anything && !taking.enrolls {
+    if !takes_anything && !taking.must_record {
         return None;
     }
 

@@ -30,6 +30,7 @@ pub mod rest;
 pub mod rule;
 pub mod schema;
 pub mod settings;
+pub mod shop_event;
 pub mod site;
 
 use crate::fields::fault::Faults;

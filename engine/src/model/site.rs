@@ -2,6 +2,7 @@
 
 use crate::fields::record::{choice, record};
 use crate::model::settings::{DayRange, DroppedDays};
+use crate::model::shop_event::ShopEvent;
 use crate::model::{Ref, Status};
 
 record! {
@@ -132,12 +133,7 @@ record! {
 impl Site {
     /// Returns true if the site's pages may send shop events, such as Promotion Viewed or Order Completed.
     pub fn tracks_shop_events(&self) -> bool {
-        let has_word = |name: &str, word: &str| {
-            name.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes()))
-        };
-        self.tracked_events
-            .iter()
-            .any(|tracked| has_word(&tracked.event, "promotion") || has_word(&tracked.event, "order"))
+        self.tracked_events.iter().any(|tracked| ShopEvent::of(&tracked.event).is_some())
     }
 
     /// Returns true if the site allows `origin`, the value of a request's `Origin` header. O(origins).

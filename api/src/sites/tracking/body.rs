@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::http::header;
 use flate2::read::MultiGzDecoder;
+use proffer_engine::model::shop_event::ShopEvent;
 use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use serde::Deserialize;
@@ -18,7 +19,6 @@ use crate::limits::{
 };
 use crate::problem::Problem;
 use crate::sites::json::Lenient;
-use crate::sites::tracking::shop::ShopEvent;
 use crate::sites::tracking::{Action, older_forms};
 use crate::wire::value;
 

@@ -11,6 +11,7 @@ use proffer_engine::collections::CollectByInsert;
 use proffer_engine::fields::fault::{Faults, abbreviate};
 use proffer_engine::keys::CustomerId;
 use proffer_engine::model::metric::PROPERTIES;
+use proffer_engine::model::shop_event::ShopEvent;
 use proffer_engine::profile::apply::merging::Unmergeable;
 use proffer_engine::profile::apply::visitors::VISITOR_PREFIX;
 use proffer_engine::profile::command::Idempotency;
@@ -33,7 +34,7 @@ use crate::response::json_ok;
 use crate::sites::json::{Lenient, members};
 use crate::sites::tracking::Action;
 use crate::sites::tracking::body::{self, Message, shortened};
-use crate::sites::tracking::shop::ShopEvent;
+use crate::sites::tracking::shop::order_fields;
 use crate::sites::visit::{Limited, Person, Proof, Visit, too_many_calls};
 use crate::tokens::idempotency::call_key;
 use crate::wire::field::{fits, is_short};
@@ -382,7 +383,7 @@ impl Sender<'_> {
 
         let person = self.subject(message)?;
         let kept = members(properties).filter(|(name, value)| fits(name) && is_short(value));
-        let mut body = ShopEvent::members(shop, properties, &message.id)?;
+        let mut body = order_fields(shop, properties, &message.id)?;
         body.extend([
             ("customerId", Value::Text(Arc::clone(&person.customer.0))),
             ("type", Value::text(name)),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use proffer_engine::model::shop_event::letters;
 use proffer_engine::value::Value;
 
 use crate::sites::json::{Lenient, members};
@@ -23,11 +24,6 @@ const NAMES: [&str; 14] = [
     "quantity",
     "products",
 ];
-
-/// Returns a name in lower case, without separators. Segment reads `order_id`, `orderId` and `Order ID` alike.
-pub(super) fn letters(name: &str) -> impl Iterator<Item = char> {
-    name.chars().filter(|letter| !matches!(letter, ' ' | '_' | '-')).map(|letter| letter.to_ascii_lowercase())
-}
 
 /// Gives the properties of a shop event and of its products their current names. A bare `id` stands for `id_name`.
 /// The older names stay too, because a metric may read them.

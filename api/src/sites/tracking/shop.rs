@@ -7,6 +7,7 @@ use proffer_cluster::requests::{Call, RespondRequest};
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::{CONVERSION, IMPRESSION};
 use proffer_engine::keys::{ChannelKey, CreativeKey, OfferKey, PlacementKey};
+use proffer_engine::model::shop_event::ShopEvent;
 use proffer_engine::profile::command::CountEvent;
 use proffer_engine::profile::command::measuring::EventRequest;
 use proffer_engine::profile::ledger::facts::OrderReport;
@@ -23,91 +24,51 @@ use crate::sites::ignored::Ignored;
 use crate::sites::json::{Lenient, members};
 use crate::sites::tracking::body::Message;
 use crate::sites::tracking::messages::Sender;
-use crate::sites::tracking::older_forms::letters;
 use crate::sites::visit::{Person, Visit};
 
-/// An event with a meaning beyond behavioral metrics.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ShopEvent {
-    Viewed,
-    Clicked,
-    Completed,
-    Refunded,
-    Canceled,
-}
+/// Returns the fields `value`, `orderId` and `refundId` of the body of `POST /events`, for any event.
+///
+/// # Errors
+/// An amount is no number, or a refund lacks its order or its amount.
+pub(super) fn order_fields(
+    event: Option<ShopEvent>,
+    properties: &Value,
+    message_id: &Arc<str>,
+) -> Result<Vec<(&'static str, Value)>, Problem> {
+    let order_id = properties.at("order_id").as_id();
+    let mut members = Vec::new();
 
-impl ShopEvent {
-    /// Recognizes an event by its current or its older name, in any case and with any separators.
-    pub(super) fn of(name: &str) -> Option<Self> {
-        Some(match letters(name).collect::<String>().as_str() {
-            "promotionviewed" | "viewedpromotion" => ShopEvent::Viewed,
-            "promotionclicked" | "clickedpromotion" => ShopEvent::Clicked,
-            "ordercompleted" | "completedorder" => ShopEvent::Completed,
-            "orderrefunded" | "refundedorder" => ShopEvent::Refunded,
-            "ordercancelled" | "ordercanceled" => ShopEvent::Canceled,
-            _ => return None,
-        })
+    let name = ["total", "revenue", "value"].into_iter().find(|name| !properties.at(name).is_null());
+    let mut value = name.and_then(|name| number(properties.at(name)));
+    if let Some(name) = name.filter(|_| value.is_none() && event.is_some()) {
+        return Err(Problem::invalid(&format!("/properties/{name}"), "must be a number"));
     }
 
-    /// Returns the property that the event's older form calls `id`.
-    pub(super) fn id_name(self) -> &'static str {
-        match self {
-            ShopEvent::Viewed | ShopEvent::Clicked => "promotion_id",
-            ShopEvent::Completed | ShopEvent::Refunded | ShopEvent::Canceled => "order_id",
+    if event.is_some_and(ShopEvent::is_refund) {
+        if order_id.is_none() {
+            return Err(Problem::invalid("/properties/order_id", "is required for a refund"));
         }
+
+        value = match event {
+            Some(ShopEvent::Refunded) if value.is_none() => refund_without_total(properties)?,
+            Some(ShopEvent::Refunded) => value,
+            _ => None,
+        };
+        if value == Some(0.0) {
+            return Err(Problem::invalid("/properties/total", "must not be 0 in a refund; send the refunded amount"));
+        }
+
+        value = value.map(|amount| -amount.abs());
+        let refund_id = properties.at("refund_id").as_id().unwrap_or_else(|| Arc::clone(message_id));
+        members.push(("refundId", Value::Text(refund_id)));
     }
 
-    pub(super) fn is_refund(self) -> bool {
-        matches!(self, ShopEvent::Refunded | ShopEvent::Canceled)
+    if matches!(event, Some(ShopEvent::Completed | ShopEvent::Refunded | ShopEvent::Canceled)) {
+        // Without an id, each offer of the order would get all of its revenue.
+        members.push(("orderId", Value::Text(order_id.unwrap_or_else(|| Arc::clone(message_id)))));
     }
-
-    /// Returns the fields `value`, `orderId` and `refundId` of the body of `POST /events`, for any event.
-    ///
-    /// # Errors
-    /// An amount is no number, or a refund lacks its order or its amount.
-    pub(super) fn members(
-        event: Option<Self>,
-        properties: &Value,
-        message_id: &Arc<str>,
-    ) -> Result<Vec<(&'static str, Value)>, Problem> {
-        let order_id = properties.at("order_id").as_id();
-        let mut members = Vec::new();
-
-        let name = ["total", "revenue", "value"].into_iter().find(|name| !properties.at(name).is_null());
-        let mut value = name.and_then(|name| number(properties.at(name)));
-        if let Some(name) = name.filter(|_| value.is_none() && event.is_some()) {
-            return Err(Problem::invalid(&format!("/properties/{name}"), "must be a number"));
-        }
-
-        if event.is_some_and(ShopEvent::is_refund) {
-            if order_id.is_none() {
-                return Err(Problem::invalid("/properties/order_id", "is required for a refund"));
-            }
-
-            value = match event {
-                Some(ShopEvent::Refunded) if value.is_none() => refund_without_total(properties)?,
-                Some(ShopEvent::Refunded) => value,
-                _ => None,
-            };
-            if value == Some(0.0) {
-                return Err(Problem::invalid(
-                    "/properties/total",
-                    "must not be 0 in a refund; send the refunded amount",
-                ));
-            }
-
-            value = value.map(|amount| -amount.abs());
-            let refund_id = properties.at("refund_id").as_id().unwrap_or_else(|| Arc::clone(message_id));
-            members.push(("refundId", Value::Text(refund_id)));
-        }
-
-        if matches!(event, Some(ShopEvent::Completed | ShopEvent::Refunded | ShopEvent::Canceled)) {
-            // Without an id, each offer of the order would get all of its revenue.
-            members.push(("orderId", Value::Text(order_id.unwrap_or_else(|| Arc::clone(message_id)))));
-        }
-        members.extend(value.map(|value| ("value", Value::Number(value))));
-        Ok(members)
-    }
+    members.extend(value.map(|value| ("value", Value::Number(value))));
+    Ok(members)
 }
 
 /// Reads a number, even if it is written as a string.

@@ -148,7 +148,7 @@ impl Kernel {
         inputs: &Inputs,
         request: &Request,
         decision: &Decision,
-        (idempotency, enrolls): (Option<Idempotency>, bool),
+        (idempotency, must_record): (Option<Idempotency>, bool),
     ) -> Option<Take> {
         let earlier = inputs
             .profile
@@ -161,7 +161,7 @@ impl Kernel {
             idempotency,
             supersedes: None,
             contended: false,
-            enrolls,
+            must_record,
             page: None,
             provenance: Default::default(),
         };

@@ -343,7 +343,7 @@ impl Bank {
             idempotency: None,
             supersedes: None,
             contended: false,
-            enrolls: !enrollments.is_empty(),
+            must_record: !enrollments.is_empty(),
             page: None,
             provenance: Default::default(),
         };

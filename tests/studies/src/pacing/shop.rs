@@ -216,7 +216,7 @@ impl Shop {
             idempotency: None,
             supersedes: None,
             contended: false,
-            enrolls: false,
+            must_record: false,
             page: None,
             provenance: Default::default(),
         };

@@ -142,14 +142,14 @@ impl Run {
             let rooms = decision.propositions.iter().map(|chosen| self.pools.room(under, chosen, pays(chosen), now));
             let served = rooms.filter(|_| parts_left > 0).fold(waiting, u64::min).max(1);
 
-            // The simulated customer gets the history of the last part. `enrolls` makes a take of every answer, so that impressions find it.
+            // The simulated customer gets the history of the last part. `must_record` makes a take of every answer, so that impressions find it.
             let id = DecisionId(visit.seed);
             let taking = Taking {
                 decision: id,
                 idempotency: None,
                 supersedes: None,
                 contended: false,
-                enrolls: true,
+                must_record: true,
                 page: None,
                 provenance: Default::default(),
             };

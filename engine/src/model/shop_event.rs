@@ -1,0 +1,48 @@
+//! The events of Segment's e-commerce specification that report outcomes, orders and refunds.
+
+/// An event with a meaning beyond behavioral metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShopEvent {
+    /// The event Promotion Viewed.
+    Viewed,
+    /// The event Promotion Clicked.
+    Clicked,
+    /// The event Order Completed.
+    Completed,
+    /// The event Order Refunded.
+    Refunded,
+    /// The event Order Cancelled.
+    Canceled,
+}
+
+impl ShopEvent {
+    /// Recognizes an event by its current or its older name, in any case and with any separators.
+    pub fn of(name: &str) -> Option<Self> {
+        Some(match letters(name).collect::<String>().as_str() {
+            "promotionviewed" | "viewedpromotion" => ShopEvent::Viewed,
+            "promotionclicked" | "clickedpromotion" => ShopEvent::Clicked,
+            "ordercompleted" | "completedorder" => ShopEvent::Completed,
+            "orderrefunded" | "refundedorder" => ShopEvent::Refunded,
+            "ordercancelled" | "ordercanceled" => ShopEvent::Canceled,
+            _ => return None,
+        })
+    }
+
+    /// Returns the property that the event's older form calls `id`.
+    pub fn id_name(self) -> &'static str {
+        match self {
+            ShopEvent::Viewed | ShopEvent::Clicked => "promotion_id",
+            ShopEvent::Completed | ShopEvent::Refunded | ShopEvent::Canceled => "order_id",
+        }
+    }
+
+    /// Returns true if the event refunds a part of an order, or all of it.
+    pub fn is_refund(self) -> bool {
+        matches!(self, ShopEvent::Refunded | ShopEvent::Canceled)
+    }
+}
+
+/// Returns a name in lower case, without separators. Segment reads `order_id`, `orderId` and `Order ID` alike.
+pub fn letters(name: &str) -> impl Iterator<Item = char> {
+    name.chars().filter(|letter| !matches!(letter, ' ' | '_' | '-')).map(|letter| letter.to_ascii_lowercase())
+}
