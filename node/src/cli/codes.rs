@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use clap::Subcommand;
 use hyper::Method;
 use proffer_api::answers::ChangeSetLink;
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::cli::backup::{PartialFile, create_private};
 use crate::cli::import::call::for_each;
 use crate::cli::import::segment;
-use crate::client::{Client, Target, typed};
+use crate::client::{Client, Problem, Target, typed};
 
 /// Arguments of `proffer codes`.
 #[derive(Debug, clap::Args)]
@@ -110,7 +110,16 @@ fn path_of(pool: &str) -> String {
 }
 
 async fn send(client: &Client, pool: &str, action: &str, body: Vec<u8>) -> anyhow::Result<Value> {
-    client.send(Method::POST, &format!("/api/v1{}{action}", path_of(pool)), "text/plain", body, &[]).await
+    let sent = client.send(Method::POST, &format!("/api/v1{}{action}", path_of(pool)), "text/plain", body, &[]).await;
+    sent.map_err(with_all_faults)
+}
+
+/// Lists each invalid line of a refused file, so that one pass can correct them all.
+fn with_all_faults(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref::<Problem>().map(Problem::faults) {
+        Some(faults) if faults.len() > 1 => anyhow!("nothing was changed:\n{}", faults.join("\n")),
+        _ => error,
+    }
 }
 
 fn drafted(ChangeSetLink { id, .. }: ChangeSetLink) -> String {

@@ -216,6 +216,10 @@ async fn personal_codes_survive_a_move_and_a_restore_with_their_owners_and_state
     eventually("Ann gets a code", gets_code).await;
     let generated = generated.as_str().expect("a code");
 
+    source.write("bad.csv", "code,customerId\nFREE-1,\nA B,ann\n");
+    let refusal = source.run("proffer codes import 'Gift cards' bad.csv").unwrap_err();
+    assert!(refusal.contains("line 2 is free") && refusal.contains("line 3 must have"), "{refusal}");
+
     source.write("old.csv", "code,customerId,state\nOLD-1,\" Bob, \"\"B\"\"\",\nOLD-2,cat,redeemed\nOLD-3,dan,\n");
     source
         .run("proffer codes import 'Gift cards' old.csv && proffer codes revoke 'Gift cards' old-3")

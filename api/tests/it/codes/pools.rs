@@ -91,7 +91,7 @@ async fn an_import_with_duplicates_names_the_lines_and_stores_nothing() {
     let refused = shop.upload("P", "one\ntwo\nONE\nwith space\npublic\nold\n").await;
     assert_eq!(
         (refused.status.as_u16(), refused.pointers()),
-        (400, [4, 3, 5, 6].map(|line| format!("/lines/{line}")).into())
+        (400, [3, 4, 5, 6].map(|line| format!("/lines/{line}")).into())
     );
     assert!(refused.json().to_string().contains("line 3 repeats the code on line 1"));
     assert_eq!(shop.upload("P", "\n").await.status, 400);

@@ -40,6 +40,13 @@ pub(super) fn add_fault(faults: &mut Faults, line: usize, message: impl FnOnce()
     faults.within("lines", |faults| faults.add_at_with(&line.to_string(), message));
 }
 
+/// Returns an error with the `faults` in the order of their lines, if there are any.
+pub(super) fn check_lines(faults: Faults) -> Result<(), Problem> {
+    let mut faults = faults.into_vec();
+    faults.sort_by_key(|fault| fault.pointer.strip_prefix("/lines/").and_then(|line| line.parse::<usize>().ok()));
+    if faults.is_empty() { Ok(()) } else { Err(Problem::Invalid(faults)) }
+}
+
 impl CodeFile {
     /// Reads a request body. Skips blank lines, and usual headers such as `code`.
     pub(super) fn read(body: &[u8], pause: &dyn Fn()) -> Result<Self, Problem> {

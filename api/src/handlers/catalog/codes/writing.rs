@@ -15,7 +15,7 @@ use proffer_engine::model::code_pool::{CodeState, PoolKind};
 use proffer_engine::profile::state::codes::PersonalCode;
 
 use super::Pool;
-use super::file::{CodeFile, Line, add_fault};
+use super::file::{CodeFile, Line, add_fault, check_lines};
 use crate::context::request::{HandlerResult, RequestContext};
 use crate::handlers::catalog::change_sets::{self, ChangeSetLink};
 use crate::handlers::pausing::run_with_pauses;
@@ -135,7 +135,7 @@ async fn grant(ctx: &RequestContext, grants: Vec<Grant>) -> Result<(), Problem> 
                     format!("the code on line {line} cannot be given to its owner: {error}")
                 });
             }
-            Problem::check(faults).and(Err((*cause).into()))
+            check_lines(faults).and(Err((*cause).into()))
         }
         Err(Error::Partial { cause, .. }) => Err((*cause).into()),
         Err(error) => Err(error.into()),
@@ -224,7 +224,7 @@ fn read_new_codes(ctx: &RequestContext, pool: PoolKey, pause: &dyn Fn()) -> Resu
         }
     }
 
-    Problem::check(faults).map(|()| lines)
+    check_lines(faults).map(|()| lines)
 }
 
 /// Returns the ids of the codes to revoke.
@@ -259,5 +259,5 @@ fn read_known_codes(ctx: &RequestContext, pool: PoolKey, pause: &dyn Fn()) -> Re
         }
     }
 
-    Problem::check(faults).map(|()| ids)
+    check_lines(faults).map(|()| ids)
 }
