@@ -196,6 +196,16 @@ async fn a_revoked_code_is_replaced_and_a_revoked_free_code_is_never_given_out()
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_export_with_states_revokes_nothing() {
+    let shop = shop("imported", json!([])).await;
+    shop.load(ALL_STATES).await;
+    let before = shop.listed().await;
+
+    assert_eq!(shop.revoke(ALL_STATES).await.status, 400);
+    assert_eq!(shop.listed().await, before);
+}
+
+#[tokio::test(start_paused = true)]
 async fn customers_get_exactly_the_free_codes_that_are_not_revoked() {
     let shop = shop("imported", json!([])).await;
     let name = |number: u32| format!("C-{number}");

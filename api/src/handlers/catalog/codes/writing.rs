@@ -232,7 +232,14 @@ fn read_new_codes(ctx: &RequestContext, pool: PoolKey, pause: &dyn Fn()) -> Resu
 /// # Errors
 /// Names each line that is invalid, or whose code is not in the pool.
 fn read_known_codes(ctx: &RequestContext, pool: PoolKey, pause: &dyn Fn()) -> Result<BTreeSet<CodeId>, Problem> {
-    let CodeFile { lines, mut faults, .. } = CodeFile::read(&ctx.body, pause)?;
+    let CodeFile { lines, has_columns, mut faults } = CodeFile::read(&ctx.body, pause)?;
+
+    // An export in which only some rows have the state `revoked` would lose all its codes, and that cannot be undone.
+    if has_columns {
+        let message = "the file has several columns, but every listed code would be revoked, whatever its state; \
+                       send only the codes to revoke, one on each line";
+        return Err(Problem::invalid("", message));
+    }
     if lines.len() > REVOKED_CODES_PER_CALL {
         let message = format!("the request has more than {REVOKED_CODES_PER_CALL} codes; revoke them in several calls");
         return Err(Problem::invalid("", message));
