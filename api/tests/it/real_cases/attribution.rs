@@ -23,8 +23,18 @@ async fn report<const N: usize>(shop: &Shop, names: [&str; N]) -> [Value; N] {
 async fn shop_with_budget(paid: &str) -> Shop {
     let shop = Shop::open().await;
     shop.put("offers/a", json!({"budget": {"maxDailyBudget": 100, "costPerAction": 1, "countOn": paid}})).await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    await_units(&shop).await;
     shop
+}
+
+/// Waits until the offer's global cap has an account for the current period, from which Ann can get a unit.
+async fn await_units(shop: &Shop) {
+    let wait = async {
+        while names(&shop.simulate("ann").await).is_empty() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(20), wait).await.expect("the offer gets units");
 }
 
 async fn spent(shop: &Shop) -> Value {
@@ -195,11 +205,11 @@ async fn a_refund_of_yesterdays_order_does_not_pay_for_an_order_past_todays_cap(
         json!({"scope": "global", "limit": 1, "per": "day", "countOn": "conversion", "enforcement": "strict"}),
     )
     .await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    await_units(&shop).await;
     shop.report("respond", outcome("1", 80)).await;
 
     shop.travel_to("2026-06-02T12:00:00Z");
-    tokio::time::sleep(Duration::from_secs(5)).await;
+    await_units(&shop).await;
     assert_eq!(shop.report("respond", outcome("2", 80)).await["overCap"], false);
     assert_eq!(shop.report("respond", outcome("3", 80)).await["overCap"], true);
 

@@ -161,7 +161,8 @@ async fn an_order_that_is_reported_again_after_an_erasure_counts_once() {
 
     let log = shop.get("decision-log?customerId=ann").await;
     let outcomes = log["items"].as_array().unwrap().iter().filter(|record| record["type"] == "outcome");
-    assert!(outcomes.map(|record| &record["notCountedReason"]).all(|reason| reason == "ignored"), "{log}");
+    let reasons: Vec<_> = outcomes.map(|record| &record["notCountedReason"]).collect();
+    assert_eq!(reasons, ["ignored"; 2], "{log}");
 
     // The hash outlasts a new order, a merge and a second erasure.
     order(&shop, "ann", "2", 5).await;
