@@ -46,7 +46,7 @@ pub struct PropositionFact {
     pub(crate) evidence: Evidence,
 }
 
-/// What learning has counted of a proposition.
+/// The outcomes of a proposition that learning has counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) enum Evidence {
     Nothing,
@@ -92,7 +92,7 @@ pub(crate) struct Implied {
     pub(crate) booked: Option<Booked>,
 }
 
-/// What an implied impression has counted, so that it can be withdrawn.
+/// The time and the cap units of a counted implied impression, which its withdrawal gives back.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) struct Booked {
     pub(crate) at: Timestamp,
@@ -176,7 +176,7 @@ impl OutcomeFact {
         (self.decision, self.rank) = proposition.unwrap_or_default();
     }
 
-    /// Returns what the outcome's implied impression has counted; `None` while it implies none.
+    /// Returns the booking of the outcome's implied impression; `None` while it implies none.
     pub(crate) fn booked(&self) -> Option<&Booked> {
         self.implied.as_ref()?.booked.as_ref()
     }

@@ -277,7 +277,8 @@ struct Outcome<'a> {
     source: Source<'a>,
     /// The day on which `source` reported the outcome. A refund or correction has the source and day of the order that it changes.
     source_day: String,
-    /// The key of the outcome, `refund`, `value_ignored`, or a later change: `correction`, `conversion_withdrawn` or `refund_withdrawn`.
+    /// The key of the outcome, `refund`, `value_ignored`, or a later change: `correction`, `linked`, `unlinked`,
+    /// `impression_withdrawn`, `conversion_withdrawn` or `refund_withdrawn`.
     outcome: Option<&'a str>,
     /// In a `linked` or `unlinked` record, the outcome type that the proposition has gained or lost.
     linked_outcome: Option<&'a str>,
