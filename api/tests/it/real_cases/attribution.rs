@@ -23,18 +23,23 @@ async fn report<const N: usize>(shop: &Shop, names: [&str; N]) -> [Value; N] {
 async fn shop_with_budget(paid: &str) -> Shop {
     let shop = Shop::open().await;
     shop.put("offers/a", json!({"budget": {"maxDailyBudget": 100, "costPerAction": 1, "countOn": paid}})).await;
-    await_units(&shop).await;
+    await_account(&shop, "2026-06-01").await;
     shop
 }
 
-/// Waits until the offer's global cap has an account for the current period, from which Ann can get a unit.
-async fn await_units(shop: &Shop) {
+/// Waits until the offer's daily cap has opened its account for `day`.
+async fn await_account(shop: &Shop, day: &str) {
+    let is_of_day = |account: &Value| account["from"].as_str().is_some_and(|from| from.starts_with(day));
     let wait = async {
-        while names(&shop.simulate("ann").await).is_empty() {
+        loop {
+            let budget = shop.get("offers/a/budget?consistency=linearizable").await;
+            if budget["accounts"].as_array().unwrap().iter().any(is_of_day) {
+                break;
+            }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), wait).await.expect("the offer gets units");
+    tokio::time::timeout(Duration::from_secs(20), wait).await.expect("the account opens");
 }
 
 async fn spent(shop: &Shop) -> Value {
@@ -205,11 +210,11 @@ async fn a_refund_of_yesterdays_order_does_not_pay_for_an_order_past_todays_cap(
         json!({"scope": "global", "limit": 1, "per": "day", "countOn": "conversion", "enforcement": "strict"}),
     )
     .await;
-    await_units(&shop).await;
+    await_account(&shop, "2026-06-01").await;
     shop.report("respond", outcome("1", 80)).await;
 
     shop.travel_to("2026-06-02T12:00:00Z");
-    await_units(&shop).await;
+    await_account(&shop, "2026-06-02").await;
     assert_eq!(shop.report("respond", outcome("2", 80)).await["overCap"], false);
     assert_eq!(shop.report("respond", outcome("3", 80)).await["overCap"], true);
 

@@ -149,6 +149,8 @@ async fn an_order_that_is_reported_again_after_an_erasure_counts_once() {
     opt_out(&shop, "ann").await;
     assert_eq!(status(&shop, "DELETE", "profiles/ann", Value::Null).await, 204);
 
+    // The erasure also hides the records of its own millisecond.
+    shop.travel_to("2026-06-01T12:01:00Z");
     for id in ["ann", "old"] {
         assert_eq!(order(&shop, id, "1", 80).await["repeat"], true);
         shop.report("events", json!({"customerId": id, "type": "purchase", "orderId": "1", "value": 80})).await;
