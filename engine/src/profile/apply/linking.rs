@@ -115,7 +115,7 @@ impl<L: StateReader> Draft<'_, L> {
         for (link, outcome) in &mut changed {
             let is_confirmed = own_type == Some(IMPRESSION)
                 && joined.proposition.is_some()
-                && outcome.booked().is_some_and(|booked| booked.uncounted.is_none())
+                && outcome.booked().is_some()
                 && outcome.proposition() == joined.proposition;
             if is_confirmed {
                 outcome.set_booked(None);

@@ -386,6 +386,19 @@ impl Fixture {
     }
 }
 
+#[test]
+fn an_impression_confirms_an_implied_one_that_was_over_the_cap() {
+    let mut fixture = Fixture::new(0);
+    let take = Step::Take { shard: 0, customer: 0, global: false, supersede: false };
+    let late_click = [Step::Respond { which: 0, click: true }, Step::Respond { which: 0, click: false }];
+    for step in [take, Step::Release { which: 0 }, take, take].into_iter().chain(late_click) {
+        fixture.run(step);
+    }
+
+    let answers = fixture.asked.iter().map(|(_, _, answer)| (answer.over_cap, answer.repeat));
+    assert_eq!(answers.collect::<Vec<_>>(), [(true, false), (false, true)]);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(50, 16)))]
 
