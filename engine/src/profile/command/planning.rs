@@ -1,6 +1,6 @@
 //! Determines which of the catalog's caps an outcome counts on. The leader plans this; `apply` checks it again.
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::budget::message::AccountId;
 use crate::catalog::caps::CapDefinition;
@@ -272,7 +272,9 @@ pub fn take_account(escrow: &dyn EscrowView, cap: &CapDefinition, at: &Instant) 
 impl Order {
     /// Returns the key of an order's facts. The redemption of each offer's code has a key of its own.
     pub fn hash_of(id: &str, redeemed: Option<OfferKey>) -> u64 {
-        xxh3_64_with_seed(id.as_bytes(), redeemed.map_or(0, |offer| u64::from(offer.0) + 1))
+        // The offer must not be the seed: with small seeds, short ids that differ in a few bits get the same hash.
+        let order = xxh3_64(id.as_bytes());
+        redeemed.map_or(order, |offer| xxh3_64_with_seed(&offer.0.to_le_bytes(), order))
     }
 
     /// Translates an outcome of `offer`, or else an event, that reports or refunds an order. O(caps of the offer).
@@ -423,5 +425,13 @@ mod tests {
         let terms = terms_of(money, today);
         assert_eq!((terms.limit, terms.unit, terms.cooling_ms), (10_000_000, 500_000, 0));
         assert_eq!(terms_of(click, Span::ALWAYS).cooling_ms, 7 * DAY_MS);
+    }
+
+    #[test]
+    fn consecutive_order_numbers_and_their_redemptions_have_different_keys() {
+        let offers = [None, Some(OfferKey(0)), Some(OfferKey(1)), Some(OfferKey(2))];
+        let numbers = (0..100).chain(1_000_000..1_002_000);
+        let orders = numbers.flat_map(|number| offers.map(|offer| Order::hash_of(&number.to_string(), offer)));
+        assert_eq!(orders.collect::<std::collections::BTreeSet<_>>().len(), 2_100 * offers.len());
     }
 }
