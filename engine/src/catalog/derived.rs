@@ -22,9 +22,6 @@ pub(crate) fn put<T: Authored>(
     if let Some(replaced) = T::table(tenant).get(key).cloned() {
         tenant.remember(&replaced);
         tenant.note_rename(T::KIND, &row.id, replaced.body.name(), row.body.name());
-        if matches!(T::KIND, EntityKind::Placement | EntityKind::Activity) {
-            tenant.note_former_scope(&T::to_any(&replaced), Some(&T::to_any(&Arc::new(row.clone()))));
-        }
     }
 
     let old_references = before.map(|body| body.references(tenant)).unwrap_or_default();

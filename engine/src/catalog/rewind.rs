@@ -103,6 +103,8 @@ impl TenantCatalog {
                 Some(_) | None => drop(self.flow_versions.remove(flow)),
             },
             Replaced::Renames(kind, id, hashes) => self.renames.set(*kind, id, hashes.clone()),
+            Replaced::LastChannels(hash, channels) if channels.is_empty() => _ = self.last_channels.remove_cow(hash),
+            Replaced::LastChannels(hash, channels) => _ = self.last_channels.insert_cow(*hash, channels.clone()),
             Replaced::Settings(past) => {
                 let PastSettings { settings, revision, updated_at, outcomes } = PastSettings::clone(past);
                 let state = &mut self.state;

@@ -77,6 +77,8 @@ enum Record {
     Renames(EntityKind, String, Vec<u64>),
     /// The subject of a removed cap or metric. These records follow `Renames`.
     DroppedCount(DroppedCount),
+    /// The hash of an address, and the ids of its last channels.
+    LastChannels(u64, Vec<String>),
 }
 
 impl Catalog {
@@ -149,6 +151,7 @@ fn records_of<'a>(id: &TenantId, tenant: &'a TenantCatalog) -> Records<'a> {
         .chain(tenant.final_ids.into_iter().map(|(id, kind)| Record::FinalId(id.clone(), *kind)))
         .chain(renames)
         .chain(tenant.dropped_counts.into_iter().cloned().map(Record::DroppedCount))
+        .chain(tenant.last_channels.into_iter().map(|(hash, channels)| Record::LastChannels(*hash, channels.clone())))
         .chain(caps)
         .chain(versions)
         .chain(tenant.reference.iter().flat_map(|(schema, table)| rows_of(*schema, table)))
@@ -274,6 +277,7 @@ impl Builder {
             Record::FinalId(id, kind) => _ = self.tenant()?.final_ids.insert_cow((id, kind)),
             Record::Renames(kind, id, hashes) => self.tenant()?.renames.set(kind, &id, hashes),
             Record::DroppedCount(count) => _ = self.tenant()?.dropped_counts.insert_cow(count),
+            Record::LastChannels(hash, channels) => _ = self.tenant()?.last_channels.insert_cow(hash, channels),
             Record::Change(change) => self.content.push_change(change),
             Record::Write(write) => self.content.put_write(write),
             Record::ChangeSet(mut set) => {

@@ -11,6 +11,7 @@ use crate::catalog::caps::CapDefinition;
 use crate::catalog::change_sets::{ChangeSet, Transaction};
 use crate::catalog::kinds::{AnyEntity, EntityKind, with_tables};
 use crate::catalog::outcomes::Outcomes;
+use crate::catalog::tables::addresses::LastChannels;
 use crate::catalog::tables::by_key::ByKey;
 use crate::catalog::tables::code_list::CodeList;
 use crate::catalog::tables::history::History;
@@ -104,6 +105,7 @@ macro_rules! tenant_catalog {
             /// An older export cannot bring it back.
             pub(crate) final_ids: SharedSet<(String, u32)>,
             pub(crate) renames: Renames,
+            pub(crate) last_channels: LastChannels,
             /// The subjects of all removed caps and metrics.
             pub(crate) dropped_counts: SharedSet<DroppedCount>,
             /// The open transactions: at most one in each of four lanes.

@@ -340,7 +340,39 @@ async fn a_site_whose_slots_leave_a_channel_gets_a_warning() {
     for answer in [set, shop.post("import?dryRun=true", file).await, shop.put("sites/Shop", patch).await] {
         assert!(warns(&answer, "channel mail", "1 site (Shop)"), "{answer}");
     }
-    assert_eq!(lapses(&shop.put("sites/Shop", json!({"slots": []})).await), 1);
+
+    // A site without slots contacts nobody.
+    assert_eq!(lapses(&shop.put("sites/Shop", json!({"slots": []})).await), 0);
+    let refilled = shop.put("sites/Shop", json!({"slots": slots("News")})).await;
+    assert!(warns(&refilled, "channel fax", "1 site (Shop)"), "{refilled}");
+
+    let renamed = shop.put("sites/Shop", json!({"siteKey": "other-key"})).await;
+    assert!(lapses(&renamed) == 1 && renamed.to_string().contains("old siteKey"), "{renamed}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_saved_set_warns_when_its_target_moves_to_another_channel() {
+    let shop = shop_with_newsletter().await;
+    let change = json!({"kind": "activities", "id": "News", "set": {"placementId": "Spare"}});
+    let set = shop.draft(Role::Admin, json!([change])).await;
+    assert_eq!(lapses(&set), 0);
+
+    shop.put("placements/Spare", json!({"channelId": "fax"})).await;
+    for answer in [shop.get(&path(&set)).await, shop.act(Role::Admin, &set, "publish", Value::Null).await] {
+        assert!(lapses(&answer) == 1 && warns(&answer, "channel mail", "1 activity (News)"), "{answer}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scheduled_set_warns_about_a_name_that_an_earlier_one_frees() {
+    let shop = shop_with_newsletter().await;
+    let deletion = json!({"kind": "placements", "id": "Spare", "delete": true});
+    let twin = json!({"kind": "placements", "set": {"name": "Twin", "key": "spare", "channelId": "fax"}});
+    for (change, at, expected) in [(deletion, "2026-06-05", 0), (twin, "2026-06-08", 1)] {
+        let set = shop.draft(Role::Editor, json!([change])).await;
+        let scheduled = shop.act(Role::Editor, &set, "publish", json!({"at": at})).await;
+        assert_eq!(lapses(&scheduled), expected, "{scheduled}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 //! Change sets: drafting, publishing and scheduling.
 
+mod addresses;
 mod approval;
 mod catalogs;
 mod composing;

@@ -97,6 +97,7 @@ fn warnings_of(before: &TenantCatalog, after: &TenantCatalog, edits: &[Edit<'_>]
         warnings.push("further names change, and OPT-OUTS DO NOT FOLLOW A NAME; check each one".to_owned());
     }
 
+    warnings.extend(edits.iter().filter_map(|edit| changed_site_key(*edit)));
     warnings.extend(moves::warnings_of(before, after, edits));
     warnings
 }
@@ -136,6 +137,21 @@ fn freed_channel_name(after: &TenantCatalog, (_, old, new): Edit<'_>) -> Option<
              use the new name in requests, and give the old name to no other channel",
             new.name(),
             old.name()
+        )
+    })
+}
+
+/// Returns a warning if a site gets another `siteKey`, which is part of the id of each of its visitors.
+fn changed_site_key((_, old, new): Edit<'_>) -> Option<String> {
+    let (Version::Entity(AnyEntity::Site(old), _), Version::Entity(AnyEntity::Site(new), _)) = (old, new) else {
+        return None;
+    };
+    let key = &old.body.site_key;
+    (*key != new.body.site_key).then(|| {
+        format!(
+            "visitors who opted out on the site {:?} CAN BE CONTACTED AGAIN, because their ids contain the old siteKey \
+             {key:?}; keep the key, or export their opt-outs and import them under ids with the new key",
+            new.body.name
         )
     })
 }

@@ -1,22 +1,24 @@
 //! Warns about entities that leave a category, an offer or a channel, whose opt-outs then no longer cover them.
 //!
+//! Offers and creatives name their scopes. Placements, activities and sites follow one law: a write warns exactly if
+//! it leaves an [`Address`] without a channel that the address had when it last had any.
+//!
 //! The warnings ignore statuses, because a draft can go live at any time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::consent::Edit;
 use super::content::Version;
-use super::{ChangeSet, Subject, Write};
+use super::{ChangeSet, Content, Subject, Write};
 use crate::catalog::kinds::{AnyEntity, EntityKind};
+use crate::catalog::tables::addresses::{Address, Directory, LastChannels};
 use crate::catalog::tenant::TenantCatalog;
 use crate::model::Ref;
 
 /// Maximum number of categories, of offers and of channels that get a warning of their own.
 const SCOPES_LISTED_MAX: usize = 100;
 
-/// The kinds whose entities fall under the opt-outs of another entity.
-const MOVABLE: [EntityKind; 5] =
-    [EntityKind::Offer, EntityKind::Creative, EntityKind::Placement, EntityKind::Activity, EntityKind::Site];
+const AFTER_SCHEDULED_SETS: &str = " after the earlier scheduled sets";
 
 /// A category, offer or channel whose opt-outs cover another entity.
 #[derive(Clone, Copy, PartialEq)]
@@ -46,22 +48,36 @@ struct Moves<'a>(BTreeMap<EntityKind, BTreeMap<&'a str, BTreeMap<EntityKind, Lea
 impl<'a> Moves<'a> {
     fn add(&mut self, scope: Scope<'a>, leaver: &'a Version) {
         let Version::Entity(entity, _) = leaver else { return };
-        let by_kind = self.0.entry(scope.kind).or_default().entry(scope.id).or_default();
-        by_kind.entry(entity.kind()).or_insert(Leavers { count: 0, first: entity.name() }).count += 1;
+        self.count((scope.kind, scope.id), entity.kind(), entity.name());
+    }
+
+    /// Adds the holders of the `addresses` that have lost a channel since `last`, if `is_wanted` is true for its id.
+    fn add_addresses(&mut self, addresses: &[Address<'a>], last: &'a LastChannels, is_wanted: &dyn Fn(&str) -> bool) {
+        let mut leavers = BTreeSet::new();
+        for address in addresses {
+            let lost = address.lost_channels(last).filter(|channel| is_wanted(channel));
+            leavers.extend(lost.map(|channel| (channel, address.kind, address.holder)));
+        }
+
+        for (channel, kind, (_, name)) in leavers {
+            self.count((EntityKind::Channel, channel), kind, name);
+        }
+    }
+
+    fn count(&mut self, (scope_kind, scope): (EntityKind, &'a str), kind: EntityKind, name: &'a str) {
+        let by_kind = self.0.entry(scope_kind).or_default().entry(scope).or_default();
+        by_kind.entry(kind).or_insert(Leavers { count: 0, first: name }).count += 1;
     }
 
     /// Returns one warning for each scope. `tenant` has the names of the scopes, and `condition` follows the cause.
     fn warnings(&self, tenant: &TenantCatalog, condition: &str) -> Vec<String> {
         let mut warnings = Vec::new();
         for (kind, scopes) in &self.0 {
-            let noun = kind.noun();
             for (id, leavers) in scopes.iter().take(SCOPES_LISTED_MAX) {
-                let scope = Version::of(tenant, &Subject::Entity(*kind, (*id).to_owned()));
-                let name = if scope.exists() { scope.name() } else { *id };
                 let lost: Vec<_> = leavers.iter().map(|(kind, leavers)| leavers.describe(*kind)).collect();
                 warnings.push(format!(
-                    "customers who opted out of the {noun} {name:?} CAN BE CONTACTED AGAIN, because it loses {}{condition}; \
-                     undo the move, or import opt-outs that still apply after it",
+                    "{}, because it loses {}{condition}; undo the move, or import opt-outs that still apply after it",
+                    opening(tenant, *kind, id),
                     lost.join(" and ")
                 ));
             }
@@ -89,83 +105,116 @@ impl Leavers<'_> {
     }
 }
 
-/// Returns the scopes that cover a version of an entity in `tenant`.
-fn scopes_of<'a>(tenant: &'a TenantCatalog, version: &'a Version) -> Vec<Scope<'a>> {
-    let Version::Entity(entity, _) = version else { return Vec::new() };
-    let scope = |kind, id: &'a Ref, field| Scope { kind, id: &id.0, field };
+/// Returns the start of the warning about a scope.
+fn opening(tenant: &TenantCatalog, kind: EntityKind, id: &str) -> String {
+    let scope = Version::of(tenant, &Subject::Entity(kind, id.to_owned()));
+    let name = if scope.exists() { scope.name() } else { id };
+    format!("customers who opted out of the {} {name:?} CAN BE CONTACTED AGAIN", kind.noun())
+}
 
-    if let AnyEntity::Offer(row) = entity {
+/// Returns the scopes that cover a version of an offer or a creative.
+fn scopes_of(version: &Version) -> Vec<Scope<'_>> {
+    fn scope<'a>(kind: EntityKind, id: &'a Ref, field: &'static str) -> Scope<'a> {
+        Scope { kind, id: &id.0, field }
+    }
+
+    if let Version::Entity(AnyEntity::Offer(row), _) = version {
         Vec::from_iter(row.body.category_id.as_ref().map(|id| scope(EntityKind::Category, id, "categoryId")))
-    } else if let AnyEntity::Creative(row) = entity {
+    } else if let Version::Entity(AnyEntity::Creative(row), _) = version {
         let offer = scope(EntityKind::Offer, &row.body.offer_id, "offerId");
         vec![offer, scope(EntityKind::Channel, &row.body.channel_id, "channelId")]
-    } else if let AnyEntity::Placement(row) = entity {
-        vec![scope(EntityKind::Channel, &row.body.channel_id, "channelId")]
-    } else if let AnyEntity::Activity(row) = entity {
-        let placement = tenant.placements().by_id(&row.body.placement_id.0);
-        Vec::from_iter(placement.map(|row| scope(EntityKind::Channel, &row.body.channel_id, "placementId")))
-    } else if let AnyEntity::Site(row) = entity {
-        let activities = row.body.slots.iter().filter_map(|slot| tenant.activities().by_id(&slot.activity_id.0));
-        let placements = activities.filter_map(|row| tenant.placements().by_id(&row.body.placement_id.0));
-        let channels: BTreeSet<&str> = placements.map(|row| row.body.channel_id.0.as_str()).collect();
-        channels.into_iter().map(|id| Scope { kind: EntityKind::Channel, id, field: "slots" }).collect()
     } else {
         Vec::new()
     }
 }
 
-/// Returns the scope that `new` takes over from the past: the category in which an offer was deleted, or the channel on
-/// which the new key or name of a placement or an activity was last used. Returns `None` if `new` is still in that scope.
-fn former_scope<'a>(after: &'a TenantCatalog, old: &Version, new: &'a Version) -> Option<Scope<'a>> {
-    let Version::Entity(heir, _) = new else { return None };
-    if let AnyEntity::Offer(row) = heir {
-        let current = row.body.category_id.as_ref().map(|id| id.0.as_str());
-        let former = if old.exists() { None } else { after.former_category(&row.id) };
-        let id = former.filter(|former| Some(*former) != current)?;
-        return Some(Scope { kind: EntityKind::Category, id, field: "categoryId" });
-    }
-
-    let old = if let Version::Entity(old, _) = old { Some(old) } else { None };
-    let mut channels = heir.request_names_unlike(old).filter_map(|name| after.former_channel(heir.kind(), name));
-    let id = channels.find(|former| Some(*former) != after.channel_of_slot(heir))?;
-    Some(Scope { kind: EntityKind::Channel, id, field: "key" })
+/// Returns the category in which a returning offer was deleted, unless it returns to that category.
+fn former_category<'a>(after: &'a TenantCatalog, old: &Version, new: &Version) -> Option<Scope<'a>> {
+    let (Version::Absent, Version::Entity(AnyEntity::Offer(row), _)) = (old, new) else { return None };
+    let current = row.body.category_id.as_ref().map(|id| id.0.as_str());
+    let id = after.former_category(&row.id).filter(|former| Some(*former) != current)?;
+    Some(Scope { kind: EntityKind::Category, id, field: "categoryId" })
 }
 
 /// Returns the warnings about the scopes that `edits` leave. The deletion of a scope has its own check for opt-outs.
 pub(super) fn warnings_of(before: &TenantCatalog, after: &TenantCatalog, edits: &[Edit<'_>]) -> Vec<String> {
     let mut moves = Moves::default();
     for &(_, old, new) in edits.iter().filter(|(_, _, new)| new.exists()) {
-        let current = scopes_of(after, new);
-        let mut left = scopes_of(before, old);
+        let current = scopes_of(new);
+        let mut left = scopes_of(old);
         left.retain(|scope| !current.contains(scope) && after.has_id(scope.kind, scope.id));
-
-        let former = former_scope(after, old, new).filter(|scope| left.iter().all(|other| other.id != scope.id));
         left.into_iter().for_each(|scope| moves.add(scope, old));
-        former.into_iter().for_each(|scope| moves.add(scope, new));
+        former_category(after, old, new).into_iter().for_each(|scope| moves.add(scope, new));
+    }
+
+    // An import asks for the warnings of each kind separately.
+    let kinds: BTreeSet<_> = edits.iter().filter_map(|(subject, _, _)| subject.kind()).collect();
+    if EntityKind::WITH_ADDRESSES.iter().any(|kind| kinds.contains(kind)) {
+        let mut addresses = Directory::of(after).addresses();
+        addresses.retain(|address| kinds.contains(&address.kind));
+        moves.add_addresses(&addresses, &before.last_channels, &|id| after.has_id(EntityKind::Channel, id));
     }
     moves.warnings(after, "")
 }
 
+impl Content {
+    /// Returns true if there is a write of a placement, an activity or a site.
+    pub(super) fn writes_addresses(&self) -> bool {
+        EntityKind::WITH_ADDRESSES.into_iter().any(|kind| self.writes_of(kind).next().is_some())
+    }
+
+    /// Changes `directory` as a publication of the writes would, without validating them.
+    fn apply_to<'a>(&'a self, directory: &mut Directory<'a>) {
+        for write in EntityKind::WITH_ADDRESSES.into_iter().flat_map(|kind| self.writes_of(kind)) {
+            if let Version::Entity(entity, _) = &write.new {
+                let claims = self.claims(write);
+                directory.assign(entity, &|field| claims.contains_key(field));
+            } else if let Subject::Entity(kind, id) = &write.subject {
+                directory.remove(*kind, id);
+            }
+        }
+    }
+}
+
 impl TenantCatalog {
-    /// Returns the warnings about scopes that the entities of an unpublished `set` leave, because an earlier scheduled
-    /// set puts them there first. O(writes of `set` · those sets · log writes).
-    pub(super) fn scheduled_move_warnings(&self, set: &ChangeSet) -> Vec<String> {
+    /// Returns the warnings that an unpublished `set` did not get when it was saved, because they follow from later
+    /// writes or from the scheduled sets that come before it.
+    pub(super) fn late_move_warnings(&self, set: &ChangeSet) -> Vec<String> {
         let ids = self.schedule.iter().map(|(_, id)| id).take_while(|id| **id != set.id);
-        let earlier: Vec<_> = set.inherits.iter().chain(ids).filter_map(|id| self.change_set(id)).collect();
+        let scheduled: Vec<&ChangeSet> = ids.filter_map(|id| self.change_set(id)).map(|earlier| &**earlier).collect();
+
+        let mut warnings = self.inherited_move_warnings(set, &scheduled);
+        if set.content.writes_addresses() {
+            // A draft may be published before the scheduled sets, or after them.
+            if set.publish_at().is_none() || scheduled.is_empty() {
+                warnings.extend(self.address_warnings(set, &[], &warnings));
+            }
+            if !scheduled.is_empty() {
+                warnings.extend(self.address_warnings(set, &scheduled, &warnings));
+            }
+        }
+        warnings
+    }
+
+    /// Returns the warnings about the scopes that the offers and creatives of `set` leave, because an earlier scheduled
+    /// set puts them there first. O(writes of `set` · those sets · log writes).
+    fn inherited_move_warnings(&self, set: &ChangeSet, scheduled: &[&ChangeSet]) -> Vec<String> {
+        let published = set.inherits.iter().filter_map(|id| self.change_set(id)).map(|earlier| &**earlier);
+        let earlier: Vec<_> = published.chain(scheduled.iter().copied()).collect();
         if earlier.is_empty() {
             return Vec::new();
         }
 
         let assigns = |set: &ChangeSet, write: &Write, field: &str| set.content.claims(write).contains_key(field);
-        let writes = MOVABLE.into_iter().flat_map(|kind| set.content.writes_of(kind));
+        let writes = [EntityKind::Offer, EntityKind::Creative].into_iter().flat_map(|kind| set.content.writes_of(kind));
         let mut moves = Moves::default();
 
         for ours in writes.filter(|write| write.new.exists()) {
             // The set was saved with warnings about the scopes of its old version.
-            let mut known = [&ours.old, &ours.new].map(|version| scopes_of(self, version)).concat();
+            let mut known = [&ours.old, &ours.new].map(scopes_of).concat();
             for other in &earlier {
                 let Some(theirs) = other.content.write(&ours.subject) else { continue };
-                for scope in scopes_of(self, &theirs.new) {
+                for scope in scopes_of(&theirs.new) {
                     let is_deleted = || set.content.write(&scope.subject()).is_some_and(Write::is_deletion);
                     let is_shared = || assigns(set, ours, scope.field) && assigns(other, theirs, scope.field);
                     if !known.contains(&scope) && is_shared() && !is_deleted() {
@@ -175,6 +224,36 @@ impl TenantCatalog {
                 }
             }
         }
-        moves.warnings(self, " after the earlier scheduled sets")
+        moves.warnings(self, AFTER_SCHEDULED_SETS)
+    }
+
+    /// Returns the warnings about the channels that addresses lose if `set` is published after the `scheduled` sets.
+    /// Leaves out the channels that `set` was saved with, and those in the `known` warnings.
+    fn address_warnings(&self, set: &ChangeSet, scheduled: &[&ChangeSet], known: &[String]) -> Vec<String> {
+        let predecessor = self.predecessor(set).map(|earlier| &**earlier);
+        let predecessor = predecessor.filter(|own| scheduled.iter().all(|other| other.id != own.id));
+        let earlier: Vec<_> = scheduled.iter().copied().chain(predecessor).collect();
+
+        let mut directory = Directory::of(self);
+        let mut last = self.last_channels.clone();
+        for earlier in earlier.iter().filter(|set| set.content.writes_addresses()) {
+            earlier.content.apply_to(&mut directory);
+            directory.addresses().iter().for_each(|address| _ = address.store(&mut last));
+        }
+        set.content.apply_to(&mut directory);
+
+        let exists = |id: &str| {
+            let subject = Subject::Entity(EntityKind::Channel, id.to_owned());
+            let latest = earlier.iter().chain([&set]).rev().find_map(|set| set.content.write(&subject));
+            latest.map_or_else(|| self.has_id(EntityKind::Channel, id), |write| write.new.exists())
+        };
+        let is_wanted = |id: &str| {
+            let opening = opening(self, EntityKind::Channel, id);
+            let is_known = set.losses.iter().chain(known).any(|warning| warning.starts_with(&opening));
+            !is_known && exists(id)
+        };
+        let mut moves = Moves::default();
+        moves.add_addresses(&directory.addresses(), &last, &is_wanted);
+        moves.warnings(self, if scheduled.is_empty() { "" } else { AFTER_SCHEDULED_SETS })
     }
 }

@@ -178,9 +178,9 @@ impl TenantCatalog {
     }
 
     /// Returns a warning for each other approved or scheduled set that writes an entity of `set`, and for the opt-outs
-    /// that lapse only because of earlier scheduled sets.
+    /// that lapse only because of later writes or earlier scheduled sets.
     pub fn overlap_warnings(&self, set: &ChangeSet) -> Vec<String> {
-        let mut warnings = self.scheduled_move_warnings(set);
+        let mut warnings = self.late_move_warnings(set);
         for other in self.change_sets().filter(|other| other.id != set.id && other.publication.is_none()) {
             let stage = match other.publish_at() {
                 Some(at) => format!("scheduled for {}", iso(at)),

@@ -364,6 +364,11 @@ impl TenantCatalog {
     /// Replaces this catalog with the copy of a complete run, as one revision.
     fn commit(&mut self, run: Run, revoked: &BTreeSet<Subject>, stamp: &Stamp<'_>) -> Changed {
         let mut copy = run.copy.0;
+        if run.content.writes_addresses() {
+            copy.remember_addresses();
+            copy.history.close(None);
+        }
+
         for subject in revoked {
             let Subject::Entity(kind, id) = subject else { continue };
             for_kind!(*kind, Body => Body::table(self).by_id(id).cloned().into_iter().for_each(|row| self.remember(&row)));

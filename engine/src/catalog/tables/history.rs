@@ -62,6 +62,8 @@ pub(crate) enum Replaced {
     Renames(EntityKind, String, Vec<u64>),
     /// A subject whose count had never been dropped before.
     DroppedCount(DroppedCount),
+    /// The hash of an address, and the ids of its channels; empty if it had never had any.
+    LastChannels(u64, Vec<String>),
 }
 
 /// A tenant's settings before an update.

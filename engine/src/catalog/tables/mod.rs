@@ -1,5 +1,6 @@
 //! The data structures that hold a tenant's entities, their references and their history.
 
+pub(super) mod addresses;
 pub(super) mod by_key;
 pub mod code_list;
 pub(super) mod history;

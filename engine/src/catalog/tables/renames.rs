@@ -1,13 +1,13 @@
 //! Remembers the former names of channels, offers and categories, because opt-outs do not follow a name.
-//! It also remembers the former channels of the keys and names by which requests ask for placements and activities,
-//! and the categories of deleted offers.
+//! It also remembers the categories of deleted offers.
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::catalog::kinds::{AnyEntity, EntityKind};
 use crate::catalog::tables::history::Replaced;
 use crate::catalog::tables::table::{SharedMap, SharedSet};
 use crate::catalog::tenant::TenantCatalog;
+use crate::codec;
 
 /// Maximum number of former names of one id. The oldest is forgotten first.
 const NAMES_MAX: usize = 8;
@@ -19,38 +19,17 @@ impl EntityKind {
     pub const WITH_OPT_OUTS: [EntityKind; 3] = [EntityKind::Channel, EntityKind::Category, EntityKind::Offer];
 }
 
-impl AnyEntity {
-    /// Returns the key and the name by which requests ask for a placement or an activity, in lower case.
-    fn request_names(&self) -> [Option<String>; 2] {
-        let key = if let AnyEntity::Placement(row) = self {
-            &row.body.key
-        } else if let AnyEntity::Activity(row) = self {
-            &row.body.key
-        } else {
-            return [None, None];
-        };
-        [key.as_deref(), Some(self.name())].map(|name| name.map(str::to_lowercase))
-    }
-
-    /// Returns the key and the name of a placement or an activity, each only if `other` has a different one.
-    /// A kept name does not replace a key, because a request finds a key first.
-    pub(crate) fn request_names_unlike(&self, other: Option<&AnyEntity>) -> impl Iterator<Item = String> + use<> {
-        let others = other.map(AnyEntity::request_names).unwrap_or_default();
-        self.request_names().into_iter().zip(others).filter(|(own, other)| own != other).filter_map(|(own, _)| own)
-    }
-}
-
 /// The hashes of former names. Like opt-outs, they outlast a deletion, because the id may return.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Renames {
-    /// The hashes of each renamed entity, newest first. A slot's key or name has those of its channels' ids,
-    /// and the [`category_entry`] of a deleted offer has that of its category's id.
+    /// The hashes of each renamed entity, newest first. The [`category_entry`] of a deleted offer has that of its
+    /// category's id.
     pub(crate) by_id: SharedMap<(EntityKind, String), Vec<u64>>,
     by_hash: SharedSet<(u64, String)>,
 }
 
 fn hash_of(kind: EntityKind, name: &str) -> u64 {
-    xxh3_64_with_seed(name.trim().to_lowercase().as_bytes(), kind as u64)
+    xxh3_64(&codec::encode(&(kind, name.trim().to_lowercase())))
 }
 
 /// Returns the entry that holds the category of a deleted offer. No offer has such an id.
@@ -85,18 +64,11 @@ impl TenantCatalog {
         self.remember_hash(kind, id, hash_of(kind, old), Some(hash_of(kind, new)));
     }
 
-    /// Remembers the channel of a placement or an activity that gives up its key or name, for which requests may go on
-    /// asking. Remembers the category of a deleted offer, whose id may return.
-    pub(crate) fn note_former_scope(&mut self, old: &AnyEntity, new: Option<&AnyEntity>) {
-        if let (AnyEntity::Offer(row), None) = (old, new) {
-            let category = row.body.category_id.as_ref().map_or("", |id| &id.0);
-            self.remember_hash(EntityKind::Offer, &category_entry(&row.id), hash_of(EntityKind::Offer, category), None);
-        }
-
-        let Some(hash) = self.channel_of_slot(old).map(|channel| hash_of(old.kind(), channel)) else { return };
-        for name in old.request_names_unlike(new) {
-            self.remember_hash(old.kind(), &name, hash, None);
-        }
+    /// Remembers the category of a deleted offer, whose id may return.
+    pub(crate) fn note_last_category(&mut self, deleted: &AnyEntity) {
+        let AnyEntity::Offer(row) = deleted else { return };
+        let category = row.body.category_id.as_ref().map_or("", |id| &id.0);
+        self.remember_hash(EntityKind::Offer, &category_entry(&row.id), hash_of(EntityKind::Offer, category), None);
     }
 
     fn remember_hash(&mut self, kind: EntityKind, id: &str, former: u64, current: Option<u64>) {
@@ -106,22 +78,6 @@ impl TenantCatalog {
 
         self.renames.set(kind, id, hashes);
         self.history.replace(Replaced::Renames(kind, id.to_owned(), known));
-    }
-
-    /// Returns the id of the channel of a placement or an activity.
-    pub(crate) fn channel_of_slot<'a>(&'a self, entity: &'a AnyEntity) -> Option<&'a str> {
-        if let AnyEntity::Placement(row) = entity {
-            return Some(&row.body.channel_id.0);
-        }
-
-        let AnyEntity::Activity(row) = entity else { return None };
-        Some(&self.placements().by_id(&row.body.placement_id.0)?.body.channel_id.0)
-    }
-
-    /// Returns the id of the existing channel on which a placement or an activity last gave up `request_name`. O(channels).
-    pub(crate) fn former_channel(&self, kind: EntityKind, request_name: String) -> Option<&str> {
-        let hash = self.renames.by_id.get(&(kind, request_name))?.first()?;
-        self.channels().iter().map(|row| row.id.as_str()).find(|id| hash_of(kind, id) == *hash)
     }
 
     /// Returns the id of the existing category that an offer had when it was last deleted. O(categories).

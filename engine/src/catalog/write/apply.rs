@@ -136,6 +136,9 @@ impl Catalog {
         if matches!(op, Op::PutModelFile { .. } | Op::PutCodes { .. } | Op::ReserveKeys { .. }) {
             return Ok(changed);
         }
+        if changed.kind.is_some_and(|kind| EntityKind::WITH_ADDRESSES.contains(&kind)) {
+            tenant.remember_addresses();
+        }
         tenant.state.content_revision = stamp.revision;
         tenant.history.close(before);
         tenant.note(op, seen, &changed, stamp);

@@ -203,6 +203,19 @@ fn check_target<T: Authored>(
         let noun = T::KIND.noun();
         conflicts.add_at("force", format!("the {noun} has opt-outs; archive it, or have an admin {FORCE_REMEDY}"));
     }
+
+    // A change set warns about its end state instead. The answer to a direct deletion has no place for a warning.
+    if !options.force
+        && stamp.base.is_none()
+        && let Some(channel) = tenant.channel_lost_without(T::KIND, &row.id)
+    {
+        let noun = T::KIND.noun();
+        let message = format!(
+            "the {noun}'s key, id or name would pass to another channel, so customers who opted out of the channel \
+             {channel:?} could be contacted again; archive the {noun}, or {FORCE_REMEDY}"
+        );
+        conflicts.add_at("force", message);
+    }
     T::check_deletion(row, &Deletion { tenant, actor: stamp.actor, force: options.force }, &mut findings);
 
     // The entity's users come first, because `force` does not get past them.
@@ -250,7 +263,7 @@ fn remove<T: Authored>(tenant: &mut TenantCatalog, entity: EntityRef, changed: &
     } else if T::KIND == EntityKind::Channel {
         tenant.note_rename(T::KIND, &row.id, row.body.name(), "");
     }
-    tenant.note_former_scope(&T::to_any(&row), None);
+    tenant.note_last_category(&T::to_any(&row));
 
     tenant.remember(&row);
     tenant.index.bytes -= decoded_size(&row.body);
