@@ -333,6 +333,14 @@ impl Visit {
             if found.customer != person.customer {
                 return Ok((!self.is_opted_out(&found)).then(|| self.visitor(&person.customer.0)));
             }
+
+            // Before the site trusted claimed ids, the same id named a visitor.
+            let visitor = self.visitor(&person.customer.0);
+            let found = Box::pin(self.own_profile(&visitor)).await?;
+            if self.is_opted_out(&found) {
+                Box::pin(self.renew_opt_out(&visitor, &found)).await;
+                return Ok(None);
+            }
         }
 
         // A decision honors an opt-out only on its own channel, but the site may have got another channel since the opt-out.

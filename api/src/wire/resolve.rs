@@ -176,7 +176,9 @@ fn targets(
         match catalog.activity(&slot.name.0) {
             Some(activity) => targets.push(slot_request(SlotTarget::Activity(activity.key), slot.limit)),
             None => faults.within("activities", |faults| {
-                faults.add_at(&index.to_string(), format!("activity {:?} does not exist", slot.name.0));
+                let is_shared = catalog.has_name(EntityKind::Activity, &slot.name.0);
+                let fault = if is_shared { "is the name of several activities; use a key" } else { "does not exist" };
+                faults.add_at(&index.to_string(), format!("activity {:?} {fault}", slot.name.0));
             }),
         }
     }

@@ -370,6 +370,13 @@ impl StoredChangeSet {
             }
         }
 
+        // After an action, `view` is newer than the request's own.
+        if view.revision != ctx.view.revision {
+            let mut caused = view.catalog.scheduled_loss_warnings(&ctx.view.catalog, Some(&set.id));
+            caused.retain(|warning| !found.contains(warning));
+            found.extend(caused);
+        }
+
         if checks.schedule || set.schedule.is_some() {
             let failing = schedules::failing_in(ctx, &view.catalog).await;
             // A scheduled set is judged by the catalog at its time, not by today's.

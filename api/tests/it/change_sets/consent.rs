@@ -351,6 +351,72 @@ async fn a_site_whose_slots_leave_a_channel_gets_a_warning() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_site_that_identifies_people_differently_keeps_their_opt_outs_or_warns() {
+    let shop = shop_with_newsletter().await;
+    let site = |key: &str| json!({"name": key, "kind": "proffer", "siteKey": key, "filterBots": false, "slots": [{"activityId": "News"}]});
+    shop.post("sites", site("shop")).await;
+    shop.import(json!({"opt-outs": [{"customerId": "visitor:shop:ann", "scope": "channel", "id": "mail"}]})).await;
+
+    assert_eq!(lapses(&shop.put("sites/shop", json!({"trustClaimedIds": true})).await), 0);
+    for (customer, offers) in [("ann", 0), ("ben", 1)] {
+        let request = json!({"customer": customer, "slots": ["news"]}).to_string();
+        let answer = shop.node.ok("POST", "/web/v1/shop/decide", &request).await;
+        assert_eq!(answer["slots"]["news"].as_array().unwrap().len(), offers, "{answer}");
+    }
+
+    for patch in [json!({"trustClaimedIds": false}), json!({"tokenVersion": 1})] {
+        assert_eq!(lapses(&shop.put("sites/shop", patch).await), 1);
+    }
+
+    let deletion = json!({"kind": "sites", "id": "shop", "delete": true, "force": true});
+    for (key, cause) in [("shop", "anonymous visitors"), ("store", "old siteKey")] {
+        let set = shop.draft(Role::Admin, json!([deletion, {"kind": "sites", "set": site(key)}])).await;
+        assert!(lapses(&set) == 1 && set.to_string().contains(cause), "{set}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_action_on_a_set_warns_if_it_lets_a_scheduled_set_pass_a_name_on() {
+    let shop = shop_with_newsletter().await;
+    let rekey = |placement: &str, key: &str| json!([{"kind": "placements", "id": placement, "set": {"key": key}}]);
+    let mut sets = Vec::new();
+    for (changes, day) in [(rekey("Page", "spare"), 5), (rekey("Page", "back"), 6), (rekey("Spare", "other"), 7)] {
+        let set = shop.draft(Role::Editor, changes).await;
+        let scheduled = shop.act(Role::Editor, &set, "publish", json!({"at": format!("2026-06-0{day}")})).await;
+        assert_eq!(lapses(&scheduled), 0, "{scheduled}");
+        sets.push(set);
+    }
+
+    let answer = shop.act(Role::Editor, &sets[1], "unschedule", Value::Null).await;
+    let cause = format!("({}) is published, because", sets[2]["id"].as_str().unwrap());
+    assert!(lapses(&answer) == 1 && answer.to_string().contains(&cause), "{answer}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_warns_if_it_lets_a_scheduled_set_pass_a_name_on() {
+    let shop = shop_with_newsletter().await;
+    let twin = json!({"kind": "placements", "set": {"name": "Twin", "key": "spare", "channelId": "fax"}});
+    let later = shop.draft(Role::Editor, json!([twin])).await;
+    assert_eq!(lapses(&shop.act(Role::Editor, &later, "publish", json!({"at": "2026-06-08"})).await), 0);
+    assert_refused(&shop.by(Role::Editor, "DELETE", "placements/Spare", Value::Null).await, 409, "contacted again");
+
+    let patch = json!({"key": "other"});
+    let set = shop.draft(Role::Editor, json!([{"kind": "placements", "id": "Spare", "set": patch}])).await;
+    let scheduled = shop.act(Role::Editor, &set, "publish", json!({"at": "2026-06-05"})).await;
+    let file = json!({"placements": [{"id": shop.get("placements/Spare").await["id"], "key": "other"}]});
+
+    // A draft also warns about the case in which it comes second.
+    for (answer, expected) in [(&set, 2), (&scheduled, 1)] {
+        assert!(lapses(answer) == expected && answer.to_string().contains(later["id"].as_str().unwrap()), "{answer}");
+    }
+
+    shop.act(Role::Editor, &scheduled, "unschedule", Value::Null).await;
+    for answer in [shop.post("import?dryRun=true", file).await, shop.put("placements/Spare", patch).await] {
+        assert!(lapses(&answer) == 1 && answer.to_string().contains(later["id"].as_str().unwrap()), "{answer}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_saved_set_warns_when_its_target_moves_to_another_channel() {
     let shop = shop_with_newsletter().await;
     let change = json!({"kind": "activities", "id": "News", "set": {"placementId": "Spare"}});

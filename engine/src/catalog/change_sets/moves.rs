@@ -149,13 +149,21 @@ pub(super) fn warnings_of(before: &TenantCatalog, after: &TenantCatalog, edits: 
 
     // An import asks for the warnings of each kind separately.
     let kinds: BTreeSet<_> = edits.iter().filter_map(|(subject, _, _)| subject.kind()).collect();
-    if EntityKind::WITH_ADDRESSES.iter().any(|kind| kinds.contains(kind)) {
-        let mut addresses = Directory::of(after).addresses();
-        addresses.retain(|address| kinds.contains(&address.kind));
-        moves.add_addresses(&addresses, &before.last_channels, &|id| after.has_id(EntityKind::Channel, id));
+    if !EntityKind::WITH_ADDRESSES.iter().any(|kind| kinds.contains(kind)) {
+        return moves.warnings(after, "");
     }
-    moves.warnings(after, "")
+
+    let mut addresses = Directory::of(after).addresses();
+    addresses.retain(|address| kinds.contains(&address.kind));
+    moves.add_addresses(&addresses, &before.last_channels, &|id| after.has_id(EntityKind::Channel, id));
+
+    let mut warnings = moves.warnings(after, "");
+    warnings.extend(after.scheduled_loss_warnings(before, None));
+    warnings
 }
+
+/// Each channel that a set takes from an address, as the ids of the set and of the channel, and the address's hash.
+type Losses<'a> = BTreeSet<(&'a str, String, u64)>;
 
 impl Content {
     /// Returns true if there is a write of a placement, an activity or a site.
@@ -177,8 +185,94 @@ impl Content {
 }
 
 impl TenantCatalog {
+    /// Returns the name of a channel that an address would lose, now or in a scheduled set, if an entity were deleted.
+    pub(crate) fn channel_lost_without(&self, kind: EntityKind, id: &str) -> Option<&str> {
+        if !EntityKind::WITH_ADDRESSES.contains(&kind) {
+            return None;
+        }
+
+        let mut directory = Directory::of(self);
+        let scheduled = self.scheduled_address_writers();
+        let known = self.losses_of(directory.clone(), &scheduled);
+        directory.remove(kind, id);
+
+        // The addresses of other kinds change only if they use the entity, which blocks its deletion anyway.
+        let addresses = directory.addresses();
+        let losses = self.losses_of(directory, &scheduled);
+        let own = addresses.iter().filter(|address| address.kind == kind);
+        let now = own.flat_map(|address| address.lost_channels(&self.last_channels));
+        let later = losses.difference(&known).map(|(_, channel, _)| channel.as_str());
+        let channel = now.chain(later).find_map(|channel| self.channels().by_id(channel))?;
+        Some(&channel.body.name)
+    }
+
+    /// Returns a warning for each channel that a scheduled set will take from an address, and would not have taken
+    /// `before` a write or an action on the set `own`. That set has its own warnings.
+    pub fn scheduled_loss_warnings(&self, before: &TenantCatalog, own: Option<&str>) -> Vec<String> {
+        let scheduled = self.scheduled_address_writers();
+        if scheduled.is_empty() {
+            return Vec::new();
+        }
+
+        let without = before.losses_of(Directory::of(before), &before.scheduled_address_writers());
+        let mut with = self.losses_of(Directory::of(self), &scheduled);
+        with.retain(|(id, ..)| Some(*id) != own);
+        self.caused_warnings(&without, &with)
+    }
+
+    /// Returns the scheduled sets that write a placement, an activity or a site, in the order of their publication.
+    fn scheduled_address_writers(&self) -> Vec<&ChangeSet> {
+        let scheduled = self.schedule.iter().filter_map(|(_, id)| self.change_set(id));
+        scheduled.map(|set| &**set).filter(|set| set.content.writes_addresses()).collect()
+    }
+
+    /// Publishes `sets` in turn on a `directory` that follows this catalog, and returns what each takes from addresses.
+    fn losses_of<'a>(&self, mut directory: Directory<'a>, sets: &[&'a ChangeSet]) -> Losses<'a> {
+        let mut last = self.last_channels.clone();
+        let mut losses = Losses::new();
+        for set in sets {
+            directory.addresses().iter().for_each(|address| _ = address.store(&mut last));
+            set.content.apply_to(&mut directory);
+
+            for address in directory.addresses() {
+                let lost = address.lost_channels(&last);
+                losses.extend(lost.map(|channel| (set.id.as_str(), channel.to_owned(), address.hash)));
+            }
+        }
+        losses
+    }
+
+    /// Returns a warning for each loss that a scheduled set has only `with` a write, and not `without` it.
+    fn caused_warnings(&self, without: &Losses<'_>, with: &Losses<'_>) -> Vec<String> {
+        let mut caused: BTreeSet<_> = with.difference(without).map(|(set, channel, _)| (*set, channel)).collect();
+        caused.retain(|(_, channel)| self.has_id(EntityKind::Channel, channel));
+
+        let warnings = caused.into_iter().filter_map(|(set, channel)| {
+            Some(format!(
+                "{} from the time when {} is published, because this write lets that set give a key or a name to another \
+                 channel; change or cancel that set",
+                opening(self, EntityKind::Channel, channel),
+                self.change_set(set)?.describe()
+            ))
+        });
+        warnings.take(SCOPES_LISTED_MAX).collect()
+    }
+
+    /// Returns the warnings about the scheduled sets that would come after an unpublished `set`.
+    fn later_set_warnings(&self, set: &ChangeSet) -> Vec<String> {
+        let mut sets = self.scheduled_address_writers();
+        if set.publish_at().is_none() {
+            sets.insert(0, set);
+        }
+        let mut with = self.losses_of(Directory::of(self), &sets);
+        with.retain(|(id, ..)| *id != set.id);
+
+        sets.retain(|other| other.id != set.id);
+        self.caused_warnings(&self.losses_of(Directory::of(self), &sets), &with)
+    }
+
     /// Returns the warnings that an unpublished `set` did not get when it was saved, because they follow from later
-    /// writes or from the scheduled sets that come before it.
+    /// writes or from scheduled sets.
     pub(super) fn late_move_warnings(&self, set: &ChangeSet) -> Vec<String> {
         let ids = self.schedule.iter().map(|(_, id)| id).take_while(|id| **id != set.id);
         let scheduled: Vec<&ChangeSet> = ids.filter_map(|id| self.change_set(id)).map(|earlier| &**earlier).collect();
@@ -192,6 +286,7 @@ impl TenantCatalog {
             if !scheduled.is_empty() {
                 warnings.extend(self.address_warnings(set, &scheduled, &warnings));
             }
+            warnings.extend(self.later_set_warnings(set));
         }
         warnings
     }

@@ -37,7 +37,7 @@ struct Entry<'a> {
 /// A name by which a request can ask for offers, and the channels whose opt-outs then apply.
 pub(crate) struct Address<'a> {
     pub(crate) kind: EntityKind,
-    hash: u64,
+    pub(crate) hash: u64,
     /// The id and the name of the entity that answers such a request.
     pub(crate) holder: (&'a str, &'a str),
     /// The sorted ids of the channels. Only a site can have more than one.
@@ -117,7 +117,7 @@ impl<'a> Directory<'a> {
         let addresses = candidates.into_iter().filter_map(|((kind, name), candidates)| {
             let id = self.choose(kind, &candidates)?;
             let channels = Vec::from_iter(self.channels(kind, id));
-            let hash = xxh3_64(&codec::encode(&(kind, name)));
+            let hash = hash_of(kind, name);
             let holder = (id, self.0[&(kind, id)].name);
             (!channels.is_empty()).then_some(Address { kind, hash, holder, channels })
         });
@@ -146,6 +146,10 @@ impl<'a> Directory<'a> {
     }
 }
 
+fn hash_of(kind: EntityKind, name: &str) -> u64 {
+    xxh3_64(&codec::encode(&(kind, name)))
+}
+
 /// The field that a name matches, in the order in which requests try them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Role {
@@ -172,17 +176,9 @@ fn site_entry<'a>(id: &'a str, body: &'a Site) -> Placed<'a> {
 }
 
 impl TenantCatalog {
-    /// Returns the name of a channel that an address would lose if an entity were deleted.
-    pub(crate) fn channel_lost_without(&self, kind: EntityKind, id: &str) -> Option<&str> {
-        if !EntityKind::WITH_ADDRESSES.contains(&kind) {
-            return None;
-        }
-
-        let mut directory = Directory::of(self);
-        directory.remove(kind, id);
-        let addresses = directory.addresses();
-        let mut lost = addresses.iter().flat_map(|address| address.lost_channels(&self.last_channels));
-        lost.find_map(|channel| Some(self.channels().by_id(channel)?.body.name.as_str()))
+    /// Returns true if a site with slots has ever had this `siteKey`.
+    pub(crate) fn has_served(&self, site_key: &str) -> bool {
+        self.last_channels.get(&hash_of(EntityKind::Site, site_key)).is_some()
     }
 
     /// Remembers the channels of all addresses. Call it once for a revision that writes a placement, an activity or a
