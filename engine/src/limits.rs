@@ -19,11 +19,15 @@ pub const SERVER_FACT_BYTES: u32 = FACT_BYTES_PER_PROFILE / 4 * 3;
 pub const PAGE_FACT_BYTES: u32 = FACT_BYTES_PER_PROFILE / 16;
 /// Size of a profile's facts, in bytes, beyond which merges add none. The rest stays free for refunds.
 pub const MERGED_FACT_BYTES: u32 = SERVER_FACT_BYTES + 2 * PAGE_FACT_BYTES;
+/// Size of a profile's events from servers and imports, in bytes, beyond which they are refused. Merges can add half.
+pub const SERVER_EVENT_BYTES: u32 = 512 * 1_024;
+/// Size of a profile's events from web pages, in bytes, beyond which they are refused. Merges can add half.
+pub const PAGE_EVENT_BYTES: u32 = 128 * 1_024;
 /// Maximum number of different reports and refunds of one order from one source.
 pub const FACTS_PER_ORDER: usize = 256;
-/// Maximum number of hashes of imported history in one profile: one for each impression or outcome, and one for each
-/// record that each metric has counted.
-pub const PAST_RECORDS_PER_PROFILE: usize = 32_768;
+/// Maximum number of hashes of imported history in one profile: one for each record, and one for each metric that has
+/// counted it.
+pub const PAST_RECORDS_PER_PROFILE: usize = 49_152;
 /// Number of past records, together with the caps and metrics that count them, at which one command is full.
 pub const PAST_PARTS_PER_COMMAND: usize = 64;
 /// Maximum number of attributes, including removed ones, for which a profile keeps the time of the last write.
@@ -44,7 +48,7 @@ pub const ROLLING_TIMES_PER_PROFILE: usize = 65_536;
 /// Beyond it, decisions with an idempotency key get a 429.
 pub const KEYED_BYTES_PER_PROFILE: u64 = 2 * 1_024 * 1_024;
 /// Maximum memory for a profile's attributes, segments and rows together, in bytes.
-pub const VALUE_BYTES_PER_PROFILE: usize = 4 * 1_024 * 1_024;
+pub const VALUE_BYTES_PER_PROFILE: usize = 3 * 1_024 * 1_024;
 /// Maximum number of timestamps kept for one rolling profile cap, and so the highest limit of such a cap.
 pub const ROLLING_TIMES: u64 = 1_000;
 /// Maximum number of attributes in a profile, and of columns in a row.
@@ -81,7 +85,7 @@ pub const DECISION_STEPS_MAX: u32 = 100_000_000;
 pub const KEPT_ANSWER_BYTES: usize = 128 * 1_024;
 /// Size of one profile's behavioral metrics, in bytes, beyond which writes that enlarge them are refused. It holds about
 /// 10,000 groups without a rolling window.
-pub const METRIC_BYTES_PER_PROFILE: usize = 1_280 * 1_024;
+pub const METRIC_BYTES_PER_PROFILE: usize = 1_440 * 1_024;
 /// The further bytes that refunds, opt-outs and merges may add to a profile's behavioral metrics.
 pub const METRIC_RESERVE_BYTES: usize = 256 * 1_024;
 /// Maximum number of time buckets in one series of a rolling metric.

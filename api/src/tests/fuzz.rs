@@ -211,6 +211,7 @@ fn damaged_id(bytes: &[u8]) {
         propositions: vec![proposition; choices.below(4)],
         ghosts: Vec::new(),
         feature_bins: Vec::new(),
+        currency: None,
     };
     let id = keys().seal(token.clone());
     assert!(id.len() <= RECOMMENDATION_ID_BYTES_MAX);

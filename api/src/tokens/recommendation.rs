@@ -15,6 +15,7 @@ use bincode::{Decode, Encode};
 use hmac::{Hmac, KeyInit, Mac};
 use proffer_engine::codec;
 use proffer_engine::keys::{ChannelKey, CreativeKey, CustomerId, FlowKey, OfferKey, PlacementKey, Revision, TenantId};
+use proffer_engine::model::settings::currency::Currency;
 use proffer_engine::profile::command::DecisionId;
 use proffer_engine::profile::command::decision::{Ghost, Proposition, PropositionKind};
 use proffer_engine::profile::tallies::receptions::FeatureBins;
@@ -24,7 +25,7 @@ use sha2::Sha256;
 use crate::limits::RECOMMENDATION_ID_BYTES_MAX;
 
 /// The version of the layout. Clients keep ids across upgrades, so each id carries its own version.
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 const MAC_BYTES: usize = 16;
 
 /// The content of a recommendation id.
@@ -52,6 +53,8 @@ pub struct Token {
     pub ghosts: Vec<Ghost>,
     /// The bins of the customer's features at decision time, for training online learners and calibrating models.
     pub feature_bins: Vec<FeatureBins>,
+    /// The currency that the request named. An outcome's value is in it, unless the outcome names another.
+    pub currency: Option<Currency>,
 }
 
 /// A customer's arm in a flow's experiment.
@@ -265,6 +268,7 @@ mod tests {
             propositions: vec![proposition; propositions],
             ghosts: Vec::new(),
             feature_bins: Vec::new(),
+            currency: Currency::parse("EUR"),
         }
     }
 
@@ -311,7 +315,7 @@ mod tests {
     #[test]
     fn the_bytes_of_an_id_are_golden() {
         let small = Token { propositions: Vec::new(), flow: None, ..token(0) };
-        let golden = "AQAAAAIA_qCpDf8ng6AoB_jR-z9TtpD9___________9ABCJ4DwDAAD9ANigiEEDAAD9__________8AAQAAALNyoU3fMkqfzpygXR-AyK4";
+        let golden = "AgAAAAIA_qCpDf8ng6AoB_jR-z9TtpD9___________9ABCJ4DwDAAD9ANigiEEDAAD9__________8AAQAAAAFFVVJiVyeEQnL0McWmcIkIQzRB";
         assert_eq!(keys().seal(small), golden);
     }
 

@@ -39,6 +39,8 @@ record! {
         pub refund_id: Option<Name> => "refundId" = None,
         /// The value in the reporting currency, at the rate of its time. The default uses today's rate.
         pub converted_value: Option<f64> => "convertedValue" = None,
+        /// True if a holdout kept the outcome's offer from the customer. Caps then do not count the outcome.
+        pub withheld: bool => "withheld" = false,
         /// Numbers equal lines that have no `id`, from 1. Otherwise they count once.
         pub occurrence: u32 => "occurrence" = 1,
         /// Set by an export of profiles. The tenant that exported a record has counted it, and refuses it.

@@ -1258,6 +1258,19 @@ ExportedCap = TypedDict(
 )
 
 
+class ExportedEvent(TypedDict):
+    amount: float | None
+    at: str
+    categoryId: NotRequired[str | None]
+    channelId: NotRequired[str | None]
+    creativeId: NotRequired[str | None]
+    name: str
+    offerId: str | None
+    placementId: NotRequired[str | None]
+    properties: dict[str, Any]
+    source: str
+
+
 class ExportedLine(TypedDict):
     absent: NotRequired[bool | None]
     customerId: str
@@ -1764,6 +1777,7 @@ class ListedRecord(TypedDict):
     timestamp: str
     type: NotRequired[str | None]
     value: NotRequired[float | None]
+    withheld: NotRequired[bool]
 
 
 class ListedTrace(TypedDict):
@@ -4908,6 +4922,7 @@ OfferReport = TypedDict(
         "incompleteDays": list[str],
         "items": list[ReportRow],
         "keptFrom": str | None,
+        "notes": list[str],
         "timeZone": str,
         "to": str,
         "unreachableNodes": list[str],
@@ -5822,6 +5837,7 @@ class Export(TypedDict):
     customerId: str
     decisions: list[Decision]
     earlierExposures: Earlier | None
+    events: list[ExportedEvent]
     experiments: list[ExportedExperiment]
     exportedAt: str
     exposures: list[Shown]

@@ -4519,6 +4519,7 @@ export interface components {
             customerId: string;
             decisions: components["schemas"]["Decision"][];
             earlierExposures: components["schemas"]["Earlier"] | null;
+            events: components["schemas"]["ExportedEvent"][];
             experiments: components["schemas"]["ExportedExperiment"][];
             exportedAt: string;
             exposures: components["schemas"]["Shown"][];
@@ -4555,6 +4556,18 @@ export interface components {
             until?: string;
             used: number;
             usedAt?: string[];
+        };
+        ExportedEvent: {
+            amount: number | null;
+            at: string;
+            categoryId?: string | null;
+            channelId?: string | null;
+            creativeId?: string | null;
+            name: string;
+            offerId: string | null;
+            placementId?: string | null;
+            properties: Record<string, unknown>;
+            source: string;
         };
         ExportedExperiment: {
             arm: string;
@@ -5278,6 +5291,7 @@ export interface components {
             timestamp: string;
             type?: string | null;
             value?: number | null;
+            withheld?: boolean;
         };
         ListedTrace: {
             activities: (string | null)[];
@@ -5923,6 +5937,7 @@ export interface components {
             incompleteDays: string[];
             items: components["schemas"]["ReportRow"][];
             keptFrom: string | null;
+            notes: string[];
             timeZone: string;
             to: string;
             unreachableNodes: string[];

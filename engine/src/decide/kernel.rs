@@ -235,6 +235,7 @@ fn assemble(
         arm,
         ghosts,
         feature_bins: Vec::new(),
+        currency: request.currency(),
         remarks: Remarks { budget_limited, degraded, over_budget: None },
         explanation,
     }

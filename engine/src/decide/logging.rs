@@ -34,6 +34,7 @@ impl DecisionFacts {
             window_seconds: (catalog.outcome_window_ms() / SECOND_MS) as u32,
             alias_hash: None,
             channel: request.channel,
+            currency: decision.currency,
             empty: decision.slots.iter().find_map(|slot| slot.empty).or(decision.empty),
             attributes: catalog.settings().logged_attributes.iter().filter_map(attribute).collect(),
             features: None,

@@ -8,6 +8,7 @@ use crate::keys::{
     ActivityKey, CapKey, ChannelKey, CreativeKey, CustomerId, FlowKey, OfferKey, PlacementKey, TenantId,
 };
 use crate::model::flow::Arbitration;
+use crate::model::settings::currency::Currency;
 use crate::profile::command::DecisionId;
 use crate::time::Timestamp;
 use crate::value::Value;
@@ -91,6 +92,12 @@ pub struct EarlierChoice {
 }
 
 impl Request {
+    /// Returns the currency in `context.currency`, if that is a currency code.
+    pub fn currency(&self) -> Option<Currency> {
+        let (_, value) = self.context.iter().find(|(name, _)| &**name == "currency")?;
+        Currency::parse(value.as_text()?)
+    }
+
     /// Returns a request for one ranked list, with exact counters and nothing else set.
     pub fn new(tenant: TenantId, customer: CustomerId) -> Self {
         Request {

@@ -410,6 +410,7 @@ mod tests {
             arm: None,
             ghosts: Vec::new(),
             feature_bins: Vec::new(),
+            currency: None,
             remarks: Remarks::default(),
             explanation: None,
         }

@@ -120,6 +120,7 @@ fn describe(report: &OfferReport<Vec<Row<'_>>>, group_by: &[String], currency: O
     if !report.dropped_days.is_empty() {
         lines.push(format!("Dropped: `droppedReports` leaves out records of {}.", report.dropped_days.join(", ")));
     }
+    lines.extend(report.notes.iter().cloned());
     lines.extend(report.kept_from.iter().map(|day| format!("Incomplete: the sums before {day} are no longer kept.")));
     lines.extend(
         report

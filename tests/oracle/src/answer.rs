@@ -150,6 +150,7 @@ pub(super) fn answer(case: &Case<'_>) -> Decision {
         arm,
         ghosts,
         feature_bins,
+        currency: case.request.currency(),
         remarks: Remarks { budget_limited, degraded, over_budget: None },
         explanation,
     }

@@ -55,6 +55,7 @@ pub(super) fn metric_value(
                     sum: all.sum + one.sum,
                     least: all.least.min(one.least),
                     most: all.most.max(one.most),
+                    settled: None,
                 },
             });
         }

@@ -9,7 +9,9 @@ use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::{IMPRESSION, OPT_OUT};
 use proffer_engine::keys::{CustomerId, Micros};
 use proffer_engine::limits::PAST_RECORDS_PER_PROFILE;
-use proffer_engine::profile::ledger::facts::{Fact, RefundId};
+use proffer_engine::profile::ledger::event_log::EventBody;
+use proffer_engine::profile::ledger::facts::{Fact, Message, RefundId};
+use proffer_engine::time::Timestamp;
 use proffer_engine::value::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -42,12 +44,12 @@ struct ListedProfile<'a> {
     attributes: Values<'a>,
     segments: &'a [Arc<str>],
     rows: Rows<'a>,
-    /// With `history=true`: the impressions and outcomes of offers that still exist, and all orders and refunds.
+    /// With `history=true`: the impressions and outcomes of offers that still exist, and all events, orders and refunds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     history: Vec<ListedRecord<'a>>,
 }
 
-/// An impression, outcome, order or refund, as a line of an import of history without its `customerId`.
+/// An impression, outcome, event, order or refund, as a line of an import of history without its `customerId`.
 #[derive(Clone, Default, schemars::JsonSchema, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ListedRecord<'a> {
@@ -81,6 +83,9 @@ struct ListedRecord<'a> {
     id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     properties: Option<Properties>,
+    /// True if a holdout kept the outcome's offer from the customer. Otherwise absent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    withheld: bool,
 }
 
 /// The properties of an event, by name.
@@ -101,7 +106,7 @@ pub(crate) fn exporter_id(ctx: &RequestContext) -> String {
     format!("{:016x}", ctx.handle().customer_hash(ctx.tenant(), &name))
 }
 
-/// Returns the impressions, outcomes, orders and refunds of a profile.
+/// Returns the impressions, outcomes, events, orders and refunds of a profile.
 fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &'a str) -> Vec<ListedRecord<'a>> {
     let record = |at, outcome, offer| {
         let outcome = Some(catalog.outcomes().word(outcome)?);
@@ -125,7 +130,7 @@ fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &
     let counted = outcomes.filter(|of| !of.repeat && !of.has_order && ![IMPRESSION, OPT_OUT].contains(&of.outcome));
     let outcomes = counted.filter_map(|of| {
         // A folded record has the sum of its outcomes.
-        let record = record(of.at, of.outcome, of.offer)?;
+        let record = ListedRecord { withheld: of.withheld, ..record(of.at, of.outcome, of.offer)? };
         let times = i64::from(of.times);
         Some((0..times).map(move |index| {
             let share = |sum: i64| Micros(sum.div_euclid(times) + i64::from(index < sum.rem_euclid(times)));
@@ -147,41 +152,59 @@ fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &
         }
     }
 
-    of_orders.into_iter().chain(impressions).chain(outcomes.flatten()).take(PAST_RECORDS_PER_PROFILE).collect()
+    let events = profile.interactions.iter().flat_map(|history| history.events.iter());
+    let events = events.map(|event| ListedRecord { exported_by, ..line_of_event(catalog, event.at, event.body) });
+
+    of_orders
+        .into_iter()
+        .chain(events)
+        .chain(impressions)
+        .chain(outcomes.flatten())
+        .take(PAST_RECORDS_PER_PROFILE)
+        .collect()
 }
 
 fn money(micros: Micros) -> Number {
     Number(micros.0 as f64 / 1e6)
 }
 
+fn line_of_event(catalog: &TenantCatalog, at: Timestamp, event: EventBody) -> ListedRecord<'_> {
+    let EventBody { name, offer, channel, amount, properties } = event;
+    let currency = amount.and_then(|amount| amount.currency);
+    ListedRecord {
+        timestamp: iso(at),
+        event_type: Some(name),
+        offer_id: offer.and_then(|offer| catalog.offers().id_of(offer)),
+        channel: channel.and_then(|channel| catalog.channels().id_of(channel)),
+        value: amount.map(|amount| money(amount.original)),
+        currency: currency.map(|currency| currency.to_string()),
+        converted_value: currency.and(amount).map(|amount| money(amount.value)),
+        properties: (!properties.is_empty()).then_some(Properties(properties)),
+        ..ListedRecord::default()
+    }
+}
+
 /// Returns the line for the fact with this `number` in its order. An outcome whose offer or type is gone becomes an event.
 fn line_of(catalog: &TenantCatalog, fact: Fact, number: usize) -> ListedRecord<'_> {
-    let Fact { at, message, claim, .. } = fact;
-    let offer_id = message.offer.and_then(|offer| catalog.offers().id_of(offer));
-    let outcome = offer_id.and(claim).and_then(|claim| catalog.outcomes().word(claim.outcome));
-    let channel = claim.map(|claim| claim.shown.channel).or(message.channel);
-    let currency = message.amount.and_then(|amount| amount.currency);
+    let Fact { at, message: Message { name, offer, channel, amount, properties, refund, .. }, claim, .. } = fact;
+    let channel = claim.map(|claim| claim.shown.channel).or(channel);
+    let line = line_of_event(catalog, at, EventBody { name, offer, channel, amount, properties });
+    let outcome = line.offer_id.and(claim).and_then(|claim| catalog.outcomes().word(claim.outcome));
 
-    let (refund_id, id) = match message.refund {
+    let (refund_id, id) = match refund {
         Some(RefundId::Given(id)) => (Some(id), None),
         Some(RefundId::Key(key)) => (None, Some(key)),
         None => (None, Some(number.to_string())),
     };
 
     ListedRecord {
-        timestamp: iso(at),
         outcome,
-        event_type: outcome.is_none().then_some(message.name),
-        offer_id,
-        channel: channel.and_then(|channel| catalog.channels().id_of(channel)),
+        event_type: line.event_type.filter(|_| outcome.is_none()),
         placement_id: claim.and_then(|claim| catalog.placements().id_of(claim.shown.placement)),
-        value: message.amount.map(|amount| money(amount.original)),
-        currency: currency.map(|currency| currency.to_string()),
-        converted_value: currency.and(message.amount).map(|amount| money(amount.value)),
         refund_id,
         id,
-        properties: (!message.properties.is_empty()).then_some(Properties(message.properties)),
-        ..ListedRecord::default()
+        withheld: outcome.and(claim).is_some_and(|claim| claim.is_withheld()),
+        ..line
     }
 }
 

@@ -84,6 +84,7 @@ pub(crate) fn read(ctx: &RequestContext, body: Event, key: &str) -> Result<Event
     let reported = Reported {
         value: ("value", body.value, NUMBER_MAX),
         currency: body.currency,
+        decision_currency: None,
         order_id: body.order_id.as_ref(),
         refund_id: body.refund_id.as_ref(),
         details: ("properties", Some(&properties)),

@@ -70,6 +70,8 @@ pub(crate) struct Reported<'a> {
     /// The JSON field name of the amount, the amount, and its maximum absolute value.
     pub(crate) value: (&'static str, Option<f64>, f64),
     pub(crate) currency: Option<Currency>,
+    /// The currency of the decision that the outcome names.
+    pub(crate) decision_currency: Option<Currency>,
     pub(crate) order_id: Option<&'a Name>,
     pub(crate) refund_id: Option<&'a Name>,
     /// The name and fields of the body's free-form object, which may also hold `orderId`, `refundId` and `currency`.
@@ -121,7 +123,9 @@ impl Reported<'_> {
 
         // An event's order can become revenue, so it has the limit of a conversion.
         let limit = if order_id.is_some() { CONVERSION_VALUE_MAX } else { limit };
-        let limited = Reported { value: (member, value, limit), ..*self };
+        // A refund is in the currency of its order.
+        let decision_currency = self.decision_currency.filter(|_| !is_refund);
+        let limited = Reported { value: (member, value, limit), decision_currency, ..*self };
         let amount = limited.amount(settings, faults).map(|amount| match amount.currency {
             None if !is_refund => Amount { currency: settings.reporting_currency, ..amount },
             Some(_) | None => amount,
@@ -140,9 +144,11 @@ impl Reported<'_> {
         let (member, value, limit) = self.value;
         let value = value?;
 
-        // A tenant without a reporting currency converts nothing, so a currency among the details is only a detail.
+        // A tenant without a reporting currency converts nothing, so a currency among the details is only a detail,
+        // and that of the decision only gives the report a note.
         let detail = self.detail("currency").filter(|_| settings.reporting_currency.is_some());
-        let (currency, rate) = match (self.currency, detail) {
+        let inherited = self.decision_currency.filter(|_| settings.reporting_currency.is_some() && detail.is_none());
+        let (currency, rate) = match (self.currency.or(inherited), detail) {
             (Some(currency), _) => (Some(currency), rate_of(currency, settings, faults)?),
             (None, Some(detail)) => faults.within(self.details.0, |faults| {
                 let currency = faults.within("currency", |faults| Currency::read(detail, faults))?;

@@ -182,6 +182,7 @@ pub(super) fn seal(ctx: &RequestContext, decided: &Decided, customer: &CustomerI
         propositions: decision.propositions.iter().map(TokenProposition::from).collect(),
         ghosts: decision.ghosts.clone(),
         feature_bins: decision.feature_bins.clone(),
+        currency: decision.currency,
     })
 }
 

@@ -130,6 +130,7 @@ fn outcome(
     let reported = Reported {
         value: ("conversionValue", body.conversion_value, CONVERSION_VALUE_MAX),
         currency: body.currency,
+        decision_currency: token.and_then(|token| token.currency),
         order_id: body.order_id.as_ref(),
         refund_id: body.refund_id.as_ref(),
         details: ("outcomeDetails", body.outcome_details.as_ref().and_then(Value::as_map)),

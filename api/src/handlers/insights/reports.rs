@@ -11,6 +11,7 @@ use proffer_cluster::client::decision_log::reports::Report;
 use proffer_engine::keys::{Micros, SiteRowKey};
 use proffer_engine::limits::REPORT_DAYS;
 use proffer_engine::model::settings::SourceKind;
+use proffer_engine::model::settings::currency::Currencies;
 use proffer_engine::profile::records::report::{Grouping, ReportKey, ReportSums};
 use proffer_engine::profile::records::{Uncounted, ValueLimit};
 use proffer_engine::time::Day;
@@ -47,6 +48,8 @@ pub struct OfferReport<Rows> {
     pub kept_from: Option<String>,
     /// Nodes that did not answer. Their last few seconds of decisions that took nothing are missing from `proposed`.
     pub unreachable_nodes: Vec<NodeName>,
+    /// Reasons why the sums may mislead, such as revenue in several currencies.
+    pub notes: Vec<String>,
 }
 
 /// A column that a row has only if the report groups by it. Its value is null for records without such an entity.
@@ -298,6 +301,29 @@ impl Table {
         }
     }
 
+    /// Returns a note if the revenue may add up values of different currencies.
+    fn currency_note(&self) -> Option<String> {
+        let rows = || self.report.rows.iter().map(|(_, sums)| sums);
+        let own = self.report.view.catalog.settings().reporting_currency;
+        let first = own.map_or(Currencies::None, Currencies::One);
+        let currencies = rows().map(|sums| sums.currencies).fold(first, Currencies::with);
+        if currencies != Currencies::Several || rows().all(|sums| sums.revenue == 0) {
+            return None;
+        }
+
+        Some(match own {
+            None => {
+                "The decisions named several currencies, and the revenue adds up their values without converting them. \
+                     Set reportingCurrency and exchangeRates."
+                    .to_owned()
+            }
+            Some(own) => format!(
+                "Some decisions named another currency than {own}. A value that was sent with neither a currency nor a \
+                 recommendationId counts as {own}."
+            ),
+        })
+    }
+
     fn json(&self) -> Response {
         let date = |day: &Day| day.date().to_string();
         let Report { complete_from, unreachable, view, .. } = &self.report;
@@ -310,6 +336,7 @@ impl Table {
             dropped_days: self.report.dropped_days.iter().map(date).collect(),
             kept_from: (self.days.start() < complete_from).then(|| date(complete_from)),
             unreachable_nodes: unreachable.iter().copied().map(NodeName).collect(),
+            notes: Vec::from_iter(self.currency_note()),
         };
 
         let mut json = Vec::with_capacity((self.report.rows.len() + 1) * USUAL_ROW_BYTES);

@@ -61,8 +61,8 @@ pub enum Feature {
     ExportAndImport,
 }
 
-/// The features for which the law holds, in any mix.
-pub const HOLDING: &[Feature] = &[
+/// All features. The law holds for any mix of them.
+pub const FEATURES: &[Feature] = &[
     Tracking,
     Events,
     Retries,
@@ -86,10 +86,8 @@ pub const HOLDING: &[Feature] = &[
     OtherCodes,
     OrdersUnderTwoIds,
     CorrectedImports,
+    ExportAndImport,
 ];
-
-/// The features that wait for a step of docs/adr/0079. That step moves them to [`HOLDING`].
-pub const PENDING: &[Feature] = &[ExportAndImport];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Route {

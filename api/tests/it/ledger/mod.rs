@@ -13,7 +13,7 @@ use proffer_fuzz::soak;
 
 use crate::node::PausedRuntime;
 use driver::Driver;
-use histories::{Feature, HOLDING, PENDING, Step};
+use histories::{FEATURES, Feature, Step};
 
 /// Experiment results and exports read all profiles, so a node must not collect too many.
 const HISTORIES_PER_NODE: usize = 100;
@@ -24,24 +24,14 @@ fn seeds() -> Vec<u32> {
     (start.parse::<u32>().unwrap()..end.parse().unwrap()).collect()
 }
 
-fn features_named(name: &str) -> Vec<Feature> {
-    let all = [HOLDING, PENDING].concat();
-    match name {
-        "all" => all,
-        "holding" => HOLDING.to_vec(),
-        _ => {
-            let feature = all.iter().find(|feature| format!("{feature:?}") == name);
-            vec![*feature.unwrap_or_else(|| panic!("unknown feature {name:?}; the features are {all:?}"))]
-        }
-    }
-}
-
-/// Returns the lists of features to check, each with commas between its names.
-fn selections() -> Vec<String> {
-    match env::var("LEDGER_FEATURES").as_deref().unwrap_or("holding") {
-        "each" => PENDING.iter().map(|feature| format!("holding,{feature:?}")).collect(),
-        selection => vec![selection.to_owned()],
-    }
+/// Returns the features that `LEDGER_FEATURES` lists, or else all.
+fn features() -> Vec<Feature> {
+    let Ok(names) = env::var("LEDGER_FEATURES") else { return FEATURES.to_vec() };
+    let named = |name: &str| {
+        let feature = FEATURES.iter().find(|feature| format!("{feature:?}") == name);
+        *feature.unwrap_or_else(|| panic!("unknown feature {name:?}; the features are {FEATURES:?}"))
+    };
+    names.split(',').map(named).collect()
 }
 
 /// Removes steps for as long as a number still differs. Describes the steps that remain, and their differences.
@@ -64,17 +54,16 @@ async fn shrink(driver: &mut Driver, mut history: Vec<Step>, mut differences: Ve
 }
 
 /// Runs the histories of some seeds on one node, and describes the first that breaks the law.
-async fn first_failure(selection: &str, seeds: &[u32]) -> Option<String> {
-    let features: Vec<_> = selection.split(',').flat_map(features_named).collect();
+async fn first_failure(features: &[Feature], seeds: &[u32]) -> Option<String> {
     let mut driver = Driver::start(features.contains(&Feature::ExportAndImport)).await;
 
     for &seed in seeds {
-        let history = histories::generate(seed, &features);
+        let history = histories::generate(seed, features);
         let differences = driver.differences(&history).await;
         if !differences.is_empty() {
             let shrunk = shrink(&mut driver, history, differences).await;
             driver.stop().await;
-            return Some(format!("LEDGER_FEATURES={selection} LEDGER_SEEDS={seed}..{}\n{shrunk}", seed + 1));
+            return Some(format!("LEDGER_SEEDS={seed}..{}\n{shrunk}", seed + 1));
         }
     }
 
@@ -84,13 +73,10 @@ async fn first_failure(selection: &str, seeds: &[u32]) -> Option<String> {
 
 #[test]
 fn every_number_equals_that_of_the_naive_ledger() {
-    let seeds = seeds();
-    let mut failures = Vec::new();
-    for selection in selections() {
-        let mut batches = seeds.chunks(HISTORIES_PER_NODE);
-        let failure = batches.find_map(|seeds| PausedRuntime::new().block_on(first_failure(&selection, seeds)));
-        eprintln!("{selection}: {}", if failure.is_some() { "FAILS" } else { "holds" });
-        failures.extend(failure);
+    let features = features();
+    for seeds in seeds().chunks(HISTORIES_PER_NODE) {
+        if let Some(failure) = PausedRuntime::new().block_on(first_failure(&features, seeds)) {
+            panic!("{failure}");
+        }
     }
-    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
 }

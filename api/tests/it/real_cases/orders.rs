@@ -236,3 +236,93 @@ async fn a_shipping_event_does_not_lower_an_imported_total() {
     shop.report("events", event("1", -30)).await;
     assert_eq!(metrics(&shop).await["spent"], 50);
 }
+
+fn visit(properties: Value) -> Value {
+    json!({"customerId": "ann", "type": "visit", "value": 5, "properties": properties})
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_metrics_of_events_survive_two_moves() {
+    let mut lines = Vec::new();
+    for moves in 0..3 {
+        let shop = Shop::open().await;
+        let by_page = json!({"name": "pages", "events": ["visit"], "groupBy": ["properties.page"]});
+        let today = json!({"name": "today", "aggregation": "sum", "events": ["visit"], "per": "day"});
+        shop.import(json!({"behavioral-metrics": [by_page, today]})).await;
+
+        if moves == 0 {
+            let yesterday = with(visit(json!({"page": "home"})), json!({"timestamp": "2026-05-31T09:00:00Z"}));
+            for event in [visit(json!({"page": "home", "secret": 1})), visit(json!({"page": "cart"})), yesterday] {
+                shop.report("events", event).await;
+            }
+            shop.report("events", visit(json!({"page": "cart"}))).await;
+        }
+        for _ in 0..2 {
+            import(&shop, &lines).await;
+        }
+
+        let numbers = metrics(&shop).await;
+        assert_eq!(numbers["today"], 15, "after {moves} moves");
+        assert_eq!(numbers["pages"].to_string().matches('2').count(), 2, "{numbers}");
+
+        let stored = shop.get("profiles/ann/export").await["events"].clone();
+        assert!(stored.as_array().unwrap().len() == 4 && !stored.to_string().contains("secret"), "{stored}");
+        lines = export(&shop).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_profile_that_is_full_of_events_refuses_more_until_they_leave_their_window() {
+    let shop = shop(json!([])).await;
+    let has_text = json!({"conditions": [{"field": "properties.text", "operator": "neq", "value": ""}]});
+    shop.post("behavioral-metrics", json!({"name": "visits", "events": ["visit"], "per": "day", "filters": has_text}))
+        .await;
+
+    let large = visit(json!({"text": "x".repeat(8_000)}));
+    in_batches((0..65).map(|_| shop.report("events", large.clone()))).await;
+    let refusal = shop.refused("POST", "events", with(large.clone(), json!({"idempotencyKey": "last"}))).await;
+    assert!(refusal.contains("no room for more events"), "{refusal}");
+
+    shop.report("respond", outcome("1", 80)).await;
+    assert_eq!(metrics(&shop).await, json!({"visits": 65, "spent": 80, "most": 80}));
+
+    shop.travel_to("2026-06-02T00:00:00Z");
+    shop.report("events", large).await;
+    assert_eq!(shop.get("profiles/ann/export").await["events"].as_array().unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refund_lowers_a_maximum_to_a_value_without_an_order_or_to_an_expired_order() {
+    let shop = shop(json!([])).await;
+    shop.report("events", json!({"customerId": "ann", "type": "buy", "value": 30})).await;
+    for (order, value, most) in [("1", 100, 100), ("1", -100, 30), ("2", 50, 50)] {
+        shop.report("respond", outcome(order, value)).await;
+        assert_eq!(metrics(&shop).await["most"], most);
+    }
+
+    shop.travel_to("2027-08-01T00:00:00Z");
+    for (order, value, most) in [("3", 90, 90), ("3", -20, 70), ("3", -70, 50)] {
+        shop.report("respond", outcome(order, value)).await;
+        assert_eq!(metrics(&shop).await["most"], most);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_takes_the_currency_of_its_decision_or_else_the_report_has_a_note() {
+    let converting = json!({"reportingCurrency": "EUR", "exchangeRates": {"JPY": 0.005}});
+    for (settings, revenue, note) in [(json!({}), 8_050, "without converting"), (converting, 90, "counts as EUR")] {
+        let shop = shop(json!([])).await;
+        shop.put("settings", settings).await;
+
+        for (currency, value) in [("EUR", 50), ("JPY", 8_000)] {
+            assert_eq!(shop.get("reports").await["notes"], json!([]));
+            let decision = shop.post("recommend", json!({"customerId": "ann", "currency": currency})).await;
+            let named = json!({"recommendationId": decision["recommendationId"]});
+            shop.report("respond", with(outcome(currency, value), named)).await;
+        }
+
+        let report = shop.get("reports").await;
+        assert_eq!(report["items"][0]["revenue"], revenue);
+        assert!(report["notes"][0].as_str().unwrap().contains(note), "{report}");
+    }
+}

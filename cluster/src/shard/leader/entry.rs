@@ -441,6 +441,7 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
         | Refusal::TooManyCodes
         | Refusal::Malformed(_)
         | Refusal::MetricsFull
+        | Refusal::EventsFull
         | Refusal::NotProposed
         | Refusal::NotReserved => Error::Invalid(refusal.to_string()),
         // A move is over in a moment. A caller that waits for a leader also waits for this.

@@ -43,6 +43,30 @@ impl Field for Currency {
     }
 }
 
+/// A set of currencies, as far as it tells whether amounts can be added up without a conversion.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub enum Currencies {
+    /// The set is empty.
+    #[default]
+    None,
+    /// The set has this currency alone.
+    One(Currency),
+    /// The set has at least two currencies.
+    Several,
+}
+
+impl Currencies {
+    /// Returns the union of two sets.
+    #[must_use]
+    pub fn with(self, other: Currencies) -> Self {
+        match (self, other) {
+            (Currencies::None, set) | (set, Currencies::None) => set,
+            _ if self == other => self,
+            _ => Currencies::Several,
+        }
+    }
+}
+
 /// The value of an outcome or event, both converted and as it was sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Amount {

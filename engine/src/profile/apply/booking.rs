@@ -12,7 +12,6 @@ use crate::profile::ledger::contribution::{Contribution, Line, contribution};
 use crate::profile::ledger::facts::{Claim, OrderFacts, Unit, UnitState};
 use crate::profile::records::{LoggedOutcome, Origin, OutcomeKind};
 use crate::profile::state::InteractionHistory;
-use crate::profile::state::metrics::Metrics;
 use crate::profile::store::access::StateReader;
 use crate::time::{Day, Timestamp};
 
@@ -159,20 +158,15 @@ impl InteractionHistory {
             has_lost_extreme |= self.metrics.retract(feed, *at);
         }
         for (feed, at) in added.into_iter().filter(|(feed, at)| feed.window.still_counts(*at, now)) {
-            self.metrics.feed(feed, *at);
+            self.metrics.feed_order(feed, *at);
         }
         has_lost_extreme
     }
 
     /// Computes the minimums and maximums of metrics again from the facts. O(facts).
     pub(super) fn restore_extremes(&mut self, now: Timestamp) {
-        let mut rebuilt = Metrics::default();
-        for (feed, at) in self.orders.iter().flat_map(|order| contribution(&order).metrics) {
-            if feed.window.still_counts(at, now) {
-                rebuilt.feed(&feed, at);
-            }
-        }
-        self.metrics.adopt_extremes(rebuilt, now);
+        let counted = self.orders.iter().flat_map(|order| contribution(&order).metrics);
+        self.metrics.restore_extremes(counted.filter(|(feed, at)| feed.window.still_counts(*at, now)));
     }
 
     /// Gives freed units to later orders that their caps have refused, and removes those units from `freed`.

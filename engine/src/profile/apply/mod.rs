@@ -173,8 +173,8 @@ pub enum Refusal {
     },
     /// The profile has no room for another imported record.
     #[error(
-        "the profile has no room for more history, because the limit is 16,384 imported records; \
-         import fewer records for this customer"
+        "the profile has no room for more history, because it takes 49,152 entries: one for each imported record, and \
+         one for each metric that counts it; import fewer records for this customer"
     )]
     HistoryFull,
     /// The profile has no room for another personal code.
@@ -198,6 +198,13 @@ pub enum Refusal {
          outcome"
     )]
     NotReserved,
+    /// The profile has no room for another event.
+    #[error(
+        "the profile has no room for more events, so nothing was recorded; it keeps an event for as long as a metric \
+         counts it, so shorten the windows of those metrics or lower historySeconds, and check whether several people \
+         share this customer id"
+    )]
+    EventsFull,
 }
 
 /// Applies the command at log `position`. A refusal changes nothing, not even log time. The cost depends on the

@@ -338,7 +338,7 @@ impl<L: StateReader> Draft<'_, L> {
                 let is_kept = order.kept_caps.contains(&cap);
                 units.push(Unit { offer, cap, account, at, source: Trust::Key, is_kept, state: UnitState::Idle });
             }
-            if order.message.is_positive {
+            if order.message.is_positive && !claim.is_withheld() {
                 history.note_positive(offer, at);
             }
         }

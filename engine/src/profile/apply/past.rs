@@ -6,6 +6,8 @@ use crate::limits::PAST_RECORDS_PER_PROFILE;
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Outcome, Refusal};
 use crate::profile::command::past::{PastEntry, PastRecord, PastRecords};
+use crate::profile::ledger::event_log::EventFact;
+use crate::profile::ledger::facts::Source;
 use crate::profile::state::metrics::{Feed, MetricUpdates, Trigger};
 use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
@@ -56,9 +58,15 @@ impl<L: StateReader> Draft<'_, L> {
 }
 
 impl Profile {
-    /// Adds an impression or outcome to the history and to the caps. Returns false for a known record or an event.
+    /// Adds a record to the history and to the caps. Returns false for a known record, or an event that nothing counts.
     fn add_entry(&mut self, record: &PastRecord, at: Timestamp, now: Timestamp) -> Result<bool, Refusal> {
         let history = self.interactions.get_or_insert_default();
+        if let PastEntry::Event(body) = &record.entry {
+            let Some(event) = EventFact::new(Source::Import, at, body, &record.feeds, now) else { return Ok(false) };
+            let is_new = history.note_past(record.digest)?;
+            return if is_new { history.add_event(&event).map(|()| true) } else { Ok(false) };
+        }
+
         if record.entry == PastEntry::None || !history.note_past(record.digest)? {
             return Ok(false);
         }
@@ -69,7 +77,7 @@ impl Profile {
             history.count_use(cap, window, at);
         }
         match record.entry {
-            PastEntry::None => {}
+            PastEntry::None | PastEntry::Event(_) => {}
             PastEntry::Impression(exposure) => {
                 let place = self.exposures.partition_point(|seen| seen.at() <= at);
                 self.expose(exposure.moved_to(at).imported());

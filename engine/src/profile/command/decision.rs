@@ -13,6 +13,7 @@ use crate::keys::{
     ActivityKey, CapKey, ChannelKey, CreativeKey, FlowKey, GuardrailKey, ModelKey, OfferKey, PlacementKey, PolicyKey,
     Revision, RuleKey,
 };
+use crate::model::settings::currency::Currency;
 use crate::profile::command::CapTake;
 use crate::profile::tallies::receptions::FeatureBins;
 use crate::profile::tallies::strata::Stratum;
@@ -41,6 +42,8 @@ pub struct Decision {
     /// The customer's feature bins for the online learners that this decision will train. Empty if no proposition is
     /// used for learning.
     pub feature_bins: Vec<FeatureBins>,
+    /// The currency that the request named in `context.currency`, if that is a currency code.
+    pub currency: Option<Currency>,
     /// Flags about the decision as a whole.
     pub remarks: Remarks,
     /// The explanation of the decision, if the request asked for one.

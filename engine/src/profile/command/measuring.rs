@@ -18,6 +18,7 @@ use crate::model::metric::{Aggregation, BehavioralMetric, Dimension, PROPERTIES,
 use crate::model::settings::currency::Amount;
 use crate::primitives::counting::cap_window;
 use crate::profile::command::{Event, Idempotency, Respond, ShardOp, Take};
+use crate::profile::ledger::event_log::EventBody;
 use crate::profile::ledger::facts::{Message, Order, OrderReport};
 use crate::profile::records::Dimensions;
 use crate::profile::state::Profile;
@@ -221,20 +222,30 @@ pub fn measure_event(
     feeds.retain(|feed| past.is_none_or(|past| feed.window.contains(past, at.now)));
     let tenant = request.tenant.clone();
     let customer = request.customer.clone();
+    let is_stored = order.is_none() && !feeds.is_empty();
+    let body = is_stored.then(|| EventBody::of(catalog, &happening, request.value));
     let metrics = MetricUpdates { feeds, deleted: gone(catalog, profile) };
-    Box::new(Event { tenant, customer, idempotency, order, metrics, at: past })
+    Box::new(Event { tenant, customer, idempotency, order, body, metrics, at: past })
+}
+
+impl EventBody {
+    /// Returns the parts of an event that metrics read, so that an export can print them.
+    pub(super) fn of(catalog: &TenantCatalog, event: &MetricEvent<'_>, amount: Option<Amount>) -> Self {
+        let (EventKind::Outcome(name) | EventKind::Event(name)) = event.what;
+        let listening = || catalog.metrics().iter().filter(|row| row.body.events.iter().any(|own| own == name));
+        let properties = event.properties.into_iter().flatten();
+        let read = properties.filter(|(name, _)| listening().any(|row| reads_property(&row.body, name)));
+
+        let properties = read.map(|(name, value)| (name.clone(), value.clone())).collect();
+        EventBody { name: name.to_owned(), offer: event.offer, channel: event.channel, amount, properties }
+    }
 }
 
 impl Message {
-    /// Adds the parts of an event that metrics read, so that an export can print them.
+    /// Adds the parts of an event that metrics read.
     pub(super) fn keep_details(&mut self, catalog: &TenantCatalog, event: &MetricEvent<'_>) {
-        let listening = || catalog.metrics().iter().filter(|row| row.body.events.contains(&self.name));
-        let properties = event.properties.into_iter().flatten();
-        let read = properties.filter(|(name, _)| listening().any(|row| reads_property(&row.body, name)));
-        self.properties = read.map(|(name, value)| (name.clone(), value.clone())).collect();
-
-        self.offer = event.offer;
-        self.channel = event.channel;
+        EventBody { offer: self.offer, channel: self.channel, properties: self.properties, .. } =
+            EventBody::of(catalog, event, self.amount);
         self.variant = xxh3_64(&encode(&(self.offer, self.channel, &self.properties)));
     }
 }

@@ -33,6 +33,7 @@ use crate::profile::command::past::PastRecords;
 use crate::profile::command::patch::ProfilePatch;
 use crate::profile::command::redemption::{CodeUpdate, Hold};
 use crate::profile::command::trust::Caller;
+use crate::profile::ledger::event_log::EventBody;
 use crate::profile::ledger::facts::Order;
 use crate::profile::records::state::LogUpdate;
 use crate::profile::records::{DecisionFacts, LoggedSelection};
@@ -539,6 +540,8 @@ pub struct Event {
     pub idempotency: Idempotency,
     /// The order or refund that the event reports.
     pub order: Option<Box<Order>>,
+    /// The event itself, if it has no order and a metric counts it.
+    pub body: Option<EventBody>,
     /// The changes to behavioral metrics.
     pub metrics: MetricUpdates,
     /// The time at which metrics count the event; `None` for log time. A refund always counts at log time.

@@ -14,8 +14,9 @@ use crate::primitives::counting::{Window, cap_window};
 use crate::profile::command::CountEvent;
 use crate::profile::command::measuring::{EventKind, MetricEvent, feeds_of, metric_value};
 use crate::profile::command::planning::counted_event;
+use crate::profile::ledger::event_log::EventBody;
 use crate::profile::ledger::facts::{Claim, Order, OrderReport};
-use crate::profile::records::Dimensions;
+use crate::profile::records::{Dimensions, Uncounted};
 use crate::profile::state::metrics::{Feed, Trigger};
 use crate::profile::state::view::Instant;
 use crate::profile::state::{Exposure, OutcomeRecord};
@@ -47,6 +48,8 @@ pub struct PastRequest<'a> {
     pub value: Option<Amount>,
     /// The properties of an event.
     pub properties: &'a Members,
+    /// True if a holdout kept the outcome's offer from the customer.
+    pub withheld: bool,
 }
 
 /// A command that adds past records to one profile: all of them, or none. It changes no global cap, report or tally.
@@ -90,20 +93,21 @@ pub struct PastRecord {
 }
 
 /// The entry that a past record adds to its profile's history.
-#[derive(Clone, Copy, Debug, PartialEq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub(crate) enum PastEntry {
-    /// An event has no entry.
+    /// The record is an order, or counts only in metrics.
     None,
     Impression(Exposure),
     /// An outcome, and whether it is positive.
     Outcome(OutcomeRecord, bool),
+    Event(EventBody),
 }
 
 impl PastRecord {
     /// Plans the record. `now` has the tenant's calendar. O(caps of the offer + metrics).
     pub fn plan(catalog: &TenantCatalog, request: PastRequest<'_>, now: &Instant) -> Self {
-        let PastRequest { digest, at, day, order, kind, offer, creative, channel, placement, value, properties } =
-            request;
+        let PastRequest { digest, at, day, kind, offer, creative, channel, placement, value, properties, .. } = request;
+        let PastRequest { order, withheld, .. } = request;
         let row = offer.and_then(|offer| catalog.offers().get(offer));
         let category = row.and_then(|row| catalog.categories().key_of(&row.body.category_id.as_ref()?.0));
         let mut entry = PastEntry::None;
@@ -113,7 +117,9 @@ impl PastRecord {
         if let (EventKind::Outcome(word), Some(offer)) = (kind, offer)
             && let Some(outcome) = catalog.outcomes().get(word)
         {
-            caps = profile_caps(catalog, (offer, placement), outcome.key, &now.frame);
+            if !withheld {
+                caps = profile_caps(catalog, (offer, placement), outcome.key, &now.frame);
+            }
             let creative = creative.unwrap_or(CreativeKey::NONE);
             let channel = channel.unwrap_or(ChannelKey::NONE);
             let placement = placement.unwrap_or(PlacementKey::NONE);
@@ -122,11 +128,12 @@ impl PastRecord {
                 PastEntry::Impression(exposure.in_category(category))
             } else if order.is_some() {
                 let shown = Dimensions { offer, category, creative, channel, placement };
-                claim = Some(Claim::new(shown, outcome.key, outcome.sentiment));
+                let uncounted = withheld.then_some(Uncounted::Holdout);
+                claim = Some(Claim { uncounted, ..Claim::new(shown, outcome.key, outcome.sentiment) });
                 PastEntry::None
             } else {
-                let record = OutcomeRecord { category, value, ..OutcomeRecord::new(at, offer, outcome.key) };
-                PastEntry::Outcome(record, outcome.sentiment == Sentiment::Positive)
+                let record = OutcomeRecord { category, value, withheld, ..OutcomeRecord::new(at, offer, outcome.key) };
+                PastEntry::Outcome(record, outcome.sentiment == Sentiment::Positive && !withheld)
             };
         }
         let mut order = order.filter(|_| entry == PastEntry::None).map(|report| {
@@ -134,7 +141,8 @@ impl PastRecord {
             let offer = offer.filter(|_| matches!(kind, EventKind::Outcome(_)));
             Order::plan(catalog, &report, (name, offer, value), now.now)
         });
-        let value = metric_value(value, order.as_deref());
+        let amount = value;
+        let value = metric_value(amount, order.as_deref());
         let properties = Some(properties);
         let happening = MetricEvent { what: kind, value, offer, category, channel, placement, properties };
         feeds_of(catalog, &happening, Trigger::Itself, now, &mut feeds);
@@ -144,6 +152,8 @@ impl PastRecord {
             if order.id.is_empty() {
                 order.hash = digest;
             }
+        } else if matches!(kind, EventKind::Event(_)) {
+            entry = PastEntry::Event(EventBody::of(catalog, &happening, amount));
         }
 
         let latest = at.plus_ms(if day.is_some() { 2 * DAY_MS } else { 0 }).min(now.now);

@@ -363,6 +363,7 @@ impl<'a> Balance<'a> {
             over_cap: claim.is_over_cap,
             repeat: claim.uncounted == Some(Uncounted::Repeat),
             has_order: true,
+            withheld: claim.is_withheld(),
             ..OutcomeRecord::new(fact.at, claim.shown.offer, claim.outcome)
         };
 

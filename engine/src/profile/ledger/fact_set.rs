@@ -169,11 +169,15 @@ impl FactSet {
         (!self.is_empty()).then_some(self.due)
     }
 
-    /// Drops the expired orders. What they have counted stays counted. O(1) if there are none.
-    pub(crate) fn lapse(&mut self, now: Timestamp) {
-        if self.due().is_some_and(|due| due <= now) {
-            *self = FactSet::new(self.packed().iter().filter(|order| now < order.until).cloned().collect());
+    /// Removes the expired orders, and returns them. O(1) if there are none.
+    pub(crate) fn take_expired(&mut self, now: Timestamp) -> Vec<OrderFacts> {
+        if self.due().is_none_or(|due| now < due) {
+            return Vec::new();
         }
+
+        let (remaining, expired): (Vec<_>, Vec<_>) = self.packed().iter().cloned().partition(|order| now < order.until);
+        *self = FactSet::new(remaining);
+        expired.iter().filter_map(Packed::unpack).collect()
     }
 
     pub(crate) fn size(&self) -> Size {

@@ -297,7 +297,7 @@ impl Claim {
     }
 
     /// Returns true if a holdout kept the offer from the customer.
-    pub(crate) fn is_withheld(&self) -> bool {
+    pub fn is_withheld(&self) -> bool {
         self.uncounted == Some(Uncounted::Holdout)
     }
 }

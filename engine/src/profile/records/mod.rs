@@ -17,7 +17,7 @@ use crate::keys::{
     CategoryKey, ChannelKey, CreativeKey, CustomerId, FlowKey, Micros, ModelKey, OfferKey, OutcomeKey, PlacementKey,
     Revision, TenantId,
 };
-use crate::model::settings::currency::Amount;
+use crate::model::settings::currency::{Amount, Currencies, Currency};
 use crate::profile::apply::Responded;
 use crate::profile::command::decision::{EmptyReason, Ghost, PropositionKind};
 use crate::profile::command::trust::Trust;
@@ -152,6 +152,8 @@ pub struct DecisionFacts {
     pub alias_hash: Option<u128>,
     /// The channel that the request named.
     pub channel: Option<ChannelKey>,
+    /// The currency that the request named. The `recommendationId` contains it.
+    pub currency: Option<Currency>,
     /// The reason why the first empty slot, or the whole answer, has no offer.
     pub empty: Option<EmptyReason>,
     /// The values of the tenant's `loggedAttributes` at the time of the decision. Missing values are left out.
@@ -428,7 +430,9 @@ impl LogRecord {
             for (LoggedProposition { dimensions, kind, .. }, rank) in decision.propositions.iter().zip(1..) {
                 let spend = spend.next_if(|(of, _)| *of == rank).map_or(0, |(_, spend)| spend.0);
                 let fallbacks = u64::from(*kind == PropositionKind::Fallback);
-                add((*day, *dimensions, origin), ReportSums { proposed: 1, fallbacks, spend, ..ReportSums::default() });
+                let currencies = decision.facts.currency.map_or(Currencies::None, Currencies::One);
+                let sums = ReportSums { proposed: 1, fallbacks, spend, currencies, ..ReportSums::default() };
+                add((*day, *dimensions, origin), sums);
             }
         } else if let RecordBody::Outcome(outcome) = &self.body {
             let mut sums = ReportSums { revenue: outcome.revenue.0, spend: outcome.spend.0, ..ReportSums::default() };

@@ -12,6 +12,7 @@ use crate::codec;
 use crate::keys::{OfferKey, SiteRowKey};
 use crate::limits::REPORT_DAYS;
 use crate::model::settings::SourceKind;
+use crate::model::settings::currency::Currencies;
 use crate::profile::records::dropped::Drops;
 use crate::profile::records::{Dimensions, Origin, Uncounted, ValueLimit};
 use crate::time::Day;
@@ -53,6 +54,8 @@ pub struct ReportSums {
     pub uncounted: [u64; Uncounted::ALL.len()],
     /// The values that are not part of `revenue`, without their signs, indexed by [`ValueLimit`].
     pub ignored_value: [i64; ValueLimit::ALL.len()],
+    /// The currencies that the requests for the propositions have named.
+    pub currencies: Currencies,
 }
 
 impl AddAssign for ReportSums {
@@ -66,6 +69,7 @@ impl AddAssign for ReportSums {
         self.refunds += other.refunds;
         self.revenue = self.revenue.saturating_add(other.revenue);
         self.spend = self.spend.saturating_add(other.spend);
+        self.currencies = self.currencies.with(other.currencies);
         self.uncounted.iter_mut().zip(other.uncounted).for_each(|(sum, count)| *sum += count);
         for (sum, value) in self.ignored_value.iter_mut().zip(other.ignored_value) {
             *sum = sum.saturating_add(value);
@@ -371,6 +375,7 @@ mod tests {
         spend: 0,
         uncounted: [0; Uncounted::ALL.len()],
         ignored_value: [0; ValueLimit::ALL.len()],
+        currencies: Currencies::None,
     };
 
     fn fill(table: &mut ReportTable, days: RangeInclusive<u16>, offers: u32, bytes_max: u64) {

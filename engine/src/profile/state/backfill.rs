@@ -36,7 +36,7 @@ impl Backfill {
                 let records =
                     profile.outcomes().iter().filter(|record| (record.offer, record.outcome) == (self.offer, outcome));
                 records
-                    .filter(|record| !record.repeat && window.contains(record.at, now))
+                    .filter(|record| !record.repeat && !record.withheld && window.contains(record.at, now))
                     .map(|record| {
                         u64::from(record.times.saturating_sub(if self.return_on_refund { record.refunded } else { 0 }))
                     })

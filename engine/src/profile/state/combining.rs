@@ -111,7 +111,8 @@ impl InteractionHistory {
         self.add_erased_orders(other.merges.erased_orders());
         self.metrics.take_in(other.metrics);
         self.experiments.take_in(other.experiments);
-        if self.is_within_limits() { Ok(()) } else { Err(Refusal::ProfileTooLarge) }
+        let has_room = self.events.take_in(&other.events);
+        if has_room && self.is_within_limits() { Ok(()) } else { Err(Refusal::ProfileTooLarge) }
     }
 
     /// Returns true if the cap counters, reservations, holds, experiments and stored answers are within their limits.

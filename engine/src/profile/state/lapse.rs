@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::limits::RETENTION_MS;
 use crate::profile::apply::draft::Draft;
 use crate::profile::command::{Counted, DecisionId, TakeAccount};
+use crate::profile::ledger::contribution::contribution;
 use crate::profile::state::merges::unlink;
 use crate::profile::state::{Due, Exposure, InteractionHistory, Lapsed, Profile, Reservation, Used};
 use crate::profile::store::access::StateReader;
@@ -28,7 +29,7 @@ impl Profile {
         interactions.code_holds.retain(|hold| now < hold.expires_at);
         interactions.keyed.lapse(now);
         interactions.pages.retain(|given| now < given.until);
-        interactions.orders.lapse(now);
+        interactions.lapse_orders(now);
         if interactions.offers.lapse(now) {
             interactions.prune_lapsed();
         }
@@ -114,20 +115,19 @@ impl Profile {
                 && self.exposures.is_empty())
     }
 
-    /// Returns the time of the oldest impression or outcome that the profile stores individually.
+    /// Returns the time of the oldest impression, outcome or event that the profile stores individually.
     pub fn history_start(&self) -> Option<Timestamp> {
-        self.exposures
-            .first()
-            .map(Exposure::at)
-            .into_iter()
-            .chain(self.outcomes().first().map(|outcome| outcome.at))
-            .min()
+        let impression = self.exposures.first().map(Exposure::at);
+        let outcome = self.outcomes().first().map(|outcome| outcome.at);
+        let event = self.interactions.as_ref().and_then(|history| history.events.start());
+        [impression, outcome, event].into_iter().flatten().min()
     }
 
-    /// Drops outcomes that are at least `age_ms` old, and replaces impressions of that age with totals.
+    /// Drops outcomes and events that are at least `age_ms` old, and replaces impressions of that age with totals.
     pub(crate) fn trim_history(&mut self, now: Timestamp, age_ms: i64) {
         if let Some(interactions) = &mut self.interactions {
             interactions.outcomes.retain(|outcome| now.since_ms(outcome.at) < age_ms);
+            interactions.events.trim(now, age_ms);
         }
         let old = self.exposures.partition_point(|seen| now.since_ms(seen.at()) >= age_ms);
         if old == 0 {
@@ -155,6 +155,17 @@ impl Profile {
 }
 
 impl InteractionHistory {
+    /// Drops the expired orders. What they have counted stays counted, and no refund can lower it any more.
+    fn lapse_orders(&mut self, now: Timestamp) {
+        for order in self.orders.take_expired(now) {
+            for (feed, at) in
+                contribution(&order).metrics.iter().filter(|(feed, at)| feed.window.still_counts(*at, now))
+            {
+                self.metrics.settle(feed, *at);
+            }
+        }
+    }
+
     fn find_due(&self) -> Due {
         // Other reservations and policy holds limit only this profile, and stop counting at their expiry without a tick.
         let global = self.reservations.iter().filter(|held| matches!(held.account, TakeAccount::Global { .. }));

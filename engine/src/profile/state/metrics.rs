@@ -92,11 +92,22 @@ pub struct Tally {
     pub least: Micros,
     /// The largest value.
     pub most: Micros,
+    /// The smallest and the largest of the values that no refund can change. The others are in the facts of orders.
+    pub settled: Option<(Micros, Micros)>,
+}
+
+/// Returns the smallest range that holds two ranges of values.
+fn spanning(one: Option<(Micros, Micros)>, other: Option<(Micros, Micros)>) -> Option<(Micros, Micros)> {
+    one.into_iter().chain(other).reduce(|one, other| (one.0.min(other.0), one.1.max(other.1)))
 }
 
 impl Tally {
     fn of(number: Micros) -> Self {
-        Tally { count: 1, sum: i128::from(number.0), least: number, most: number }
+        Tally { count: 1, sum: i128::from(number.0), least: number, most: number, settled: None }
+    }
+
+    fn settle(&mut self, number: Micros) {
+        self.settled = spanning(self.settled, Some((number, number)));
     }
 
     /// Removes one of the numbers. Returns true if the minimum or the maximum may now be out of date.
@@ -112,6 +123,7 @@ impl Tally {
             sum: self.sum.saturating_add(other.sum),
             least: self.least.min(other.least),
             most: self.most.max(other.most),
+            settled: spanning(self.settled, other.settled),
         }
     }
 }
@@ -160,8 +172,7 @@ pub enum Kept {
 }
 
 impl Kept {
-    fn of(window: Window, number: Micros, now: Timestamp) -> Self {
-        let tally = Tally::of(number);
+    fn of(window: Window, tally: Tally, now: Timestamp) -> Self {
         match window {
             Window::Lifetime => Kept::Ever(tally),
             Window::Calendar(span) => Kept::Period(span, tally),
@@ -169,9 +180,8 @@ impl Kept {
         }
     }
 
-    /// Adds one number. Returns false if the stored tallies are for another kind or length of window.
-    fn add(&mut self, window: Window, number: Micros, now: Timestamp) -> bool {
-        let tally = Tally::of(number);
+    /// Adds a tally. Returns false if the stored tallies are for another kind or length of window.
+    fn add(&mut self, window: Window, tally: Tally, now: Timestamp) -> bool {
         match (self, window) {
             (Kept::Ever(all), Window::Lifetime) => *all = all.with(tally),
             (Kept::Period(span, all), Window::Calendar(around)) => {
@@ -214,6 +224,23 @@ impl Kept {
                 }
             }
             (Kept::Ever(_) | Kept::Period(..) | Kept::Rolling(..), _) => {}
+        }
+    }
+
+    /// Returns the place of the tally that has counted an occurrence at time `at`.
+    fn place_of(&self, at: Timestamp) -> Option<usize> {
+        match self {
+            Kept::Ever(_) => Some(0),
+            Kept::Period(span, _) => (span.from <= at).then_some(0),
+            // A bucket has the time of its last occurrence.
+            Kept::Rolling(_, buckets) => buckets.iter().position(|(last, _)| *last >= at),
+        }
+    }
+
+    fn tally_mut(&mut self, place: usize) -> Option<&mut Tally> {
+        match self {
+            Kept::Ever(tally) | Kept::Period(_, tally) => (place == 0).then_some(tally),
+            Kept::Rolling(_, buckets) => buckets.get_mut(place).map(|(_, tally)| tally),
         }
     }
 
@@ -323,21 +350,48 @@ impl Metrics {
     /// Adds one event or outcome to the stored values (series) of the metric and group that `feed` names. Ignores an
     /// update for an outdated version of the metric. `now` can be any time in the metric's window. O(series + tallies).
     pub(crate) fn feed(&mut self, feed: &Feed, now: Timestamp) {
+        let mut tally = Tally::of(feed.number);
+        tally.settle(feed.number);
+        self.add(feed, tally, now);
+    }
+
+    /// Like [`Metrics::feed`], for the occurrence of an order, which a refund may change.
+    pub(crate) fn feed_order(&mut self, feed: &Feed, now: Timestamp) {
+        self.add(feed, Tally::of(feed.number), now);
+    }
+
+    fn add(&mut self, feed: &Feed, tally: Tally, now: Timestamp) {
         if !self.adopt_generation(feed.metric, feed.generation) {
             return;
         }
         match self.series().binary_search_by(|series| key(series).cmp(&(feed.metric, &feed.group))) {
             Ok(place) => {
                 let series = &mut self.series_mut()[place];
-                if !series.kept.add(feed.window, feed.number, now) {
-                    series.kept = Kept::of(feed.window, feed.number, now);
+                if !series.kept.add(feed.window, tally, now) {
+                    series.kept = Kept::of(feed.window, tally, now);
                 }
             }
             Err(place) => {
-                let Feed { metric, generation, ref group, window, number, .. } = *feed;
-                let kept = Kept::of(window, number, now);
+                let Feed { metric, generation, ref group, window, .. } = *feed;
+                let kept = Kept::of(window, tally, now);
                 self.series_mut().insert(place, Series { metric, group: group.clone(), generation, kept });
             }
+        }
+    }
+
+    /// Returns the places of the series and of the tally that have counted an occurrence at time `at`.
+    fn find(&self, feed: &Feed, at: Timestamp) -> Option<(usize, usize)> {
+        let place = self.series().binary_search_by(|series| key(series).cmp(&(feed.metric, &feed.group))).ok()?;
+        let series = Some(&self.series()[place]).filter(|series| series.generation == feed.generation)?;
+        Some((place, series.kept.place_of(at)?))
+    }
+
+    /// Notes that the occurrence of an order at time `at` can no longer change.
+    pub(crate) fn settle(&mut self, feed: &Feed, at: Timestamp) {
+        if let Some((series, place)) = self.find(feed, at)
+            && let Some(tally) = self.series_mut()[series].kept.tally_mut(place)
+        {
+            tally.settle(feed.number);
         }
     }
 
@@ -354,22 +408,20 @@ impl Metrics {
     /// Undoes a [`Metrics::feed`] at time `at`, which must still be in the window. Returns true if the series'
     /// minimum or maximum may now be out of date. O(series + tallies).
     pub(crate) fn retract(&mut self, feed: &Feed, at: Timestamp) -> bool {
-        let is_fed = |series: &Series| (series.metric, series.generation, &series.group) == feed.series();
-        let Some(place) = self.series().iter().position(is_fed) else { return false };
+        let Some((place, bucket)) = self.find(feed, at) else { return false };
 
         let (has_lost_extreme, is_empty) = match &mut self.series_mut()[place].kept {
-            Kept::Period(span, _) if at < span.from => return false,
             Kept::Ever(tally) | Kept::Period(_, tally) => (tally.remove(feed.number), tally.count == 0),
             Kept::Rolling(_, buckets) => {
-                // A bucket has the time of its last occurrence.
-                let Some((_, tally)) = buckets.iter_mut().find(|(last, _)| *last >= at) else { return false };
+                let (_, tally) = &mut buckets[bucket];
                 let has_lost_extreme = tally.remove(feed.number);
 
                 // A late occurrence can have its own bucket among merged ones. No part of the sum may go with it.
-                let rest = if tally.count == 0 { tally.sum } else { 0 };
+                let (rest, settled) = if tally.count == 0 { (tally.sum, tally.settled) } else { (0, None) };
                 buckets.retain(|(_, tally)| tally.count > 0);
                 if let Some((_, next)) = buckets.iter_mut().find(|(last, _)| *last >= at) {
                     next.sum = next.sum.saturating_add(rest);
+                    next.settled = spanning(next.settled, settled);
                 }
                 (has_lost_extreme, buckets.is_empty())
             }
@@ -381,14 +433,23 @@ impl Metrics {
         has_lost_extreme
     }
 
-    /// Takes the tallies of `rebuilt` for each series of which it has all occurrences.
-    pub(crate) fn adopt_extremes(&mut self, rebuilt: Metrics, now: Timestamp) {
-        let totals = |series: &Series| series.kept.at(now).map(|tally| (series.generation, tally.count, tally.sum));
-        for series in rebuilt.series().iter().cloned() {
-            if let Ok(place) = self.series().binary_search_by(|known| key(known).cmp(&key(&series)))
-                && totals(&self.series()[place]) == totals(&series)
-            {
-                self.series_mut()[place].kept = series.kept;
+    /// Computes all minimums and maximums again, from the settled values and the occurrences of all stored orders.
+    pub(crate) fn restore_extremes(&mut self, of_orders: impl Iterator<Item = (Feed, Timestamp)>) {
+        let mut ranges = BTreeMap::new();
+        for (feed, at) in of_orders {
+            let Some(place) = self.find(&feed, at) else { continue };
+            let range = ranges.entry(place).or_default();
+            *range = spanning(*range, Some((feed.number, feed.number)));
+        }
+
+        for (index, series) in self.series_mut().iter_mut().enumerate() {
+            for place in 0.. {
+                let Some(tally) = series.kept.tally_mut(place) else { break };
+
+                // The orders of a merged bucket may all be found in an earlier one, which a late occurrence has opened.
+                let mean = Micros((tally.sum / i128::from(tally.count.max(1))) as i64);
+                let of_orders = ranges.get(&(index, place)).copied().flatten();
+                (tally.least, tally.most) = spanning(tally.settled, of_orders).unwrap_or((mean, mean));
             }
         }
     }

@@ -35,6 +35,7 @@ use crate::keys::{
 use crate::model::settings::currency::Amount;
 use crate::profile::command::decision::Ghost;
 use crate::profile::command::{CountEvent, Counted, DecisionId, TakeAccount};
+use crate::profile::ledger::event_log::EventLog;
 use crate::profile::ledger::fact_set::FactSet;
 use crate::profile::ledger::offer_facts::OfferFacts;
 use crate::profile::state::by_cap::{ByCap, OfCap};
@@ -209,6 +210,8 @@ pub struct InteractionHistory {
     pub pages: Vec<PageOffer>,
     /// The reports and refunds of the customer's orders.
     pub orders: FactSet,
+    /// The events without an order that a metric counts.
+    pub events: EventLog,
     /// The customer's earlier ids that seed the assignment to experiment arms and creative variants.
     pub bucketing_ids: Vec<BucketingId>,
     /// The counts of the behavioral metrics.
@@ -257,6 +260,8 @@ pub struct OutcomeRecord {
     pub refunded: u32,
     /// True if the record is derived from the facts of an order.
     pub has_order: bool,
+    /// True if a holdout kept the offer from the customer, so that no cap counts the outcome.
+    pub withheld: bool,
 }
 
 impl OutcomeRecord {
@@ -274,6 +279,7 @@ impl OutcomeRecord {
             times: 1,
             refunded: 0,
             has_order: false,
+            withheld: false,
         }
     }
 }

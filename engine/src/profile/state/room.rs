@@ -215,7 +215,7 @@ impl OutcomeRecord {
     /// Returns the fields that must be equal for two outcomes to be merged into one record.
     fn kind(&self) -> impl Ord + use<> {
         let currency = self.value.and_then(|amount| amount.currency);
-        (self.offer, self.category, self.outcome, self.over_cap, self.repeat, self.has_order, currency)
+        (self.offer, self.category, self.outcome, self.over_cap, self.repeat, self.has_order, self.withheld, currency)
     }
 
     /// Returns this record merged with an earlier record of the same kind.

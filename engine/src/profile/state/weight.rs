@@ -15,6 +15,7 @@ use crate::limits::{
 };
 use crate::profile::command::Counted;
 use crate::profile::command::decision::Ghost;
+use crate::profile::ledger::event_log::EventLog;
 use crate::profile::ledger::offer_facts::PropositionFact;
 use crate::profile::state::codes::{CodeHold, PersonalCode};
 use crate::profile::state::merges::{Arrival, LoggedId};
@@ -54,6 +55,7 @@ const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
     + WRITE_TIMES_PER_PROFILE * size_of::<WriteTime>()
     + KEYED_BYTES_PER_PROFILE as usize
     + FACT_BYTES_PER_PROFILE as usize
+    + EventLog::WEIGHT_MAX
     + METRIC_BYTES_PER_PROFILE
     + METRIC_RESERVE_BYTES
     + EXPERIMENT_BYTES_MAX
@@ -131,6 +133,7 @@ impl InteractionHistory {
             + size_of_val(self.lapsed.as_slice())
             + size_of_val(self.pages.as_slice())
             + self.orders.weight()
+            + self.events.weight()
             + self.bucketing_ids.iter().map(|known| size_of_val(known) + known.id.0.len()).sum::<usize>()
             + self.keyed.bytes() as usize
             + self.metrics.weight()

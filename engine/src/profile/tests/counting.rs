@@ -65,7 +65,8 @@ fn event(now: Timestamp, key: u128, feeds: Vec<Feed>) -> ShardCommand {
     let ProfileId { tenant, customer } = ann();
     let idempotency = Idempotency { key, body: 1, until: now.plus_ms(HOUR_MS) };
     let metrics = MetricUpdates { feeds, deleted: Vec::new() };
-    let op = ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order: None, metrics, at: None }));
+    let op =
+        ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order: None, body: None, metrics, at: None }));
     ShardCommand { now, leader: LEADER, revision: Revision(1), op, caller: Default::default() }
 }
 
@@ -91,7 +92,8 @@ fn added_up(past: &[(Timestamp, u32, i64)], metric: u32, of: u32, now: Timestamp
     let least = numbers.iter().min()?;
     let most = numbers.iter().max()?;
     let sum = numbers.iter().map(|number| i128::from(*number)).sum();
-    Some(Tally { count: numbers.len() as u64, sum, least: Micros(*least), most: Micros(*most) })
+    let (least, most) = (Micros(*least), Micros(*most));
+    Some(Tally { count: numbers.len() as u64, sum, least, most, settled: Some((least, most)) })
 }
 
 /// Waits, what they happened to, numbers; and waits before it is looked at.
@@ -180,7 +182,8 @@ proptest! {
 
 #[test]
 fn means_are_rounded_to_the_micro_unit_and_nothing_has_none() {
-    let tally = |count, sum| Some(Tally { count, sum, least: Micros(-7), most: Micros(2_500_000) });
+    let (least, most) = (Micros(-7), Micros(2_500_000));
+    let tally = |count, sum| Some(Tally { count, sum, least, most, settled: Some((least, most)) });
     let table = [
         (Aggregation::Count, tally(3, 10), Value::Number(3.0)),
         (Aggregation::Sum, tally(3, 10), Value::Number(0.000_01)),

@@ -88,6 +88,7 @@ fn decided(propositions: u32) -> Decision {
         arm: None,
         ghosts: Vec::new(),
         feature_bins: Vec::new(),
+        currency: None,
         remarks: Remarks::default(),
         explanation: None,
     }
@@ -218,7 +219,7 @@ fn events_leave_room_for_what_is_more_than_counted() {
         let ProfileId { tenant, customer } = ann();
         let idempotency = idempotency(key);
         let metrics = Default::default();
-        ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order: None, metrics, at: None }))
+        ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order: None, body: None, metrics, at: None }))
     };
     for key in 0..INTERACTIONS_PER_PROFILE {
         assert!(matches!(run(&mut state, NOW, event(key)), Outcome::Responded(_)));
@@ -312,6 +313,7 @@ impl Full {
             value: Some(Micros(1).into()),
             refunded: 0,
             has_order: false,
+            withheld: false,
             client_lag_ms: 0,
             over_cap: false,
             repeat: false,

@@ -15,6 +15,7 @@ use crate::profile::command::decision::{
 };
 use crate::profile::command::patch::{PackedValues, ProfilePatch, SetPatch};
 use crate::profile::command::*;
+use crate::profile::ledger::event_log::EventBody;
 use crate::profile::records::{DecisionFacts, LoggedSelection};
 use crate::profile::state::merges::{MergeId, Merges};
 use crate::profile::state::metrics::{Feed, Group, MetricUpdates, Metrics, Trigger};
@@ -71,6 +72,7 @@ fn answer(takes: Vec<CapTake>) -> FirstAnswer {
         arm: Some(Arm { experiment: "e".to_owned(), control: true, stratum: Some(STRATUM) }),
         ghosts: vec![Ghost { offer: OfferKey(72), creative: CreativeKey::NONE }],
         feature_bins: vec![feature_bins()],
+        currency: None,
         remarks: Remarks { budget_limited: true, degraded: false, over_budget: None },
         explanation: None,
     };
@@ -376,6 +378,7 @@ pub(super) fn event() -> ShardOp {
         customer,
         idempotency: idempotency(3),
         order: None,
+        body: Some(EventBody { name: "Viewed".to_owned(), offer: Some(OfferKey(1)), ..EventBody::default() }),
         metrics: metrics(),
         at: None,
     }))

@@ -144,7 +144,7 @@ pub(super) async fn run(client: &Client, directory: &Path, has_history: bool) ->
     if !has_history {
         writeln!(out, "Caps and policies start at zero after an import. Export with --history to keep their counts.")?;
     }
-    Ok(writeln!(out, "Not exported: metrics of events, spent budgets, and aliases. A backup has them.")?)
+    Ok(writeln!(out, "Not exported: spent budgets and aliases. A backup has them.")?)
 }
 
 impl Export<'_> {

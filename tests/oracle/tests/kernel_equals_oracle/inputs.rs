@@ -427,6 +427,7 @@ fn happen(
             over_cap: dice.chance(10),
             refunded: dice.chance(10).into(),
             has_order: dice.chance(10),
+            withheld: false,
             repeat: false,
             times: 1,
         }),

@@ -36,6 +36,7 @@ fn scene() -> Scene {
         over_cap: false,
         refunded: 0,
         has_order: false,
+        withheld: false,
         repeat: false,
         times: 1,
     };

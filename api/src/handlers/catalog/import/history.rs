@@ -193,13 +193,23 @@ impl<'a> Planner<'a> {
         let properties: Members = line.properties.0.iter().cloned().collect();
         let value = ("value", line.value, NUMBER_MAX);
         let details = ("properties", Some(&properties));
-        let reported =
-            Reported { value, currency: line.currency, order_id: None, refund_id: None, details, is_money: false };
+        let reported = Reported {
+            value,
+            currency: line.currency,
+            decision_currency: None,
+            order_id: None,
+            refund_id: None,
+            details,
+            is_money: false,
+        };
         let value = match line.converted_value {
             Some(converted) => converted_amount(&line, converted, faults),
             None => reported.amount(catalog.settings(), faults),
         };
         let order = order_of(&line, faults);
+        if line.withheld && matches!(kind, Some(EventKind::Event(_) | EventKind::Outcome("impression"))) {
+            faults.add_at("withheld", "applies only to outcomes other than impressions; remove it");
+        }
         if line.exported_by.as_ref().is_some_and(|exporter| *exporter.0 == self.exporter) {
             faults.add_at(
                 "exportedBy",
@@ -254,8 +264,21 @@ impl<'a> Planner<'a> {
         }
 
         let properties = &properties;
-        let request =
-            PastRequest { digest, at, day, order, kind, offer, creative, channel, placement, value, properties };
+        let withheld = line.withheld;
+        let request = PastRequest {
+            digest,
+            at,
+            day,
+            order,
+            kind,
+            offer,
+            creative,
+            channel,
+            placement,
+            value,
+            properties,
+            withheld,
+        };
         let record = PastRecord::plan(catalog, request, &self.now);
         self.push(CustomerId(line.customer_id.0), record);
         Some(())

@@ -44,6 +44,8 @@ pub(in crate::handlers::customers) struct Export<'a> {
     pub(super) promotion_codes: Vec<&'a str>,
     /// The customer's recorded orders, with their refunds.
     pub(super) orders: Vec<Order>,
+    /// The events without an order that a behavioral metric counts.
+    pub(super) events: Vec<Event<'a>>,
     /// The customer's earlier ids that still determine experiment arms and creative variants.
     pub(super) bucketing_ids: Vec<&'a str>,
     /// The customer ids that were merged into this profile.
@@ -353,6 +355,15 @@ pub(super) struct Report {
     pub(super) amount: Option<Number>,
     /// The properties that a metric reads.
     pub(super) properties: Properties,
+}
+
+#[derive(schemars::JsonSchema, serde::Serialize)]
+#[schemars(rename = "ExportedEvent")]
+pub(super) struct Event<'a> {
+    #[serde(flatten)]
+    pub(super) report: Report,
+    #[serde(flatten)]
+    pub(super) ids: EntityIds<'a>,
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]

@@ -20,6 +20,7 @@ use proffer_engine::model::settings::GLOBAL_HOLDOUT;
 use proffer_engine::model::settings::currency::Amount;
 use proffer_engine::primitives::counting::Window;
 use proffer_engine::profile::command::{CountEvent, Counted, DecisionId, TakeAccount};
+use proffer_engine::profile::ledger::event_log::EventFact;
 use proffer_engine::profile::ledger::fact_set::FactSet;
 use proffer_engine::profile::ledger::facts::{Fact, OrderFacts};
 use proffer_engine::profile::state::keyed::Keyed;
@@ -138,6 +139,19 @@ impl<'a> Names<'a> {
 
     fn at(&self, offer: OfferKey, at: Timestamp) -> At<'a> {
         At { at: iso(at), ids: EntityIds { offer_id: self.offer(offer), ..EntityIds::default() } }
+    }
+
+    fn event(&self, EventFact { source, at, body, .. }: EventFact) -> document::Event<'a> {
+        let report = document::Report {
+            name: body.name,
+            source: source.as_str(),
+            at: iso(at),
+            amount: body.amount.map(|amount| money(amount.original)),
+            properties: Properties(body.properties),
+        };
+        let offer_id = body.offer.and_then(|offer| self.offer(offer));
+        let channel_id = body.channel.and_then(|channel| self.catalog.channels().id_of(channel));
+        document::Event { report, ids: EntityIds { offer_id, channel_id, ..EntityIds::default() } }
     }
 
     fn cap_use(&self, of: &CapUse) -> Cap<'a> {
@@ -444,6 +458,7 @@ fn describe<'a>(
             .filter_map(|code| names.offer(code.offer))
             .collect(),
         orders: orders(&interactions.orders),
+        events: interactions.events.iter().map(|event| names.event(event)).collect(),
         bucketing_ids: interactions.bucketing_ids.iter().map(|known| &*known.id.0).collect(),
         merged: interactions
             .merges

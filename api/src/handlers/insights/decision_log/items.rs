@@ -533,6 +533,7 @@ impl<'a> Renderer<'a> {
             propositions: decision.propositions.iter().map(shown).collect(),
             ghosts: decision.ghosts.clone(),
             feature_bins: decision.feature_bins.clone(),
+            currency: decision.facts.currency,
         }))
     }
 

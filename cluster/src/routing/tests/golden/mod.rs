@@ -518,6 +518,7 @@ fn decided() -> Decided<Revision> {
         arm: None,
         ghosts: Vec::new(),
         feature_bins: Vec::new(),
+        currency: None,
         remarks: Default::default(),
         explanation: None,
     };

@@ -167,7 +167,7 @@ fn viewing(customer: &str, key: u128, number: i64, now: Timestamp) -> ShardOp {
     let feeds = (0..).zip(windows(now)).map(feed).collect();
     let idempotency = Idempotency { key, body: 1, until: now.plus_ms(DAY_MS) };
     let metrics = MetricUpdates { feeds, deleted: Vec::new() };
-    ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order: None, metrics, at: None }))
+    ShardOp::Event(Box::new(Event { tenant, customer, idempotency, order: None, body: None, metrics, at: None }))
 }
 
 fn grant(state: &mut ShardState, now: Timestamp, granted: u64) {

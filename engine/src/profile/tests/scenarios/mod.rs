@@ -304,6 +304,7 @@ fn said(candidates: u32) -> Decision {
         arm: None,
         ghosts: Vec::new(),
         feature_bins: Vec::new(),
+        currency: None,
         remarks: Remarks::default(),
         explanation: None,
     }
