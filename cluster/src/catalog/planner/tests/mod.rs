@@ -131,10 +131,12 @@ impl Fixture {
         }
     }
 
-    /// Returns true if every group could go on without those.
+    /// Returns true if every group could go on without those, also with the voters that it is yet to get. Unlike a real
+    /// group, one of the fixture gives a vote to a silent node, which cannot have caught up.
     fn has_quorums_without(&self, gone: &BTreeSet<u64>) -> bool {
         let all = now(&self.roster)
             .into_values()
+            .chain(wanted(&self.roster, gone).into_values())
             .chain(self.roster.groups().map(|(_, of)| on_nodes(&self.roster, of.meant())));
         all.into_iter().all(|placed| has_quorum(&placed.voters, |node| !gone.contains(&node)))
     }
