@@ -92,7 +92,8 @@ fn added_up(past: &[(Timestamp, u32, i64)], metric: u32, of: u32, now: Timestamp
     let least = numbers.iter().min()?;
     let most = numbers.iter().max()?;
     let sum = numbers.iter().map(|number| i128::from(*number)).sum();
-    let (least, most) = (Micros(*least), Micros(*most));
+    let least = Micros(*least);
+    let most = Micros(*most);
     Some(Tally { count: numbers.len() as u64, sum, least, most, settled: Some((least, most)) })
 }
 
@@ -182,7 +183,8 @@ proptest! {
 
 #[test]
 fn means_are_rounded_to_the_micro_unit_and_nothing_has_none() {
-    let (least, most) = (Micros(-7), Micros(2_500_000));
+    let least = Micros(-7);
+    let most = Micros(2_500_000);
     let tally = |count, sum| Some(Tally { count, sum, least, most, settled: Some((least, most)) });
     let table = [
         (Aggregation::Count, tally(3, 10), Value::Number(3.0)),
