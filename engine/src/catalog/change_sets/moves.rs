@@ -162,7 +162,7 @@ pub(super) fn warnings_of(before: &TenantCatalog, after: &TenantCatalog, edits: 
     warnings
 }
 
-/// Each channel that a set takes from an address, as the ids of the set and of the channel, and the address's hash.
+/// The channels that sets take from addresses. Each item has the set's id, the channel's id and the address's hash.
 type Losses<'a> = BTreeSet<(&'a str, String, u64)>;
 
 impl Content {
@@ -226,7 +226,7 @@ impl TenantCatalog {
         scheduled.map(|set| &**set).filter(|set| set.content.writes_addresses()).collect()
     }
 
-    /// Publishes `sets` in turn on a `directory` that follows this catalog, and returns what each takes from addresses.
+    /// Publishes `sets` in turn on a `directory` that follows this catalog, and returns the channels that addresses lose.
     fn losses_of<'a>(&self, mut directory: Directory<'a>, sets: &[&'a ChangeSet]) -> Losses<'a> {
         let mut last = self.last_channels.clone();
         let mut losses = Losses::new();

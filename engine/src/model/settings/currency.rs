@@ -43,7 +43,7 @@ impl Field for Currency {
     }
 }
 
-/// A set of currencies, as far as it tells whether amounts can be added up without a conversion.
+/// A summary of a set of currencies. Amounts can be added up without a conversion only if it has at most one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub enum Currencies {
     /// The set is empty.

@@ -61,14 +61,14 @@ struct Chunks {
     summary: Summary,
 }
 
-/// Some encoded events, one after the other.
+/// A run of encoded events, with their summary.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 struct Chunk {
     summary: Summary,
     bytes: Arc<[u8]>,
 }
 
-/// What expiry and quotas need to know about some events without decoding them.
+/// The earliest times and the sizes of some events. Expiry and quotas read them, so they need not decode the events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 struct Summary {
     /// The time of the oldest event.
@@ -128,7 +128,7 @@ impl Chunk {
         std::iter::from_fn(move || codec::decode_next(&mut rest))
     }
 
-    /// Adds the chunk to the end of a list. Of two chunks in a row, the first is full.
+    /// Appends the chunk to a list, or joins it to the last chunk if that is not full yet.
     fn append_to(self, list: &mut Vec<Chunk>) {
         match list.last_mut().filter(|last| last.bytes.len() < CHUNK_BYTES) {
             Some(last) => {
