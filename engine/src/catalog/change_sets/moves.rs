@@ -231,7 +231,7 @@ impl TenantCatalog {
         let mut last = self.last_channels.clone();
         let mut losses = Losses::new();
         for set in sets {
-            directory.addresses().iter().for_each(|address| _ = address.store(&mut last));
+            directory.store(&mut last);
             set.content.apply_to(&mut directory);
 
             for address in directory.addresses() {
@@ -333,7 +333,7 @@ impl TenantCatalog {
         let mut last = self.last_channels.clone();
         for earlier in earlier.iter().filter(|set| set.content.writes_addresses()) {
             earlier.content.apply_to(&mut directory);
-            directory.addresses().iter().for_each(|address| _ = address.store(&mut last));
+            directory.store(&mut last);
         }
         set.content.apply_to(&mut directory);
 

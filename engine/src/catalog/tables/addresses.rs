@@ -52,7 +52,7 @@ impl Address<'_> {
     }
 
     /// Stores the address in `last`. Returns the channels that it replaces, or `None` if they are the same.
-    pub(crate) fn store(&self, last: &mut LastChannels) -> Option<Vec<String>> {
+    fn store(&self, last: &mut LastChannels) -> Option<Vec<String>> {
         if last.get(&self.hash).is_some_and(|known| *known == self.channels) {
             return None;
         }
@@ -122,6 +122,11 @@ impl<'a> Directory<'a> {
             (!channels.is_empty()).then_some(Address { kind, hash, holder, channels })
         });
         addresses.collect()
+    }
+
+    /// Stores the channels of every address in `last`.
+    pub(crate) fn store(&self, last: &mut LastChannels) {
+        self.addresses().iter().for_each(|address| _ = address.store(last));
     }
 
     /// Returns the id of the entity that a request gets among those with one name, or `None` if it is refused as ambiguous.

@@ -106,8 +106,20 @@ pub(crate) enum PastEntry {
 impl PastRecord {
     /// Plans the record. `now` has the tenant's calendar. O(caps of the offer + metrics).
     pub fn plan(catalog: &TenantCatalog, request: PastRequest<'_>, now: &Instant) -> Self {
-        let PastRequest { digest, at, day, kind, offer, creative, channel, placement, value, properties, .. } = request;
-        let PastRequest { order, withheld, .. } = request;
+        let PastRequest {
+            digest,
+            at,
+            day,
+            kind,
+            offer,
+            creative,
+            channel,
+            placement,
+            value,
+            properties,
+            order,
+            withheld,
+        } = request;
         let row = offer.and_then(|offer| catalog.offers().get(offer));
         let category = row.and_then(|row| catalog.categories().key_of(&row.body.category_id.as_ref()?.0));
         let mut entry = PastEntry::None;
