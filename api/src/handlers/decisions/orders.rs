@@ -148,6 +148,16 @@ impl Reported<'_> {
         // and that of the decision only gives the report a note.
         let detail = self.detail("currency").filter(|_| settings.reporting_currency.is_some());
         let inherited = self.decision_currency.filter(|_| settings.reporting_currency.is_some() && detail.is_none());
+        if let Some(inherited) = inherited.filter(|of| self.currency.is_none() && settings.exchange_rate(*of).is_none())
+        {
+            let message = format!(
+                "is missing, and the decision's currency {inherited} has no exchange rate; send the value's currency, or \
+                 add {inherited} to exchangeRates with PUT /api/v1/settings"
+            );
+            faults.add_at("currency", message);
+            return None;
+        }
+
         let (currency, rate) = match (self.currency.or(inherited), detail) {
             (Some(currency), _) => (Some(currency), rate_of(currency, settings, faults)?),
             (None, Some(detail)) => faults.within(self.details.0, |faults| {

@@ -318,8 +318,8 @@ impl Table {
                     .to_owned()
             }
             Some(own) => format!(
-                "Some decisions named another currency than {own}. A value that was sent with neither a currency nor a \
-                 recommendationId counts as {own}."
+                "Some decisions named another currency than {own}. A value that was sent without a currency counts as \
+                 {own}, unless it was sent to POST /respond with a recommendationId."
             ),
         })
     }

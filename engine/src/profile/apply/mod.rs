@@ -200,9 +200,8 @@ pub enum Refusal {
     NotReserved,
     /// The profile has no room for another event.
     #[error(
-        "the profile has no room for more events, so nothing was recorded; it keeps an event for as long as a metric \
-         counts it, so shorten the windows of those metrics or lower historySeconds, and check whether several people \
-         share this customer id"
+        "the profile has no room for more events, so nothing was recorded; events leave it when the windows of their \
+         metrics end, or after historySeconds; check whether several people share this customer id"
     )]
     EventsFull,
 }
