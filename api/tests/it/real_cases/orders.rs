@@ -263,7 +263,7 @@ async fn the_metrics_of_events_survive_two_moves() {
 
         let numbers = metrics(&shop).await;
         assert_eq!(numbers["today"], 15, "after {moves} moves");
-        assert_eq!(numbers["pages"].to_string().matches('2').count(), 2, "{numbers}");
+        assert_eq!(numbers["pages"], json!([{"property": "cart", "value": 2}, {"property": "home", "value": 2}]));
 
         let stored = shop.get("profiles/ann/export").await["events"].clone();
         assert!(stored.as_array().unwrap().len() == 4 && !stored.to_string().contains("secret"), "{stored}");
@@ -324,5 +324,29 @@ async fn a_value_takes_the_currency_of_its_decision_or_else_the_report_has_a_not
         let report = shop.get("reports").await;
         assert_eq!(report["items"][0]["revenue"], revenue);
         assert!(report["notes"][0].as_str().unwrap().contains(note), "{report}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_is_refused_if_the_currency_of_its_decision_has_no_rate() {
+    let shop = shop(json!([])).await;
+    shop.put("settings", json!({"reportingCurrency": "EUR"})).await;
+    let decision = shop.post("recommend", json!({"customerId": "ann", "currency": "CHF"})).await;
+
+    let named = json!({"recommendationId": decision["recommendationId"], "idempotencyKey": "1"});
+    let refusal = shop.refused("POST", "respond", with(outcome("1", 20), named.clone())).await;
+    assert!(refusal.contains("the decision's currency CHF"), "{refusal}");
+
+    shop.post("respond", with(with(outcome("1", 20), named), json!({"currency": "EUR"}))).await;
+    assert_eq!(sums(&shop).await, [1, 0, 20]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cap_that_is_added_later_counts_no_withheld_outcome() {
+    for (withheld, offers) in [(true, 1), (false, 0)] {
+        let shop = shop(json!([])).await;
+        import(&shop, &[with(line("1", 80), json!({"withheld": withheld}))]).await;
+        shop.put("offers/a", json!({"caps": [cap("profile", 1)]})).await;
+        assert_eq!(names(&shop.simulate("ann").await).len(), offers);
     }
 }
