@@ -481,6 +481,7 @@ impl From<Error> for Problem {
             Error::AnswerTooLarge => Problem::AnswerTooLarge,
             Error::KeyReused => Problem::KeyReused,
             Error::QuotaExceeded(table) if !table.expires() => Problem::QuotaExceeded(message),
+            Error::ProfileFull => Problem::QuotaExceeded(message),
             Error::KeysFull | Error::QuotaExceeded(_) => Problem::Busy { message, retry_after_ms: retry },
             Error::Overloaded { retry_after_ms } => Problem::Busy { message, retry_after_ms },
             Error::Unavailable { .. }

@@ -6,38 +6,23 @@ use crate::time::{DAY_MS, SECOND_MS};
 
 /// Retention period of a profile's impressions and outcomes. It is longer than any window of a cap or policy.
 pub const RETENTION_MS: i64 = 400 * DAY_MS;
-/// Maximum number of impression records in a profile's history. Beyond it, similar older records are combined.
-pub const EXPOSURES_PER_PROFILE: usize = 4_096;
-/// Maximum number of entries in each of a profile's other lists: outcomes, reservations, holds, lapsed units, opt-outs,
-/// ghosts, cap uses and idempotency keys. profile/state/room.rs handles a full list.
+/// Default and maximum of the quota `factBytes`: the size of one profile's facts and metrics, in bytes.
+pub const FACT_BYTES_MAX: u32 = 4 << 20;
+/// Size of a profile's facts, in bytes, up to which it takes the refunds of servers, whatever the quota.
+pub const FACT_BYTES_WITH_REFUNDS: usize = 5 << 20;
+/// Bytes beyond the quota for further reports of known orders. One tracking message can become several reports.
+pub const KNOWN_ORDER_BYTES: usize = 64 << 10;
+/// Maximum number of a profile's reservations, holds, lapsed units, opt-outs, cap uses and idempotency keys, each.
 pub const INTERACTIONS_PER_PROFILE: usize = 4_096;
-/// Maximum size of one profile's orders and refunds, in bytes. A profile must stay readable in one piece.
-pub const FACT_BYTES_PER_PROFILE: u32 = 960 * 1_024;
-/// Size of a profile's facts from servers and imports, in bytes, beyond which their orders are refused.
-pub const SERVER_FACT_BYTES: u32 = FACT_BYTES_PER_PROFILE / 4 * 3;
-/// Size of a profile's facts from web pages, in bytes, beyond which pages add none. A server's merges can double it.
-pub const PAGE_FACT_BYTES: u32 = FACT_BYTES_PER_PROFILE / 16;
-/// Size of a profile's facts, in bytes, beyond which merges add none. The rest stays free for refunds.
-pub const MERGED_FACT_BYTES: u32 = SERVER_FACT_BYTES + 2 * PAGE_FACT_BYTES;
-/// Size of a profile's events from servers and imports, in bytes, beyond which they are refused. Merges can add half.
-pub const SERVER_EVENT_BYTES: u32 = 512 * 1_024;
-/// Size of a profile's events from web pages, in bytes, beyond which they are refused. Merges can add half.
-pub const PAGE_EVENT_BYTES: u32 = 128 * 1_024;
 /// Maximum number of different reports and refunds of one order from one source.
 pub const FACTS_PER_ORDER: usize = 256;
-/// Maximum number of hashes of imported history in one profile: one for each record, and one for each metric that has
-/// counted it.
-pub const PAST_RECORDS_PER_PROFILE: usize = 49_152;
 /// Number of past records, together with the caps and metrics that count them, at which one command is full.
 pub const PAST_PARTS_PER_COMMAND: usize = 64;
 /// Maximum number of attributes, including removed ones, for which a profile keeps the time of the last write.
 pub const WRITE_TIMES_PER_PROFILE: usize = 2 * ATTRIBUTES_PER_PROFILE;
-/// Maximum number of propositions that a profile keeps for outcomes to join.
-pub const PROPOSITIONS_PER_PROFILE: usize = 6_144;
-/// Maximum number of those propositions that have no outcome. An outcome that names a dropped one brings it back.
+/// Number of a profile's propositions without an outcome beyond which old ones are dropped. An outcome that names a
+/// dropped one brings it back.
 pub const UNJOINED_PROPOSITIONS_PER_PROFILE: usize = 2_048;
-/// Maximum size of the outcomes that a profile keeps for attribution and to detect repeats, in bytes.
-pub const OUTCOME_FACT_BYTES: usize = 512 * 1_024;
 /// Maximum number of lifetime counters that a profile keeps for impressions that have left its history.
 pub const OLDER_PER_PROFILE: usize = 16_384;
 /// Maximum number of distinct mandatory offers that a profile counts in one day, whatever the tenant's settings.
@@ -61,7 +46,7 @@ pub const ROWS_PER_PROFILE: usize = 100;
 pub const ATTRIBUTE_BYTES: usize = 64 * 1_024;
 /// Maximum number of attribute, column and segment names of a tenant in one shard, whatever the tenant's quota.
 pub const NAMES_PER_TENANT: usize = 100_000;
-/// Maximum number of orders whose hashes an erased id keeps. A full profile has fewer orders.
+/// Maximum number of orders whose hashes an erased id keeps. A profile refuses orders before it has that many.
 pub const ERASED_ORDERS_PER_PROFILE: usize = 16_384;
 /// Time for which an erased customer stays on the erasure list, so that restoring a backup can erase them again.
 pub const ERASURE_LISTED_MS: i64 = 400 * DAY_MS;
@@ -83,11 +68,6 @@ pub const OPT_OUTS_PER_ENTRY: usize = 16;
 pub const DECISION_STEPS_MAX: u32 = 100_000_000;
 /// Maximum size in bytes of an answer kept for retries. A larger answer is kept without its computed fields.
 pub const KEPT_ANSWER_BYTES: usize = 128 * 1_024;
-/// Size of one profile's behavioral metrics, in bytes, beyond which writes that enlarge them are refused. It holds about
-/// 10,000 groups without a rolling window.
-pub const METRIC_BYTES_PER_PROFILE: usize = 1_440 * 1_024;
-/// The further bytes that refunds, opt-outs and merges may add to a profile's behavioral metrics.
-pub const METRIC_RESERVE_BYTES: usize = 256 * 1_024;
 /// Maximum number of time buckets in one series of a rolling metric.
 /// Beyond it, buckets within 1/64 of the window are combined under the latest time.
 pub const METRIC_BUCKETS_PER_SERIES: usize = 128;

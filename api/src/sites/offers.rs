@@ -216,7 +216,7 @@ impl Visit {
             Ok((decided, reason)) => {
                 Ok((self.offers_of(decided, person, &call), reason.or(self.is_bot.then_some(Degraded::Bot))))
             }
-            Err(Error::QuotaExceeded(_)) => Err(Degraded::Room),
+            Err(Error::QuotaExceeded(_) | Error::ProfileFull) => Err(Degraded::Room),
             Err(error) => {
                 let error = for_operator(&error);
                 self.warn("error", format_args!("a decision failed, so the page gets fallback offers: {error}"));

@@ -31,8 +31,8 @@ use crate::types::error::Error;
 use crate::types::limits::{MERGES_AT_ONCE, MERGES_ROUND_MS, MOVES_MAX};
 
 /// The reason for refusing a merge of two profiles that do not fit into one.
-const TOO_LARGE: &str = "the merged profile would exceed the limit on attributes, segments, rows, orders, promotion codes, experiments \
-                         or opt-outs; remove data from one of the two profiles first";
+const TOO_LARGE: &str = "the merged profile would exceed the quota factBytes, or the limit on attributes, segments, rows, promotion \
+                         codes, experiments or opt-outs; remove data from one of the two profiles first";
 
 /// Drives merges of profiles from step to step.
 pub(crate) struct Merging {

@@ -156,9 +156,9 @@ impl ShardLeader {
             // An answer without offers must pass: the page's fallback offers would ignore an opt-out.
             let Decided { decision, view, duplicate, .. } = &draft.decided;
             let has_offer = || decision.propositions.iter().any(|one| one.kind != PropositionKind::Fallback);
-            if call.trust != Trust::Key && !call.dry_run && !duplicate && has_offer() {
-                let room =
-                    self.allowance(view).check_room_for_impression(self.overlay.view(&self.state), &id, call.trust);
+            if !call.dry_run && !duplicate && has_offer() {
+                let reader = self.overlay.view(&self.state);
+                let room = self.allowance(view).check_room_for_impression(reader, &id, call.trust, self.now.wall);
                 room.map_err(|refusal| refused(&refusal))?;
             }
 

@@ -125,6 +125,12 @@ pub enum Error {
         /// The epoch of the shard's last handover.
         epoch: u64,
     },
+    /// The customer's profile has no room for further facts.
+    #[error(
+        "the profile has no room for more history under the quota factBytes, so nothing was recorded; check whether \
+         several people share this customer id, or ask an operator to shorten historySeconds"
+    )]
+    ProfileFull,
 }
 
 impl Error {
@@ -172,6 +178,7 @@ impl Error {
             | Error::KeyReused
             | Error::OverBudget { .. }
             | Error::KeysFull
+            | Error::ProfileFull
             | Error::QuotaExceeded(_)
             | Error::Overloaded { .. }
             | Error::Unavailable { .. }
@@ -248,6 +255,7 @@ fn decode_error<D: Decoder>(from: &mut D, may_be_partial: bool) -> Result<Error,
         17 => Error::AnswerTooLarge,
         18 => Error::Order(Decode::decode(from)?),
         19 => Error::WrongShard { epoch: Decode::decode(from)? },
+        20 => Error::ProfileFull,
         _ => {
             return Err(DecodeError::Other(
                 "a peer sent an unknown or nested kind of error; check that all nodes run compatible releases",

@@ -13,8 +13,8 @@ use crate::learn::Learned;
 use crate::primitives::counting::Window;
 use crate::profile::command::Counted;
 use crate::profile::records::{LoggedFeatures, LoggedSelection};
-use crate::profile::state::Profile;
 use crate::profile::state::view::{EscrowView, Instant};
+use crate::profile::state::{Exposure, Profile};
 use crate::snapshot::logic::metrics::Measures;
 use crate::snapshot::logic::policies::Limit;
 use crate::snapshot::models::AbsentFeatures;
@@ -236,18 +236,24 @@ pub(crate) struct DecisionContext<'a> {
 pub(crate) struct History {
     /// The distinct offers in the history, sorted by key.
     pub(crate) seen: SmallVec<[Seen; HISTORY]>,
-    /// The number of impressions that the profile still stores.
-    past: u64,
+    /// The impressions that the profile still stores, sorted by offer, and then oldest first.
+    by_offer: SmallVec<[Exposure; HISTORY]>,
     /// True if the counts are exact: no impression has left the history, and no strict contact policy has reserved an
     /// impression.
     complete: bool,
 }
 
 impl History {
+    /// Returns the impressions of one offer, oldest first. O(log impressions).
+    pub(crate) fn of(&self, offer: OfferKey) -> &[Exposure] {
+        let rest = &self.by_offer[self.by_offer.partition_point(|seen| seen.offer < offer)..];
+        &rest[..rest.partition_point(|seen| seen.offer == offer)]
+    }
+
     /// Returns false if the customer's past impressions, plus `choices` offers chosen for the current answer, are
     /// certainly fewer than `least`. This quick test lets a decision skip a contact policy whose limit is out of reach.
     pub(crate) fn may_hold(&self, least: u64, choices: u64) -> bool {
-        !self.complete || self.past + choices >= least
+        !self.complete || self.by_offer.len() as u64 + choices >= least
     }
 
     /// Returns false if the customer has certainly had fewer than `least` impressions of the offer `seen`.
@@ -295,13 +301,13 @@ impl DecisionContext<'_> {
     /// Returns false if `limit` is out of reach even with the whole history plus `choices` offers of this response.
     /// This quick test rules out most limits before any impressions are counted by time window.
     pub(crate) fn could_reach(&self, limit: &Limit, counted: Counted, choices: u64) -> bool {
-        let History { seen, past, complete } = &self.history;
+        let History { seen, by_offer, complete } = &self.history;
         let upper_bound = match counted {
             Counted::Offer(offer) => match seen.binary_search_by_key(&offer, |seen| seen.offer) {
                 Ok(index) => u64::from(seen[index].times),
                 Err(_) => 0,
             },
-            _ => *past,
+            _ => by_offer.len() as u64,
         };
         !complete || upper_bound + choices >= limit.max_count
     }
@@ -309,7 +315,9 @@ impl DecisionContext<'_> {
     /// Returns the number of impressions of `counted` in `window`, including those that strict contact policies have
     /// reserved.
     pub(crate) fn impressions(&self, counted: Counted, window: Window) -> u64 {
-        self.profile.map_or(0, |profile| profile.impressions(counted, window, self.at.now))
+        let Some(profile) = self.profile else { return 0 };
+        let exposures = if let Counted::Offer(offer) = counted { self.history.of(offer) } else { &profile.exposures };
+        profile.impressions_among(exposures, counted, window, self.at.now)
     }
 
     /// Returns the number of impressions in `window` of the offers that are currently in `sub_category`.
@@ -378,17 +386,16 @@ pub(crate) struct Chosen {
 /// Summarizes by offer a profile's impressions, and those that strict contact policies have reserved.
 pub(crate) fn recent_history(snapshot: &Snapshot, profile: Option<&Profile>) -> History {
     let Some(profile) = profile else { return History { complete: true, ..History::default() } };
-    // The latest impression of each offer comes first, and stays.
-    let latest = profile.exposures.iter().rev();
-    let mut seen: SmallVec<[Seen; HISTORY]> = latest
-        .map(|past| Seen {
-            offer: past.offer,
-            offer_index: None,
-            last: Some(past.at()),
-            category: past.category(),
-            times: 1,
-        })
-        .collect();
+    let mut by_offer: SmallVec<[Exposure; HISTORY]> = SmallVec::from_slice(&profile.exposures);
+    by_offer.sort_by_key(|seen| seen.offer);
+
+    let summarize = |of_offer: &[Exposure]| {
+        let last = of_offer.last()?;
+        let times = of_offer.len() as u32;
+        Some(Seen { offer: last.offer, offer_index: None, last: Some(last.at()), category: last.category(), times })
+    };
+    let offers = by_offer.chunk_by(|one, next| one.offer == next.offer);
+    let mut seen: SmallVec<[Seen; HISTORY]> = offers.filter_map(summarize).collect();
 
     let mut complete = true;
     if let Some(interactions) = &profile.interactions {
@@ -402,12 +409,8 @@ pub(crate) fn recent_history(snapshot: &Snapshot, profile: Option<&Profile>) -> 
     }
 
     seen.sort_by_key(|seen| seen.offer);
-    seen.dedup_by(|later, kept| {
-        let same = later.offer == kept.offer;
-        kept.times += if same { later.times } else { 0 };
-        same
-    });
+    seen.dedup_by_key(|seen| seen.offer);
 
     seen.iter_mut().for_each(|seen| seen.offer_index = snapshot.offer_index(seen.offer));
-    History { seen, past: profile.exposures.len() as u64, complete }
+    History { seen, by_offer, complete }
 }

@@ -8,7 +8,6 @@ use proffer_engine::calendar::iso;
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::catalog::outcomes::{IMPRESSION, OPT_OUT};
 use proffer_engine::keys::{CustomerId, Micros};
-use proffer_engine::limits::PAST_RECORDS_PER_PROFILE;
 use proffer_engine::profile::ledger::event_log::EventBody;
 use proffer_engine::profile::ledger::facts::{Fact, Message, RefundId};
 use proffer_engine::time::Timestamp;
@@ -114,10 +113,7 @@ fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &
         Some(ListedRecord { timestamp: iso(at), outcome, offer_id, exported_by, ..ListedRecord::default() })
     };
 
-    // An impression that was merged into a later one is exported at that one's time.
-    let crowds = profile.interactions.iter().flat_map(|history| &history.crowds);
-    let merged = crowds.flat_map(|(last, times)| std::iter::repeat_n(last, *times as usize));
-    let impressions = profile.exposures.iter().chain(merged).filter_map(|seen| {
+    let impressions = profile.exposures.iter().filter_map(|seen| {
         let record = record(seen.at(), IMPRESSION, seen.offer)?;
         let creative =
             catalog.creatives().get(seen.creative).filter(|row| Some(&*row.body.offer_id.0) == record.offer_id);
@@ -129,13 +125,8 @@ fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &
     let outcomes = profile.interactions.iter().flat_map(|history| &history.outcomes);
     let counted = outcomes.filter(|of| !of.repeat && !of.has_order && ![IMPRESSION, OPT_OUT].contains(&of.outcome));
     let outcomes = counted.filter_map(|of| {
-        // A folded record has the sum of its outcomes.
-        let record = ListedRecord { withheld: of.withheld, ..record(of.at, of.outcome, of.offer)? };
-        let times = i64::from(of.times);
-        Some((0..times).map(move |index| {
-            let share = |sum: i64| Micros(sum.div_euclid(times) + i64::from(index < sum.rem_euclid(times)));
-            ListedRecord { value: of.value.map(|sum| money(share(sum.value.0))), ..record.clone() }
-        }))
+        let value = of.value.map(|amount| money(amount.value));
+        Some(ListedRecord { value, withheld: of.withheld, ..record(of.at, of.outcome, of.offer)? })
     });
 
     let mut of_orders = Vec::new();
@@ -155,13 +146,7 @@ fn history<'a>(catalog: &'a TenantCatalog, profile: &ProfileView, exported_by: &
     let events = profile.interactions.iter().flat_map(|history| history.events.iter());
     let events = events.map(|event| ListedRecord { exported_by, ..line_of_event(catalog, event.at, event.body) });
 
-    of_orders
-        .into_iter()
-        .chain(events)
-        .chain(impressions)
-        .chain(outcomes.flatten())
-        .take(PAST_RECORDS_PER_PROFILE)
-        .collect()
+    of_orders.into_iter().chain(events).chain(impressions).chain(outcomes).collect()
 }
 
 fn money(micros: Micros) -> Number {

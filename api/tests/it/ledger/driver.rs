@@ -73,11 +73,19 @@ fn compare(actual: &Numbers, expected: &Numbers) -> Vec<String> {
     differing.map(|name| format!("{name} is {}, but must be {}", actual.get(name), expected.get(name))).collect()
 }
 
+/// Returns true if a full profile has refused a step that it may refuse.
+fn lacks_room(step: &Step, answer: &Value) -> bool {
+    let is_refund = matches!(step.entry.fact, Fact::Refund { .. } | Fact::CodeRefund { .. });
+    answer.to_string().contains("factBytes") && (!is_refund || step.route == Route::History)
+}
+
 pub struct Driver {
     node: Node,
     /// Another cluster, which imports the exported profiles.
     importer: Option<Node>,
     runs: u32,
+    /// The number of calls that full profiles have refused; `None` while no profile can fill up.
+    pub refusals: Option<u32>,
     /// The totals after the last run.
     totals: Numbers,
     /// The end of the decision log after the last run.
@@ -88,7 +96,15 @@ impl Driver {
     pub async fn start(has_importer: bool) -> Driver {
         let node = start_node().await;
         let importer = if has_importer { Some(start_node().await) } else { None };
-        Driver { node, importer, runs: 0, totals: Numbers::default(), cursor: String::new() }
+        Driver { node, importer, runs: 0, refusals: None, totals: Numbers::default(), cursor: String::new() }
+    }
+
+    /// Lowers the quota `factBytes`. From now on, the naive ledger gets only the calls that had room.
+    pub async fn limit_facts(&mut self, bytes: u32) {
+        let quotas = json!({"factBytes": bytes}).to_string();
+        let reply = self.node.call_as(Role::Operator, "PUT", "/cluster/tenants/default/quotas?wait=all", &quotas).await;
+        assert!(reply.status.is_success(), "{}", reply.json());
+        self.refusals.get_or_insert(0);
     }
 
     fn nodes(&self) -> impl Iterator<Item = &Node> {
@@ -107,12 +123,22 @@ impl Driver {
         let mut run = Run { number: self.runs, recommendations: BTreeMap::new() };
         let mut ledger = Ledger::default();
         let mut differences = Vec::new();
+        let mut accepted = Vec::new();
 
         for step in history {
-            ledger.record(step.entry);
+            if !step.can_follow(&accepted) {
+                continue;
+            }
+
             let reply = self.send(&run, step).await;
             let answer = reply.json();
+            if let Some(refusals) = self.refusals.as_mut().filter(|_| lacks_room(step, &answer)) {
+                *refusals += 1;
+                continue;
+            }
 
+            accepted.push(*step);
+            ledger.record(step.entry);
             if !reply.status.is_success() || !items(&answer["rejected"]).is_empty() {
                 differences.push(format!("step {} is refused: {answer}", step.entry.key));
             } else if matches!(step.entry.fact, Fact::Proposition { .. }) {

@@ -109,7 +109,7 @@ pub struct Step {
 }
 
 impl Step {
-    fn can_follow(&self, earlier: &[Step]) -> bool {
+    pub fn can_follow(&self, earlier: &[Step]) -> bool {
         self.needs.is_none_or(|key| earlier.iter().any(|step| step.entry.key == key))
     }
 }

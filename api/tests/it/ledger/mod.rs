@@ -1,4 +1,4 @@
-//! The law of sums (docs/adr/0079): after any history, every number of the HTTP routes equals that of the naive ledger.
+//! The laws of sums and of room (docs/adr/0079): after any history, every number of the HTTP routes equals that of the naive ledger.
 //!
 //! docs/testing.md describes the variables `LEDGER_FEATURES` and `LEDGER_SEEDS`.
 
@@ -54,10 +54,15 @@ async fn shrink(driver: &mut Driver, mut history: Vec<Step>, mut differences: Ve
 }
 
 /// Runs the histories of some seeds on one node, and describes the first that breaks the law.
-async fn first_failure(features: &[Feature], seeds: &[u32]) -> Option<String> {
+/// If `is_cramped`, each profile has room for only a few facts.
+async fn first_failure(features: &[Feature], seeds: &[u32], is_cramped: bool) -> Option<String> {
     let mut driver = Driver::start(features.contains(&Feature::ExportAndImport)).await;
 
     for &seed in seeds {
+        if is_cramped {
+            driver.limit_facts(500 + seed % 12 * 150).await;
+        }
+
         let history = histories::generate(seed, features);
         let differences = driver.differences(&history).await;
         if !differences.is_empty() {
@@ -67,16 +72,26 @@ async fn first_failure(features: &[Feature], seeds: &[u32]) -> Option<String> {
         }
     }
 
+    assert!(driver.refusals != Some(0) || seeds.len() < 10, "no profile has filled up");
     driver.stop().await;
     None
 }
 
-#[test]
-fn every_number_equals_that_of_the_naive_ledger() {
+fn check_histories(is_cramped: bool) {
     let features = features();
     for seeds in seeds().chunks(HISTORIES_PER_NODE) {
-        if let Some(failure) = PausedRuntime::new().block_on(first_failure(&features, seeds)) {
+        if let Some(failure) = PausedRuntime::new().block_on(first_failure(&features, seeds, is_cramped)) {
             panic!("{failure}");
         }
     }
+}
+
+#[test]
+fn every_number_equals_that_of_the_naive_ledger() {
+    check_histories(false);
+}
+
+#[test]
+fn the_calls_that_a_small_quota_accepts_count_as_they_do_without_one() {
+    check_histories(true);
 }

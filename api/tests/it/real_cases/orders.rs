@@ -63,6 +63,11 @@ async fn export(shop: &Shop) -> Vec<Value> {
     numbered.map(|(line, number)| with(line.clone(), more(number))).collect()
 }
 
+async fn assert_full(shop: &Shop, path: &str, body: Value) {
+    let reply = shop.node.call("POST", &format!("/api/v1/{path}"), &body.to_string()).await;
+    assert!(reply.status == 409 && reply.json().to_string().contains("factBytes"), "{path}: {}", reply.json());
+}
+
 /// Sends Order Completed as a server with Segment's SDK does.
 pub(super) async fn complete_order(shop: &Shop, customer: &str, properties: Value) {
     let message = json!({"type": "track", "event": "Order Completed", "userId": customer, "messageId": customer,
@@ -97,6 +102,49 @@ async fn a_sum_of_41_000_survives_a_move_with_and_without_order_ids() {
         import(&new, &export(&old).await).await;
         assert_eq!(metrics(&new).await, json!({"spent": 41_000, "most": 10}), "{has_ids}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_of_4_100_hourly_records_keeps_its_time_and_value_for_exports_and_later_caps() {
+    let start: jiff::Timestamp = "2026-06-01T12:00:00Z".parse().unwrap();
+    let hour = |number: i32| start - jiff::SignedDuration::from_hours(number.into());
+    let time_and_value = |line: &Value| (line["timestamp"].as_str().unwrap()[..19].to_owned(), line["value"].clone());
+
+    for outcome in ["conversion", "impression"] {
+        let shop = shop(json!([])).await;
+        let record = |number| {
+            json!({"customerId": "ann", "offerId": "A", "outcome": outcome, "timestamp": hour(number).to_string(),
+                "value": (outcome == "conversion").then_some(number)})
+        };
+        let lines: Vec<Value> = (1..=4_100).rev().map(record).collect();
+        import(&shop, &lines).await;
+        assert!(export(&shop).await.iter().map(time_and_value).eq(lines.iter().map(time_and_value)), "{outcome}");
+
+        for (limit, offers) in [(23, 0), (24, 1)] {
+            let cap = json!({"scope": "profile", "limit": limit, "per": {"hours": 24}, "countOn": outcome});
+            shop.put("offers/a", json!({"caps": [cap]})).await;
+            assert_eq!(names(&shop.simulate("ann").await).len(), offers, "{outcome} {limit}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_profile_above_a_lowered_quota_takes_only_repeats_refunds_opt_outs_and_its_erasure() {
+    let shop = shop(json!([cap("profile", 9)])).await;
+    shop.report("respond", outcome("1", 80)).await;
+    shop.set_quotas(json!({"factBytes": 1})).await;
+
+    assert_full(&shop, "respond", with(outcome("2", 10), json!({"idempotencyKey": "new"}))).await;
+    assert_full(&shop, "recommend", json!({"customerId": "ann"})).await;
+    assert_full(&shop, "import", json!({"history": [line("3", 10)]})).await;
+
+    shop.report("respond", outcome("1", 80)).await;
+    shop.report("respond", outcome("1", -30)).await;
+    assert_eq!(sums(&shop).await, [1, 1, 50]);
+
+    shop.report("respond", json!({"customerId": "ann", "offerId": "A", "outcome": "opt_out"})).await;
+    assert_eq!(names(&shop.recommend("ann").await), NOTHING);
+    assert_eq!(shop.node.call("DELETE", "/api/v1/profiles/ann", "").await.status, 204);
 }
 
 #[tokio::test(start_paused = true)]
@@ -279,14 +327,16 @@ async fn a_profile_that_is_full_of_events_refuses_more_until_they_leave_their_wi
         .await;
 
     let large = visit(json!({"text": "x".repeat(8_000)}));
-    in_batches((0..65).map(|_| shop.report("events", large.clone()))).await;
-    let refusal = shop.refused("POST", "events", with(large.clone(), json!({"idempotencyKey": "last"}))).await;
-    assert!(refusal.contains("no room for more events"), "{refusal}");
+    shop.set_quotas(json!({"factBytes": 44_000})).await;
+    in_batches((0..5).map(|_| shop.report("events", large.clone()))).await;
+    assert_full(&shop, "events", with(large.clone(), json!({"idempotencyKey": "last"}))).await;
+    assert_full(&shop, "recommend", json!({"customerId": "ann"})).await;
 
     shop.report("respond", outcome("1", 80)).await;
-    assert_eq!(metrics(&shop).await, json!({"visits": 65, "spent": 80, "most": 80}));
+    assert_eq!(metrics(&shop).await, json!({"visits": 5, "spent": 80, "most": 80}));
 
     shop.travel_to("2026-06-02T00:00:00Z");
+    assert_eq!(names(&shop.recommend("ann").await), ["A"]);
     shop.report("events", large).await;
     assert_eq!(shop.get("profiles/ann/export").await["events"].as_array().unwrap().len(), 1);
 }

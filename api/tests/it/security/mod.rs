@@ -23,7 +23,7 @@ impl Shop {
         reply.json()
     }
 
-    async fn set_quotas(&self, quotas: Value) {
+    pub async fn set_quotas(&self, quotas: Value) {
         self.operate("PUT", "tenants/default/quotas", quotas).await;
     }
 

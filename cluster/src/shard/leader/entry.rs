@@ -435,13 +435,11 @@ pub(in crate::shard) fn refused(refusal: &Refusal) -> Error {
             Error::Unavailable { reason: refusal.to_string(), retry_after_ms: RETRY_AFTER_BUSY_MS }
         }
         Refusal::QuotaExceeded(table) => Error::QuotaExceeded(*table),
+        Refusal::ProfileFull => Error::ProfileFull,
         Refusal::MemoryLow => Error::unavailable(refusal.to_string()),
         Refusal::ProfileTooLarge
-        | Refusal::HistoryFull
         | Refusal::TooManyCodes
         | Refusal::Malformed(_)
-        | Refusal::MetricsFull
-        | Refusal::EventsFull
         | Refusal::NotProposed
         | Refusal::NotReserved => Error::Invalid(refusal.to_string()),
         // A move is over in a moment. A caller that waits for a leader also waits for this.

@@ -215,7 +215,8 @@ impl Scorer<'_, '_, '_> {
             && let Some(profile) = ctx.profile
         {
             let (half_life, strength) = block.fatigue[position as usize];
-            let value = profile.fatigue(block.keys[position as usize], half_life, ctx.at.now);
+            let offer = block.keys[position as usize];
+            let value = profile.fatigue_among(ctx.history.of(offer), offer, half_life, ctx.at.now);
             modifiers.fatigue = score::fatigue_factor(strength, value);
         }
 

@@ -2,7 +2,7 @@
 
 use crate::fields::fault::Faults;
 use crate::fields::record::{choice, default_is_empty, record};
-use crate::limits::{DECISION_STEPS_MAX, NAMES_PER_TENANT, RETENTION_MS};
+use crate::limits::{DECISION_STEPS_MAX, FACT_BYTES_MAX, NAMES_PER_TENANT, RETENTION_MS};
 use crate::time::{DAY_MS, SECOND_MS};
 
 record! {
@@ -56,6 +56,8 @@ record! {
         pub outcome_key_seconds: u32 => "outcomeKeySeconds" = 86_400,
         /// Seconds for which a profile keeps single impressions and outcomes. It also limits `outcomeWindowDays`.
         pub history_seconds: u32 => "historySeconds" = (RETENTION_MS / SECOND_MS) as u32,
+        /// The maximum bytes of one profile's impressions, outcomes, events, orders and metrics.
+        pub fact_bytes: u32 => "factBytes" = FACT_BYTES_MAX,
         /// Seconds after the last visit at which a visitor expires, unless a cap's window is longer.
         pub visitor_idle_seconds: u32 => "visitorIdleSeconds" = 2_592_000,
         /// The maximum number of customer calls per second on one node, over all keys and tokens. 0 is no limit.
@@ -179,6 +181,7 @@ impl Quotas {
             ("decisionKeySeconds", self.decision_key_seconds.into(), seconds(DAY_MS)),
             ("outcomeKeySeconds", self.outcome_key_seconds.into(), seconds(30 * DAY_MS)),
             ("historySeconds", self.history_seconds.into(), seconds(RETENTION_MS)),
+            ("factBytes", self.fact_bytes.into(), FACT_BYTES_MAX.into()),
             ("visitorIdleSeconds", self.visitor_idle_seconds.into(), seconds(RETENTION_MS)),
         ] {
             if !(1..=max).contains(&value) {

@@ -9,6 +9,7 @@ use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::AccountId;
 use crate::keys::{Micros, Revision, TenantId};
 use crate::level::Level;
+use crate::limits::FACT_BYTES_MAX;
 use crate::profile::apply::{Refusal, Responded};
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{DecisionId, TakeAccount};
@@ -29,6 +30,8 @@ pub(crate) struct Draft<'a, L> {
     pub(crate) trust: Trust,
     /// The date in the tenant's time zone.
     pub(crate) day: Day,
+    /// The quota `factBytes` of the command's tenant.
+    pub(super) fact_bytes: u32,
     /// The hashes of the orders whose outcomes have moved to another proposition, until their claims follow.
     pub(super) moved_orders: BTreeSet<u64>,
 }
@@ -58,7 +61,14 @@ pub(crate) struct Writes {
 impl<'a, L: StateReader> Draft<'a, L> {
     pub(crate) fn new(reader: &'a L, now: Timestamp) -> Self {
         let writes = Writes { now, ..Writes::default() };
-        Draft { reader, writes, trust: Trust::default(), day: Day::default(), moved_orders: BTreeSet::new() }
+        Draft {
+            reader,
+            writes,
+            trust: Trust::default(),
+            day: Day::default(),
+            fact_bytes: FACT_BYTES_MAX,
+            moved_orders: BTreeSet::new(),
+        }
     }
 
     pub(crate) fn reader(&self) -> &'a L {
@@ -97,7 +107,7 @@ impl<'a, L: StateReader> Draft<'a, L> {
     }
 
     pub(crate) fn store_profile(&mut self, id: ProfileId, mut profile: Profile) {
-        profile.make_room(self.now());
+        profile.make_room();
         profile.tidy();
         self.writes.profiles.push((id, profile));
     }

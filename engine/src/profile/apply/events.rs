@@ -4,8 +4,8 @@ use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::Event;
 use crate::profile::ledger::event_log::EventFact;
+use crate::profile::state::Profile;
 use crate::profile::state::metrics::{MetricUpdates, Trigger};
-use crate::profile::state::{InteractionHistory, Profile};
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::key_table::KeyKind;
 use crate::time::Timestamp;
@@ -32,7 +32,7 @@ impl<L: StateReader> Draft<'_, L> {
             None => {
                 let fact = |body| EventFact::new(self.trust.into(), at, body, &event.metrics.feeds, at);
                 if let Some(fact) = event.body.as_ref().and_then(fact) {
-                    profile.interactions.get_or_insert_default().add_event(&fact)?;
+                    profile.interactions.get_or_insert_default().events.push(&fact);
                 }
                 profile.update_metrics(&event.metrics, Trigger::Itself, at);
             }
@@ -40,16 +40,6 @@ impl<L: StateReader> Draft<'_, L> {
         self.keep_answer(KeyKind::Event, &id, &event.idempotency, answer);
         self.store_profile(id, profile);
         Ok(Outcome::Responded(answer))
-    }
-}
-
-impl InteractionHistory {
-    /// Stores an event.
-    ///
-    /// # Errors
-    /// The profile has no room for further events from that source.
-    pub(super) fn add_event(&mut self, event: &EventFact) -> Result<(), Refusal> {
-        if self.events.push(event) { Ok(()) } else { Err(Refusal::EventsFull) }
     }
 }
 

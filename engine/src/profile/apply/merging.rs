@@ -313,7 +313,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         let id = ProfileId { tenant: merge.tenant.clone(), customer: merge.customer.clone() };
         self.log(&id, RecordBody::Merge(from.clone()));
-        self.merge_facts(&id, profile, &facts)?;
+        self.merge_facts(&id, profile, &facts);
         self.follow_links(&id, profile);
 
         let hash = self.reader().share().key.digest(&merge.tenant, &from.0);

@@ -6,6 +6,7 @@ mod candidates;
 pub(super) mod draft;
 pub mod erasures;
 mod events;
+mod fact_quota;
 pub(super) mod generation;
 mod linking;
 pub mod merging;
@@ -137,7 +138,7 @@ pub enum Refusal {
     /// The profile would have too many or too large attributes, segments, columns or rows.
     #[error(
         "the profile would exceed a limit: 1,000 attributes or segments, 64 KiB of either, or the size of its rows, \
-         orders or opt-outs (half of each limit for calls from web pages); send less data, or remove some from the \
+         history or opt-outs (half of each limit for calls from web pages); send less data, or remove some from the \
          profile"
     )]
     ProfileTooLarge,
@@ -171,24 +172,15 @@ pub enum Refusal {
         /// The epoch of the shard's last handover.
         epoch: u64,
     },
-    /// The profile has no room for another imported record.
-    #[error(
-        "the profile has no room for more history, because it takes 49,152 entries: one for each imported record, and \
-         one for each metric that counts it; import fewer records for this customer"
-    )]
-    HistoryFull,
+    /// The profile has no room for further facts.
+    #[error("the profile has no room for more history")]
+    ProfileFull,
     /// The profile has no room for another personal code.
     #[error(
         "the customer would have more than 1,024 personal promotion codes; \
          revoke some of them, or delete pools that are no longer used"
     )]
     TooManyCodes,
-    /// The profile has no room for further groups of its behavioral metrics.
-    #[error(
-        "the profile has no room for more groups of behavioral metrics, so nothing was recorded; delete a metric with \
-         many groups, or group it by a property with fewer values"
-    )]
-    MetricsFull,
     /// A web page has claimed an order for an offer that no decision has proposed.
     #[error("the offer was not proposed to this person; report the outcome from a server with an API key")]
     NotProposed,
@@ -198,12 +190,6 @@ pub enum Refusal {
          outcome"
     )]
     NotReserved,
-    /// The profile has no room for another event.
-    #[error(
-        "the profile has no room for more events, so nothing was recorded; events leave it when the windows of their \
-         metrics end, or after historySeconds; check whether several people share this customer id"
-    )]
-    EventsFull,
 }
 
 /// Applies the command at log `position`. A refusal changes nothing, not even log time. The cost depends on the
@@ -240,8 +226,9 @@ pub(super) fn prepare<'a, L: StateReader>(
     let mut draft = Draft::new(reader, command.now.max(reader.log_time()));
     (draft.trust, draft.day) = (command.caller.trust, command.caller.day);
     draft.writes.report_bytes = command.caller.report_bytes;
+    draft.fact_bytes = command.caller.fact_bytes.unwrap_or(draft.fact_bytes);
     let outcome = run(&mut draft, position, command)?;
-    draft.check_metrics(&command.op)?;
+    draft.check_room_for_facts(&command.op)?;
     draft.note_visit(&command.op, &command.caller, draft.now());
     if let Some(evictions) = &command.caller.evictions
         && let Some((tenant, _)) = command.op.growth()

@@ -95,7 +95,7 @@ impl ShardState {
         }
 
         let mut suppression = Profile::suppression(&opt_outs, &orders);
-        suppression.make_room(self.log_time);
+        suppression.make_room();
         suppression.tidy();
         self.put_entry(number, digest, &hashed_id(digest), suppression);
         None

@@ -8,13 +8,13 @@ use crate::limits::FACTS_PER_ORDER;
 use crate::model::settings::Sentiment;
 use crate::profile::apply::booking::Change;
 use crate::profile::apply::draft::Draft;
-use crate::profile::apply::respond::{is_forgotten, is_repeat, named_outcomes};
+use crate::profile::apply::respond::{is_repeat, named_outcomes};
 use crate::profile::apply::{Refusal, Responded};
 use crate::profile::command::past::PastRecord;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, CountEvent, Respond, TakeAccount};
 use crate::profile::ledger::contribution::OrderError;
-use crate::profile::ledger::fact_set::{FactSet, Write};
+use crate::profile::ledger::fact_set::FactSet;
 use crate::profile::ledger::facts::{Basis, Candidate, Claim, Fact, Order, OrderFacts, Source, Unit, UnitState};
 use crate::profile::records::{LoggedOutcome, OutcomeKind, RecordBody, Uncounted};
 use crate::profile::state::{InteractionHistory, Profile};
@@ -46,7 +46,7 @@ impl<L: StateReader> Draft<'_, L> {
     /// Adds a fact and the cap units that it came with, and books the difference. Every route ends here.
     ///
     /// # Errors
-    /// The fact contradicts its order, or there is no room for it.
+    /// The fact contradicts its order, or the order has too many facts.
     pub(super) fn record_fact(
         &mut self,
         id: &ProfileId,
@@ -74,14 +74,9 @@ impl<L: StateReader> Draft<'_, L> {
             self.join_experiments(id, history, &before, &mut after, fact, order.is_excess);
         }
 
-        let write = match (fact.source.is_page(), order.is_refund()) {
-            (true, _) => Write::Page,
-            (false, true) => Write::Refund,
-            (false, false) => Write::Order,
-        };
         let answer = answer_to(fact, &before, &after);
         let spend = Vec::from_iter(fact.claim.map(|claim| (claim, cost.spend)));
-        let recorded = self.store_order(id, profile, (before, after), spend, write)?;
+        let recorded = self.store_order(id, profile, (before, after), spend);
 
         if recorded.has_lost_extreme && fact.is_live() {
             profile.interactions.get_or_insert_default().restore_extremes(self.now());
@@ -96,19 +91,17 @@ impl<L: StateReader> Draft<'_, L> {
         profile: &mut Profile,
         (order, hash): (&Order, u64),
         candidates: &[Candidate],
-    ) -> Result<(), OrderError> {
+    ) {
         let history = profile.interactions.get_or_insert_default();
         if history.is_erased_order(hash) {
-            return Ok(());
+            return;
         }
 
         let (before, mut after) = history.open_order(order, hash);
         candidates.iter().for_each(|candidate| after.add_candidate(candidate.clone()));
 
-        let write = if self.trust == Trust::Key { Write::Order } else { Write::Page };
-        let recorded = self.store_order(id, profile, (before, after), Vec::new(), write)?;
+        let recorded = self.store_order(id, profile, (before, after), Vec::new());
         self.log_outcomes(id, recorded.records, Responded::default());
-        Ok(())
     }
 
     /// Accepts the candidates that the order's facts now support, and books the change.
@@ -118,21 +111,16 @@ impl<L: StateReader> Draft<'_, L> {
         profile: &mut Profile,
         (before, mut after): (OrderFacts, OrderFacts),
         mut spend: Vec<(Claim, Micros)>,
-        write: Write,
-    ) -> Result<Recorded, OrderError> {
+    ) -> Recorded {
         spend.extend(self.accept_candidates(id, profile, &mut after, None));
         if after == before {
-            return Ok(Recorded::default());
+            return Recorded::default();
         }
 
         let history = profile.interactions.get_or_insert_default();
-        let size = history.orders.size();
         let is_new = after.facts != before.facts;
         let (records, has_lost_extreme) = self.book(history, vec![Change { before: vec![before], after, spend }]);
-        if !history.orders.size().is_allowed(size, write) {
-            return Err(OrderError::ProfileFull);
-        }
-        Ok(Recorded { is_new, has_lost_extreme, records, answer: Responded::default() })
+        Recorded { is_new, has_lost_extreme, records, answer: Responded::default() }
     }
 
     /// Links an order to the experiments whose window holds its time, and counts its new `report` for uplift.
@@ -181,7 +169,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         if order.is_mention {
             let candidate = Candidate::new(respond, order, Basis::Mention, self.trust);
-            self.record_candidates(id, profile, (order, order.hash), &[candidate])?;
+            self.record_candidates(id, profile, (order, order.hash), &[candidate]);
             return Ok(Responded::default());
         }
 
@@ -256,7 +244,7 @@ impl<L: StateReader> Draft<'_, L> {
         let may_add = !answer.repeat
             || respond.proposition.is_some()
             || profile.offer_facts().has_order(respond.offer, order.hash);
-        if respond.outcome != REDEMPTION && may_add && !is_forgotten(profile, respond) {
+        if respond.outcome != REDEMPTION && may_add {
             let joined = self.join(id, profile, respond, known.received_at.unwrap_or(self.now()), answer)?;
             claim.proposition = joined.proposition;
             self.return_spare(joined.spare);
@@ -326,7 +314,7 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         // The hash of a line outlasts its fact, so that an old file counts nothing again.
-        if !history.note_past(record.digest)? && history.orders.get(order.hash).is_none() {
+        if !history.note_past(record.digest) && history.orders.get(order.hash).is_none() {
             return Ok(Recorded::default());
         }
 
@@ -349,12 +337,7 @@ impl<L: StateReader> Draft<'_, L> {
 
     /// Adds the orders of a merged profile, whose counters and outcomes `profile` already includes, and attributes the
     /// outcomes of both again. O(facts of both profiles).
-    pub(super) fn merge_facts(
-        &mut self,
-        id: &ProfileId,
-        profile: &mut Profile,
-        incoming: &FactSet,
-    ) -> Result<(), Refusal> {
+    pub(super) fn merge_facts(&mut self, id: &ProfileId, profile: &mut Profile, incoming: &FactSet) {
         let history = profile.interactions.get_or_insert_default();
         let mut versions = BTreeMap::<u64, Vec<OrderFacts>>::new();
         for order in history.orders.iter().chain(incoming.iter()) {
@@ -381,15 +364,11 @@ impl<L: StateReader> Draft<'_, L> {
         }
 
         let history = profile.interactions.get_or_insert_default();
-        let size = history.orders.size();
         let (records, has_lost_extreme) = self.book(history, changes);
         if has_lost_extreme {
             history.restore_extremes(self.now());
         }
         self.log_outcomes(id, records, Responded::default());
-
-        let write = if self.trust == Trust::Key { Write::Merge } else { Write::Page };
-        if history.orders.size().is_allowed(size, write) { Ok(()) } else { Err(Refusal::ProfileTooLarge) }
     }
 
     pub(super) fn log_outcomes(&mut self, id: &ProfileId, records: Vec<LoggedOutcome>, flags: Responded) {

@@ -2,7 +2,6 @@
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::limits::PAST_RECORDS_PER_PROFILE;
 use crate::profile::apply::draft::Draft;
 use crate::profile::apply::{Outcome, Refusal};
 use crate::profile::command::past::{PastEntry, PastRecord, PastRecords};
@@ -38,7 +37,7 @@ impl<L: StateReader> Draft<'_, L> {
             }
 
             let history = profile.interactions.get_or_insert_default();
-            let updates = MetricUpdates { feeds: history.new_feeds(record, at, now)?, deleted: Vec::new() };
+            let updates = MetricUpdates { feeds: history.new_feeds(record, at, now), deleted: Vec::new() };
             if has_entry || !updates.feeds.is_empty() {
                 profile.update_metrics(&updates, Trigger::Itself, at);
                 records += 1;
@@ -63,16 +62,19 @@ impl Profile {
         let history = self.interactions.get_or_insert_default();
         if let PastEntry::Event(body) = &record.entry {
             let Some(event) = EventFact::new(Source::Import, at, body, &record.feeds, now) else { return Ok(false) };
-            let is_new = history.note_past(record.digest)?;
-            return if is_new { history.add_event(&event).map(|()| true) } else { Ok(false) };
+            let is_new = history.note_past(record.digest);
+            if is_new {
+                history.events.push(&event);
+            }
+            return Ok(is_new);
         }
 
-        if record.entry == PastEntry::None || !history.note_past(record.digest)? {
+        if record.entry == PastEntry::None || !history.note_past(record.digest) {
             return Ok(false);
         }
         for &(cap, window) in record.caps.iter().filter(|(_, window)| window.contains(at, now)) {
             if !history.can_count(cap, window) {
-                return Err(Refusal::HistoryFull);
+                return Err(Refusal::ProfileFull);
             }
             history.count_use(cap, window, at);
         }
@@ -98,24 +100,21 @@ impl Profile {
 
 impl InteractionHistory {
     /// Returns the updates of the metrics that have not counted a record yet, such as new ones, and remembers that they do now.
-    fn new_feeds(&mut self, record: &PastRecord, at: Timestamp, now: Timestamp) -> Result<Vec<Feed>, Refusal> {
+    fn new_feeds(&mut self, record: &PastRecord, at: Timestamp, now: Timestamp) -> Vec<Feed> {
         let mut feeds = Vec::new();
         for feed in record.feeds.iter().filter(|feed| feed.window.contains(at, now)) {
             let metric = [feed.metric.0, feed.generation].map(u32::to_le_bytes);
-            if self.note_past(xxh3_64_with_seed(metric.as_flattened(), record.digest))? {
+            if self.note_past(xxh3_64_with_seed(metric.as_flattened(), record.digest)) {
                 feeds.push(feed.clone());
             }
         }
-        Ok(feeds)
+        feeds
     }
 
     /// Remembers the hash of an imported record. Returns false if the hash was known.
-    pub(super) fn note_past(&mut self, hash: u64) -> Result<bool, Refusal> {
-        let Err(place) = self.past_records.binary_search(&hash) else { return Ok(false) };
-        if self.past_records.len() >= PAST_RECORDS_PER_PROFILE {
-            return Err(Refusal::HistoryFull);
-        }
+    pub(super) fn note_past(&mut self, hash: u64) -> bool {
+        let Err(place) = self.past_records.binary_search(&hash) else { return false };
         self.past_records.insert(place, hash);
-        Ok(true)
+        true
     }
 }

@@ -75,7 +75,7 @@ impl<L: StateReader> Draft<'_, L> {
 
         if !order.candidates.is_empty() {
             let purchase = Order::hash_of(&order.id, None);
-            self.record_candidates(&id, &mut profile, (order, purchase), &order.candidates)?;
+            self.record_candidates(&id, &mut profile, (order, purchase), &order.candidates);
         }
         self.store_profile(id, profile);
         Ok(Outcome::Responded(responded))

@@ -1,5 +1,6 @@
 //! Records the outcome of an offer (`respond`).
 
+use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
@@ -8,6 +9,7 @@ use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::{CapKey, Micros, OfferKey, OptOut};
 use crate::model::settings::Sentiment;
 use crate::profile::apply::draft::{Charge, Draft};
+use crate::profile::apply::fact_quota::Write;
 use crate::profile::apply::linking::{Joined, Spare};
 use crate::profile::apply::{Outcome, Refusal, Responded};
 use crate::profile::command::trust::Trust;
@@ -39,6 +41,9 @@ impl<L: StateReader> Draft<'_, L> {
         self.restore_impression(&id, &mut profile, respond);
         let responded = match respond.order.as_deref() {
             Some(order) => self.record_order(&id, &mut profile, respond, order)?,
+            None if respond.opt_out.is_some() && !self.has_room(&profile, Write::Reversal) => {
+                self.log_only(&id, respond)
+            }
             None => self.record(&id, &mut profile, respond)?,
         };
         self.follow_links(&id, &mut profile);
@@ -50,6 +55,12 @@ impl<L: StateReader> Draft<'_, L> {
         self.keep_answer(KeyKind::Outcome, &id, &respond.idempotency, responded);
         self.store_profile(id, profile);
         Ok(Outcome::Responded(responded))
+    }
+
+    /// Logs an outcome without adding it to the facts, because its opt-out must hold even in a full profile.
+    fn log_only(&mut self, id: &ProfileId, respond: &Respond) -> Responded {
+        self.log(id, RecordBody::Outcome(Box::new(respond.logged(self.origin()))));
+        Responded::default()
     }
 
     /// Brings back the impression that the named proposition had before its visitor was evicted, without counting it.
@@ -382,9 +393,8 @@ impl Respond {
     /// Returns true if no proposition of the offer from the day of the decision has had this outcome.
     fn is_first_of_day(&self, profile: &Profile, now: Timestamp) -> bool {
         let facts = profile.offer_facts();
-        let Some(propositions) = facts.propositions_on(self.offer, self.day(now)) else { return false };
-
-        let propositions: Vec<_> = propositions.map(|proposition| Some(proposition.id())).collect();
+        let propositions = facts.propositions_on(self.offer, self.day(now));
+        let propositions: BTreeSet<_> = propositions.map(|proposition| Some(proposition.id())).collect();
         let mut same = facts.outcomes_of(self.offer).filter(|known| known.outcome == self.outcome);
         !same.any(|known| propositions.contains(&known.proposition()))
     }
@@ -448,14 +458,7 @@ pub(super) fn named_outcomes<'a>(profile: &'a Profile, respond: &Respond) -> imp
     of_offer.filter(move |known| known.is_named && known.proposition() == proposition)
 }
 
-/// Returns true if the named proposition already had this outcome, or was dropped for lack of room. An outcome that
-/// names no proposition is never a repeat.
+/// Returns true if the named proposition already had this outcome. An outcome that names no proposition is never a repeat.
 pub(super) fn is_repeat(profile: &Profile, respond: &Respond) -> bool {
-    named_outcomes(profile, respond).any(|known| known.outcome == respond.outcome) || is_forgotten(profile, respond)
-}
-
-pub(super) fn is_forgotten(profile: &Profile, respond: &Respond) -> bool {
-    let facts = profile.offer_facts();
-    let Some((named, at)) = respond.proposition.zip(respond.decided_at) else { return false };
-    facts.may_have_forgotten(at) && facts.proposition(respond.offer, named).is_none()
+    named_outcomes(profile, respond).any(|known| known.outcome == respond.outcome)
 }

@@ -3,20 +3,21 @@
 use crate::keys::TenantId;
 use crate::limits::{
     ATTRIBUTE_BYTES, ATTRIBUTES_PER_PROFILE, EVICTIONS_PER_COMMAND, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE,
-    MERGES_PER_PROFILE, METRIC_BYTES_PER_PROFILE, METRIC_RESERVE_BYTES, ROLLING_TIMES_PER_PROFILE,
-    SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE, VISITOR_BYTES_FLOOR, VISITOR_BYTES_STEP,
+    MERGES_PER_PROFILE, ROLLING_TIMES_PER_PROFILE, SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE, VISITOR_BYTES_FLOOR,
+    VISITOR_BYTES_STEP,
 };
 use crate::model::settings::quotas::{Quotas, ShardTable};
 use crate::profile::apply::draft::Draft;
+use crate::profile::apply::fact_quota::Write;
 use crate::profile::apply::{Names, Refusal};
 use crate::profile::command::trust::{Evictions, Trust};
 use crate::profile::command::{MergeStep, ShardOp};
 use crate::profile::ledger::facts::Order;
 use crate::profile::slots::SLOTS;
 use crate::profile::state::Profile;
-use crate::profile::state::metrics::Metrics;
 use crate::profile::store::access::{ProfileId, StateReader};
 use crate::profile::store::overlay::View;
+use crate::time::Timestamp;
 
 /// The bytes that a decision without an API key needs for its outcomes. A new profile with three impressions takes
 /// about half as much.
@@ -89,9 +90,14 @@ impl ShardOp {
             || matches!(self, ShardOp::PatchProfile { patch, .. } if patch.as_of.is_some())
     }
 
-    fn is_refund(&self) -> bool {
-        matches!(self, ShardOp::Event(event) if event.order.as_deref().is_some_and(Order::is_refund))
-            || matches!(self, ShardOp::Respond(respond) if respond.order.as_deref().is_some_and(Order::is_refund))
+    /// Returns the order that an outcome or an event reports or refunds.
+    pub(super) fn order(&self) -> Option<&Order> {
+        #[expect(clippy::wildcard_enum_match_arm, reason = "only outcomes and events report live orders")]
+        match self {
+            ShardOp::Event(event) => event.order.as_deref(),
+            ShardOp::Respond(respond) => respond.order.as_deref(),
+            _ => None,
+        }
     }
 
     /// Returns the tenant whose tables the operation may fill, and the priority of the write.
@@ -140,41 +146,7 @@ impl ShardOp {
     }
 }
 
-impl<L: StateReader> Draft<'_, L> {
-    /// Refuses a command that enlarges a profile's metrics beyond their limit. Pages may fill half of it. An opt-out
-    /// that would exceed even the reserve is stored without counting in metrics.
-    pub(super) fn check_metrics(&mut self, op: &ShardOp) -> Result<(), Refusal> {
-        let reader = self.reader();
-        let weight = |profile: &Profile| profile.metrics().map_or(0, Metrics::weight);
-        let Some((id, profile)) = self.writes.profiles.first_mut() else { return Ok(()) };
-        let size = weight(profile);
-        if size <= METRIC_BYTES_PER_PROFILE / 2 {
-            return Ok(());
-        }
-
-        let priority = op.growth().map_or(Priority::Traffic, |(_, priority)| priority);
-        let limit = match (self.trust, priority) {
-            (Trust::Key, Priority::Data | Priority::Traffic) if !op.is_refund() => METRIC_BYTES_PER_PROFILE,
-            (Trust::Key, _) => METRIC_BYTES_PER_PROFILE + METRIC_RESERVE_BYTES,
-            (Trust::Token(_) | Trust::Anonymous(_), _) => METRIC_BYTES_PER_PROFILE / 2,
-        };
-
-        let stored = reader.profile(id);
-        if size <= limit.max(stored.map_or(0, weight)) {
-            return Ok(());
-        }
-        if priority != Priority::OptOut {
-            return Err(priority.refusal(Refusal::MetricsFull));
-        }
-
-        profile.interactions.get_or_insert_default().metrics =
-            stored.and_then(Profile::metrics).cloned().unwrap_or_default();
-        Ok(())
-    }
-}
-
-/// The storage limits that a shard's leader applies to one command. This is the only place where a caller's trust level
-/// limits storage.
+/// The storage limits that a shard's leader applies to one command.
 #[derive(Clone, Copy, Debug)]
 pub struct Allowance<'a> {
     /// The quotas of the command's tenant.
@@ -206,7 +178,8 @@ impl Allowance<'_> {
         let writes = &draft.writes;
         // Refunds for unknown customers must not use up the room for opt-outs.
         let is_known = || writes.profiles.iter().all(|(id, _)| reader.profile(id).is_some());
-        let priority = if has_key && op.is_refund() && is_known() { Priority::OptOut } else { priority };
+        let is_refund = op.order().is_some_and(Order::is_refund);
+        let priority = if has_key && is_refund && is_known() { Priority::OptOut } else { priority };
         let before = reader.usage(tenant);
         let limit = |table| self.limit(table, priority, has_key);
         let names = writes.names.as_ref().map(|(_, fresh)| before[Names] + fresh.len() as u64);
@@ -295,15 +268,29 @@ impl Allowance<'_> {
         reader.usage(tenant)[table] < self.share(table) && self.pressure < Pressure::Scarce
     }
 
-    /// Checks that there is room for the impressions of a decision without an API key. Otherwise the decision's offers
+    /// Checks that there is room for the impressions of a decision that writes nothing. Otherwise the decision's offers
     /// could be shown beyond their soft caps.
     ///
     /// # Errors
-    /// [`Refusal::QuotaExceeded`] if the profile is a customer's, and calls from web pages have used up their share of
-    /// the quota. A visitor evicts other visitors instead.
-    pub fn check_room_for_impression(&self, reader: View<'_>, id: &ProfileId, trust: Trust) -> Result<(), Refusal> {
+    /// [`Refusal::ProfileFull`] if the profile has too many facts. [`Refusal::QuotaExceeded`] if a web page asks for a
+    /// customer, and pages have used up their share of the tenant's quota. A visitor evicts other visitors instead.
+    pub fn check_room_for_impression(
+        &self,
+        reader: View<'_>,
+        id: &ProfileId,
+        trust: Trust,
+        now: Timestamp,
+    ) -> Result<(), Refusal> {
         let profile = reader.profile(id);
-        if profile.map_or(id.customer.is_visitor() || trust.is_anonymous(), |profile| profile.visitor.is_some()) {
+        let is_full = |profile: &Profile| profile.fact_weight() > Write::Optional.limit(self.quotas.fact_bytes, trust);
+
+        // The stored profile may still have facts that have expired since its last command.
+        if profile.is_some_and(is_full) && is_full(&Draft::new(&reader, now).open_profile(id)) {
+            return Err(Refusal::ProfileFull);
+        }
+
+        let is_visitor = || profile.map_or(id.customer.is_visitor() || trust.is_anonymous(), |of| of.visitor.is_some());
+        if trust == Trust::Key || is_visitor() {
             return Ok(());
         }
         let used = reader.usage(&id.tenant);

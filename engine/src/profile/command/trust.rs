@@ -54,6 +54,8 @@ pub struct Caller {
     pub day: Day,
     /// The tenant's `reportBytes`; `None` if the command adds nothing to reports.
     pub report_bytes: Option<u64>,
+    /// The tenant's `factBytes`; `None` for the default.
+    pub fact_bytes: Option<u32>,
     /// The visitors to evict, so that the command fits within the tenant's quotas.
     pub evictions: Option<Box<Evictions>>,
 }

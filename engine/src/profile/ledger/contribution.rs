@@ -20,12 +20,6 @@ use crate::time::Timestamp;
 /// The reason why a report or a refund does not fit the customer's orders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
 pub enum OrderError {
-    /// The profile has no room for the fact.
-    #[error(
-        "the profile has no room for more orders or imported records, so nothing was recorded; they leave it after historySeconds, \
-         and web pages may fill only a small part; check whether several people share this customer id"
-    )]
-    ProfileFull,
     /// The refund has an amount, so it may be partial, but the order has no amount to compare it with.
     #[error("the order was reported without a value; to cancel the order, send a refundId and no value")]
     OrderWithoutValue,
@@ -367,7 +361,7 @@ impl<'a> Balance<'a> {
             ..OutcomeRecord::new(fact.at, claim.shown.offer, claim.outcome)
         };
 
-        let refunded = u32::from(!self.stands);
+        let refunded = !self.stands;
         let claims = self.claims().into_iter();
         let reported = claims.map(|(report, claim)| OutcomeRecord {
             value: report.message.amount,

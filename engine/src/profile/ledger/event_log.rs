@@ -12,7 +12,6 @@ use bincode::{Decode, Encode};
 
 use crate::codec;
 use crate::keys::{ChannelKey, OfferKey};
-use crate::limits::{PAGE_EVENT_BYTES, SERVER_EVENT_BYTES};
 use crate::model::settings::currency::Amount;
 use crate::primitives::counting::Window;
 use crate::profile::ledger::facts::Source;
@@ -68,15 +67,14 @@ struct Chunk {
     bytes: Arc<[u8]>,
 }
 
-/// The earliest times and the sizes of some events. Expiry and quotas read them, so they need not decode the events.
+/// The earliest times and the size of some events. Expiry and quotas read them, so they need not decode the events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 struct Summary {
     /// The time of the oldest event.
     start: Timestamp,
     /// The earliest time at which an event leaves its last window.
     due: Timestamp,
-    server_bytes: u32,
-    page_bytes: u32,
+    bytes: u32,
 }
 
 impl EventFact {
@@ -98,15 +96,13 @@ impl EventFact {
 }
 
 impl Summary {
-    const EMPTY: Summary =
-        Summary { start: Timestamp::FOREVER, due: Timestamp::FOREVER, server_bytes: 0, page_bytes: 0 };
+    const EMPTY: Summary = Summary { start: Timestamp::FOREVER, due: Timestamp::FOREVER, bytes: 0 };
 
     fn with(self, other: Summary) -> Self {
         Summary {
             start: self.start.min(other.start),
             due: self.due.min(other.due),
-            server_bytes: self.server_bytes.saturating_add(other.server_bytes),
-            page_bytes: self.page_bytes.saturating_add(other.page_bytes),
+            bytes: self.bytes.saturating_add(other.bytes),
         }
     }
 
@@ -118,9 +114,7 @@ impl Summary {
 impl Chunk {
     fn of(event: &EventFact) -> Self {
         let bytes: Arc<[u8]> = codec::encode(event).into();
-        let size = bytes.len() as u32;
-        let (server_bytes, page_bytes) = if event.source.is_page() { (0, size) } else { (size, 0) };
-        Chunk { summary: Summary { start: event.at, due: event.until(), server_bytes, page_bytes }, bytes }
+        Chunk { summary: Summary { start: event.at, due: event.until(), bytes: bytes.len() as u32 }, bytes }
     }
 
     fn events(&self) -> impl Iterator<Item = EventFact> {
@@ -140,18 +134,7 @@ impl Chunk {
     }
 }
 
-/// Returns the size up to which merges can exceed a `limit`, so that a full profile can still sign in.
-const fn after_merges(limit: u32) -> u32 {
-    limit / 2 * 3
-}
-
 impl EventLog {
-    /// The largest weight of a log that is within its limits, in bytes.
-    pub(crate) const WEIGHT_MAX: usize = {
-        let bytes = after_merges(SERVER_EVENT_BYTES + PAGE_EVENT_BYTES) as usize;
-        bytes + (bytes / CHUNK_BYTES + 1) * size_of::<Chunk>()
-    };
-
     fn new(mut list: Vec<Chunk>) -> Self {
         list.shrink_to_fit();
         let summary = list.iter().map(|chunk| chunk.summary).reduce(Summary::with);
@@ -171,26 +154,14 @@ impl EventLog {
         self.chunks().iter().flat_map(Chunk::events)
     }
 
-    /// Adds an event. Returns false, and adds nothing, if its source has no room left. O(chunks).
-    pub(crate) fn push(&mut self, event: &EventFact) -> bool {
-        let chunk = Chunk::of(event);
-        let after = self.summary().with(chunk.summary);
-        let has_room = match event.source.is_page() {
-            true => after.page_bytes <= PAGE_EVENT_BYTES,
-            false => after.server_bytes <= SERVER_EVENT_BYTES,
-        };
-
-        if has_room {
-            self.extend([chunk]);
-        }
-        has_room
+    /// Adds an event. O(chunks).
+    pub(crate) fn push(&mut self, event: &EventFact) {
+        self.extend([Chunk::of(event)]);
     }
 
-    /// Adds the events of a merged profile. Returns false if the log is then too large to be stored.
-    pub(crate) fn take_in(&mut self, other: &EventLog) -> bool {
+    /// Adds the events of a merged profile.
+    pub(crate) fn take_in(&mut self, other: &EventLog) {
         self.extend(other.chunks().iter().cloned());
-        let Summary { server_bytes, page_bytes, .. } = self.summary();
-        server_bytes <= after_merges(SERVER_EVENT_BYTES) && page_bytes <= after_merges(PAGE_EVENT_BYTES)
     }
 
     fn extend(&mut self, more: impl IntoIterator<Item = Chunk>) {
@@ -225,8 +196,7 @@ impl EventLog {
 
     /// Returns the size of the events in memory, in bytes. O(1).
     pub(crate) fn weight(&self) -> usize {
-        let Summary { server_bytes, page_bytes, .. } = self.summary();
-        size_of_val(self.chunks()) + server_bytes as usize + page_bytes as usize
+        size_of_val(self.chunks()) + self.summary().bytes as usize
     }
 }
 
@@ -262,7 +232,7 @@ mod tests {
 
     fn log_of(events: &[EventFact]) -> EventLog {
         let mut log = EventLog::default();
-        events.iter().for_each(|event| assert!(log.push(event)));
+        events.iter().for_each(|event| log.push(event));
         log
     }
 
@@ -272,7 +242,7 @@ mod tests {
         #[test]
         fn a_log_equals_a_plain_list(own in events(), other in events(), now in 100..200_i64, age_ms in 1..200_i64) {
             let mut log = log_of(&own);
-            prop_assert!(log.take_in(&log_of(&other)));
+            log.take_in(&log_of(&other));
             log.trim(Timestamp(now), age_ms);
 
             let mut list = [own, other].concat();
@@ -282,17 +252,5 @@ mod tests {
             prop_assert!(log.chunks().iter().rev().skip(1).all(|chunk| chunk.bytes.len() >= CHUNK_BYTES));
             prop_assert_eq!(codec::decode::<EventLog>("a log", &codec::encode(&log)).unwrap(), log);
         }
-    }
-
-    #[test]
-    fn pages_cannot_use_up_the_room_of_servers() {
-        let mut log = EventLog::default();
-        let fill = |log: &mut EventLog, source| (0..).take_while(|_| log.push(&event(source, 1, None, 4_000))).count();
-        assert_eq!([fill(&mut log, Source::Token), fill(&mut log, Source::Server)], [32, 130]);
-        assert_eq!(log.iter().count(), 162);
-
-        let other = log_of(&vec![event(Source::Token, 1, None, 4_000); 16]);
-        assert!(log.take_in(&other) && log.weight() <= EventLog::WEIGHT_MAX);
-        assert!(!log.take_in(&other));
     }
 }

@@ -8,8 +8,7 @@ use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 
 use crate::codec;
-use crate::limits::{FACT_BYTES_PER_PROFILE, MERGED_FACT_BYTES, PAGE_FACT_BYTES, SERVER_FACT_BYTES};
-use crate::profile::ledger::facts::{OrderFacts, Source, UnitState};
+use crate::profile::ledger::facts::{OrderFacts, UnitState};
 use crate::time::Timestamp;
 
 /// The facts of a profile, by order. A clone is O(1), and shares the facts.
@@ -17,7 +16,8 @@ use crate::time::Timestamp;
 pub struct FactSet {
     /// Sorted by hash; `None` instead of an empty list.
     orders: Option<Arc<Vec<Packed>>>,
-    size: Size,
+    /// The size of the orders in memory.
+    bytes: usize,
     /// The earliest expiry time of an order.
     due: Timestamp,
 }
@@ -27,78 +27,22 @@ pub struct FactSet {
 pub(crate) struct Packed {
     hash: u64,
     until: Timestamp,
-    /// The part of the order's weight that web pages have caused.
-    page_bytes: u32,
     lacks_unit: bool,
     /// The time at which the order arrived, if it has candidates; otherwise 0.
     waits_since: Timestamp,
     bytes: Arc<[u8]>,
 }
 
-/// The bytes that facts take, by who sent them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Size {
-    of_servers: u32,
-    of_pages: u32,
-}
-
-/// The kind of a write, which determines how much of the quota it may fill.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Write {
-    /// Any call of a web page, including a sign-in.
-    Page,
-    /// A server's order, or an imported one.
-    Order,
-    /// A server's merge.
-    Merge,
-    /// A server's refund, or an imported one.
-    Refund,
-}
-
-impl Size {
-    fn total(self) -> u32 {
-        self.of_servers + self.of_pages
-    }
-
-    /// Returns true if a write may change the size from `before` to `self`. Pages cannot use up the room of servers.
-    pub(crate) fn is_allowed(self, before: Size, write: Write) -> bool {
-        let (of_servers, of_pages, total) = match write {
-            Write::Page => (SERVER_FACT_BYTES, PAGE_FACT_BYTES, MERGED_FACT_BYTES),
-            Write::Order => (SERVER_FACT_BYTES, u32::MAX, FACT_BYTES_PER_PROFILE),
-            Write::Merge => (u32::MAX, 2 * PAGE_FACT_BYTES, MERGED_FACT_BYTES),
-            Write::Refund => (u32::MAX, u32::MAX, FACT_BYTES_PER_PROFILE),
-        };
-        self.of_servers <= of_servers.max(before.of_servers)
-            && self.of_pages <= of_pages.max(before.of_pages)
-            && self.total() <= total.max(before.total())
-    }
-}
-
 impl Packed {
     fn new(order: &OrderFacts) -> Self {
         let bytes: Arc<[u8]> = codec::encode(order).into();
-        let facts = order.facts.iter().map(|fact| (fact.source, codec::encoded_len(fact)));
-        let candidates = order.candidates.iter().map(|of| (of.claim.origin.source.into(), codec::encoded_len(of)));
-        let parts: Vec<(Source, usize)> = facts.chain(candidates).collect();
-        let page_bytes = if parts.iter().all(|(source, _)| source.is_page()) {
-            size_of::<Packed>() + bytes.len()
-        } else {
-            parts.iter().filter(|(source, _)| source.is_page()).map(|(_, bytes)| bytes).sum()
-        };
-
         let lacks_unit = order.units.iter().any(|unit| unit.state == UnitState::Refused);
         let waits_since = order.received_at.filter(|_| !order.candidates.is_empty()).unwrap_or_default();
-        Packed { hash: order.hash, until: order.until, page_bytes: page_bytes as u32, lacks_unit, waits_since, bytes }
+        Packed { hash: order.hash, until: order.until, lacks_unit, waits_since, bytes }
     }
 
     fn unpack(&self) -> Option<OrderFacts> {
         codec::decode("an order", &self.bytes).ok()
-    }
-
-    fn size(&self) -> Size {
-        let weight = (size_of::<Packed>() + self.bytes.len()) as u32;
-        let of_pages = self.page_bytes.min(weight);
-        Size { of_servers: weight - of_pages, of_pages }
     }
 }
 
@@ -106,14 +50,9 @@ impl FactSet {
     fn new(mut orders: Vec<Packed>) -> Self {
         let Some(due) = orders.iter().map(|order| order.until).min() else { return FactSet::default() };
 
-        let mut size = Size::default();
-        for part in orders.iter().map(Packed::size) {
-            size.of_servers += part.of_servers;
-            size.of_pages += part.of_pages;
-        }
-
+        let bytes = orders.iter().map(|order| size_of::<Packed>() + order.bytes.len()).sum();
         orders.shrink_to_fit();
-        FactSet { orders: Some(Arc::new(orders)), size, due }
+        FactSet { orders: Some(Arc::new(orders)), bytes, due }
     }
 
     fn packed(&self) -> &[Packed] {
@@ -180,13 +119,14 @@ impl FactSet {
         expired.iter().filter_map(Packed::unpack).collect()
     }
 
-    pub(crate) fn size(&self) -> Size {
-        self.size
+    /// Returns the number of orders.
+    pub(crate) fn count(&self) -> usize {
+        self.packed().len()
     }
 
     /// Returns the size of the facts in memory, in bytes. O(1).
     pub(crate) fn weight(&self) -> usize {
-        self.size.total() as usize
+        self.bytes
     }
 }
 

@@ -14,7 +14,7 @@ use bincode::{Decode, Encode};
 use crate::catalog::outcomes::IMPRESSION;
 use crate::collections::SortDyn;
 use crate::keys::{CapKey, ChannelKey, OfferKey, OutcomeKey};
-use crate::limits::{OUTCOME_FACT_BYTES, PROPOSITIONS_PER_PROFILE, UNJOINED_PROPOSITIONS_PER_PROFILE};
+use crate::limits::UNJOINED_PROPOSITIONS_PER_PROFILE;
 use crate::profile::command::trust::Trust;
 use crate::profile::command::{CapTake, DecisionId, TakeAccount};
 use crate::profile::records::{Origin, Uncounted};
@@ -107,8 +107,6 @@ pub(crate) struct Booked {
 pub struct OfferFacts {
     propositions: Vec<PropositionFact>,
     outcomes: SharedOutcomes,
-    /// The time of the newest proposition that was dropped with its outcomes, for lack of room.
-    forgotten_until: Timestamp,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -205,8 +203,7 @@ impl OutcomeFact {
 }
 
 impl OfferFacts {
-    pub(crate) const EMPTY: OfferFacts =
-        OfferFacts { propositions: Vec::new(), outcomes: SharedOutcomes(None), forgotten_until: Timestamp(0) };
+    pub(crate) const EMPTY: OfferFacts = OfferFacts { propositions: Vec::new(), outcomes: SharedOutcomes(None) };
 
     /// Returns the propositions, oldest first.
     pub fn propositions(&self) -> &[PropositionFact] {
@@ -241,21 +238,14 @@ impl OfferFacts {
         self.outcomes_of(offer).any(|outcome| outcome.order == NonZeroU64::new(order))
     }
 
-    /// Returns true if propositions from time `at` may have been dropped with their outcomes, for lack of room.
-    pub(crate) fn may_have_forgotten(&self, at: Timestamp) -> bool {
-        at <= self.forgotten_until
-    }
-
-    /// Returns the propositions of an offer from one day; `None` if some may have been dropped.
-    pub(crate) fn propositions_on(&self, offer: OfferKey, day: Day) -> Option<impl Iterator<Item = &PropositionFact>> {
-        let is_whole = self.forgotten_until == Timestamp::default() || Day::of(self.forgotten_until) < day;
-        let is_wanted = move |known: &&PropositionFact| known.shown.offer == offer && Day::of(known.shown.at()) == day;
-        is_whole.then(|| self.propositions.iter().filter(is_wanted))
+    /// Returns the propositions of an offer from one day.
+    pub(crate) fn propositions_on(&self, offer: OfferKey, day: Day) -> impl Iterator<Item = &PropositionFact> {
+        self.propositions.iter().filter(move |known| known.shown.offer == offer && Day::of(known.shown.at()) == day)
     }
 
     /// Returns true if learning has counted no proposition of the offer from this day.
     pub(crate) fn has_no_evidence(&self, offer: OfferKey, day: Day) -> bool {
-        self.propositions_on(offer, day).is_some_and(|mut all| all.all(|known| known.evidence == Evidence::Nothing))
+        self.propositions_on(offer, day).all(|known| known.evidence == Evidence::Nothing)
     }
 
     /// Adds the propositions of a decision that is made now, after all known facts.
@@ -327,7 +317,6 @@ impl OfferFacts {
 
         self.propositions.extend(other.propositions);
         self.propositions.sort_dyn_by_key(PropositionFact::moment);
-        self.forgotten_until = self.forgotten_until.max(other.forgotten_until);
     }
 
     /// Moves the outcomes of each order to the time that `time_of` returns for the order's hash, if that is earlier.
@@ -368,51 +357,27 @@ impl OfferFacts {
         }
     }
 
-    /// Keeps the facts within their limits. Returns true if it has dropped any.
-    pub(crate) fn make_room(&mut self) -> bool {
+    /// Drops old propositions without an outcome, if there are many. Returns true if it has dropped any.
+    ///
+    /// An outcome that names one brings it back. For other outcomes, each offer keeps its newest one on each channel.
+    pub(crate) fn drop_superseded(&mut self) -> bool {
         let before = self.propositions.len();
-        if before > UNJOINED_PROPOSITIONS_PER_PROFILE {
-            self.drop_unjoined();
+        let unjoined = || self.propositions.iter().rev().filter(|proposition| !proposition.is_joined);
+        if before <= UNJOINED_PROPOSITIONS_PER_PROFILE || unjoined().count() <= UNJOINED_PROPOSITIONS_PER_PROFILE {
+            return false;
         }
 
-        if self.propositions.len() > PROPOSITIONS_PER_PROFILE {
-            let last = self.propositions[self.propositions.len() - kept(PROPOSITIONS_PER_PROFILE) - 1];
-            self.forget_through(last.shown.at());
+        let mut places = BTreeSet::new();
+        let mut superseded = BTreeSet::new();
+        for (newer, proposition) in unjoined().enumerate() {
+            let is_newest = places.insert((proposition.shown.offer, proposition.shown.channel));
+            if !is_newest && newer >= kept(UNJOINED_PROPOSITIONS_PER_PROFILE) {
+                superseded.insert(proposition.id());
+            }
         }
 
-        if self.outcome_bytes() > OUTCOME_FACT_BYTES {
-            let mut bytes = 0;
-            let last = self.outcomes().iter().rev().find(|outcome| {
-                bytes += outcome.weight();
-                bytes > kept(OUTCOME_FACT_BYTES)
-            });
-            self.forget_through(last.map(|last| last.shown.at()).unwrap_or_default());
-        }
+        self.drop_propositions(|proposition| superseded.contains(&proposition.id()));
         self.propositions.len() < before
-    }
-
-    /// Drops the oldest propositions without an outcome, if there are too many. An outcome that names one brings it back.
-    fn drop_unjoined(&mut self) {
-        let unjoined = self.propositions.iter().filter(|proposition| !proposition.is_joined).count();
-        if unjoined <= UNJOINED_PROPOSITIONS_PER_PROFILE {
-            return;
-        }
-
-        let mut surplus = unjoined - kept(UNJOINED_PROPOSITIONS_PER_PROFILE);
-        self.drop_propositions(|proposition| {
-            let goes = surplus > 0 && !proposition.is_joined;
-            surplus -= usize::from(goes);
-            goes
-        });
-    }
-
-    /// Drops all facts up to time `at`. Further outcomes that name one of those propositions count as repeats.
-    fn forget_through(&mut self, at: Timestamp) {
-        let joined = self.propositions.iter().filter(|known| known.is_joined && known.shown.at() <= at);
-        self.forgotten_until = joined.map(|known| known.shown.at()).fold(self.forgotten_until, Ord::max);
-
-        self.drop_propositions(|proposition| proposition.shown.at() <= at);
-        self.change_outcomes(|list| list.retain(|outcome| at < outcome.shown.at()));
     }
 
     fn outcome_bytes(&self) -> usize {

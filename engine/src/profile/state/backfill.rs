@@ -37,18 +37,15 @@ impl Backfill {
                     profile.outcomes().iter().filter(|record| (record.offer, record.outcome) == (self.offer, outcome));
                 records
                     .filter(|record| !record.repeat && !record.withheld && window.contains(record.at, now))
-                    .map(|record| {
-                        u64::from(record.times.saturating_sub(if self.return_on_refund { record.refunded } else { 0 }))
-                    })
-                    .sum()
+                    .filter(|record| !(record.refunded && self.return_on_refund))
+                    .count() as u64
             }
         };
         in_history.saturating_sub(profile.cap_confirmed(self.cap, window, now))
     }
 
     fn impressions(&self, profile: &Profile, window: Window, now: Timestamp) -> u64 {
-        let crowds = profile.interactions.iter().flat_map(|interactions| interactions.crowds.iter().copied());
-        let kept = profile.exposures.iter().map(|seen| (*seen, 1)).chain(crowds).filter(|(seen, _)| {
+        let kept = profile.exposures.iter().filter(|seen| {
             seen.offer == self.offer
                 && self.placement.is_none_or(|only| only == seen.placement())
                 && window.contains(seen.at(), now)
@@ -58,7 +55,7 @@ impl Backfill {
             .iter()
             .filter(|interactions| self.placement.is_none() && window.contains(interactions.older_until, now));
         let older = totals.map(|interactions| interactions.older(Counted::Offer(self.offer)));
-        kept.map(|(_, times)| times).chain(older).map(u64::from).sum()
+        kept.count() as u64 + older.map(u64::from).sum::<u64>()
     }
 
     /// Counts the offer's pending propositions that were reserved before this cap existed. O(reservations + outcomes).

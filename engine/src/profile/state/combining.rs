@@ -9,7 +9,7 @@ use crate::collections::SortDyn;
 use crate::keys::{CategoryKey, OfferKey};
 use crate::limits::{
     CODE_HOLDS_PER_PROFILE, CODES_PER_PROFILE, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE,
-    MANDATORY_PER_PROFILE, PAST_RECORDS_PER_PROFILE, ROLLING_TIMES, ROLLING_TIMES_PER_PROFILE,
+    MANDATORY_PER_PROFILE, ROLLING_TIMES, ROLLING_TIMES_PER_PROFILE,
 };
 use crate::profile::apply::Refusal;
 use crate::profile::command::Counted;
@@ -52,9 +52,7 @@ impl Profile {
                 last.insert(seen.offer, (seen.at(), category));
             }
         }
-        let crowds =
-            self.interactions.iter_mut().flat_map(|interactions| &mut interactions.crowds).map(|(seen, _)| seen);
-        for seen in self.exposures.iter_mut().chain(crowds) {
+        for seen in self.exposures.iter_mut() {
             if let Some((_, category)) = last.get(&seen.offer).filter(|(at, _)| seen.at() <= *at) {
                 *seen = seen.in_category(Some(*category));
             }
@@ -64,7 +62,6 @@ impl Profile {
 
 impl InteractionHistory {
     fn take_in(&mut self, mut other: InteractionHistory, scope: u128) -> Result<(), Refusal> {
-        self.crowds.append(&mut other.crowds);
         self.add_older(&other);
         self.outcomes = in_order(self.outcomes.drain(..).chain(other.outcomes), |outcome| outcome.at);
         for used in other.cap_uses.iter().cloned() {
@@ -111,8 +108,8 @@ impl InteractionHistory {
         self.add_erased_orders(other.merges.erased_orders());
         self.metrics.take_in(other.metrics);
         self.experiments.take_in(other.experiments);
-        let has_room = self.events.take_in(&other.events);
-        if has_room && self.is_within_limits() { Ok(()) } else { Err(Refusal::ProfileTooLarge) }
+        self.events.take_in(&other.events);
+        if self.is_within_limits() { Ok(()) } else { Err(Refusal::ProfileTooLarge) }
     }
 
     /// Returns true if the cap counters, reservations, holds, experiments and stored answers are within their limits.
@@ -122,7 +119,6 @@ impl InteractionHistory {
             && self.rolling_times() + held <= ROLLING_TIMES_PER_PROFILE
             && self.policy_holds.len() <= INTERACTIONS_PER_PROFILE
             && self.code_holds.len() <= CODE_HOLDS_PER_PROFILE
-            && self.past_records.len() <= PAST_RECORDS_PER_PROFILE
             && self.experiments.is_within_limits()
             && self.keyed.len() <= INTERACTIONS_PER_PROFILE
             && self.keyed.bytes() <= KEYED_BYTES_PER_PROFILE

@@ -68,9 +68,7 @@ impl Profile {
     /// Appends an impression, and moves the offer's earlier impressions into its category.
     pub(crate) fn expose(&mut self, exposure: Exposure) {
         if let Some(category) = exposure.category() {
-            let crowds =
-                self.interactions.iter_mut().flat_map(|interactions| &mut interactions.crowds).map(|(last, _)| last);
-            for earlier in self.exposures.iter_mut().chain(crowds).filter(|seen| seen.offer == exposure.offer) {
+            for earlier in self.exposures.iter_mut().filter(|seen| seen.offer == exposure.offer) {
                 *earlier = earlier.in_category(Some(category));
             }
         }
@@ -135,14 +133,9 @@ impl Profile {
         }
         let interactions = self.interactions.get_or_insert_default();
         for seen in &self.exposures[..old] {
-            interactions.fold(seen, 1);
+            interactions.fold(seen);
         }
         self.exposures = self.exposures[old..].into();
-        for (last, times) in
-            interactions.crowds.extract_if(.., |(last, _)| now.since_ms(last.at()) >= age_ms).collect::<Vec<_>>()
-        {
-            interactions.fold(&last, times);
-        }
         self.prune_answered();
     }
 
@@ -182,8 +175,8 @@ impl InteractionHistory {
             .min())
     }
 
-    /// Adds `times` impressions to the totals of old impressions, which are all dated at the latest one's time.
-    pub(crate) fn fold(&mut self, seen: &Exposure, times: u32) {
+    /// Adds an impression to the totals of old impressions, which are all dated at the latest one's time.
+    fn fold(&mut self, seen: &Exposure) {
         self.older_until = self.older_until.max(seen.at());
         let counted = [
             Some(Counted::All),
@@ -195,10 +188,10 @@ impl InteractionHistory {
         ];
         for counted in counted.into_iter().flatten() {
             match self.older.binary_search_by_key(&counted, |(what, _)| *what) {
-                Ok(index) => self.older[index].1 = self.older[index].1.saturating_add(times),
+                Ok(index) => self.older[index].1 = self.older[index].1.saturating_add(1),
                 Err(index) => {
                     let before = if counted == Counted::All { 0 } else { self.older_rest };
-                    self.older.insert(index, (counted, before.saturating_add(times)));
+                    self.older.insert(index, (counted, before.saturating_add(1)));
                 }
             }
         }
@@ -254,7 +247,6 @@ impl InteractionHistory {
     }
 
     fn shrink(&mut self) {
-        self.crowds.shrink_to_fit();
         self.older.shrink_to_fit();
         self.outcomes.shrink_to_fit();
         self.cap_uses.shrink_to_fit();

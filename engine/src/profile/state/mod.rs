@@ -119,9 +119,9 @@ impl Exposure {
 
     /// Returns this impression with its category set. Only a tenant's first 65,535 categories fit.
     #[must_use]
-    pub fn in_category(self, category: Option<CategoryKey>) -> Self {
-        let category = category.map_or(CATEGORY_NONE, |category| u128::from(category.0).min(CATEGORY_NONE));
-        self.pack(self.unpack() & !CATEGORY_NONE | category)
+    pub fn in_category(mut self, category: Option<CategoryKey>) -> Self {
+        self.packed[0] = category.and_then(|category| u16::try_from(category.0).ok()).unwrap_or(u16::MAX);
+        self
     }
 
     /// Returns this impression at another time.
@@ -175,10 +175,7 @@ impl Exposure {
 /// The state of a profile other than attributes and exposures.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
 pub struct InteractionHistory {
-    /// Compacted impressions: an entry of `exposures`, and the number of similar earlier impressions merged into it.
-    /// The merged impressions count at the entry's later time, so no limit is exceeded.
-    pub crowds: Vec<(Exposure, u32)>,
-    /// Totals of the impressions that are no longer stored individually, sorted by what they count for.
+    /// Totals of the impressions that have left the history by age, sorted by what they count for.
     pub older: Vec<(Counted, u32)>,
     /// The time of the latest impression in `older`. All impressions in `older` are treated as having this time.
     pub older_until: Timestamp,
@@ -253,11 +250,10 @@ pub struct OutcomeRecord {
     pub over_cap: bool,
     /// True if the proposition already had an outcome of this type.
     pub repeat: bool,
-    /// Number of outcomes that this record stands for: itself, and similar earlier ones that were not kept
-    /// individually.
+    /// The number of repeats that this record stands for; 1 for any other outcome.
     pub times: u32,
-    /// Number of this record's outcomes whose order was refunded in full.
-    pub refunded: u32,
+    /// True if the outcome's order was refunded in full.
+    pub refunded: bool,
     /// True if the record is derived from the facts of an order.
     pub has_order: bool,
     /// True if a holdout kept the offer from the customer, so that no cap counts the outcome.
@@ -277,7 +273,7 @@ impl OutcomeRecord {
             over_cap: false,
             repeat: false,
             times: 1,
-            refunded: 0,
+            refunded: false,
             has_order: false,
             withheld: false,
         }

@@ -36,15 +36,24 @@ impl Profile {
     /// Returns the number of matching impressions in `window` at `now`, plus the unexpired holds of strict policies.
     /// O(history).
     pub fn impressions(&self, counted: Counted, window: Window, now: Timestamp) -> u64 {
+        self.impressions_among(&self.exposures, counted, window, now)
+    }
+
+    /// Like [`Profile::impressions`], for a caller who knows that `exposures` has all stored impressions that can match.
+    pub(crate) fn impressions_among(
+        &self,
+        exposures: &[Exposure],
+        counted: Counted,
+        window: Window,
+        now: Timestamp,
+    ) -> u64 {
         let inside = |at: Timestamp| window.contains(at, now);
-        let shown = self.exposures.iter().filter(|seen| self.counts(counted, seen) && inside(seen.at())).count() as u64;
+        let shown = exposures.iter().filter(|seen| self.counts(counted, seen) && inside(seen.at())).count() as u64;
         let Some(interactions) = &self.interactions else { return shown };
-        let crowds = interactions.crowds.iter().filter(|(last, _)| inside(last.at()) && self.counts(counted, last));
-        let crowded = crowds.map(|(_, times)| u64::from(*times)).sum::<u64>();
         let older = if inside(interactions.older_until) { u64::from(interactions.older(counted)) } else { 0 };
         let held =
             interactions.policy_holds.iter().filter(|hold| hold.counted == counted && now < hold.expires_at).count();
-        shown + crowded + older + held as u64
+        shown + older + held as u64
     }
 
     /// Returns true if the impression `seen` belongs to the set `counted`.
@@ -67,21 +76,28 @@ impl Profile {
     /// Returns the fatigue of `offer`: the sum of `2^(-age / half_life)` over its impressions since its last positive
     /// outcome.
     pub fn fatigue(&self, offer: OfferKey, half_life_ms: f64, now: Timestamp) -> f64 {
+        self.fatigue_among(&self.exposures, offer, half_life_ms, now)
+    }
+
+    /// Like [`Profile::fatigue`], for a caller who knows that `exposures` has all impressions of the offer.
+    pub(crate) fn fatigue_among(
+        &self,
+        exposures: &[Exposure],
+        offer: OfferKey,
+        half_life_ms: f64,
+        now: Timestamp,
+    ) -> f64 {
         let answered = self.answered_at(offer);
         let weighs = |seen: &Exposure| seen.offer == offer && answered.is_none_or(|at| seen.at() > at);
         let weight = |seen: &Exposure| libm::exp2(-(now.since_ms(seen.at()).max(0) as f64) / half_life_ms);
-        let single: f64 = self.exposures.iter().filter(|seen| weighs(seen)).map(weight).sum();
-        let crowds = self.interactions.iter().flat_map(|interactions| &interactions.crowds);
-        crowds
-            .filter(|(last, _)| weighs(last))
-            .fold(single, |sum, (last, times)| sum + f64::from(*times) * weight(last))
+        exposures.iter().filter(|seen| weighs(seen)).map(weight).sum()
     }
 
-    /// Returns true if [`Profile::exposures`] lists every impression: none is compacted, and no policy has a hold.
+    /// Returns true if [`Profile::exposures`] lists every impression: none has left by age, and no policy has a hold.
     pub fn is_history_whole(&self) -> bool {
-        self.interactions.as_ref().is_none_or(|interactions| {
-            interactions.policy_holds.is_empty() && interactions.older.is_empty() && interactions.crowds.is_empty()
-        })
+        self.interactions
+            .as_ref()
+            .is_none_or(|interactions| interactions.policy_holds.is_empty() && interactions.older.is_empty())
     }
 
     fn answered_at(&self, offer: OfferKey) -> Option<Timestamp> {

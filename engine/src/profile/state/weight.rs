@@ -7,57 +7,40 @@ use crate::codec::MAX_ENCODED_BYTES;
 use crate::keys::{OfferKey, OptOut, Symbol};
 use crate::limits::{
     ATTRIBUTES_PER_PROFILE, CODE_HOLDS_PER_PROFILE, CODES_PER_PROFILE, ERASED_ORDERS_PER_PROFILE,
-    EXPERIMENTS_PER_PROFILE, EXPOSURES_PER_PROFILE, FACT_BYTES_PER_PROFILE, INTERACTIONS_PER_PROFILE,
-    KEYED_BYTES_PER_PROFILE, MANDATORY_PER_PROFILE, MERGED_IDS_MAX, METRIC_BYTES_PER_PROFILE, METRIC_RESERVE_BYTES,
-    MODELS_MAX, OLDER_PER_PROFILE, OUTCOME_FACT_BYTES, OUTCOMES_PER_EXPERIMENT, PAST_RECORDS_PER_PROFILE,
-    PROPOSITIONS_PER_PROFILE, REACTIONS_PER_EXPERIMENT, ROLLING_TIMES_PER_PROFILE, ROWS_PER_PROFILE,
-    SEGMENTS_PER_PROFILE, VALUE_BYTES_PER_PROFILE, WRITE_TIMES_PER_PROFILE,
+    EXPERIMENTS_PER_PROFILE, FACT_BYTES_WITH_REFUNDS, INTERACTIONS_PER_PROFILE, KEYED_BYTES_PER_PROFILE,
+    MANDATORY_PER_PROFILE, MERGED_IDS_MAX, MODELS_MAX, OLDER_PER_PROFILE, OUTCOMES_PER_EXPERIMENT,
+    REACTIONS_PER_EXPERIMENT, ROLLING_TIMES_PER_PROFILE, ROWS_PER_PROFILE, SEGMENTS_PER_PROFILE,
+    VALUE_BYTES_PER_PROFILE, WRITE_TIMES_PER_PROFILE,
 };
 use crate::profile::command::Counted;
-use crate::profile::command::decision::Ghost;
-use crate::profile::ledger::event_log::EventLog;
-use crate::profile::ledger::offer_facts::PropositionFact;
 use crate::profile::state::codes::{CodeHold, PersonalCode};
 use crate::profile::state::merges::{Arrival, LoggedId};
 use crate::profile::state::pages::PageOffer;
 use crate::profile::state::suppression::ErasedOrder;
 use crate::profile::state::write_times::WriteTime;
-use crate::profile::state::{
-    BucketingId, CapUse, Exposure, InteractionHistory, Lapsed, Named, OutcomeRecord, PolicyHold, Profile, Reservation,
-};
+use crate::profile::state::{BucketingId, CapUse, InteractionHistory, Lapsed, Named, PolicyHold, Profile, Reservation};
 use crate::profile::tallies::experiments::{Opened, Participation, Reaction};
 use crate::profile::tallies::phases::Side;
 use crate::time::Timestamp;
 use crate::value::{Members, Value};
 
-/// The largest decoded size, in bytes, of an interaction history that is within its limits.
+/// The largest decoded size, in bytes, of an interaction history without its facts.
 const INTERACTION_BYTES_MAX: usize = size_of::<InteractionHistory>()
-    + EXPOSURES_PER_PROFILE * size_of::<(Exposure, u32)>()
     + OLDER_PER_PROFILE * size_of::<(Counted, u32)>()
     + INTERACTIONS_PER_PROFILE
-        * (size_of::<OutcomeRecord>()
-            + size_of::<CapUse>()
+        * (size_of::<CapUse>()
             + size_of::<Reservation>()
             + size_of::<PolicyHold>()
             + size_of::<OptOut>()
             + size_of::<PageOffer>()
-            + size_of::<(OfferKey, Timestamp)>()
-            + size_of::<(Ghost, Timestamp)>()
             + size_of::<Lapsed>())
     + ROLLING_TIMES_PER_PROFILE * size_of::<Timestamp>()
     + MANDATORY_PER_PROFILE as usize * size_of::<OfferKey>()
-    + PROPOSITIONS_PER_PROFILE * size_of::<PropositionFact>()
-    + OUTCOME_FACT_BYTES
     + (EXPERIMENTS_PER_PROFILE + 1) * (size_of::<BucketingId>() + ID_BYTES)
     + CODES_PER_PROFILE * size_of::<PersonalCode>()
     + CODE_HOLDS_PER_PROFILE * size_of::<CodeHold>()
-    + PAST_RECORDS_PER_PROFILE * size_of::<u64>()
     + WRITE_TIMES_PER_PROFILE * size_of::<WriteTime>()
     + KEYED_BYTES_PER_PROFILE as usize
-    + FACT_BYTES_PER_PROFILE as usize
-    + EventLog::WEIGHT_MAX
-    + METRIC_BYTES_PER_PROFILE
-    + METRIC_RESERVE_BYTES
     + EXPERIMENT_BYTES_MAX
     + MERGE_BYTES_MAX;
 
@@ -71,13 +54,10 @@ const MERGE_BYTES_MAX: usize = MERGED_IDS_MAX * (size_of::<Arrival>() + size_of:
     + INTERACTIONS_PER_PROFILE * size_of::<Reservation>()
     + ERASED_ORDERS_PER_PROFILE * size_of::<ErasedOrder>();
 
-// The largest profile can be decoded. It is alone in its stored piece, so the margin is for its id and the framing.
+// The largest profile can be decoded. It is alone in its stored piece, so the margin is for its id, the framing
+// and the outcome of one last opt-out.
 const _: () = assert!(
-    size_of::<Profile>()
-        + VALUE_BYTES_PER_PROFILE
-        + EXPOSURES_PER_PROFILE * size_of::<Exposure>()
-        + INTERACTION_BYTES_MAX
-        + MARGIN_BYTES
+    size_of::<Profile>() + VALUE_BYTES_PER_PROFILE + FACT_BYTES_WITH_REFUNDS + INTERACTION_BYTES_MAX + MARGIN_BYTES
         < MAX_ENCODED_BYTES
 );
 
@@ -95,10 +75,15 @@ impl Profile {
 
     /// Returns an upper bound on the decoded size of the whole profile, in bytes. O(size of the profile).
     pub(crate) fn weight(&self) -> usize {
-        let interactions = self.interactions.as_ref().map_or(0, |interactions| interactions.weight());
+        let interactions = self.interactions.as_ref().map_or(0, |interactions| interactions.other_weight());
         let visitor =
             self.visitor.as_deref().map_or(0, |visitor| size_of_val(visitor) + size_of_val(&*visitor.opt_outs));
-        size_of::<Profile>() + self.value_weight() + size_of_val(&*self.exposures) + interactions + visitor
+        size_of::<Profile>() + self.value_weight() + self.fact_weight() + interactions + visitor
+    }
+
+    /// Returns the bytes that count against the quota `factBytes`. O(groups of metrics).
+    pub fn fact_weight(&self) -> usize {
+        size_of_val(&*self.exposures) + self.interactions.as_ref().map_or(0, |history| history.fact_weight())
     }
 
     /// Returns true if attributes, segments or rows are past a limit.
@@ -111,32 +96,34 @@ impl Profile {
 }
 
 impl InteractionHistory {
-    fn weight(&self) -> usize {
+    fn fact_weight(&self) -> usize {
+        size_of_val(self.outcomes.as_slice())
+            + size_of_val(self.answered.as_slice())
+            + size_of_val(self.ghosts.as_slice())
+            + size_of_val(self.past_records.as_slice())
+            + self.offers.weight()
+            + self.orders.weight()
+            + self.events.weight()
+            + self.metrics.weight()
+    }
+
+    fn other_weight(&self) -> usize {
         let mandatory = self.mandatory.as_ref().map_or(0, |(_, offers)| size_of_val(offers.as_slice()));
         size_of::<InteractionHistory>()
-            + size_of_val(self.crowds.as_slice())
             + size_of_val(self.codes.as_slice())
             + size_of_val(self.code_holds.as_slice())
-            + size_of_val(self.past_records.as_slice())
             + size_of_val(self.write_times.as_slice())
             + size_of_val(self.older.as_slice())
-            + size_of_val(self.outcomes.as_slice())
             + size_of_val(&*self.cap_uses)
             + self.rolling_times() * size_of::<Timestamp>()
             + size_of_val(&*self.reservations)
             + size_of_val(self.policy_holds.as_slice())
             + size_of_val(self.opt_outs.as_slice())
             + mandatory
-            + size_of_val(self.answered.as_slice())
-            + size_of_val(self.ghosts.as_slice())
-            + self.offers.weight()
             + size_of_val(self.lapsed.as_slice())
             + size_of_val(self.pages.as_slice())
-            + self.orders.weight()
-            + self.events.weight()
             + self.bucketing_ids.iter().map(|known| size_of_val(known) + known.id.0.len()).sum::<usize>()
             + self.keyed.bytes() as usize
-            + self.metrics.weight()
             + self.experiments.weight()
             + self.merges.weight()
     }
@@ -173,11 +160,12 @@ mod tests {
     use super::*;
     use crate::keys::SchemaKey;
     use crate::profile::command::FirstAnswer;
+    use crate::profile::command::decision::Ghost;
     use crate::profile::ledger::fact_set::Packed;
-    use crate::profile::ledger::offer_facts::{Implied, OutcomeFact};
-    use crate::profile::state::Visitor;
+    use crate::profile::ledger::offer_facts::{Implied, OutcomeFact, PropositionFact};
     use crate::profile::state::keyed::Keyed;
     use crate::profile::state::metrics::{Series, Tally};
+    use crate::profile::state::{Exposure, OutcomeRecord, Visitor};
 
     /// Weights decide what `apply` refuses and where a stored piece ends, so replicas of two releases must agree on them.
     /// If a size changes, keep its old number in the weights until the feature level rises (docs/adr/0073).

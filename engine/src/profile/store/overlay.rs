@@ -11,6 +11,7 @@ use crate::budget::escrow::EscrowAccount;
 use crate::budget::message::AccountId;
 use crate::keys::{CapKey, Revision, TenantId};
 use crate::level::Level;
+use crate::limits::FACT_BYTES_MAX;
 use crate::model::settings::quotas::ShardTable;
 use crate::profile::apply::draft::Writes;
 use crate::profile::apply::usage::Allowance;
@@ -97,6 +98,7 @@ impl Overlay {
         allowance: Allowance<'_>,
     ) -> (Sequence, Outcome) {
         command.caller.idle_seconds = allowance.quotas.visitor_idle_seconds;
+        command.caller.fact_bytes = Some(allowance.quotas.fact_bytes).filter(|bytes| *bytes != FACT_BYTES_MAX);
         let view = self.view(base);
         let checked = prepare(&view, position, command).and_then(|(mut draft, outcome)| {
             if let Some((tenant, priority)) = command.op.growth()

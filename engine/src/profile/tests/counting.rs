@@ -213,16 +213,20 @@ fn full_metrics_refuse_a_new_group_and_forget_none() {
         let group = Group { property: Some(format!("{number:0>200}").into()), ..Group::default() };
         Feed { metric: MetricKey(7), group, window: Window::Lifetime, ..feeds(START, 1, 1).remove(0) }
     };
-    let batch = |number: u32| event(START, number.into(), (number * 100..(number + 1) * 100).map(feed).collect());
+    let batch = |number: u32| {
+        let mut command = event(START, number.into(), (number * 100..(number + 1) * 100).map(feed).collect());
+        command.caller.fact_bytes = Some(200_000);
+        command
+    };
 
     let accepted = (0..100).take_while(|number| matches!(run(&mut state, &batch(*number)), Outcome::Responded(_)));
     let accepted = accepted.count() as u32;
-    assert!(accepted > 30, "{accepted}");
-    assert_eq!(run(&mut state, &batch(accepted)), Outcome::Refused(Refusal::MetricsFull));
-    assert!(
-        matches!(run(&mut state, &event(START, 999, vec![feed(0)])), Outcome::Responded(_)),
-        "a known group counts"
-    );
+    assert!(accepted > 3, "{accepted}");
+    assert_eq!(run(&mut state, &batch(accepted)), Outcome::Refused(Refusal::ProfileFull));
+
+    let mut known = event(START, 999, vec![feed(0)]);
+    known.caller.fact_bytes = Some(1);
+    assert!(matches!(run(&mut state, &known), Outcome::Responded(_)), "a known group counts");
 
     let metrics = state.profile(&ann()).and_then(Profile::metrics).unwrap();
     assert_eq!(metrics.series().len(), accepted as usize * 100);

@@ -303,7 +303,6 @@ impl Full {
         if self.older {
             let counted = (0..OLDER_PER_PROFILE as u32).map(|offer| (Counted::Offer(OfferKey(offer)), 1 + offer % 3));
             interactions.older = counted.collect();
-            interactions.crowds = exposures.iter().map(|last| (*last, 2)).collect();
         }
         interactions.outcomes.extend((0..if_full(self.outcomes)).map(|index| OutcomeRecord {
             at: ago(many - index),
@@ -311,7 +310,7 @@ impl Full {
             category: None,
             outcome: OutcomeKey(5),
             value: Some(Micros(1).into()),
-            refunded: 0,
+            refunded: false,
             has_order: false,
             withheld: false,
             client_lag_ms: 0,
@@ -345,7 +344,7 @@ impl Full {
             .opt_outs
             .extend((0..if_full(self.opt_outs)).map(|index| OptOut::Offer(OfferKey(1_000_000 + index))));
         let until = NOW.plus_ms(DAY_MS);
-        let count = if self.decisions { PROPOSITIONS_PER_PROFILE as u32 } else { 0 };
+        let count = if self.decisions { many } else { 0 };
         for index in 0..count {
             let shown = Dimensions { offer: OfferKey(index), ..Dimensions::default() }.at(ago(count - index));
             let proposition = PropositionFact::new((DecisionId(index.into()), 1), shown, until);
@@ -353,12 +352,11 @@ impl Full {
             interactions.offers.add_decision([PropositionFact { is_joined, ..proposition }].into_iter(), shown.at());
         }
         if self.answered {
-            let count = (OUTCOME_FACT_BYTES / size_of::<OutcomeFact>()) as u32;
             let outcome = |index| {
-                let shown = Dimensions { offer: OfferKey(index), ..Dimensions::default() }.at(ago(count - index));
+                let shown = Dimensions { offer: OfferKey(index), ..Dimensions::default() }.at(ago(many - index));
                 OutcomeFact::new(shown, IMPRESSION, None, until)
             };
-            interactions.offers.change_outcomes(|list| list.extend((0..count).map(outcome)));
+            interactions.offers.change_outcomes(|list| list.extend((0..many).map(outcome)));
             interactions.lapsed.extend((0..many).map(|index| Lapsed {
                 decision: DecisionId((index % many).into()),
                 rank: 1,
@@ -390,13 +388,16 @@ impl Full {
 #[test]
 fn a_profile_at_every_limit_can_be_read_again() {
     let mut profile = ALL.profile();
+    let room = (FACT_BYTES_WITH_REFUNDS - profile.fact_weight()) / size_of::<Exposure>();
+    profile.exposures = vec![profile.exposures[0]; profile.exposures.len() + room].into();
+
     let values = VALUE_BYTES_PER_PROFILE / size_of::<Value>() - 100;
     profile.attributes = Box::new([(Symbol(0), Value::list(vec![Value::Null; values]))]);
     assert!((VALUE_BYTES_PER_PROFILE * 9 / 10..=VALUE_BYTES_PER_PROFILE).contains(&profile.value_weight()));
     assert!(decoded_size(&profile) <= profile.weight());
     let mut state = ShardState::new();
     state.intern(&ann().tenant, &[Arc::from("list")]);
-    for customer in 0..3 {
+    for customer in 0..2 {
         let id = ProfileId { tenant: ann().tenant, customer: CustomerId::new(format!("c{customer}")) };
         state.put_profile(&id, profile.clone());
     }
@@ -548,56 +549,58 @@ proptest! {
                 prop_assert!(used + held <= CAP_LIMIT);
                 prop_assert_eq!(profile.cap_used(CapKey(cap as u32), Window::Lifetime, now), used + held);
             }
-            prop_assert!(profile.exposures.len() <= EXPOSURES_PER_PROFILE);
             prop_assert!(profile.weight() < MAX_ENCODED_BYTES / 2);
         }
         check_stored(&state);
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(proffer_fuzz::soak_or(3, 1)))]
+#[test]
+fn a_long_history_keeps_each_impression_outcome_and_joined_proposition() {
+    let mut state = ShardState::new();
+    let before = Full { things: 3, caps: false, holds: false, keys: false, older: false, ..ALL }.profile();
+    state.put_profile(&ann(), before.clone());
 
-    #[test]
-    fn impressions_counted_together_are_never_too_few_and_hardly_too_old(
-        things in prop_oneof![Just(1_u32), Just(5), Just(300), Just(6_000)],
-        gaps in proptest::collection::vec(0..400_000_i64, 64),
-        ages in proptest::collection::vec(0..400 * DAY_MS, 3),
-        rounds in 1..3_usize,
-    ) {
-        let mut profile = Profile::default();
-        let mut all: Vec<Exposure> = Vec::new();
-        let mut now = NOW;
-        for _ in 0..rounds {
-            while profile.exposures.len() <= EXPOSURES_PER_PROFILE {
-                now = now.plus_ms(gaps[all.len() % gaps.len()]);
-                let thing = (all.len() as u32).wrapping_mul(7_919) % things;
-                let seen = Exposure::new(now, OfferKey(thing), CreativeKey(thing / 2), ChannelKey(1), PlacementKey(2));
-                let seen = seen.in_category(Some(CategoryKey(thing % 4)));
-                profile.expose(seen);
-                all.push(seen);
-            }
-            profile.make_room(now);
-            prop_assert!(profile.exposures.len() <= EXPOSURES_PER_PROFILE);
-        }
-        let thing = OfferKey(things / 2);
-        for counted in [Counted::All, Counted::Offer(thing), Counted::Category(CategoryKey(thing.0 % 4))] {
-            let true_count = |ms: i64| {
-                all.iter().filter(|seen| now.since_ms(seen.at()) < ms && profile.counts(counted, seen)).count() as u64
-            };
-            let lifetime = profile.impressions(counted, Window::Lifetime, now);
-            prop_assert_eq!(lifetime, true_count(i64::MAX));
-            for ms in &ages {
-                let counts = profile.impressions(counted, Window::Rolling { ms: *ms }, now);
-                prop_assert!(counts >= true_count(*ms));
-                if things == 1 {
-                    prop_assert!(counts <= true_count(*ms + *ms / 32 + 1));
-                }
-            }
-        }
-        for thing in (0..things).take(20).map(OfferKey) {
-            let last = all.iter().rev().find(|seen| seen.offer == thing).map(Exposure::at);
-            prop_assert!(profile.last_shown(thing) == last || things > 3_000);
-        }
+    let shown = |_| TakenProposition { implied_impression: true, evidence: false, ..proposition(1, Vec::new()) };
+    run(&mut state, NOW, ShardOp::Take(Box::new(take(u64::MAX, NOW, (0..10).map(shown).collect()))));
+    run(&mut state, NOW, ShardOp::Respond(Box::new(respond(1, NOW, 1, OutcomeKey(5)))));
+
+    let after = state.profile(&ann()).unwrap();
+    assert_eq!(after.exposures.len(), before.exposures.len() + 10);
+    assert!(after.exposures.starts_with(&before.exposures));
+    assert!(after.outcomes().starts_with(before.outcomes()));
+    assert!(after.offer_facts().propositions().starts_with(before.offer_facts().propositions()));
+}
+
+#[test]
+fn many_later_decisions_leave_an_offer_its_last_proposition() {
+    let mut state = ShardState::new();
+    run(&mut state, NOW, ShardOp::Take(Box::new(take(1, NOW, vec![proposition(7, Vec::new())]))));
+    for decision in 2..50 {
+        let propositions = (100..200).map(|offer| proposition(offer, Vec::new())).collect();
+        run(&mut state, NOW, ShardOp::Take(Box::new(take(decision, NOW, propositions))));
     }
+
+    let propositions = state.profile(&ann()).unwrap().offer_facts().propositions();
+    assert!(propositions.len() <= UNJOINED_PROPOSITIONS_PER_PROFILE);
+    assert_eq!(propositions[0].shown.offer, OfferKey(7));
+}
+
+#[test]
+fn a_profile_beyond_every_reserve_takes_an_opt_out_and_does_not_grow() {
+    let mut state = ShardState::new();
+    let count = FACT_BYTES_WITH_REFUNDS / size_of::<Exposure>() + 1;
+    let full = Profile { exposures: vec![Dimensions::default().at(NOW); count].into(), ..Profile::default() };
+    state.put_profile(&ann(), full.clone());
+
+    let outcome = respond(1, NOW, 1, OutcomeKey(4));
+    assert_eq!(
+        run(&mut state, NOW, ShardOp::Respond(Box::new(outcome.clone()))),
+        Outcome::Refused(Refusal::ProfileFull)
+    );
+    run(&mut state, NOW, ShardOp::Respond(Box::new(Respond { opt_out: Some(OptOut::All), ..outcome })));
+
+    let profile = state.profile(&ann()).unwrap();
+    assert_eq!(profile.opt_outs(), [OptOut::All]);
+    assert_eq!(profile.fact_weight(), full.fact_weight());
 }

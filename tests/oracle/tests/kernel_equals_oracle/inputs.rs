@@ -425,7 +425,7 @@ fn happen(
             value: None,
             client_lag_ms: 0,
             over_cap: dice.chance(10),
-            refunded: dice.chance(10).into(),
+            refunded: dice.chance(10),
             has_order: dice.chance(10),
             withheld: false,
             repeat: false,

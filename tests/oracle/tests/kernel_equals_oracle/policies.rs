@@ -34,7 +34,7 @@ fn scene() -> Scene {
         value: None,
         client_lag_ms: 0,
         over_cap: false,
-        refunded: 0,
+        refunded: false,
         has_order: false,
         withheld: false,
         repeat: false,

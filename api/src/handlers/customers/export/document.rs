@@ -75,7 +75,6 @@ pub(super) struct Shown<'a> {
     pub(super) at: String,
     #[serde(flatten)]
     pub(super) ids: EntityIds<'a>,
-    pub(super) times: u32,
 }
 
 #[derive(schemars::JsonSchema, serde::Serialize)]

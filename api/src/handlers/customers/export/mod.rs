@@ -115,7 +115,7 @@ impl<'a> Names<'a> {
         CapName { cap_id: key.0, offer_id, key: name }
     }
 
-    fn exposure(&self, seen: &Exposure, times: u32) -> Shown<'a> {
+    fn exposure(&self, seen: &Exposure) -> Shown<'a> {
         let ids = EntityIds {
             offer_id: self.offer(seen.offer),
             creative_id: self.catalog.creatives().id_of(seen.creative),
@@ -123,7 +123,7 @@ impl<'a> Names<'a> {
             placement_id: self.catalog.placements().id_of(seen.placement()),
             category_id: seen.category().and_then(|category| self.catalog.categories().id_of(category)),
         };
-        Shown { at: iso(seen.at()), ids, times }
+        Shown { at: iso(seen.at()), ids }
     }
 
     fn counted(&self, counted: Counted) -> CountScope<'a> {
@@ -370,13 +370,6 @@ fn contact_counts<'a>(names: &Names<'a>, profile: &ProfileView, now: Timestamp) 
     counted.into_iter().map(count).collect()
 }
 
-fn exposures<'a>(names: &Names<'a>, profile: &ProfileView) -> Vec<Shown<'a>> {
-    let crowds = profile.interactions.iter().flat_map(|interactions| interactions.crowds.iter().copied());
-    let mut seen: Vec<(Exposure, u32)> = profile.exposures.iter().map(|seen| (*seen, 1)).chain(crowds).collect();
-    seen.sort_dyn_by_key(|(seen, _)| seen.at());
-    seen.iter().map(|(seen, times)| names.exposure(seen, *times)).collect()
-}
-
 fn describe<'a>(
     names: &Names<'a>,
     customer_id: &'a str,
@@ -398,7 +391,7 @@ fn describe<'a>(
         rows: rows(names.catalog, profile),
         opt_outs: interactions.opt_outs.iter().map(|opt_out| describe_opt_out(*opt_out, names.catalog)).collect(),
         contact_counts: contact_counts(names, profile, now),
-        exposures: exposures(names, profile),
+        exposures: profile.exposures.iter().map(|seen| names.exposure(seen)).collect(),
         earlier_exposures: (!interactions.older.is_empty()).then(|| Earlier {
             until: iso(interactions.older_until),
             counts: interactions.older.iter().map(count).collect(),

@@ -488,20 +488,21 @@ async fn a_full_profile_refuses_new_orders_and_accepts_repeats_and_refunds() {
     let note = vec!["x".repeat(249); 40];
     let order = |user: &str, id: u32| track(user, "Order Completed", json!({"order_id": id, "total": 1, "note": note}));
 
+    shop.set_quotas(json!({"factBytes": 130_000})).await;
     for id in 1..=7 {
         assert_eq!(shop.as_page(&[order(&token, 100 + id)]).await.len(), usize::from(id > 6), "{id}");
     }
     let sign_in = message("alias", &token, json!({"previousId": "v"}));
     assert_eq!(shop.as_page(&[order("v", 200), sign_in]).await.len(), 1);
 
-    for id in 1..=72 {
+    for id in 1..=6 {
         assert_eq!(shop.as_server(&[order("ann", id)]).await, ALL_ACCEPTED, "{id}");
     }
-    assert!(shop.as_server(&[order("ann", 73)]).await.concat().contains("no room for more orders"));
+    assert!(shop.as_server(&[order("ann", 7)]).await.concat().contains("factBytes"));
 
     let refund = track("ann", "Order Refunded", json!({"order_id": 2}));
     assert_eq!(shop.as_server(&[order("ann", 1), refund]).await, ALL_ACCEPTED);
-    assert_eq!(shop.profile("ann").await["metrics"]["spent"], 6 + 72 - 1);
+    assert_eq!(shop.profile("ann").await["metrics"]["spent"], 6 + 6 - 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -370,6 +370,7 @@ fn name_of(answer: &Result<PeerAnswer, Error>) -> &'static str {
             Error::OverBudget { .. } => "over budget",
             Error::AnswerTooLarge => "answer too large",
             Error::Order(_) => "refund",
+            Error::ProfileFull => "profile full",
         },
     }
 }
@@ -481,7 +482,8 @@ pub(crate) fn answers() -> Vec<Result<PeerAnswer, Error>> {
         Err(Error::QuotaExceeded(ShardTable::Names)),
         Err(Error::OverBudget { rule: "r".to_owned(), message: why() }),
         Err(Error::AnswerTooLarge),
-        Err(Error::Order(proffer_engine::profile::ledger::contribution::OrderError::ProfileFull)),
+        Err(Error::Order(proffer_engine::profile::ledger::contribution::OrderError::OrderWithoutValue)),
+        Err(Error::ProfileFull),
         Ok(PeerAnswer::Decided(Box::new(decided()))),
         Ok(PeerAnswer::Called(
             ShardAnswer::Profile(Some(Box::new(ProfileView {

@@ -26,24 +26,6 @@ fn impressions_older_than_every_window_still_count_for_ever() {
 }
 
 #[test]
-fn a_history_that_is_full_still_counts_every_impression() {
-    let mut fixture = Fixture::new();
-    let shown = EXPOSURES_PER_PROFILE as u64 + 10;
-    for _ in 0..shown {
-        fixture.wait(2);
-        let mut shown = fixture.outcome(None, IMPRESSION, Vec::new());
-        shown.idempotency.until = fixture.now.plus_ms(1);
-        fixture.responding(shown);
-    }
-    let profile = fixture.ann();
-    assert!(profile.exposures.len() <= EXPOSURES_PER_PROFILE);
-    for window in [Window::Lifetime, Window::Rolling { ms: DAY_MS }] {
-        assert_eq!(profile.impressions(Counted::Offer(OfferKey(1)), window, fixture.now), shown);
-    }
-    assert_eq!(profile.last_shown(OfferKey(1)), Some(fixture.now));
-}
-
-#[test]
 fn repeated_outcomes_are_counted_and_not_kept_one_by_one() {
     let mut fixture = Fixture::new();
     took(fixture.taking(fixture.take(1, vec![proposition(1, vec![fixture.own(3, Window::Lifetime)])])));

@@ -10,7 +10,7 @@ use crate::budget::message::{AccountId, EscrowMessage, Recall};
 use crate::catalog::outcomes::IMPRESSION;
 use crate::keys::*;
 use crate::learn::Tallies;
-use crate::limits::{EXPOSURES_PER_PROFILE, KEPT_ANSWER_BYTES, RETENTION_MS};
+use crate::limits::{KEPT_ANSWER_BYTES, RETENTION_MS};
 use crate::model::settings::Sentiment;
 use crate::model::settings::quotas::ShardTable;
 use crate::primitives::counting::Window;
