@@ -102,7 +102,7 @@ impl QueryParams {
         Ok(QueryParams(query))
     }
 
-    /// Refuses parameters that are not in `known`.
+    /// Refuses parameters that are not in `known`, and flags that are neither true nor false.
     ///
     /// # Errors
     /// [`Problem::Invalid`], with one fault for each unknown parameter.
@@ -113,7 +113,13 @@ impl QueryParams {
                 faults.add_at(name, "unknown parameter; check its spelling, or remove it");
             }
         });
-        if faults.is_empty() { Ok(()) } else { Err(Problem::Invalid(faults.into_vec())) }
+        if !faults.is_empty() {
+            return Err(Problem::Invalid(faults.into_vec()));
+        }
+
+        // A handler may read a flag only for some bodies.
+        let mut flags = self.0.keys().filter(|name| Self::FLAGS.contains(&name.as_str()));
+        flags.try_for_each(|name| self.flag(name).map(drop))
     }
 
     /// Returns the value of the parameter `name`.

@@ -78,3 +78,9 @@ async fn a_bad_value_of_publish_is_refused_also_without_a_flow() {
     let problem = Shop::open().await.refused("POST", "import?publish=maybe", json!({})).await;
     assert!(problem.contains("/query/publish"), "{problem}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_mistyped_flag_is_refused_even_if_the_body_does_not_need_it() {
+    let refusal = Shop::open().await.refused("POST", "import?skipErased=maybe", json!({})).await;
+    assert!(refusal.contains("/query/skipErased"), "{refusal}");
+}
