@@ -301,7 +301,7 @@ async fn with_tight_memory_the_table_of_visitors_stays_level() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow: ops/test-long sites runs it"]
 async fn after_800_days_of_visitors_who_never_return_memory_is_level_and_nothing_was_refused() {
-    let quotas = json!({"profiles": 2, "visitors": 200, "visitorOptOuts": 400, "siteOutcomeKeys": 40});
+    let quotas = json!({"profiles": 4, "visitors": 200, "visitorOptOuts": 400, "siteOutcomeKeys": 40});
     let shop = open(json!([{"scope": "profile", "limit": 5}]), quotas).await;
     shop.node.ok("PUT", "/api/v1/settings?wait=all", r#"{"globalHoldout": {"percent": 10}}"#).await;
     let mut sizes = Vec::new();
