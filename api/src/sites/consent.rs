@@ -45,7 +45,8 @@ impl Visit {
     pub(super) async fn renew_opt_out(&self, person: &Person, found: &Found) {
         let ctx = &self.ctx;
         let last_visit = found.profile.as_ref().and_then(|profile| profile.last_visit);
-        if last_visit.is_some_and(|at| ctx.now().since_ms(at) >= DAY_MS) && !self.is_bot && self.is_opted_out(found) {
+        if last_visit.is_some_and(|at| ctx.now().since_ms(at) >= DAY_MS) && !self.is_bot && !found.opt_outs().is_empty()
+        {
             _ = ctx
                 .handle()
                 .patch_profile(ctx.tenant(), &person.customer, ProfilePatch::default(), self.call(person))

@@ -177,7 +177,8 @@ impl Visit {
         }
 
         let recipient = self.recipient(question.person, question.browser).await.map_err(|_| Degraded::Failure)?;
-        let Some(person @ Person { customer, proof, .. }) = &recipient else { return Ok((self.no_offers(), None)) };
+        let Some((ref person, opt_outs)) = recipient else { return Ok((self.no_offers(), None)) };
+        let Person { customer, proof, .. } = person;
         let is_anonymous = proof.is_anonymous();
 
         let beside = question.beside.iter().filter_map(|offers| offers.decided.as_ref());
@@ -189,6 +190,7 @@ impl Visit {
             explain: question.explain,
             exclude_offers: earlier.iter().map(|choice| choice.offer).chain(withheld).collect(),
             exclude_creatives: question.blocked.clone(),
+            opt_outs,
             earlier,
             counters: false,
             hides_profile: is_anonymous,

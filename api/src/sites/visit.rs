@@ -10,7 +10,7 @@ use axum::http::uri::Authority;
 use proffer_cluster::Error;
 use proffer_cluster::requests::{Call, Found};
 use proffer_engine::fields::fault::abbreviate;
-use proffer_engine::keys::{CustomerId, SiteRowKey};
+use proffer_engine::keys::{CustomerId, OptOut, SiteRowKey};
 use proffer_engine::limits::SITE_KEY_BYTES_MAX;
 use proffer_engine::model::Entity;
 use proffer_engine::model::site::Site;
@@ -54,6 +54,8 @@ pub(super) struct Visit {
     pub(super) admitted: Result<(), Problem>,
     /// The first reason why the response has fewer or worse offers, for the `Proffer-Degraded` header.
     pub(super) degraded: OnceLock<Degraded>,
+    /// The customer of an expired or revoked token that the call has shown. Only that customer's opt-outs still apply.
+    pub(super) former_customer: OnceLock<CustomerId>,
 }
 
 /// The person that a call is about.
@@ -193,16 +195,19 @@ impl Visit {
         let CustomerToken { customer, issued_at, expires_at, has_profile_access, issuer, version } =
             self.cipher().open(token).ok_or(foreign)?;
 
-        if self.ctx.now() >= expires_at {
-            return Err("has expired; have your server renew tokens before they expire");
-        }
-        if version != self.site.body.token_version {
-            return Err("was revoked by a change of the site's tokenVersion; have your server issue a new token");
-        }
-        if issuer.is_some_and(|key| self.ctx.view.catalog.api_key(&key).is_none()) {
-            return Err("was issued with an API key that is now revoked; have your server issue a new token");
-        }
-        Ok(Person { customer, proof: Proof::Signed { has_profile_access }, token_issued_at: Some(issued_at) })
+        let defect = if self.ctx.now() >= expires_at {
+            "has expired; have your server renew tokens before they expire"
+        } else if version != self.site.body.token_version {
+            "was revoked by a change of the site's tokenVersion; have your server issue a new token"
+        } else if issuer.is_some_and(|key| self.ctx.view.catalog.api_key(&key).is_none()) {
+            "was issued with an API key that is now revoked; have your server issue a new token"
+        } else {
+            let proof = Proof::Signed { has_profile_access };
+            return Ok(Person { customer, proof, token_issued_at: Some(issued_at) });
+        };
+
+        self.former_customer.get_or_init(|| customer);
+        Err(defect)
     }
 
     /// Refuses a customer token from before its customer's erasure. Its page would write back the data that it remembers.
@@ -308,51 +313,64 @@ impl Visit {
         }
     }
 
-    /// Returns the person to decide for; `None` if an opt-out forbids offers and the decision itself would miss it.
+    /// Returns the person to decide for, and the opt-outs of the call's other ids. Returns `None` if one of the opt-outs
+    /// empties the whole site.
     ///
-    /// An opt-out of the visitor `browser` applies whichever person the call names. An unproven id that was merged into
-    /// another profile is treated as a visitor. The merge stays, so that a stranger cannot split a customer's ids.
+    /// The opt-outs of every id that a call shows apply, whichever of them gets the decision. An unproven id that was
+    /// merged into another profile is treated as a visitor. The merge stays, so that a stranger cannot split a customer's ids.
     ///
     /// # Errors
     /// 429 if a rate limit is exceeded, or 503 if the cluster is unavailable.
-    pub(super) async fn recipient(&self, person: &Person, browser: Option<&str>) -> Result<Option<Person>, Problem> {
+    pub(super) async fn recipient(
+        &self,
+        person: &Person,
+        browser: Option<&str>,
+    ) -> Result<Option<(Person, Vec<OptOut>)>, Problem> {
         let ctx = &self.ctx;
+        let mut recipient = person.clone();
+        let mut profiles = Vec::new();
         if let Some(browser) = browser.map(|id| self.visitor(id)).filter(|browser| browser != person) {
             let found = match person.proof.is_anonymous() {
                 true => Box::pin(self.own_profile(&browser)).await?,
                 false => Box::pin(ctx.handle().find_profile(ctx.tenant(), &browser.customer, ctx.deadline)).await?,
             };
-            if found.customer == browser.customer && self.is_opted_out(&found) {
-                Box::pin(self.renew_opt_out(&browser, &found)).await;
-                return Ok(None);
+            if found.customer == browser.customer {
+                profiles.push((browser, found));
             }
         }
 
-        if person.proof == Proof::Claimed {
-            let found = Box::pin(self.own_profile(person)).await?;
-            if found.customer != person.customer {
-                return Ok((!self.is_opted_out(&found)).then(|| self.visitor(&person.customer.0)));
-            }
-
-            // Before the site trusted claimed ids, the same id named a visitor.
-            let visitor = self.visitor(&person.customer.0);
-            let found = Box::pin(self.own_profile(&visitor)).await?;
-            if self.is_opted_out(&found) {
-                Box::pin(self.renew_opt_out(&visitor, &found)).await;
-                return Ok(None);
-            }
+        if let Some(customer) = self.former_customer.get().filter(|_| person.is_visitor()) {
+            let former = Person::new(customer.clone(), Proof::Claimed);
+            let found = Box::pin(ctx.handle().find_profile(ctx.tenant(), customer, ctx.deadline)).await?;
+            profiles.push((former, found));
         }
 
         // A decision honors an opt-out only on its own channel, but the site may have got another channel since the opt-out.
-        if !self.is_bot && self.opt_outs().len() > 1 {
+        let is_claimed = person.proof == Proof::Claimed;
+        if is_claimed || !self.is_bot && self.opt_outs().len() > 1 {
             let found = Box::pin(self.own_profile(person)).await?;
-            if self.is_opted_out(&found) {
-                Box::pin(self.renew_opt_out(person, &found)).await;
-                return Ok(None);
+            if is_claimed && found.customer != person.customer {
+                recipient = self.visitor(&person.customer.0);
             }
+            profiles.push((person.clone(), found));
         }
 
-        Ok(Some(person.clone()))
+        // Before the site trusted claimed ids, the same id named a visitor.
+        if is_claimed {
+            let visitor = self.visitor(&person.customer.0);
+            let found = Box::pin(self.own_profile(&visitor)).await?;
+            profiles.push((visitor, found));
+        }
+
+        let mut opt_outs = Vec::new();
+        for (owner, found) in profiles.iter().filter(|(_, found)| !found.opt_outs().is_empty()) {
+            Box::pin(self.renew_opt_out(owner, found)).await;
+            if self.is_opted_out(found) {
+                return Ok(None);
+            }
+            opt_outs.extend(found.opt_outs());
+        }
+        Ok(Some((recipient, opt_outs)))
     }
 
     /// Counts one action against the rate limits of the caller and the site; `None` if either limit is exceeded.

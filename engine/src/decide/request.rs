@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use crate::keys::{
-    ActivityKey, CapKey, ChannelKey, CreativeKey, CustomerId, FlowKey, OfferKey, PlacementKey, TenantId,
+    ActivityKey, CapKey, ChannelKey, CreativeKey, CustomerId, FlowKey, OfferKey, OptOut, PlacementKey, TenantId,
 };
 use crate::model::flow::Arbitration;
 use crate::model::settings::currency::Currency;
@@ -38,6 +38,8 @@ pub struct Request {
     pub exclude_offers: Vec<OfferKey>,
     /// Creatives not to show.
     pub exclude_creatives: Vec<CreativeKey>,
+    /// The opt-outs of the caller's other ids, such as its browser's. They apply in addition to the profile's own.
+    pub opt_outs: Vec<OptOut>,
     /// The scope within which one offer may appear in several slots.
     pub duplicates: Duplicates,
     /// The method that distributes offers among slots; `None` uses the flow's setting.
@@ -121,6 +123,7 @@ impl Request {
             spared_caps: Vec::new(),
             withholds_codes: false,
             readable: None,
+            opt_outs: Vec::new(),
         }
     }
 }

@@ -57,14 +57,14 @@ impl Suppression {
     }
 }
 
+/// Returns the opt-outs of the profile and of the request, each for the entity that it covers now.
+fn opt_outs(ctx: &DecisionContext<'_>) -> impl Iterator<Item = OptOut> {
+    let own = ctx.profile.map_or(&[][..], Profile::opt_outs);
+    own.iter().chain(&ctx.request.opt_outs).map(|stored| ctx.snapshot.successors.current(*stored))
+}
+
 fn is_opted_out_of_channel(ctx: &DecisionContext<'_>, slot_scope: SlotScope) -> bool {
-    ctx.profile.is_some_and(|profile| {
-        profile
-            .opt_outs()
-            .iter()
-            .map(|stored| ctx.snapshot.successors.current(*stored))
-            .any(|opt_out| matches!(opt_out, OptOut::Channel(channel) if may_go_to(ctx, slot_scope, channel)))
-    })
+    opt_outs(ctx).any(|opt_out| matches!(opt_out, OptOut::Channel(channel) if may_go_to(ctx, slot_scope, channel)))
 }
 
 /// Returns true if a slot may be shown on `channel`. A request that names no channel may be for any that exists.
@@ -88,9 +88,8 @@ pub(crate) fn find_suppressed(ctx: &DecisionContext<'_>, scratch: &mut Scratch) 
         }
     }
 
-    let Some(profile) = ctx.profile else { return found };
-    for opt_out in profile.opt_outs() {
-        match &ctx.snapshot.successors.current(*opt_out) {
+    for opt_out in opt_outs(ctx) {
+        match &opt_out {
             OptOut::Offer(offer) => {
                 single.extend(ctx.snapshot.offer_index(*offer).map(|offer_index| (None, offer_index)));
             }
@@ -106,6 +105,7 @@ pub(crate) fn find_suppressed(ctx: &DecisionContext<'_>, scratch: &mut Scratch) 
         }
     }
 
+    let Some(profile) = ctx.profile else { return found };
     for touched in profile.caps_touched() {
         for part in &ctx.snapshot.parts {
             let Ok(index) = part.block.cap_of.binary_search_by_key(&touched, |(cap, _, _)| *cap) else { continue };
@@ -273,13 +273,11 @@ pub(crate) fn capped(
 
 /// Returns true if the customer opted out of the offer at `offer_index` here.
 pub(crate) fn is_opted_out(ctx: &DecisionContext<'_>, offer_index: u32, slot_scope: SlotScope) -> bool {
-    ctx.profile.is_some_and(|profile| {
-        profile.opt_outs().iter().any(|opt_out| match &ctx.snapshot.successors.current(*opt_out) {
-            OptOut::Offer(barred) => *barred == ctx.offer(offer_index),
-            OptOut::Category(category) => ctx.category(offer_index) == Some(*category),
-            OptOut::Channel(channel) => may_go_to(ctx, slot_scope, *channel),
-            OptOut::All => true,
-        })
+    opt_outs(ctx).any(|opt_out| match &opt_out {
+        OptOut::Offer(barred) => *barred == ctx.offer(offer_index),
+        OptOut::Category(category) => ctx.category(offer_index) == Some(*category),
+        OptOut::Channel(channel) => may_go_to(ctx, slot_scope, *channel),
+        OptOut::All => true,
     })
 }
 

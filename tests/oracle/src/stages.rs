@@ -205,7 +205,7 @@ impl Case<'_> {
             stored == current || target.is_some_and(|(kind, id)| self.catalog.scopes_of(kind, id).contains(&stored))
         };
 
-        self.profile.opt_outs().iter().any(|&stored| match stored {
+        self.profile.opt_outs().iter().chain(&self.request.opt_outs).any(|&stored| match stored {
             OptOut::Offer(_) => means(stored, OptOut::Offer(offer.key)),
             OptOut::Category(_) => {
                 self.category_of(&offer.body).is_some_and(|key| means(stored, OptOut::Category(key)))

@@ -364,7 +364,7 @@ async fn a_site_that_identifies_people_differently_keeps_their_opt_outs_or_warns
         assert_eq!(answer["slots"]["news"].as_array().unwrap().len(), offers, "{answer}");
     }
 
-    for patch in [json!({"trustClaimedIds": false}), json!({"tokenVersion": 1})] {
+    for patch in [json!({"trustClaimedIds": false}), json!({"status": "paused"})] {
         assert_eq!(lapses(&shop.put("sites/shop", patch).await), 1);
     }
 
@@ -372,6 +372,37 @@ async fn a_site_that_identifies_people_differently_keeps_their_opt_outs_or_warns
     for (key, cause) in [("shop", "anonymous visitors"), ("store", "old siteKey")] {
         let set = shop.draft(Role::Admin, json!([deletion, {"kind": "sites", "set": site(key)}])).await;
         assert!(lapses(&set) == 1 && set.to_string().contains(cause), "{set}");
+    }
+
+    assert_eq!(shop.by(Role::Admin, "DELETE", "sites/shop", Value::Null).await.status, 204);
+    assert_eq!(lapses(&shop.post("sites", site("store")).await), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_opt_outs_of_every_id_that_a_page_shows_apply() {
+    let shop = shop_with_newsletter().await;
+    let site = json!({"name": "shop", "kind": "proffer", "siteKey": "shop", "filterBots": false, "trustClaimedIds": true,
+        "slots": [{"activityId": "News"}]});
+    shop.post("sites", site).await;
+    shop.put("creatives/Ad", json!({"status": "active"})).await;
+    for customer in ["visitor:shop:ann", "cy"] {
+        shop.import(json!({"opt-outs": [{"customerId": customer, "scope": "offer", "id": "a"}]})).await;
+    }
+
+    let token = async |customer: &str| shop.post("sites/shop/customer-tokens", json!({"customerId": customer})).await;
+    let revoked = [token("cy").await, token("ben").await];
+    assert_eq!(lapses(&shop.put("sites/shop", json!({"tokenVersion": 1})).await), 0);
+
+    for (customer, visitor, is_offered) in [
+        (&json!("ben"), "new", true),
+        (&json!("ann"), "new", false),
+        (&json!("ben"), "ann", false),
+        (&revoked[0]["token"], "new", false),
+        (&revoked[1]["token"], "new", true),
+    ] {
+        let request = json!({"customer": customer, "visitor": visitor, "slots": ["news"]}).to_string();
+        let answer = shop.node.ok("POST", "/web/v1/shop/decide", &request).await;
+        assert_eq!(answer["slots"]["news"][0]["offerId"] == "a", is_offered, "{request}: {answer}");
     }
 }
 

@@ -97,8 +97,8 @@ fn warnings_of(before: &TenantCatalog, after: &TenantCatalog, edits: &[Edit<'_>]
         warnings.push("further names change, and OPT-OUTS DO NOT FOLLOW A NAME; check each one".to_owned());
     }
 
-    let adds_site = edits.iter().any(|(subject, old, _)| subject.kind() == Some(EntityKind::Site) && !old.exists());
-    warnings.extend(edits.iter().filter_map(|edit| changed_site_key(after, *edit, adds_site)));
+    warnings.extend(edits.iter().filter_map(|edit| retired_site_key(after, *edit)));
+    warnings.extend(edits.iter().filter_map(|edit| successor_of_deleted_site(before, *edit)));
     warnings.extend(edits.iter().filter_map(|edit| unidentified_customers(before, *edit)));
     warnings.extend(moves::warnings_of(before, after, edits));
     warnings
@@ -143,40 +143,52 @@ fn freed_channel_name(after: &TenantCatalog, (_, old, new): Edit<'_>) -> Option<
     })
 }
 
-/// Returns a warning if a site gets another `siteKey`, which is part of the id of each of its visitors. A deletion
-/// gets one too if the same write `adds_site`, unless a site has the old key afterward.
-fn changed_site_key(after: &TenantCatalog, (_, old, new): Edit<'_>, adds_site: bool) -> Option<String> {
+/// Returns a warning if a `siteKey` goes out of use. It is part of the id of each visitor, so no other site knows their opt-outs.
+fn retired_site_key(after: &TenantCatalog, (_, old, _): Edit<'_>) -> Option<String> {
     let Version::Entity(AnyEntity::Site(old), _) = old else { return None };
     let key = &old.body.site_key;
-    let is_changed = match new {
-        Version::Entity(AnyEntity::Site(new), _) => new.body.site_key != *key,
-        _ => adds_site && after.site(key).is_none(),
-    };
+    let was_active = old.body.status == Status::Active;
+    let is_retired = after.site(key).is_none_or(|site| was_active && site.body.status != Status::Active);
 
-    is_changed.then(|| {
+    is_retired.then(|| {
         format!(
-            "visitors who opted out on the site {:?} CAN BE CONTACTED AGAIN, because their ids contain the old siteKey \
-             {key:?}; keep the key, or export their opt-outs and import them under ids with the new key",
+            "visitors who opted out on the site {:?} CAN BE CONTACTED AGAIN under any other key, because their ids contain \
+             the old siteKey {key:?}; if its pages get a new key, export their opt-outs and import them under that key",
             old.body.name
         )
     })
 }
 
-/// Returns a warning if a site stops accepting the tokens or the ids by which its pages identify customers, or takes
+/// Returns a warning if a site with a new key may replace a deleted one. A `DELETE` has no body that could have warned.
+fn successor_of_deleted_site(before: &TenantCatalog, (_, old, new): Edit<'_>) -> Option<String> {
+    let (Version::Absent, Version::Entity(AnyEntity::Site(new), _)) = (old, new) else { return None };
+    let (_, deleted) = before.sites().memory();
+    let (_, id) = deleted.into_iter().rfind(|(_, id)| **id != new.id && !before.has_id(EntityKind::Site, id))?;
+
+    (!before.has_served(&new.body.site_key)).then(|| {
+        format!(
+            "if the site {:?} replaces a deleted one, such as {id}, visitors who opted out there CAN BE CONTACTED AGAIN; \
+             use the old siteKey, or export their opt-outs and import them under the new key",
+            new.body.name
+        )
+    })
+}
+
+/// Returns a warning if a site stops accepting the plain ids by which its pages identify customers, or takes
 /// over the `siteKey` of another site, whose tokens it does not accept.
 fn unidentified_customers(before: &TenantCatalog, (_, old, new): Edit<'_>) -> Option<String> {
     let Version::Entity(AnyEntity::Site(new), _) = new else { return None };
     let is_revoked = match old {
         Version::Entity(AnyEntity::Site(old), _) if old.body.site_key == new.body.site_key => {
-            new.body.token_version > old.body.token_version || old.body.trust_claimed_ids && !new.body.trust_claimed_ids
+            old.body.trust_claimed_ids && !new.body.trust_claimed_ids
         }
         _ => before.has_served(&new.body.site_key),
     };
 
     is_revoked.then(|| {
         format!(
-            "customers who opted out CAN BE CONTACTED AGAIN on the site {:?}, because its pages now treat them as \
-             anonymous visitors; have your server issue new customer tokens",
+            "customers who opted out CAN BE CONTACTED AGAIN on the site {:?}, if its pages send plain ids or the tokens \
+             of another site, which now name anonymous visitors; have your server issue new customer tokens",
             new.body.name
         )
     })

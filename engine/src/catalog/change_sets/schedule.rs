@@ -149,7 +149,7 @@ impl TenantCatalog {
             if is_overtaken && shares_fields(other) {
                 return Err(Refusal::conflict(format!(
                     "this set changes nothing yet, because {} sets the same fields and is not published; \
-                     publish or unschedule that set first",
+                     publish or unschedule that set first, and then save this set again",
                     other.describe()
                 )));
             }

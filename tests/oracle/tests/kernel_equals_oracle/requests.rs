@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use proffer_engine::catalog::TenantCatalog;
 use proffer_engine::decide::request::{Duplicates, EarlierChoice, Explain, Readable, Request, SlotRequest, SlotTarget};
-use proffer_engine::keys::{CapKey, ChannelKey, CreativeKey, CustomerId, PlacementKey, TenantId};
+use proffer_engine::keys::{CapKey, ChannelKey, CreativeKey, CustomerId, OptOut, PlacementKey, TenantId};
 use proffer_engine::model::Status;
 use proffer_engine::model::flow::Arbitration;
 use proffer_engine::model::offer::{CapScope, OfferKind};
@@ -48,6 +48,7 @@ pub fn request(catalog: &TenantCatalog, tenant: &TenantId, seed: u64) -> Request
         context,
         segments: dice.some_of(25, &SEGMENTS).into_iter().map(Arc::from).collect(),
         exclude_offers: if dice.chance(25) { dice.some_of(25, &offers(catalog)) } else { Vec::new() },
+        opt_outs: dice.some_of(2, &offers(catalog)).into_iter().map(OptOut::Offer).collect(),
         exclude_creatives: if dice.chance(25) { dice.some_of(30, &creatives) } else { Vec::new() },
         duplicates: match dice.below(8) {
             0 => Duplicates::WithinPlacement,
