@@ -14,6 +14,8 @@ pub const FACT_BYTES_WITH_REFUNDS: usize = 5 << 20;
 pub const KNOWN_ORDER_BYTES: usize = 64 << 10;
 /// Maximum number of a profile's reservations, holds, lapsed units, opt-outs, cap uses and idempotency keys, each.
 pub const INTERACTIONS_PER_PROFILE: usize = 4_096;
+/// Number of a profile's orders from which web pages add none.
+pub const PAGE_ORDERS_PER_PROFILE: usize = 1_024;
 /// Maximum number of different reports and refunds of one order from one source.
 pub const FACTS_PER_ORDER: usize = 256;
 /// Number of past records, together with the caps and metrics that count them, at which one command is full.
@@ -131,7 +133,7 @@ pub const MERGES_PER_PROFILE: usize = 1_000;
 /// Maximum number of merged ids in a profile, including inherited ones. Two customers fit, however often they have signed in.
 pub const MERGED_IDS_MAX: usize = 3 * MERGES_PER_PROFILE;
 /// Maximum encoded size of a profile that is merged into another, in bytes. The profile must fit in one log record.
-pub const PROFILE_TRANSFER_BYTES: usize = 768 * 1_024;
+pub const PROFILE_TRANSFER_BYTES: usize = 3 << 20;
 /// Maximum number of propositions in one command. The same limit applies to withheld offers, policy holds and units of
 /// soft caps.
 pub const PROPOSITIONS_PER_TAKE: usize = 10_000;

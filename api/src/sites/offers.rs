@@ -180,6 +180,7 @@ impl Visit {
         let Some((ref person, opt_outs)) = recipient else { return Ok((self.no_offers(), None)) };
         let Person { customer, proof, .. } = person;
         let is_anonymous = proof.is_anonymous();
+        let has_other_opt_outs = !opt_outs.is_empty();
 
         let beside = question.beside.iter().filter_map(|offers| offers.decided.as_ref());
         let earlier: Vec<_> = beside.clone().flat_map(choices).collect();
@@ -218,7 +219,14 @@ impl Visit {
             Ok((decided, reason)) => {
                 Ok((self.offers_of(decided, person, &call), reason.or(self.is_bot.then_some(Degraded::Bot))))
             }
-            Err(Error::QuotaExceeded(_) | Error::ProfileFull) => Err(Degraded::Room),
+            Err(Error::QuotaExceeded(_) | Error::ProfileFull) => {
+                // The fallback offers come without a decision, which would have checked them against the opt-outs.
+                let found = Box::pin(self.own_profile(person)).await.map_err(|_| Degraded::Room)?;
+                match has_other_opt_outs || !found.opt_outs().is_empty() {
+                    true => Ok((self.no_offers(), Some(Degraded::Room))),
+                    false => Err(Degraded::Room),
+                }
+            }
             Err(error) => {
                 let error = for_operator(&error);
                 self.warn("error", format_args!("a decision failed, so the page gets fallback offers: {error}"));

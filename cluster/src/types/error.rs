@@ -128,7 +128,7 @@ pub enum Error {
     /// The customer's profile has no room for further facts.
     #[error(
         "the profile has no room for more history under the quota factBytes, so nothing was recorded; check whether \
-         several people share this customer id, or ask an operator to shorten historySeconds"
+         several people share this customer id, or wait until older history expires"
     )]
     ProfileFull,
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Largest payload of one log record. Entries are at most 256 KiB; the rest is headroom.
-pub const LOG_RECORD_BYTES_MAX: usize = 1024 * 1024;
+/// Largest payload of one log record. Only an entry that carries a merged profile exceeds 256 KiB.
+pub const LOG_RECORD_BYTES_MAX: usize = proffer_engine::limits::PROFILE_TRANSFER_BYTES + ENTRY_BYTES_MAX;
 /// Maximum number of bytes in one batch of log writes, which shares a sync.
 pub const LOG_BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum number of requests in one batch of log writes, which shares a sync.

@@ -404,6 +404,15 @@ async fn the_opt_outs_of_every_id_that_a_page_shows_apply() {
         let answer = shop.node.ok("POST", "/web/v1/shop/decide", &request).await;
         assert_eq!(answer["slots"]["news"][0]["offerId"] == "a", is_offered, "{request}: {answer}");
     }
+
+    // A full profile gets the fallback offer without a decision.
+    shop.import(json!({"opt-outs": [{"customerId": "dan", "scope": "offer", "id": "F"}]})).await;
+    shop.set_quotas(json!({"factBytes": 1})).await;
+    for (customer, offers) in [("ben", 1), ("dan", 0)] {
+        let request = json!({"customer": customer, "slots": ["news"]}).to_string();
+        let answer = shop.node.ok("POST", "/web/v1/shop/decide", &request).await;
+        assert_eq!(answer["slots"]["news"].as_array().unwrap().len(), offers, "{answer}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

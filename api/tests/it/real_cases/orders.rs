@@ -129,6 +129,18 @@ async fn each_of_4_100_hourly_records_keeps_its_time_and_value_for_exports_and_l
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_profile_with_megabytes_of_history_can_be_merged() {
+    let shop = shop(json!([])).await;
+    let has_text = json!({"conditions": [{"field": "properties.text", "operator": "neq", "value": ""}]});
+    shop.post("behavioral-metrics", json!({"name": "visits", "events": ["visit"], "filters": has_text})).await;
+
+    let large = with(visit(json!({"text": "x".repeat(8_000)})), json!({"customerId": "guest"}));
+    in_batches((0..250).map(|_| shop.report("events", large.clone()))).await;
+    shop.post("profiles/ann/merge", json!({"from": "guest"})).await;
+    assert_eq!(metrics(&shop).await["visits"], 250);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_profile_above_a_lowered_quota_takes_only_repeats_refunds_opt_outs_and_its_erasure() {
     let shop = shop(json!([cap("profile", 9)])).await;
     shop.report("respond", outcome("1", 80)).await;
@@ -327,9 +339,12 @@ async fn a_profile_that_is_full_of_events_refuses_more_until_they_leave_their_wi
         .await;
 
     let large = visit(json!({"text": "x".repeat(8_000)}));
-    shop.set_quotas(json!({"factBytes": 44_000})).await;
+    shop.set_quotas(json!({"factBytes": 88_000})).await;
     in_batches((0..5).map(|_| shop.report("events", large.clone()))).await;
     assert_full(&shop, "events", with(large.clone(), json!({"idempotencyKey": "last"}))).await;
+    assert_eq!(names(&shop.recommend("ann").await), ["A"]);
+
+    shop.set_quotas(json!({"factBytes": 44_000})).await;
     assert_full(&shop, "recommend", json!({"customerId": "ann"})).await;
 
     shop.report("respond", outcome("1", 80)).await;

@@ -215,7 +215,7 @@ fn full_metrics_refuse_a_new_group_and_forget_none() {
     };
     let batch = |number: u32| {
         let mut command = event(START, number.into(), (number * 100..(number + 1) * 100).map(feed).collect());
-        command.caller.fact_bytes = Some(200_000);
+        command.caller.fact_bytes = Some(400_000);
         command
     };
 

@@ -216,15 +216,9 @@ fn what_one_profile_cannot_hold_is_refused_and_the_source_opens_again_as_it_was(
     assert_eq!(state.profile(&id("anonymous")), Some(&before));
     assert!(!state.is_merging());
 
-    for schema in 0..20 {
-        let ProfileId { tenant, customer } = id("large");
-        let columns = vec![("text".to_owned(), Value::text("x".repeat(PROFILE_TRANSFER_BYTES / 16)))];
-        run(
-            &mut state,
-            START,
-            ShardOp::PutRow(PutRow { tenant, customer, schema: SchemaKey(schema), columns, merge: false }),
-        );
-    }
+    let seen = crate::profile::records::Dimensions::default().at(START);
+    let exposures = vec![seen; PROFILE_TRANSFER_BYTES / crate::codec::encoded_len(&seen) + 1].into();
+    state.put_profile(&id("large"), Profile { exposures, ..Profile::default() });
     assert_eq!(
         merge_within(&mut state, START, 2, "large", "ann"),
         Err(Refusal::ProfileTooLarge),
