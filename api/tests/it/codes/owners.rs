@@ -275,6 +275,7 @@ async fn a_full_profile_refuses_more_codes_and_loses_none() {
 
     let refused = shop.upload("P", "code,customerId\nBOB-1,bob\nMORE-1,ann").await;
     assert_eq!((refused.status.as_u16(), refused.pointers()), (400, vec!["/lines/3".to_owned()]));
+    assert_eq!(shop.node.call("GET", "/api/v1/profiles/bob", "").await.status, 404);
     assert_eq!((shop.check("bob", "BOB-1").await.as_str(), shop.shown("bob").await), ("invalid", None));
 
     // The failed import's grant does not make Bob the owner of the code that takes its place.
@@ -358,4 +359,16 @@ async fn a_long_list_has_each_code_on_one_page_and_survives_a_snapshot() {
 
     let stored = MetaState::decode_chunks(shop.node.stored(Group::Meta).await.into_iter()).unwrap();
     assert_eq!(Catalog::from_records(stored.catalog().records()).unwrap().hash(), stored.catalog().hash());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revoked_code_is_not_spent() {
+    let shop = shop("imported", json!([])).await;
+    shop.load("A-1\nA-2\nA-3").await;
+    shop.revoke("A-1\nA-2").await;
+    assert_eq!(shop.await_code("ann").await, "A-3");
+
+    let budget = shop.get("offers/a/budget?consistency=linearizable").await;
+    let parts = ["pool", "inFlight", "free", "spent", "revoked"].map(|part| budget[part].as_u64().unwrap_or(0));
+    assert_eq!((&budget["spent"], parts.iter().sum()), (&json!(1), 3_u64), "{budget}");
 }

@@ -418,3 +418,15 @@ async fn a_canceled_order_is_no_first_order_but_a_partly_refunded_one_is() {
     assert_eq!(shop.try_to("refund", "ann", "first").await, VALID);
     assert_eq!(shop.try_to("redeem", "ann", "second").await, VALID);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_erasure_does_not_revive_a_refunded_redemption() {
+    let shop = shop("shared", json!([])).await;
+    for step in ["redeem", "refund"] {
+        assert_eq!(shop.try_to(step, "ann", "a").await, VALID);
+    }
+
+    assert!(shop.node.call("DELETE", "/api/v1/profiles/ann", "").await.status.is_success());
+    assert_eq!(shop.try_to("redeem", "ann", "a").await, "already_applied");
+    assert_eq!(shop.try_to("redeem", "ann", "b").await, VALID);
+}

@@ -296,3 +296,17 @@ async fn a_late_outcome_of_an_erased_customer_is_refused_under_every_id() {
     erase("ann").await;
     assert_eq!(click("bob", &of_browser).await, StatusCode::NOT_FOUND);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_erasure_covers_the_whole_link_of_a_device_that_was_merged_again() {
+    let node = bank().await;
+    for user in ["ann", "ben", "cy"] {
+        node.ok("POST", &format!("/api/v1/profiles/{user}/merge"), r#"{"from": "visitor:web:v"}"#).await;
+        node.clock.advance(Duration::from_secs(3_600));
+    }
+    node.ok("DELETE", "/api/v1/profiles/ann", "").await;
+
+    let erasures = records(&node, "erasure").await;
+    let ends_with_link = |record: &Value| record["until"].as_str().unwrap().starts_with("2026-06-01T13:00");
+    assert!(erasures.iter().any(ends_with_link), "{erasures:?}");
+}

@@ -109,7 +109,12 @@ impl Driver {
         let mut differences = Vec::new();
 
         for step in history {
-            ledger.record(step.entry);
+            if step.route == Route::Removal {
+                ledger.remove(step.entry);
+            } else {
+                ledger.record(step.entry);
+            }
+
             let reply = self.send(&run, step).await;
             let answer = reply.json();
 

@@ -57,6 +57,8 @@ pub enum Feature {
     ImportedOrders,
     /// A history line comes again with another value.
     CorrectedImports,
+    /// A history line comes again with `deleted`.
+    RemovedImports,
     /// The profiles move to another cluster at the end.
     ExportAndImport,
 }
@@ -86,6 +88,7 @@ pub const FEATURES: &[Feature] = &[
     OtherCodes,
     OrdersUnderTwoIds,
     CorrectedImports,
+    RemovedImports,
     ExportAndImport,
 ];
 
@@ -97,6 +100,8 @@ pub enum Route {
     Respond(Offer),
     Tracking,
     History,
+    /// A history line with `deleted`.
+    Removal,
 }
 
 /// One call.
@@ -145,6 +150,7 @@ pub fn generate(seed: u32, features: &[Feature]) -> Vec<Step> {
     if generator.draws(Merges) {
         generator.send(ANN, Route::Api, None, Fact::Merge { from: LEAD });
     }
+    generator.remove_imports();
     if generator.draws(Shuffles) {
         generator.shuffle();
     }
@@ -323,6 +329,22 @@ impl Generator<'_> {
             let mut correction = *self.steps.last().unwrap();
             correction.entry.fact = Fact::Donation { amount: self.amount(5) };
             self.steps.push(correction);
+        }
+    }
+
+    fn remove_imports(&mut self) {
+        let has_coupon = |steps: &[Step], offer| {
+            steps
+                .iter()
+                .any(|step| matches!(step.entry.fact, Fact::Order { claim, .. } if claim == Some(Claim::Coupon(offer))))
+        };
+
+        for step in self.steps.clone().into_iter().filter(|step| step.route == Route::History) {
+            // A coupon's conversion outlasts the impression that has supported it.
+            let may_support = matches!(step.entry.fact, Fact::Outcome { action: Action::Impression, offer, .. } if has_coupon(&self.steps, offer));
+            if !may_support && self.draws(RemovedImports) {
+                self.steps.push(Step { route: Route::Removal, ..step });
+            }
         }
     }
 

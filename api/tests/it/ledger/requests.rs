@@ -52,6 +52,9 @@ impl Run {
             Route::Api | Route::Respond(_) => self.api_request(step),
             Route::Tracking => ("/v1/batch".to_owned(), json!({"batch": [self.message(step.entry)]})),
             Route::History => ("/api/v1/import/history".to_owned(), self.history_line(step.entry)),
+            Route::Removal => {
+                ("/api/v1/import/history".to_owned(), joined(self.history_line(step.entry), json!({"deleted": true})))
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod attribution;
 mod authoring;
+mod corrections;
 mod counting;
 mod explaining;
 mod history;

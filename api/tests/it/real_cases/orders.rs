@@ -52,7 +52,7 @@ async fn import(shop: &Shop, lines: &[Value]) {
 }
 
 /// Returns Ann's history, as `proffer export profiles --history` writes it in another cluster.
-async fn export(shop: &Shop) -> Vec<Value> {
+pub(super) async fn export(shop: &Shop) -> Vec<Value> {
     let mut page = shop.get("profiles?history=true").await;
     while page["items"][0].is_null() {
         page = shop.get(&format!("profiles?history=true&cursor={}", page["nextCursor"].as_str().unwrap())).await;

@@ -96,7 +96,10 @@ async fn a_merge_that_is_refused_for_its_size_still_copies_the_opt_outs() {
     }
 
     for (from, into) in [("lead", "ann"), ("old", "ben"), ("visitor:web:v", "cy"), ("visitor:web:w", "ben")] {
-        assert_eq!(merge(&shop, from, into).await, 409);
+        let body = json!({"from": from}).to_string();
+        let reply = shop.node.call("POST", &format!("/api/v1/profiles/{into}/merge"), &body).await;
+        assert_eq!(reply.status, 409);
+        assert!(reply.json().to_string().contains("send opt-outs to both ids"), "{}", reply.json());
     }
 
     for id in ["ann", "old", "cy"] {
@@ -145,13 +148,14 @@ async fn an_order_that_is_reported_again_after_an_erasure_counts_once() {
     let shop = Shop::with_cap(cap).await;
     shop.post("behavioral-metrics", json!({"name": "spent", "aggregation": "sum", "events": ["purchase"]})).await;
     order(&shop, "old", "1", 80).await;
+    assert_eq!(merge(&shop, "visitor:web:v", "old").await, 200);
     assert_eq!(merge(&shop, "old", "ann").await, 200);
     opt_out(&shop, "ann").await;
     assert_eq!(status(&shop, "DELETE", "profiles/ann", Value::Null).await, 204);
 
     // The erasure also hides the records of its own millisecond.
     shop.travel_to("2026-06-01T12:01:00Z");
-    for id in ["ann", "old"] {
+    for id in ["ann", "old", "visitor:web:v"] {
         assert_eq!(order(&shop, id, "1", 80).await["repeat"], true);
         shop.report("events", json!({"customerId": id, "type": "purchase", "orderId": "1", "value": 80})).await;
 
@@ -194,6 +198,21 @@ async fn an_import_does_not_bring_an_erased_order_back() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_refund_without_an_id_that_both_ids_have_reported_counts_once_after_their_merge() {
+    let shop = Shop::open().await;
+    for (id, values) in [("ann", &[100, -30][..]), ("old", &[100, -30, -30, -5]), ("older", &[100, -30])] {
+        for value in values {
+            order(&shop, id, "1", *value).await;
+        }
+    }
+
+    for id in ["old", "older"] {
+        assert_eq!(merge(&shop, id, "ann").await, 200);
+    }
+    assert_eq!(totals(&shop).await, json!([1, 35, null]));
+}
+
 /// The state of one id in the model.
 #[derive(Default)]
 struct Id {
@@ -203,6 +222,8 @@ struct Id {
     is_opted_out: bool,
     /// The orders that count no second time under this id.
     orders: BTreeSet<usize>,
+    /// The orders of a device's erased user. The next user does not inherit them.
+    erased_orders: BTreeSet<usize>,
 }
 
 /// The naive model. Its calls return the expected status.
@@ -239,6 +260,7 @@ impl People {
 
         let orders = std::mem::take(&mut self.0[from].orders);
         self.0[target].orders.extend(orders);
+        self.0[from].erased_orders.clear();
 
         self.0[from].link = Some(target);
         for id in self.0.iter_mut().filter(|id| id.link == Some(from)) {
@@ -269,6 +291,8 @@ impl People {
             if was_linked && !self.is_device(other) {
                 self.0[other].is_opted_out = self.0[person].is_opted_out;
                 self.0[other].orders = self.0[person].orders.clone();
+            } else if was_linked {
+                self.0[other].erased_orders = self.0[person].orders.clone();
             }
         }
         204
@@ -312,7 +336,8 @@ impl People {
             }
             7..=9 => {
                 let number = other % 2;
-                let is_new = self.0[person].orders.insert(number);
+                let Id { orders, erased_orders, .. } = &mut self.0[person];
+                let is_new = !erased_orders.contains(&number) && orders.insert(number);
                 eprintln!("order {number} of {name}");
                 assert_eq!(order(shop, &name, &number.to_string(), 10).await["repeat"], !is_new);
                 return;

@@ -341,3 +341,34 @@ async fn a_proposition_is_positive_evidence_once_even_if_its_visitor_is_evicted_
         json!({"shown": 21, "positive": 1})
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_visitor_keeps_the_orders_that_servers_have_reported() {
+    let shop = open(json!([]), json!({"visitors": 2})).await;
+    let metric = json!({"name": "spent", "aggregation": "sum", "outcomes": ["conversion"]});
+    shop.node.ok("POST", "/api/v1/behavioral-metrics", &metric.to_string()).await;
+    let order = async |key: &str, value: i32| {
+        let body = json!({"customerId": "visitor:web:v", "offerId": "Bike", "outcome": "conversion", "orderId": "1",
+            "conversionValue": value, "idempotencyKey": key});
+        shop.node.ok("POST", "/api/v1/respond", &body.to_string()).await
+    };
+
+    order("first", 80).await;
+    for number in 0..20 {
+        shop.node.clock.advance(Duration::from_millis(1));
+        visit(&shop, number).await;
+    }
+    assert_eq!(used(&shop, "visitors").await, 2);
+    assert_eq!(order("again", 80).await["repeat"], true);
+
+    pass_days(&shop, 31).await;
+    assert_eq!(used(&shop, "visitors").await, 0);
+    order("refund", -30).await;
+    assert_eq!(shop.node.ok("GET", "/api/v1/profiles/visitor:web:v", "").await["metrics"]["spent"], 50);
+
+    for days in [31, 400] {
+        assert!(exists(&shop, "visitor:web:v").await);
+        pass_days(&shop, days).await;
+    }
+    assert!(!exists(&shop, "visitor:web:v").await);
+}

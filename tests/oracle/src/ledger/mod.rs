@@ -43,6 +43,11 @@ impl Ledger {
         self.entries.extend(customers.into_iter().map(|customer| Entry { customer, ..entry }));
     }
 
+    /// Removes every report of an imported fact.
+    pub fn remove(&mut self, line: Entry) {
+        self.entries.retain(|entry| (entry.key, entry.source) != (line.key, Source::Imported));
+    }
+
     /// Returns the customers that were not merged into another one.
     pub fn customers(&self) -> BTreeSet<Customer> {
         self.entries.iter().map(|entry| self.resolve(entry.customer)).collect()

@@ -1,0 +1,189 @@
+//! An imported fact can be corrected or removed, and a later export replaces an earlier one (docs/adr/0079).
+
+use serde_json::{Value, json};
+
+use super::orders::export;
+use super::refunds::{outcome, with};
+use super::{NOTHING, Shop, names};
+
+/// Opens a shop whose offer closes for a week after one impression, click or conversion.
+async fn shop() -> Shop {
+    let shop = Shop::open().await;
+    let outcomes = ["impression", "click", "conversion"];
+    let caps =
+        outcomes.map(|on| json!({"key": on, "scope": "profile", "limit": 1, "per": {"hours": 168}, "countOn": on}));
+    shop.put("offers/a", json!({"caps": caps})).await;
+
+    let metric =
+        |name, aggregation| json!({"name": name, "aggregation": aggregation, "outcomes": outcomes, "events": ["buy"]});
+    let metrics = [metric("times", "count"), metric("spent", "sum"), metric("most", "max")];
+    shop.import(json!({"behavioral-metrics": metrics, "profiles": [{"customerId": "ann", "segments": []}]})).await;
+    shop
+}
+
+fn line(more: Value) -> Value {
+    with(json!({"customerId": "ann", "timestamp": "2026-05-31T09:00:00Z", "offerId": "A", "value": 80}), more)
+}
+
+fn deleted(line: &Value) -> Value {
+    with(line.clone(), json!({"deleted": true}))
+}
+
+/// Returns a line of each kind with each of these identities.
+fn lines(identities: &[Value]) -> Vec<Value> {
+    let kinds = [json!({"outcome": "impression"}), json!({"outcome": "conversion"}), json!({"type": "buy"})];
+    identities.iter().flat_map(|id| kinds.clone().map(|kind| line(with(kind, id.clone())))).collect()
+}
+
+/// Imports a line, and returns true if it has changed the profile.
+async fn changes(shop: &Shop, line: &Value) -> bool {
+    shop.import(json!({"history": [line]})).await["kinds"][0]["unchanged"] == 0
+}
+
+/// Returns Ann's metrics, the numbers of her stored facts, and her offers.
+async fn state(shop: &Shop) -> Value {
+    let stored = shop.get("profiles/ann/export").await;
+    let counts = ["exposures", "outcomes", "events", "orders"].map(|list| stored[list].as_array().unwrap().len());
+    json!([shop.get("profiles/ann").await["metrics"], counts, names(&shop.simulate("ann").await)])
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_line_of_any_kind_leaves_no_count() {
+    let shop = shop().await;
+    let policy =
+        json!({"name": "Once", "ruleType": "customer_total_cap", "config": {"maxTotal": 1, "periodType": "alltime"}});
+    shop.post("contact-policies", policy).await;
+    changes(&shop, &line(json!({"type": "buy", "value": 5}))).await;
+    let before = state(&shop).await;
+
+    for line in lines(&[json!({}), json!({"id": "1"}), json!({"orderId": "1"}), json!({"timestamp": "2020-01-01"})]) {
+        for _ in 0..2 {
+            assert!(changes(&shop, &line).await, "{line}");
+            assert_ne!(state(&shop).await, before, "{line}");
+
+            assert!(changes(&shop, &deleted(&line)).await, "{line}");
+            assert!(!changes(&shop, &deleted(&line)).await, "{line}");
+            assert_eq!(state(&shop).await, before, "{line}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_corrected_line_counts_as_if_it_had_come_first() {
+    let shop = shop().await;
+    for wrong in lines(&[json!({"id": "1"}), json!({"orderId": "1"})]) {
+        let withheld = (wrong["outcome"] == "conversion").then(|| json!({"withheld": true}));
+        for change in [json!({"timestamp": "2026-04-01"}), json!({"value": 8})].into_iter().chain(withheld) {
+            let right = with(wrong.clone(), change);
+            changes(&shop, &right).await;
+            let expected = state(&shop).await;
+
+            assert!(changes(&shop, &wrong).await && changes(&shop, &right).await, "{right}");
+            assert_eq!(state(&shop).await, expected, "{right}");
+            changes(&shop, &deleted(&right)).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removal_keeps_the_other_facts_of_its_order() {
+    let shop = shop().await;
+    let order = line(json!({"outcome": "conversion", "orderId": "1"}));
+    let refund = with(order.clone(), json!({"refundId": "r", "value": -80}));
+    changes(&shop, &order).await;
+    let ordered = state(&shop).await;
+
+    assert!(changes(&shop, &refund).await && changes(&shop, &deleted(&refund)).await);
+    assert_eq!(state(&shop).await, ordered);
+
+    let cap =
+        json!({"key": "conversion", "scope": "profile", "limit": 1, "per": {"hours": 168}, "countOn": "conversion"});
+    shop.put("offers/a", json!({"caps": [cap]})).await;
+    shop.report("respond", outcome("1", 70)).await;
+    changes(&shop, &deleted(&order)).await;
+
+    // The week of the live report ends later than that of the line.
+    shop.travel_to("2026-06-08T00:00:00Z");
+    assert_eq!(state(&shop).await[0]["spent"], 70);
+    assert_eq!(names(&shop.simulate("ann").await), NOTHING);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_that_cannot_be_made_is_refused() {
+    let shop = shop().await;
+    let seen = line(json!({"outcome": "impression", "id": "1"}));
+    let others = [with(seen.clone(), json!({"channel": "web"})), deleted(&seen)];
+    for other in &others {
+        let problem = shop.refused("POST", "import", json!({"history": [seen, other]})).await;
+        assert!(problem.contains("differs from line 1"), "{problem}");
+    }
+
+    changes(&shop, &seen).await;
+    shop.travel_to("2028-01-01T00:00:00Z");
+    assert!(!changes(&shop, &seen).await);
+    for other in &others {
+        let problem = shop.refused("POST", "import", json!({"history": [other]})).await;
+        assert!(problem.contains("historySeconds"), "{problem}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_import_stores_what_a_new_metric_needs_of_an_event() {
+    let shop = Shop::open().await;
+    let visit = line(json!({"type": "visit", "properties": {"page": "home"}}));
+    for more in
+        [json!({"name": "recent", "per": {"hours": 48}}), json!({"name": "pages", "groupBy": ["properties.page"]})]
+    {
+        shop.post("behavioral-metrics", with(json!({"events": ["visit"]}), more)).await;
+        changes(&shop, &visit).await;
+    }
+
+    shop.travel_to("2026-07-01T00:00:00Z");
+    shop.recommend("ann").await;
+    let lines = export(&shop).await;
+    assert_eq!(Vec::from_iter(lines.iter().map(|line| &line["properties"])), [&visit["properties"]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_export_replaces_an_earlier_one() {
+    let old = shop().await;
+    let new = shop().await;
+    let report =
+        async |name| old.report("respond", json!({"customerId": "ann", "offerId": "A", "outcome": name})).await;
+    report("click").await;
+    old.report("events", json!({"customerId": "ann", "type": "buy", "orderId": "1", "value": 5})).await;
+    let first = export(&old).await;
+
+    // The reported impression takes the place of the one that the click has implied.
+    old.travel_to("2026-06-01T13:00:00Z");
+    new.travel_to("2026-06-01T14:00:00Z");
+    report("impression").await;
+    let second = export(&old).await;
+    let is_recent = |line: &&Value| line["timestamp"].as_str() > Some("2026-06-01T12:30");
+    let recent =
+        second.iter().filter(is_recent).map(|line| with(line.clone(), json!({"exportedAt": "2026-06-01T13:30:00Z"})));
+
+    new.import(json!({"history": first})).await;
+    for lines in [&second, &first, &recent.collect(), &second] {
+        new.import(json!({"history": lines})).await;
+        assert_eq!(state(&new).await, state(&old).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_line_with_an_id_counts_once_after_a_merge() {
+    let shop = shop().await;
+    let before = state(&shop).await;
+    for (number, line) in lines(&[json!({"id": "1"})]).iter().enumerate() {
+        changes(&shop, line).await;
+        let once = state(&shop).await;
+
+        let lead = format!("lead{number}");
+        changes(&shop, &with(line.clone(), json!({"customerId": lead}))).await;
+        shop.post("profiles/ann/merge", json!({"from": lead})).await;
+        assert_eq!(state(&shop).await, once, "{line}");
+
+        changes(&shop, &deleted(line)).await;
+        assert_eq!(state(&shop).await, before, "{line}");
+    }
+}
